@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Runs commands such as SINTER and BITOP on the coordinator, using copies of values from
+ * several shards. */
 #include "txn/compute.h"
 
 #include "store/workbench.h"
@@ -8,7 +10,7 @@ enum { ELEMENTS_MAX = 100000 };
 #define DUMP_ARGS(key)                                                                   \
     PLAN_ARGS(BYTES_OF("TXDUMP"), key, BYTES_OF(MOVE_BYTES_MAX), BYTES_OF("100000"))
 
-/* Its destination is a source, too, and keeps its deadline. */
+/* Returns whether the command's destination is also a source and keeps its TTL. */
 static bool merges(const struct command *c)
 {
     return c->id == COMMAND_PFMERGE;
@@ -25,7 +27,8 @@ static uint32_t next_key(const struct plan_call *call, uint32_t after)
     return command_next_key(call->command, after, call->args, call->n_args);
 }
 
-/* A command that only reads its first key stores in the second, as SORT does. */
+/* Returns the argument index of the destination key. That is the first key, or the second
+ * if the first is only read, as in SORT. */
 static uint32_t destination_of(const struct plan_call *call)
 {
     const uint32_t first = next_key(call, 0);
@@ -33,7 +36,8 @@ static uint32_t destination_of(const struct plan_call *call)
     return (call->command->flags & CF_KEY_RO) != 0 ? next_key(call, first) : first;
 }
 
-/* False: the error is replied. */
+/* Restores one TXDUMP reply into the workbench. On failure, writes the error to `out` and
+ * returns false. */
 static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
                     uint64_t *bytes, struct reply *out)
 {
@@ -57,7 +61,8 @@ static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
     return false;
 }
 
-/* `dumps` has one for each key; an empty one brings nothing. */
+/* Runs the command in a new workbench and returns that workbench. `dumps` has one reply
+ * per key; an empty one leaves the key absent. */
 static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
                                        const struct bytes *dumps, struct reply *out)
 {
@@ -71,7 +76,7 @@ static struct workbench *run_on_copies(const struct plan *p, const struct plan_c
     return w;
 }
 
-/* ---- those that only read ---- */
+/* ---- read-only commands ---- */
 
 void compute_plan_read(struct plan *p, const struct plan_call *call, struct reply *told)
 {
@@ -86,7 +91,7 @@ void compute_reply(const struct plan *p, const struct plan_call *call,
     workbench_free(run_on_copies(p, call, dumps, out));
 }
 
-/* ---- those that store ---- */
+/* ---- commands that store their result ---- */
 
 static void copy_out(struct plan *p, struct workbench *w, struct bytes key,
                      struct bytes until)
@@ -121,7 +126,8 @@ void compute_plan_store(struct plan *p, const struct plan_call *call, struct rep
     if (!p->unknown) {
         struct workbench *w = run_on_copies(p, call, dumps, told);
         if (told->out->at[0] != '-') copy_out(p, w, call->args[to], until);
-        /* Redis would have stored it, so the rest of an EXEC counts on that. */
+        /* Fail the whole transaction. Redis would have stored the result, and later
+         * commands of the EXEC may rely on that. */
         if (error_is_reply(ERROR_TXN_LARGE, buf_bytes(told->out)))
             p->failure = ERROR_TXN_LARGE;
         workbench_free(w);

@@ -1,18 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* compute - commands that make one result of whole values in several shards: SINTER, ZUNIONSTORE, BITOP,
- * PFCOUNT ...  The values come to the coordinator by TXDUMP, and the command itself runs on these copies
- * (store/workbench.h), so it needs no code here.  A result that is stored goes on by RESTORE, and the plan
- * rests (plan.h) on the values.
+/* Plans commands that compute one result from whole values in several shards, such as
+ * SINTER, ZUNIONSTORE, BITOP and PFCOUNT. The coordinator fetches the values with TXDUMP
+ * and runs the ordinary command on those copies (store/workbench.h). A result that must
+ * be stored is written with RESTORE, and the plan then depends on the fetched values
+ * (plan.h).
  *
- * Limits   TXN_BYTES_MAX and 100,000 elements in all sources together, since the loop copies them in one go
- */
+ * The sources may total at most TXN_BYTES_MAX and 100,000 elements, because they are
+ * copied within one event loop iteration. */
 #pragma once
 
 #include "txn/plan.h"
 
+/* Returns whether this file plans the command. */
 bool compute_is(const struct command *command);
+/* Plans a command that stores its result. */
 plan_fn compute_plan_store;
-/* It tells nothing: compute_reply() makes the reply of those that the shards give, one for each key. */
+/* Plans a read-only command as one TXDUMP per key. It writes no reply; compute_reply()
+ * does that. */
 plan_fn compute_plan_read;
+/* Runs a read-only command on the TXDUMP replies and writes its reply. */
 void compute_reply(const struct plan *p, const struct plan_call *call,
                    const struct bytes *dumps, struct reply *out);

@@ -1,34 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* doubt - what a shard that leads here does about transactions that nobody settles, and about those
- * that are over.  It asks the other shards that took part:
+/* Resolves in-doubt transactions, which are prepared but got no decision from their
+ * coordinator, and removes the records of finished ones. A shard's leader asks the other
+ * participating shards for their state:
  *
- *   PREPARED here   one is DONE: so is this one.  One has NOTHING: it never will be more, and this one
- *                   ends.  All are PREPARED: that is the commit
- *   DONE here       nobody is PREPARED any more: it is forgotten
+ *    PREPARED here   Commit if any shard is DONE or all are PREPARED. Abort if any shard
+ *                    has no record, because that shard will never prepare.
+ *    DONE here       Remove the record once no shard is PREPARED any more.
  *
- * Every shard does so for itself, once its own part is committed: a leader that was deposed may have one
- * that never will be, and would have the others commit theirs.  All questions of a sweep to one shard are
- * one request. */
+ * Each shard does this for itself, and only after its own record is committed. A deposed
+ * leader may have a record that will never commit, and must not make other shards commit
+ * theirs. Each sweep sends at most one request per shard. */
 #include "route/request_wait.h"
 #include "route/route.h"
 #include "txn/transact.h"
 
 enum {
-    ASKS_MAX = 4096,  /* in one request */
-    AGAIN_MS = 500,   /* about the same */
-    FORGET_MS = 1000, /* from DONE on */
-    LATE_MS = 1000,   /* beyond the time that a request has */
+    ASKS_MAX = 4096,  /* Maximum transactions per request. */
+    AGAIN_MS = 500,   /* Delay before asking about the same transaction again. */
+    FORGET_MS = 1000, /* Minimum age of a DONE record before its removal starts. */
+    /* A prepared transaction is in doubt this long after the request timeout. */
+    LATE_MS = 1000,
 };
 
-struct asks { /* to one shard */
+struct asks { /* The transactions in one status request to one shard. */
     struct group_id from, to;
     uint32_t n;
     struct txn_id ids[];
 };
 
-/* ---- what to ask ---- */
+/* ---- choosing transactions ---- */
 
-/* Its coordinator answers nobody any more. */
+/* Returns whether the transaction's coordinator has restarted or is unreachable. */
 static bool is_orphan(const struct server *s, const struct txn_id *id)
 {
     if (id->server.v == s->identity.server.v)
@@ -62,7 +64,7 @@ static uint64_t all_bits(const struct txn *txn)
                                            : (UINT64_C(1) << txn->n_groups) - 1;
 }
 
-/* ---- what was heard ---- */
+/* ---- handling replies ---- */
 
 static void settle_here(struct server *s, struct group_state *gs, const struct txn_id *id,
                         enum txn_end end)
@@ -105,7 +107,8 @@ static void forget(struct server *s, struct group_state *gs)
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
 
-/* Else it is an error, in words. */
+/* Returns whether the reply consists of `n` state bytes. Otherwise it is an error
+ * message. */
 static bool are_states(struct bytes reply, uint32_t n)
 {
     for (uint32_t i = 0; i < reply.len; i++)
@@ -127,7 +130,7 @@ static void asks_done(struct server *s, struct request *r,
     mem_free(s->mem, asks, sizeof *asks + asks->n * sizeof *asks->ids);
 }
 
-/* ---- asking ---- */
+/* ---- sending requests ---- */
 
 static void ask(struct server *s, struct group_state *gs, struct group_id to,
                 const struct txn_id *ids, uint32_t n)
@@ -160,7 +163,8 @@ static void ask(struct server *s, struct group_state *gs, struct group_id to,
     request_submit(s, r);
 }
 
-/* It was closed and dropped, and had nothing open then. */
+/* Returns whether the shard was dropped. A shard is dropped only when it has no open
+ * transactions. */
 static bool is_gone(const struct server *s, struct group_id group)
 {
     return group.v < s->meta.cluster.next_group && meta_shard(&s->meta, group) == NULL;
@@ -171,7 +175,8 @@ static bool is_missing(const struct txn_open *o, struct group_id group)
     return (bit_of(&o->txn, group) & ~o->heard) != 0;
 }
 
-/* Those of them that lack an answer of this shard, first. */
+/* Moves the transactions that lack a reply from `group` to the front of `ids`, and
+ * returns their number. */
 static uint32_t pick(const struct group_state *gs, struct group_id group,
                      struct txn_id *ids, uint32_t n)
 {
@@ -197,13 +202,15 @@ static void ask_about(struct server *s, struct group_state *gs, struct txn_id *i
     }
 }
 
-/* Our own word, and that of shards that are gone, need no question. */
+/* Records the states that are known without a request: this shard's own, and those of
+ * dropped shards. */
 static void hear_known(struct server *s, struct group_state *gs, const struct txn_id *id)
 {
     const struct txn_open *o = shard_open(gs->shard, id);
     const struct txn txn = o->txn;
 
-    heard(s, gs, id, gs->group, o->state); /* it may be the only one */
+    /* This alone may decide the outcome, if no other shard takes part. */
+    heard(s, gs, id, gs->group, o->state);
     for (uint32_t i = 0; i < txn.n_groups; i++)
         if (is_gone(s, txn.groups[i])) heard(s, gs, id, txn.groups[i], TXN_NOTHING);
 }
@@ -226,7 +233,7 @@ void doubt_sweep(struct server *s, struct group_state *gs)
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
 
-/* ---- for those who look in ---- */
+/* ---- statistics ---- */
 
 static void note_group(struct doubts *d, struct group_id group)
 {

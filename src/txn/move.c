@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Translates cross-shard RENAME, RENAMENX, COPY, MOVE and MSETNX into single-shard
+ * commands. */
 #include "txn/move.h"
 
 #include "base/text.h"
@@ -11,7 +13,8 @@ bool move_is(const struct command *c)
            c->id == COMMAND_RENAMENX || c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
 }
 
-/* Most keys that are to be new are: so it is taken for granted, and need not be asked before. */
+/* Returns whether the key is expected to exist. The first guess is that it does not,
+ * which is usually right and saves a round trip. */
 static bool is_taken(struct plan *p, struct bytes key)
 {
     const struct bytes reply = plan_ask(p, ":0\r\n", PLAN_ARGS(BYTES_OF("EXISTS"), key));
@@ -94,7 +97,8 @@ static void move(struct plan *p, enum command_id id, struct bytes key,
     p->database = from;
     if (moves && id != COMMAND_COPY) plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
 
-    /* Redis would have moved it, so the rest of an EXEC counts on that. */
+    /* Fail the whole transaction. Redis would have moved the value, and later commands of
+     * the EXEC may rely on that. */
     if (error_is_reply(ERROR_TXN_LARGE, dump)) p->failure = ERROR_TXN_LARGE;
     if (plan_tells_error(told, dump)) return;
     if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))

@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* move - commands that write in one shard what depends on another: RENAME, RENAMENX, COPY and MOVE from
- * one to the other, and MSETNX.  They are done by TXDUMP, EXISTS, DEL and RESTORE, and which of these there
- * are rests on what the first two reply (plan.h).
- *
- * Limits   TXN_BYTES_MAX for the value
- */
+/* Plans RENAME, RENAMENX, COPY, MOVE and MSETNX when their keys are in different shards.
+ * They are translated into TXDUMP, EXISTS, DEL, RESTORE and MSET. The writes depend on
+ * the replies of the reads (plan.h). A moved value may have at most TXN_BYTES_MAX
+ * bytes. */
 #pragma once
 
 #include "txn/plan.h"
 
-#define MOVE_BYTES_MAX "16777216" /* for TXDUMP */
+#define MOVE_BYTES_MAX "16777216" /* TXN_BYTES_MAX as a TXDUMP argument. */
 static_assert(TXN_BYTES_MAX == 16777216, "MOVE_BYTES_MAX must equal TXN_BYTES_MAX");
 
+/* Returns whether this file plans the command. */
 bool move_is(const struct command *command);
+/* Plans one of these commands. */
 plan_fn move_plan;
-/* Gives a key a value as DUMP has it, and a deadline as PEXPIRETIME replies it. */
+/* Adds a RESTORE of `key` to the plan. `value` is in DUMP format, and `until` is a
+ * PEXPIRETIME reply. */
 void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until);
 
 /* Returns the latest time at which a shard may evaluate its part of a transaction that began at `begun`.

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Divides a client's commands into one part per shard, and joins the shards' replies.
+ * plan.h explains how a plan depends on replies. */
 #include "txn/plan.h"
 
 #include "base/hash.h"
@@ -9,18 +11,19 @@
 #include "txn/streams.h"
 #include "txn/take.h"
 
-enum { REST_REQUIRED = 0x80 }; /* beside the number of its part */
+/* Flag in the part byte of an element of plan.rests, set by plan_require(). */
+enum { REST_REQUIRED = 0x80 };
 
-/* How a command's replies become one. */
+/* How the shards' replies are joined into the reply to one client command. */
 enum joining {
     JOIN_NOT = 0,
-    JOIN_ONE, /* there is just one */
+    JOIN_ONE, /* There is only one reply. */
     JOIN_OK,
     JOIN_SUM,
-    JOIN_LIST, /* arrays of one element each */
-    JOIN_TOLD, /* the plan has it, or it is the last one */
+    JOIN_LIST, /* Concatenate one-element arrays. */
+    JOIN_TOLD, /* Use the reply that the planner wrote, or else the last reply. */
     JOIN_STREAMS,
-    JOIN_COMPUTED, /* they are the values to run it on */
+    JOIN_COMPUTED, /* The replies are the values on which the command is run. */
 };
 
 struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
@@ -66,15 +69,17 @@ void plan_free(struct plan *p)
     mem_free(p->server->mem, p, sizeof *p);
 }
 
-/* ---- which shard ---- */
+/* ---- routing ---- */
 
-/* NULL: the plan has failed. */
+/* Returns the part for the key's shard, and adds that part if necessary. Returns NULL if
+ * the plan has failed. */
 static struct plan_part *part_of(struct plan *p, struct bytes key)
 {
     const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
     uint32_t i = 0;
 
-    if (shard == NULL) p->failure = ERROR_NOLEADER; /* the meta view is not here yet */
+    /* The cluster metadata has not arrived yet. */
+    if (shard == NULL) p->failure = ERROR_NOLEADER;
     if (key.len > KEY_MAX) p->failure = ERROR_KEY_LONG;
     if (p->failure != ERROR_NONE) return NULL;
     while (i < p->n_parts && p->parts[i].group.v != shard->group.v)
@@ -107,7 +112,8 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     part->n_commands++;
     buf_put_blob(&part->origins, bytes_of_str(c != p->origin ? p->origin->name : ""));
     buf_put_u8(&p->joins, (uint8_t)(part - p->parts));
-    /* A script that only reads may come upon other keys, which only a shard that prepares it refuses. */
+    /* Treat a read-only script as a write. It may access undeclared keys, and only
+     * PREPARE refuses that. */
     p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
     /* FENCE can refuse the whole transaction, and only PREPARE can report a refusal. */
     p->writes |= c->id == COMMAND_FENCE;
@@ -125,7 +131,8 @@ static void put_join(struct plan *p, enum joining how, uint32_t n)
     buf_put_u32(&p->joins, n);
 }
 
-/* One without keys goes with any other. */
+/* Returns the part for a single-shard command. A command without keys joins the first
+ * part. */
 static struct plan_part *part_of_all(struct plan *p, const struct command *c,
                                      const struct bytes *args, uint32_t n_args)
 {
@@ -145,7 +152,7 @@ static struct plan_part *put_args(struct plan *p, const struct bytes *args,
     return part;
 }
 
-/* Of the part's last command. */
+/* Makes the plan depend on `reply` as the reply to the part's last command. */
 static void put_rest(struct plan *p, struct plan_part *part, uint8_t flags,
                      struct bytes reply)
 {
@@ -224,7 +231,8 @@ static void plan_odd(struct plan *p, const struct plan_call *call, struct reply 
     reply_errorf(told, error_row(ERROR_ARITY)->text, call->command->name);
 }
 
-/* NOT: key by key it would not be the same. */
+/* Returns how to join the replies if the command is split key by key, or JOIN_NOT if
+ * splitting would change its meaning. */
 static enum joining join_of(const struct command *c)
 {
     switch ((int)c->id) {
@@ -289,7 +297,7 @@ static void plan_command(struct plan *p, const struct plan_call *call)
     }
 }
 
-/* The client's next one; its arguments lie in `room`. */
+/* Decodes the client's next command. The argument array is stored in `room`. */
 static struct plan_call next_call(struct forward *f, struct buf *room)
 {
     const uint32_t n = forward_peek_args(f);
@@ -311,8 +319,9 @@ enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
     return ERROR_NONE;
 }
 
-/* Tells what forbids it, and where its client has been.  EXEC has ended the client's watches, but in their
- * shards it is still in a session (client_ctx_in_session()). */
+/* Checks the plan's limits and sets the client's position in each part. EXEC has already
+ * cleared the client's watches, but the watched shards must still see the session's
+ * position (client_ctx_in_session()). */
 static enum error_code look_over(struct plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;
@@ -362,7 +371,7 @@ uint64_t plan_hash(const struct plan *p)
     return p->dedup.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
 }
 
-/* ---- replies that it rests on ---- */
+/* ---- replies that the plan depends on ---- */
 
 void plan_expects(const struct plan *p, uint32_t part, struct buf *out)
 {
@@ -408,9 +417,10 @@ bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
     return news;
 }
 
-/* ---- replies ---- */
+/* ---- joining replies ---- */
 
-/* An error among them is the answer to all: nothing else was to be done by then. */
+/* Joins the replies of a command that was split key by key. If any reply is an error,
+ * that error is the whole reply. */
 static bool join_keys(enum joining how, const struct bytes *replies, uint32_t n,
                       struct reply *out)
 {

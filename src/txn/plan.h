@@ -1,109 +1,136 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* plan - what each shard has to do of an EXEC, or of a command, whose keys lie in several.
+/* A plan divides an EXEC, or a single command whose keys are in several shards, into one
+ * part per shard.
  *
- *     struct plan *p = plan_new(s, asker, exec);
- *     what the client asks for into p->commands and p->watches
- *     enum error_code o = plan_make(p, asker);
- *     transact(s, asker, p);                                         transact.h
+ *      struct plan *p = plan_new(s, client, exec);
+ *      ... append the client's commands and watches to p->commands and p->watches
+ *      enum error_code error = plan_make(p, client);
+ *      transact(s, client, p);                             see transact.h
  *
- * A command whose keys lie apart is done key by key where that is the same (MGET, MSET, DEL ...), and
- * the replies are joined to the one that its client knows.
+ * Commands such as MGET, MSET and DEL are split key by key, and the shards' replies are
+ * joined into one reply.
  *
- * Others write in one shard what depends on another (move.h, take.h, compute.h), of which commands
- * before them may have written something.  Such a plan rests on replies to some of its own commands.
- * Each shard refuses its part if one of them is other than the plan takes it for; then the plan learns
- * what it was, and is made again.  So what is committed fits together, however it was found.
+ * Other commands write to one shard based on data in another (move.h, take.h, compute.h),
+ * which earlier commands of the EXEC may have changed. Such a plan "depends on" the
+ * replies to some of its own commands. It sends the expected replies along, and a shard
+ * refuses its part if a reply differs. The plan then learns the actual reply and is made
+ * again. A committed transaction is therefore always consistent, even if the first
+ * expectation was a guess.
  *
- * Limits   TXN_GROUPS_MAX shards, FORWARD_COMMANDS_MAX commands for each
- */
+ * A plan has at most TXN_GROUPS_MAX shards, each with fewer than FORWARD_COMMANDS_MAX
+ * commands. */
 #pragma once
 
 #include "route/request_txn.h"
 
-struct plan_part { /* of one shard */
+struct plan_part { /* The work of one shard. */
     struct group_id group;
     uint8_t database;
-    struct buf watches, commands; /* as they travel in struct forward */
+    struct buf watches, commands; /* Encoded as in struct forward. */
     uint32_t n_watches, n_commands;
-    struct buf keys; /* of the commands, as watches, while none of the plan writes */
+    /* The commands' keys, encoded as watches. Complete only if the plan is read-only. */
+    struct buf keys;
     uint32_t n_keys;
-    struct buf origins;             /* of struct shard_request */
-    struct shard_position position; /* what the client must see there */
-    bool unknown; /* nobody has asked yet for a reply that the plan rests on */
+    struct buf origins; /* The value for shard_request.origins. */
+    /* The log position that the shard must have reached for this client. */
+    struct shard_position position;
+    /* The plan depends on a reply of this shard that has not been fetched yet. */
+    bool unknown;
 };
 
 struct plan {
     struct server *server;
     uint8_t resp;
-    bool exec;                    /* answered by an array of replies */
-    const struct command *origin; /* the client's command that is being planned */
-    /* The client's own commands and watches, as they travel in struct forward. */
+    bool exec;                    /* The client gets an array of replies. */
+    const struct command *origin; /* The client command that is being planned. */
+    /* The client's commands and watches, encoded as in struct forward. */
     struct buf watches, commands;
     uint32_t n_watches, n_commands;
-    struct buf watched_in; /* u8 database of each watch */
-    uint64_t routed;       /* version of the meta view by which the watches were */
-    struct buf dedup;      /* id of CLIENT REQUEST; empty: none */
-    /* The earliest expiry time of a key or hash field that any try has moved; 0: none. */
+    struct buf watched_in; /* The database of each watch, as u8. */
+    /* Version of the cluster metadata with which the watches were routed. */
+    uint64_t routed;
+    struct buf dedup; /* Id from CLIENT REQUEST; empty if none. */
+    /* The earliest expiry time of a key or hash field that any attempt has moved; 0 if
+     * none. */
     struct wall first_expiry;
 
-    /* ---- made of these ---- */
-    enum error_code failure; /* why there can be no such transaction */
-    uint64_t made;           /* by this version of the meta view */
-    uint8_t database; /* of the key that is put next; in the end, behind all SELECTs */
+    /* ---- computed by plan_make() ---- */
+    /* The reason why the transaction cannot run, or ERROR_NONE. */
+    enum error_code failure;
+    uint64_t made; /* Version of the cluster metadata with which the plan was made. */
+    /* The database for the next planned key. At the end, the database after the last
+     * SELECT. */
+    uint8_t database;
     bool writes;
-    bool locks;   /* LOCK RENEW or RELEASE: their leases take no trial back */
-    bool unknown; /* so is a part: only such ones are asked, and none is prepared */
+    /* The plan has a LOCK command. That is refused, because a trial run cannot undo lease
+     * changes. */
+    bool locks;
+    /* Some part is `unknown`. The next attempt only fetches those parts' replies and
+     * prepares nothing. */
+    bool unknown;
     uint32_t n_parts;
     struct plan_part parts[TXN_GROUPS_MAX];
-    /* Replies that it rests on, in order: of each u8 part (and a bit if it is required), u32 its command there, the reply as a blob. */
+    /* The replies that the plan depends on, in order. Each is u8 part (with REST_REQUIRED
+     * for plan_require()), u32 command index in that part, and the reply as a blob. */
     struct buf rests;
-    struct cursor learned; /* those of the plan before, from the next one on */
-    /* Of each command: u8 how, u32 n, n * u8 the part that has its next reply, and for what the plan tells
-     * the reply as a blob. */
+    /* The previous plan's `rests` that have not been consumed yet. */
+    struct cursor learned;
+    /* How to build each client command's reply: u8 enum joining, u32 n, then n * u8
+     * naming the part that has each sub-reply. For JOIN_TOLD, the planned reply follows
+     * as a blob. */
     struct buf joins;
 };
 
+/* Returns an empty plan for a client's command or EXEC. */
 struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec);
+/* Frees a plan. */
 void plan_free(struct plan *p);
-/* NONE, or why there can be no such transaction. */
+/* Computes the parts from the client's commands and the replies learned so far. Returns
+ * ERROR_NONE, or the reason why the transaction cannot run. */
 MUST_USE enum error_code plan_make(struct plan *p, const struct client_ctx *c);
-/* One key more, without making the rest. */
+/* Adds one watched key to its shard's part without making the plan again. */
 MUST_USE enum error_code plan_watch(struct plan *p, const struct forward_watch *watch);
-/* Whether a command can be planned whose keys lie apart. */
+/* Returns whether the command can run with keys in several shards. */
 bool plan_splits(const struct command *command);
-/* Of the client's own commands; 0: they have no id. */
+/* Returns a hash of the client's commands for deduplication, or 0 if the request has no
+ * id. */
 uint64_t plan_hash(const struct plan *p);
-/* Replies that a part must give, as struct shard_request has them. */
+/* Appends the replies that a part must produce, in the format of
+ * shard_request.expects. */
 void plan_expects(const struct plan *p, uint32_t part, struct buf *out);
-/* A part's replies, one after the other.  True: the plan rests on others, and is to be made again. */
+/* Records a part's actual replies, given concatenated. Returns true if any differs from
+ * the expected reply; the plan must then be made again. */
 bool plan_learn(struct plan *p, uint32_t part, struct bytes replies);
-/* `replies` of the parts, each one after the other, become the one that the client gets.  False: they
- * are not what this plan asked for. */
+/* Builds the client's reply. `replies` has the concatenated replies of each part. Returns
+ * false if they do not match the plan's commands. */
 MUST_USE bool plan_join(const struct plan *p, const struct bytes *replies,
                         struct buf *out);
 
-/* ---- for move.c, take.c, streams.c and compute.c, while a plan is made ---- */
+/* ---- helpers for the planners in move.c, take.c, streams.c and compute.c ---- */
 
-struct plan_call { /* a command of the client */
+struct plan_call { /* One command of the client. */
     const struct command *command;
     const struct bytes *args;
     uint32_t n_args;
 };
-/* Puts the commands that stand for a call, and writes its reply.  If it writes none, the reply is that of
- * the last command.  It must ask (plan_ask()) as often each time that the plan is made. */
+/* A planner adds the single-shard commands that implement a client command, and writes
+ * the client's reply to `told`. If it writes none, the client gets the reply of the last
+ * added command. A planner must call plan_ask() the same number of times whenever the
+ * plan is made. */
 typedef void plan_fn(struct plan *p, const struct plan_call *call, struct reply *told);
 
 #define PLAN_ARGS(...)                                                                   \
     (const struct bytes[]){__VA_ARGS__},                                                 \
         sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes)
 
-/* A command of one key. */
+/* Adds a command to the part of its key's shard. */
 void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args);
-/* Likewise, and the whole transaction fails unless it replies OK. */
+/* Like plan_put(), but the whole transaction fails unless the command replies OK. */
 void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args);
-/* Likewise, and the plan rests on the reply: what it is taken for.  `first`: before anybody knows; empty: it
- * is to be asked for. */
+/* Like plan_put(), but makes the plan depend on the command's reply. Returns the expected
+ * reply, which is the last learned one or else the guess `first`. An empty `first` means
+ * that the reply must be fetched. */
 struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
                       uint32_t n_args);
-/* True: the reply is an error, and is told. */
+/* If `reply` is an error, copies it to `told` and returns true. */
 bool plan_tells_error(struct reply *told, struct bytes reply);

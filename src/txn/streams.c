@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Plans XREAD and XREADGROUP across shards as one read per stream. */
 #include "txn/streams.h"
 
 #include "store/workbench.h"
@@ -8,7 +9,8 @@ bool streams_is(const struct command *c)
     return c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP;
 }
 
-/* Where the option's value stands, the last time; 0: nowhere.  `keys`: the first of them. */
+/* Returns the argument index of the option's last value, or 0 if the option is absent.
+ * `keys` is the index of the first key. */
 static uint32_t value_of(const struct bytes *args, uint32_t keys, const char *option)
 {
     uint32_t found = 0;
@@ -21,7 +23,8 @@ static uint32_t value_of(const struct bytes *args, uint32_t keys, const char *op
     return found;
 }
 
-/* Of XREADGROUP, which has ">" where XREAD has "$". */
+/* Returns whether `id` is valid for XREADGROUP, which accepts the same ids as XREAD but
+ * with ">" instead of "$". */
 static bool is_id(const struct plan *p, struct bytes id)
 {
     if (bytes_equal(id, BYTES_OF(">"))) return true;
@@ -38,7 +41,8 @@ static bool is_id(const struct plan *p, struct bytes id)
     return good;
 }
 
-/* The first of the `n` streams that XREADGROUP will refuse; n: none. */
+/* Returns the index of the first of the `n` streams that XREADGROUP will refuse, or `n`
+ * if there is none. */
 static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t keys,
                               uint32_t n)
 {
@@ -56,7 +60,8 @@ static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t
     return first;
 }
 
-/* A stream that is refused is read alone, so that no other delivers what the error would hide. */
+/* If a stream will return an error, only that stream is read. Otherwise the other streams
+ * would deliver entries that the client never sees. */
 void streams_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     const uint32_t keys = command_next_key(call->command, 0, call->args, call->n_args);
@@ -66,7 +71,7 @@ void streams_plan(struct plan *p, const struct plan_call *call, struct reply *to
 
     (void)told;
     if (!p->exec && value_of(call->args, keys, "block") != 0)
-        p->failure = ERROR_CROSSSLOT; /* a transaction never waits */
+        p->failure = ERROR_CROSSSLOT; /* A cross-shard transaction cannot block. */
     memcpy(one, call->args, keys * sizeof *one);
     for (uint32_t i = 0; i < n; i++) {
         one[keys] = call->args[keys + i];
@@ -76,7 +81,8 @@ void streams_plan(struct plan *p, const struct plan_call *call, struct reply *to
     mem_free(p->server->mem, one, (keys + 2) * sizeof *one);
 }
 
-/* Name and entries; empty if the stream has no part in the reply. */
+/* Returns the stream's name and entries from a single-stream reply, or an empty string if
+ * the reply has none. */
 static struct bytes stream_of(struct bytes reply, uint8_t resp)
 {
     struct cursor in = cursor_of(reply);
@@ -90,7 +96,9 @@ void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out)
 {
     uint32_t found = 0;
 
-    for (uint32_t i = n; i-- > 0;) { /* the command's own error comes behind XPENDING's */
+    /* Search backwards, so that the command's own error takes precedence over that of
+     * XPENDING. */
+    for (uint32_t i = n; i-- > 0;) {
         if (plan_tells_error(out, replies[i])) return;
         found += stream_of(replies[i], out->version).len > 0;
     }

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* streams - XREAD and XREADGROUP of streams in several shards: each is read by itself, and the replies are
- * joined. */
+/* Plans XREAD and XREADGROUP on streams in several shards. Each stream is read
+ * separately, and the replies are joined. */
 #pragma once
 
 #include "txn/plan.h"
 
+/* Returns whether this file plans the command. */
 bool streams_is(const struct command *command);
-plan_fn streams_plan; /* it tells nothing */
+/* Plans one read per stream. It writes no reply; streams_reply() does that. */
+plan_fn streams_plan;
+/* Joins the `n` replies of the planned commands into the client's reply. */
 void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out);

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Translates cross-shard SMOVE, LMOVE and multi-key pops into single-shard commands. */
 #include "txn/take.h"
 
 #include "store/workbench.h"
 
-/* Each planner finds in `told` the reply for keys that are not there, and replaces it or not. */
+/* When a planner below is called, `told` holds the command's reply for absent keys. The
+ * planner replaces that reply if the source exists. */
 
 static void move_member(struct plan *p, const struct plan_call *call, struct reply *told)
 {
@@ -34,7 +36,8 @@ static void move_element(struct plan *p, const struct plan_call *call, struct re
     const struct bytes end = bytes_of_str(from_left ? "0" : "-1");
     const struct bytes found = plan_ask(p, "",
                                         PLAN_ARGS(BYTES_OF("LINDEX"), source, end));
-    /* An empty range is the same for all lists, and for none. */
+    /* An empty LRANGE checks only the type: it gives the same reply for every list and
+     * for an absent key. */
     const struct bytes takes = plan_ask(
         p, "*0\r\n", PLAN_ARGS(BYTES_OF("LRANGE"), target, BYTES_OF("1"), BYTES_OF("0")));
     struct cursor in = cursor_of(found);
@@ -47,10 +50,10 @@ static void move_element(struct plan *p, const struct plan_call *call, struct re
     plan_put(p, PLAN_ARGS(bytes_of_str(from_left ? "LPOP" : "RPOP"), source));
 }
 
-/* The command itself, on the first of its keys that is there. */
+/* Plans the pop command itself, on only the first of its keys that exists. */
 static void pop_first(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    enum { ARGS_MAX = 7 }; /* name, timeout, numkeys, key, side, COUNT count */
+    enum { ARGS_MAX = 7 }; /* Name, timeout, numkeys, key, side, COUNT and count. */
     const struct command *c = call->command;
     const uint32_t first = command_next_key(c, 0, call->args, call->n_args);
     uint32_t chosen = 0, last = 0, n = 0;
@@ -96,7 +99,8 @@ bool take_is(const struct command *c)
     return planner_of(c) != NULL;
 }
 
-/* A run on no keys finds all that is wrong with the arguments, in the command's own words. */
+/* The command first runs on an empty workbench. That reports any invalid argument with
+ * the command's own error text. */
 void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     struct workbench *w = workbench_new(p->server->mem, p->server->wall);
@@ -105,7 +109,7 @@ void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
     workbench_free(w);
     if (told->out->at[0] == '-') return;
     if ((call->command->flags & CF_BLOCKING) && !p->exec)
-        p->failure = ERROR_CROSSSLOT; /* a transaction never waits */
+        p->failure = ERROR_CROSSSLOT; /* A cross-shard transaction cannot block. */
     else
         planner_of(call->command)(p, call, told);
 }

@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* take - commands that take elements from one of their keys, which lie in several shards: SMOVE, LMOVE,
- * RPOPLPUSH, LMPOP, ZMPOP, and in MULTI those that would wait elsewhere.
- *   The plan rests (plan.h) on the element and on types alone.  So the size of a
- * collection costs nothing, and writes elsewhere in it are no conflict.
- */
+/* Plans commands that take elements from one of several keys in different shards: SMOVE,
+ * LMOVE, RPOPLPUSH, LMPOP, ZMPOP, and the blocking pops inside MULTI.
+ *
+ * The plan depends only on the moved element and on the keys' existence and types
+ * (plan.h). So the size of a collection does not matter, and writes to its other elements
+ * do not conflict. */
 #pragma once
 
 #include "txn/plan.h"
 
+/* Returns whether this file plans the command. */
 bool take_is(const struct command *command);
+/* Plans one of these commands. */
 plan_fn take_plan;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Coordinates cross-shard transactions: it sends each attempt to the shards, collects the
+ * votes, retries and replies. transact.h describes the protocol. */
 #include "txn/transact.h"
 
 #include <stdio.h>
@@ -12,12 +14,12 @@
 
 enum { READS_MAX = 2, PAUSE_MS = 1, DOUBLED_MAX = 6, OUT_OF_ORDER_MS = 30 };
 
-/* ---- calls to the parts, which may outlast who made them ---- */
+/* ---- rounds: the requests of one attempt, which may outlive the transaction ---- */
 
 struct call {
     bool sent;
-    struct request *request; /* under way */
-    struct term term;        /* PREPARE: the one that it names */
+    struct request *request; /* The request in flight, or NULL. */
+    struct term term;        /* The leader term that the PREPARE names. */
     enum error_code outcome;
     struct buf reply;
     struct shard_position position;
@@ -27,11 +29,16 @@ struct round {
     struct task *task;
     struct txn txn;
     enum forward_kind kind;
-    bool left;        /* by its transaction: it goes with the last reply */
-    enum txn_end end; /* ... and who says yes yet is told so; COMMITS: nobody is */
+    /* The transaction has abandoned this round, which is freed after the last reply. */
+    bool left;
+    /* The decision to send to shards that vote yes late. TXN_COMMITS means that nothing
+     * is sent. */
+    enum txn_end end;
     uint32_t n_out;
-    struct group_id first; /* asked before the others, which are fitted to it; 0: none */
-    bool fitted;           /* the plan, to its replies */
+    /* The shard that is asked first, so that the other parts can be adapted to its
+     * replies; 0 if none. */
+    struct group_id first;
+    bool fitted; /* The plan has been adapted to the replies of `first`. */
     struct instant begun;
     struct call of[];
 };
@@ -70,7 +77,7 @@ static bool said_yes(const struct call *c)
            c->reply.at[0] == TXN_YES;
 }
 
-/* Its part of a request that was carried out before. */
+/* Returns whether the shard had already executed this request id. */
 static bool said_known(const struct call *c)
 {
     return c->outcome == ERROR_NONE && c->reply.len > 0 && c->reply.at[0] == TXN_KNOWN;
@@ -86,7 +93,8 @@ static bool is_uncertain(const struct call *c)
            error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 }
 
-/* X2.  One that was silent may have prepared it all the same. */
+/* Sends an abandoned round's decision to one shard. A shard whose vote is uncertain may
+ * have prepared, so it gets TXN_LEFT (X2 in transact.h). */
 static void send_decision(struct server *s, const struct round *c,
                           const struct call *call)
 {
@@ -123,7 +131,8 @@ static void call_done(struct server *s, struct request *r,
     if (c->n_out == 0) round_free(s, c);
 }
 
-/* Nobody looks at the replies any more. */
+/* Detaches a round from its transaction and sends the decision `end` to the shards. Later
+ * replies are handled without the transaction. */
 static void round_leave(struct server *s, struct round *c, enum txn_end end)
 {
     c->left = true;
@@ -133,21 +142,26 @@ static void round_leave(struct server *s, struct round *c, enum txn_end end)
     if (c->n_out == 0) round_free(s, c);
 }
 
-/* ---- a transaction ---- */
+/* ---- starting an attempt ---- */
 
 struct transaction {
-    struct task task; /* first */
+    struct task task; /* Must be the first member. */
     struct plan *plan;
-    struct round *round;      /* of this try; NULL: it has not begun */
-    bool in_turn;             /* it asks one after the other, and waits for claims */
-    struct group_state *busy; /* where it was refused for claims; or NULL */
-    struct group_id restless; /* from which the plan has learned last; or 0 */
-    uint32_t reads;           /* tries without claims */
-    uint32_t doubled;         /* how often the pause before the next try was */
-    enum error_code last;     /* why the last try came to nothing */
+    struct round *round; /* The current attempt; NULL between attempts. */
+    bool in_turn;        /* Ask the shards one at a time, and wait for claims. */
+    /* The shard that first refused because of claims, or NULL. */
+    struct group_state *busy;
+    /* The last shard that returned an unexpected reply, or 0. */
+    struct group_id restless;
+    uint32_t reads;       /* Number of failed read attempts without claims. */
+    uint32_t doubled;     /* Number of times that the retry delay has doubled. */
+    enum error_code last; /* The reason why the last attempt failed. */
     struct instant begins, ends;
-    struct wall wall; /* when it began: times to live are the same in each try */
-    bool unstable; /* a reply that the plan rests on has differed from the expected one */
+    /* Start time of the transaction, so that each attempt computes the same expiry
+     * times. */
+    struct wall wall;
+    /* A reply that the plan depends on has differed from the expected one. */
+    bool unstable;
 };
 
 static struct transaction *transaction_of(struct task *t)
@@ -160,7 +174,8 @@ static uint64_t ms_left(const struct server *s, const struct transaction *x)
     return x->ends.ns > s->now.ns ? (x->ends.ns - s->now.ns) / MS_NS : 0;
 }
 
-/* Against the order of groups two may wait for each other: then this one soon gives way. */
+/* Returns how long a PREPARE may wait for claims in this shard. A shard that is asked out
+ * of group id order could deadlock, so that wait is short. */
 static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x,
                               uint32_t group)
 {
@@ -173,7 +188,8 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     const struct plan_part *part = &x->plan->parts[i];
 
     buf_put(&r->body, part->watches.at, part->watches.len);
-    if (r->kind == FORWARD_EXEC) { /* the keys, as the look before found them */
+    /* Watch each key with the change index that the first read (LOOK) returned. */
+    if (r->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
         struct forward f = {.n_watches = part->n_keys, .watches = keys};
         struct cursor changes = cursor_of(buf_bytes(&x->round->of[i].reply));
@@ -182,7 +198,7 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
             struct forward_watch w;
             forward_next_watch(&f, &w);
             const bool there = get_u64(&changes, &w.change.v);
-            check(there); /* by look_done() */
+            check(there); /* look_done() has checked the length. */
             forward_put_watch(&r->body, &w);
         }
     }
@@ -256,7 +272,8 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     r->by_sha = true;
     r->routed = x->plan->made;
     r->read = READ_LINEARIZABLE;
-    /* Of what was looked at: an index tells an entry as long as its log goes on. */
+    /* The second read passes the first read's position, because its change indexes are
+     * valid only in the same log history. */
     r->position = c->kind == FORWARD_EXEC ? c->of[i].position : part->position;
     c->of[i].request = r;
     c->of[i].sent = true;
@@ -264,7 +281,8 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     request_submit(s, r);
 }
 
-/* X1.  False: a leader is not known. */
+/* Records the current leader term of each shard (X1 in transact.h). Returns false if a
+ * leader is unknown. */
 static bool know_terms(struct server *s, struct transaction *x, struct round *c)
 {
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
@@ -276,7 +294,8 @@ static bool know_terms(struct server *s, struct transaction *x, struct round *c)
     return true;
 }
 
-/* In the order of groups, which is the same for all transactions.  NULL: each was asked. */
+/* Returns the next shard's call, or NULL if all were sent. The shard `first` comes first,
+ * and the rest follow in group id order. */
 static const struct call *next_call(const struct round *c)
 {
     const struct call *next = NULL;
@@ -296,7 +315,8 @@ static void ask_next(struct server *s, struct transaction *x)
     ask(s, x, (uint32_t)(next_call(x->round) - x->round->of));
 }
 
-/* The shard that the plan has to learn from, or has learned from last; 0: none. */
+/* Returns the shard to ask first: one whose reply is still unknown, or else the last one
+ * that returned an unexpected reply. Returns 0 if there is none. */
 static struct group_id first_group(const struct transaction *x)
 {
     const struct plan *p = x->plan;
@@ -326,12 +346,12 @@ static void begin(struct server *s, struct transaction *x)
     if (x->in_turn) ask_next(s, x);
 }
 
-/* ---- what the parts have said ---- */
+/* ---- evaluating the votes ---- */
 
 enum verdict {
-    VERDICT_OPEN = 0, /* not all have answered */
+    VERDICT_OPEN = 0, /* Some shards have not replied yet. */
     VERDICT_YES,
-    VERDICT_NO, /* a vote other than yes, or an error: `call` has it */
+    VERDICT_NO, /* A shard voted no or returned an error. */
     VERDICT_UNCERTAIN,
 };
 
@@ -346,7 +366,8 @@ static bool is_good(const struct round *c, const struct call *call)
     return reply->len > TXN_LOOK_HEAD && reply->at[0] == TXN_YES;
 }
 
-/* X2: a refusal counts more than silence. */
+/* Returns the verdict of a round, and for VERDICT_NO sets `no` to the refusing call. A
+ * refusal takes precedence over an uncertain vote (X2 in transact.h). */
 static enum verdict look(const struct round *c, const struct call **no)
 {
     bool silent = false;
@@ -370,13 +391,13 @@ static void note_positions(const struct transaction *x)
         client_ctx_note(client_ctx, c->txn.groups[i], c->of[i].position, x->plan->writes);
 }
 
-/* Bytes of the reply to LOOK before what an EXEC replies. */
+/* Returns the size of the header that precedes the array of replies in a LOOK reply. */
 static size_t look_head(const struct transaction *x, uint32_t i)
 {
     return TXN_LOOK_HEAD + x->plan->parts[i].n_keys * sizeof(uint64_t);
 }
 
-/* Behind the vote, or behind the head of what an EXEC replies. */
+/* Returns a shard's concatenated command replies, without the vote or any headers. */
 static struct bytes replies_of(const struct transaction *x, uint32_t i)
 {
     const enum forward_kind kind = x->round->kind;
@@ -390,7 +411,8 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
     return (struct bytes){in.at, cursor_left(&in)};
 }
 
-/* The plan has learned something. */
+/* Aborts the attempt and makes the plan again with the newly learned replies. Returns
+ * true if the transaction has failed. */
 static bool replan(struct server *s, struct transaction *x)
 {
     const struct client_ctx *client_ctx = x->task.answer->client_ctx;
@@ -404,7 +426,8 @@ static bool replan(struct server *s, struct transaction *x)
     return o != ERROR_NONE && task_fail(&x->task, o);
 }
 
-/* Some shards have forgotten the request, which was carried out: there is no answer any more. */
+/* Returns whether only some shards still remember the request id. The request was then
+ * executed, but its reply can no longer be rebuilt. */
 static bool is_known_in_part(const struct round *c)
 {
     uint32_t known = 0;
@@ -414,7 +437,8 @@ static bool is_known_in_part(const struct round *c)
     return known > 0 && known < c->txn.n_groups;
 }
 
-/* The client's own; a request that was known had sent them. */
+/* Sends the messages of the client's PUBLISH commands. A retry of an executed request
+ * sends nothing, because the first execution did. */
 static void publish(struct server *s, const struct transaction *x)
 {
     struct forward f = {.n_commands = x->plan->n_commands,
@@ -455,7 +479,9 @@ static bool answer(struct server *s, struct transaction *x)
     }
     if (news) return replan(s, x);
     const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
-    check(joined); /* our own reply, from a server that knows this kind of request */
+    /* The replies come from sennit servers that support this request, so they must match
+     * the plan. */
+    check(joined);
     note_positions(x);
     if (x->task.answer->client_ctx != NULL)
         x->task.answer->client_ctx->database = x->plan->database;
@@ -468,7 +494,7 @@ static bool answer(struct server *s, struct transaction *x)
     return true;
 }
 
-/* ---- no ---- */
+/* ---- handling refusals ---- */
 
 static bool retry(struct server *s, struct transaction *x, enum error_code why)
 {
@@ -510,7 +536,8 @@ static bool is_transient(const struct call *no)
     return false;
 }
 
-/* As long as this one waits there, others that come would hardly have more luck. */
+/* Switches to waiting for claims in order. While this transaction runs, this server's new
+ * transactions on that shard do the same, because they would probably be refused too. */
 static void note_busy(struct server *s, struct transaction *x, struct group_id group)
 {
     x->in_turn = true;
@@ -534,7 +561,7 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
                        reply.len > 0;
 
     if (x->round->kind == FORWARD_EXEC && reply.len > 0 && reply.at[0] != '-') {
-        x->reads++; /* a key has changed since the look */
+        x->reads++; /* A key has changed since the first read. */
         return retry(s, x, ERROR_TXNABORT);
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
@@ -553,7 +580,8 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
         if (!waited) begin(s, x);
         return false;
     }
-    const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0; /* then the error */
+    /* After TXN_REFUSED, the error follows the vote byte. */
+    const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0;
     if (from == 0 && is_transient(no))
         return retry(s, x, no->outcome != ERROR_NONE ? no->outcome : ERROR_TXNABORT);
     if (no->outcome != ERROR_NONE) return end(s, x, no->outcome);
@@ -563,11 +591,13 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     return true;
 }
 
-/* ---- steps ---- */
+/* ---- the task's steps ---- */
 
-/* All keys were looked at.  If none has changed since the first was asked for, the values were all there at
- * that moment.  That is told by clocks of several servers, which run alike, and twice the time is asked
- * for.  Else the keys are read again, if they are still so: then the values were there in between. */
+/* Handles the replies to the first read (LOOK). If no key has changed since the read
+ * began, all values existed together at that moment. This compares durations on different
+ * servers' clocks, so it requires twice the elapsed time as a margin. Otherwise the keys
+ * are read again under watches, which proves that the values existed together between the
+ * two reads. */
 static bool look_done(struct server *s, struct transaction *x)
 {
     struct round *c = x->round;
@@ -575,7 +605,8 @@ static bool look_done(struct server *s, struct transaction *x)
 
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
         const struct buf *reply = &c->of[i].reply;
-        check(reply->len > look_head(x, i)); /* our own, from a server that knows LOOK */
+        /* A server that supports LOOK always sends this header. */
+        check(reply->len > look_head(x, i));
         unchanged = unchanged && load_u64le(reply->at + 1) / 2 >= s->now.ns - c->begun.ns;
     }
     if (unchanged || s->config.mutant == MUTANT_txn_once_read) return answer(s, x);
@@ -585,8 +616,9 @@ static bool look_done(struct server *s, struct transaction *x)
     return false;
 }
 
-/* The first shard is prepared, and no other was asked.  False: by its replies the plan has other shards,
- * or other commands for this one. */
+/* Adapts the plan to the replies of the first shard, which is prepared while no other
+ * shard has been asked. Returns false if the new plan has different shards, or different
+ * commands for the first shard. */
 static bool fit_to_first(struct transaction *x)
 {
     struct round *c = x->round;
@@ -608,13 +640,15 @@ static bool fit_to_first(struct transaction *x)
     return hash64(buf_bytes(&p->parts[first].commands)) == prepared;
 }
 
-/* Requests that its client sent before go first: they may be about the same keys. */
+/* Returns whether the client has earlier unfinished requests. They must run first,
+ * because they may use the same keys. */
 static bool has_earlier(const struct pending_reply *own)
 {
     const struct pending_reply *a = own->client_ctx != NULL ? own->client_ctx->answers
                                                             : own;
 
-    /* An EXEC that runs in steps keeps its own answer open before that of each step. */
+    /* Skip the pending reply of an EXEC that runs in steps; it stays open in front of
+     * each step's reply. */
     while (a != own && (a->state == PENDING_REPLY_READY || a->command == own->command))
         a = a->next;
     return a != own;
@@ -626,11 +660,14 @@ static bool step(struct server *s, struct task *t)
     const struct call *no = NULL;
 
     if (x->round == NULL) {
-        /* The positions may be those of another shard's log. */
+        /* The keyspaces have changed, so the watches' positions may belong to another
+         * shard's log. Treat the watched keys as changed. */
         if (x->plan->n_watches > 0 && x->plan->routed < s->meta.version_keyspaces)
             return is_changed(s, x);
         const bool alone = t->answer->client_ctx ==
-                           NULL; /* nobody waits for another try */
+                           /* The client has disconnected, so do not start another
+                            * attempt. */
+                           NULL;
         if (alone || s->now.ns >= x->ends.ns) return task_fail(t, x->last);
         const enum error_code o = x->plan->made < s->meta.version_keyspaces
                                       ? plan_make(x->plan, t->answer->client_ctx)
@@ -643,8 +680,10 @@ static bool step(struct server *s, struct task *t)
         if (x->round == NULL) return false;
     }
     struct round *c = x->round;
-    const bool bug = s->config.mutant == MUTANT_txn_silence_aborts; /* the simulator's */
-    /* All that is unknown is learned in one round. */
+    /* A deliberate bug for the simulator. */
+    const bool bug = s->config.mutant == MUTANT_txn_silence_aborts;
+    /* While fetching unknown replies, wait for all shards, so that one round is
+     * enough. */
     switch (x->plan->unknown && c->n_out > 0 ? VERDICT_OPEN : look(c, &no)) {
     case VERDICT_YES: return c->kind == FORWARD_LOOK ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);
@@ -675,7 +714,8 @@ static void transaction_end(struct server *s, struct task *t)
 
 static const struct task_kind transaction_kind = {
     .size = sizeof(struct transaction),
-    .outlives = true, /* shards would wait for the outcome */
+    /* Continue after the client disconnects, because the shards wait for the decision. */
+    .outlives = true,
     .step = step,
     .end = transaction_end,
 };
@@ -693,9 +733,10 @@ void transact(struct server *s, struct client_ctx *c, struct plan *plan)
     task_start(s, &x->task);
 }
 
-/* ---- its end ---- */
+/* ---- sending the decision ---- */
 
-/* If it comes to nothing, the shards ask one another. */
+/* If the message is lost, the shards resolve the transaction among themselves
+ * (in_doubt.c). */
 void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
                 enum txn_end end)
 {
@@ -709,7 +750,9 @@ void txn_settle(struct server *s, struct group_id group, const struct txn_id *id
     forward_put_command(&r->body, (struct bytes[]){buf_bytes(&txn), {&digit, 1}}, 2);
     buf_free(&txn);
     r->origin = FROM_SERVER;
-    r->reads_only = true; /* it may be said twice, and is if a way is lost */
+    /* The request is idempotent, so it may be resent like a read after a lost
+     * connection. */
+    r->reads_only = true;
     r->read = READ_LINEARIZABLE;
     request_submit(s, r);
 }

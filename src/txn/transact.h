@@ -1,47 +1,53 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* transact - transactions over several shards, at the server that the client is connected to.
+/* The coordinator of cross-shard transactions, which runs on the client's server. It
+ * executes a plan (plan.h) by two-phase commit. A "claim" is a transaction's lock on a
+ * key (shard/txn/txn.h).
  *
- *     transact(s, asker, plan);                  answers when it is decided; plan.h
- *     doubt_sweep(s, slot);                      each sweep, for what nobody settles: in_doubt.c
+ * Each shard votes once per attempt, in reply to PREPARE. If all vote yes, the
+ * transaction is committed, and the client's reply is sent together with the decision. If
+ * any votes no, the attempt is aborted. The first attempt asks all shards concurrently
+ * and does not wait for claims. Later attempts ask the shards one at a time in group id
+ * order and do wait; the fixed order prevents deadlocks. The first attempt also works
+ * that way if this server already has transactions waiting for one of the shards.
  *
- * Each shard votes once on a try (PREPARE).  All said yes: it is committed, and the client is answered
- * while the shards are told.  One said no: it never will be, and those that said yes are told.  The first
- * try asks all shards at once and waits for nobody's claims; the next ones ask one after the other, in
- * the order of groups, and wait, so that no two transactions wait for each other.  So does the first one
- * where others of this server wait already.
+ * A plan may depend on a reply that keeps changing, such as the head of a queue. After
+ * such a conflict, that shard is prepared first and may return any reply. Its claims then
+ * keep the value stable while the other parts are planned again. This breaks the group id
+ * order, so the attempt waits only briefly in shards with lower ids.
  *
- * A plan may rest on a reply that others keep changing, such as the head of a queue.  So after a conflict
- * that shard is asked first and may reply anything; its claims then hold the value while the other parts are
- * made to fit.  This is against the order of groups, so the try waits only briefly for those before it.
+ * A read-only transaction normally claims nothing. Each leader returns the values and how
+ * long they have been unchanged. If that is longer than the whole read took, all values
+ * existed together when the read began. Otherwise the keys are read again. If they are
+ * still unchanged, all values existed together between the two reads.
  *
- * Reads alone claim nothing.  Each leader tells the values, and for how long at least they have been so: if
- * that is longer than it all took, they were so at the instant when the first was asked.  Else they are read
- * once more if they are as they were, and so they were at one instant in between.
- *
- * X1  a PREPARE names a term that was known before the first one of its try was sent, and goes out once
- * X2  a shard is told to end a try only if another one has refused it, or is never asked.  One that stays silent may have
- *     said yes: then the client hears UNCERTAIN, and the shards settle it among themselves, which they
- *     are told to
- */
+ *  X1  A PREPARE is sent only once. It names a leader term that was known before the
+ *      attempt's first PREPARE was sent.
+ *  X2  A shard is told to abort only if another shard has refused or is never asked. A
+ *      shard that does not reply may have voted yes. In that case the client gets
+ *      UNCERTAIN, and the shards are told to resolve the outcome among themselves. */
 #pragma once
 
 #include "txn/plan.h"
 
-void transact(struct server *s, struct client_ctx *c,
-              struct plan *plan); /* takes the plan */
+/* Runs the plan and replies to the client once the outcome is known. Takes ownership of
+ * `plan`. */
+void transact(struct server *s, struct client_ctx *c, struct plan *plan);
+/* Resolves the in-doubt transactions of a shard that this server leads, and removes
+ * finished ones (in_doubt.c). Call this periodically. */
 void doubt_sweep(struct server *s, struct group_state *gs);
 
-/* Of the shards that this server leads. */
+/* Statistics on prepared transactions in the shards that this server leads. */
 struct doubts {
-    uint32_t prepared; /* transactions whose keys are claimed */
-    uint32_t
-        late; /* those of them that are so for longer than a shard without trouble needs */
+    uint32_t prepared; /* Transactions that hold claims. */
+    uint32_t late;     /* Those that have been prepared for a second or more. */
     uint32_t n_groups;
-    struct group_id groups[8]; /* shards whose word they lack, or some of them */
+    /* Up to 8 of the shards whose replies the late transactions lack. */
+    struct group_id groups[8];
 };
+/* Returns the current statistics on prepared transactions. */
 struct doubts doubts_look(const struct server *s);
 
-/* ---- between the files of this folder ---- */
-/* Tells a shard how a transaction has ended. */
+/* ---- internal to src/txn ---- */
+/* Sends a transaction's outcome to a shard. */
 void txn_settle(struct server *s, struct group_id group, const struct txn_id *id,
                 enum txn_end end);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The life cycle of a site (one server's replica of a MODE multi shard) and its
+ * connection to the replication core. This file also handles client positions and removes
+ * the tombstones of string keys. */
 #include "shard/multi/site.h"
 
 #include "base/hash.h"
@@ -7,11 +10,11 @@ enum {
     SAVED_FORMAT = 1,
     FORGET_PER_ENTRY = 128,
     FORGET_STEPS = 512,
-    TIME_KNOWN_MS = 100,      /* looked at again so soon */
-    BACK_BYTES_MAX = 4 << 20, /* of entries read back at once */
+    TIME_KNOWN_MS = 100,      /* Polling interval while the wall-clock time is unknown. */
+    BACK_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
 };
 
-/* ---- life ---- */
+/* ---- creation, saving and configuration ---- */
 
 static enum causal_at entry_at(void *ctx, struct log_index index,
                                struct causal_entry *out);
@@ -38,7 +41,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->conflict = lww ? CONFLICT_LWW : CONFLICT_SIBLINGS;
     s->view.many = &site_many;
     site->causal = site_core(s, saved, base);
-    check(site->causal != NULL); /* we wrote it */
+    check(site->causal != NULL); /* This server saved the data, so it must decode. */
     site->cell = cell_new(mem, lww);
     site->element = cell_new(mem, false);
     site->grew = vector_new(mem);
@@ -102,8 +105,8 @@ void site_free(struct shard *s)
     s->site = NULL;
 }
 
-/* Behind the membership of a checkpoint: u8 format, u8 (1: lww, 2: ready), what causal_save()
- * gave. */
+/* The data follows the membership in a checkpoint: u8 format, u8 flags (1 for
+ * last-writer-wins, 2 for ready), then the output of causal_save(). */
 void site_put_saved(const struct shard *s, struct causal *c, struct buf *out)
 {
     buf_put_u8(out, SAVED_FORMAT);
@@ -113,7 +116,8 @@ void site_put_saved(const struct shard *s, struct causal *c, struct buf *out)
 
 void site_save(struct shard *s, struct buf *out)
 {
-    causal_durable(s->site->causal, s->applied); /* the state is as of there */
+    /* The checkpoint covers the log up to `applied`. */
+    causal_durable(s->site->causal, s->applied);
     site_put_saved(s, s->site->causal, out);
 }
 
@@ -134,7 +138,7 @@ struct cells *site_cells(struct shard *s, const struct store_base *base)
     struct causal *core = site_core(s, site_saved(base->extra), base->index);
     struct buf vector = buf_new(s->config.mem);
 
-    check(core != NULL); /* we wrote it */
+    check(core != NULL); /* This server saved the data, so it must decode. */
     struct cells *cells = cells_new(s->config.mem, s->site->lww, causal_writers(core));
     vector_encode(&vector, causal_vector(core));
     cells->position = hash64(buf_bytes(&vector));
@@ -143,8 +147,8 @@ struct cells *site_cells(struct shard *s, const struct store_base *base)
     return cells;
 }
 
-/* Parts of keys that will be over are in the digest up to the end of this minute, since others have
- * not forgotten them by then. */
+/* The digest treats expiry as of the end of the current minute. Sites remove expired data
+ * at different times, and a common cutoff keeps their digests comparable. */
 struct kv_job *site_digest(struct shard *s)
 {
     const struct store_base base = store_base(s->store);
@@ -207,7 +211,8 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
     site->n_ids = n;
     check(n <= CAUSAL_SITES_MAX);
     memcpy(site->ids, ids, n * sizeof *ids);
-    causal_members(site->causal, version + 1, ids, n, site->ready); /* 0: none yet */
+    /* Add 1, because the core uses version 0 for "no list yet". */
+    causal_members(site->causal, version + 1, ids, n, site->ready);
 }
 
 static bool site_of(const struct shard *s, struct server_id id, struct causal_site *out)
@@ -221,7 +226,8 @@ bool shard_has_all_of(const struct shard *s, struct server_id leaver)
 {
     struct causal_site site;
 
-    if (s->site == NULL) return true; /* nobody has a write alone */
+    /* In MODE paxos no acknowledged write exists on only one server. */
+    if (s->site == NULL) return true;
     return site_of(s, leaver, &site) && site.follows && site.to_come == 0;
 }
 
@@ -237,14 +243,15 @@ bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint3
     return true;
 }
 
-/* ---- the log, for the core ---- */
+/* ---- log access for the replication core ---- */
 
 void site_log_ends(struct shard *s)
 {
     causal_log_begins(s->site->causal, (struct log_index){s->applied.v + 1});
 }
 
-/* Entries that were read back from the disk stay until the next part is. */
+/* Gets an entry from the last WAL read. Those entries stay in memory until the next
+ * read. */
 static bool read_back(const struct site *site, struct log_index index,
                       struct raft_entry *out)
 {
@@ -288,7 +295,8 @@ bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out)
 
 void site_load_log(struct shard *s, struct log_index from, struct shard_out *out)
 {
-    if (s->site->loading) return; /* then it is asked for again */
+    /* A read is in progress. The caller asks again later. */
+    if (s->site->loading) return;
     s->site->loading = out->load_wanted = true;
     out->load = (struct raft_load){from, raft_last(s->raft), BACK_BYTES_MAX};
 }
@@ -308,23 +316,25 @@ static enum causal_at entry_at(void *ctx, struct log_index index,
     return CAUSAL_THERE;
 }
 
-/* ---- positions of clients ---- */
+/* ---- client positions ---- */
 
-/* A change that WATCH found is known again only by the site that told it, in the same life. */
+/* Log indexes are local, so an index from WATCH is meaningful only at the same site and
+ * in the same incarnation. */
 struct log_index site_change(const struct shard *s, struct log_index change)
 {
     enum { INDEX_BITS = 44, INCARNATION_BITS = 18 };
     const uint64_t incarnation = s->config.causal.start &
                                  ((UINT64_C(1) << INCARNATION_BITS) - 1);
 
-    /* The bit above tells it from the end of an error, and from SHARD_CHANGE_ABSENT. */
+    /* The extra high bit distinguishes the value from the last bytes of an error reply
+     * and from SHARD_CHANGE_ABSENT. */
     return (struct log_index){UINT64_C(1) << (INDEX_BITS + INCARNATION_BITS) |
                               incarnation << INDEX_BITS | change.v};
 }
 
-/* A log is of one site; what a client has been told others can tell by a dot.  Its writer stands for
- * the term, its number for the index.  That of the last own write is behind all that the site had
- * seen by then. */
+/* Other sites cannot interpret this site's log indexes, so a position is a dot. The
+ * writer is stored as the term and the sequence number as the index. A site that has this
+ * dot also has everything that the writer had seen before. */
 struct shard_position site_position(const struct shard *s)
 {
     const uint64_t writer = causal_last(s->site->causal).writer;
@@ -333,7 +343,8 @@ struct shard_position site_position(const struct shard *s)
     return (struct shard_position){{vector_of(durable, writer)}, {writer}, true};
 }
 
-/* An entry of nothing stands for all that was seen since the last one, which may not be durable yet. */
+/* If the site has received writes since its own last entry, it logs an empty entry whose
+ * dot covers them. That entry may not be durable yet. */
 struct shard_position shard_session(struct shard *s)
 {
     struct shard_reply_condition condition;
@@ -369,15 +380,16 @@ bool shard_told(struct shard *s, struct log_index index)
     if (s->site == NULL) return true;
     while (index.v > 0 && site_entry(s, index, &e) && meta.len == 0) {
         (void)entry_effects(e.payload, &meta);
-        index.v--; /* one without a stamp goes with the one before it */
+        index.v--; /* A local entry has no stamp, so check the previous entry instead. */
     }
     return meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp) ||
            causal_copies(s->site->causal, stamp.dot) > 0;
 }
 
-/* ---- forgetting ---- */
+/* ---- tombstone removal ---- */
 
-/* True: there may be more of it now. */
+/* Removes the causally stable tombstones and expired versions of the next string key that
+ * is due. Returns true if the caller should continue with another key. */
 static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen,
                         uint32_t *steps)
 {
@@ -388,7 +400,8 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     if (!store_due(s->store, (struct wall){before_ms}, steps, &key)) return false;
     const bool was_key = site_load(s, key, &item);
     if (meta_is_crdt_collection(item.meta)) return false;
-    if (item.change.v > seen.v) return false; /* the next `settled` speaks of it */
+    /* The key has changed since the last causally stable index, so try again later. */
+    if (item.change.v > seen.v) return false;
     cell_forget(&s->site->cell, before_ms);
     site_store(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.deadline_ms == item.deadline_ms) return false;
@@ -398,7 +411,8 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     return true;
 }
 
-/* The next key that is due, if it is a bundle.  That takes an entry of its own, which may travel. */
+/* Cleans up the next key that is due, if that key is a collection. This uses a separate
+ * entry, because the entry may be replicated. */
 static bool forget_crdt_collection(struct shard *s, struct wall now,
                                    struct settled settled, uint32_t *steps)
 {
@@ -441,7 +455,7 @@ bool site_expire(struct shard *s, struct wall now)
     return n >= FORGET_PER_ENTRY || steps == 0;
 }
 
-/* ---- other sites ---- */
+/* ---- messages between sites ---- */
 
 void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
 {
@@ -454,7 +468,8 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
 {
     s->now = now;
     if (s->acceptor != NULL) return acceptor_receive(s, from, body, block, has_room);
-    if (s->site == NULL || !s->site->begun) return true; /* it will come again */
+    /* Not ready yet. The sender will retransmit. */
+    if (s->site == NULL || !s->site->begun) return true;
     s->site->has_room = has_room;
     evaluation_close(s);
     if (site_is_state(body)) return site_state_receive(s, from, body);
@@ -488,7 +503,8 @@ void site_send(struct shard *s, struct server_id to, struct bytes body)
     buf_put(&site->said, body.at, body.len);
 }
 
-/* Messages of this file's callers since the last turn, and behind them the core's. */
+/* Puts the messages from site_send() into `out`, followed by the replication core's
+ * messages. */
 static void give_letters(struct shard *s, const struct causal_out *c,
                          struct shard_out *out)
 {

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The writes that a site takes.  A command that is not named here is refused, since its effects may be
- * such as sites can't join. */
+/* Decides which write commands MODE multi accepts. A command that is not listed here is
+ * refused, because replicas might be unable to merge its effects. */
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
 enum use {
     USE_REFUSED = 0,
-    USE_NO_KEY,   /* it writes none by itself */
-    USE_ELEMENTS, /* it leaves a collection in its place */
-    USE_WHOLE,    /* it may remove or copy all of one */
+    USE_NO_KEY,   /* The command writes no key itself. */
+    USE_ELEMENTS, /* The command changes a collection in place. */
+    USE_WHOLE,    /* The command may remove or copy a whole collection. */
 };
 
 #define ELEMENTS(id) [COMMAND_##id] = USE_ELEMENTS
@@ -51,7 +51,9 @@ static enum use use_of(const struct command *c)
     return USE_REFUSED;
 }
 
-/* A collection that another type hides does not count: no command could make it smaller. */
+/* Returns whether the command could remove more than MANY_REMOVED_MAX elements. A
+ * collection that is hidden by another type does not count, because no command could
+ * shrink it. */
 static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
 {
     struct store_crdt_collection sb;
@@ -69,7 +71,8 @@ static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
     return n > MANY_REMOVED_MAX;
 }
 
-/* RESTORE ... AT brings further elements of a backup. */
+/* Returns whether this is RESTORE ... AT, which adds further elements from a backup to an
+ * existing key. */
 static bool restores_more(const struct command_call *call)
 {
     for (uint32_t i = 4; call->command->id == COMMAND_RESTORE && i < call->n_args; i++)

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A key of a multi-master shard as a command sees it, and as a write changes it. */
+/* Reads and writes the cell (CRDT state) of a string key at a site, which is one server's
+ * replica of a MODE multi shard. Readers get a single value that is derived from the
+ * cell's concurrent versions. */
 #include "data/multi/merged.h"
 #include "meta/meta.h"
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
-/* ---- from the store ---- */
+/* ---- loading a cell ---- */
 
 void site_read(struct shard *s, struct bytes key, struct bytes *value)
 {
@@ -65,7 +67,8 @@ static void compile_merge(struct shard *s, struct buf *why)
                                                           buf_bytes(&site->script), why);
 }
 
-/* The application's own rule, for all values that are alive. */
+/* Runs the keyspace's merge script on all live versions. Returns false if there is
+ * nothing to merge or the script fails. */
 static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
 {
     struct site *site = s->site;
@@ -89,7 +92,8 @@ static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
     return ok;
 }
 
-/* Several versions, a counter, or a bundle. */
+/* Computes the visible value of an item that holds several versions, a counter or a
+ * collection. */
 static void show_packed(struct shard *s, struct bytes key, struct item *item)
 {
     struct site *site = s->site;
@@ -99,7 +103,8 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
         return;
     decode(s, key, item);
     if (!cell_shown(&site->cell, site->now.ms, &shown)) {
-        item->deadline_ms = 1; /* long ago */
+        /* No version is alive, so present the key as long expired. */
+        item->deadline_ms = 1;
         item->value = (struct bytes){NULL, 0};
         return;
     }
@@ -134,9 +139,10 @@ bool site_find(struct shard *s, struct bytes key, struct item *item)
     return true;
 }
 
-/* ---- to the store ---- */
+/* ---- storing a cell ---- */
 
-/* A version whose value lies in pieces got another beside it. */
+/* Reads any large values that are still in the store. A cell with several versions is
+ * encoded as one value and needs all of their bytes. */
 static void fetch(struct shard *s, struct bytes key)
 {
     struct cell *c = &s->site->cell;
@@ -146,7 +152,7 @@ static void fetch(struct shard *s, struct bytes key)
         site_read(s, key, &c->reg.at[i].value);
 }
 
-/* A version alone is told by its deadline, and so is the item. */
+/* An item with a single live version uses that version's expiry time. */
 int64_t site_due_ms(const struct site *site, bool alone)
 {
     const struct reg *r = &site->cell.reg;
@@ -156,7 +162,8 @@ int64_t site_due_ms(const struct site *site, bool alone)
     return last == INT64_MAX ? 0 : last;
 }
 
-/* The value stays where it is, perhaps in pieces. */
+/* Changes the effect so that it updates only the item's meta and TTL. The stored value is
+ * not rewritten. */
 static void leave_value(struct effect *out)
 {
     out->kind = EFFECT_DEADLINE;
@@ -164,7 +171,8 @@ static void leave_value(struct effect *out)
     out->value = (struct bytes){NULL, 0};
 }
 
-/* The cell as an item; the keys that there are by it are told by its flags. */
+/* Encodes site->cell as an effect. `more` is the change of the key count, which goes into
+ * the effect's flags. */
 static void put_cell(struct shard *s, struct bytes key, int8_t more, struct effect *out)
 {
     struct site *site = s->site;
@@ -194,6 +202,7 @@ void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *
     put_cell(s, key, (int8_t)(is_key - was_key), out);
 }
 
+/* Returns whether the write lost under last-writer-wins and left the cell unchanged. */
 static bool lost(const struct site *site, const struct write *w)
 {
     const struct reg *r = &site->cell.reg;

@@ -1,16 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Collections at a site.  The effects of commands become writes of single cells (data/multi/crdt_collection.h),
- * and only those travel:
+/* Writes collections at a site (one server's replica of a MODE multi shard). Each element
+ * is a cell with its own CRDT state (data/multi/crdt_collection.h). A command's effects
+ * are converted into writes of single cells, and only those writes are replicated:
  *
- *   of an element   PUT, ADD or REMOVE with its field
- *   of its expiry   REMOVE with its field and SITE_EXPIRY (site_expiry.c)
- *   of a head       PUT of ITEM_MARK, or REMOVE, without a field
- *   of a DEL's mark REMOVE without a field
- *   meta            u8 type, plus SITE_ONLY_SEEN, then what the write saw (crdt/cell.h)
+ *    element            PUT, ADD or REMOVE with the element's field
+ *    element's expiry   REMOVE with the field and SITE_EXPIRY (site_expiry.c)
+ *    collection head    PUT of ITEM_MARK, or REMOVE, without a field
+ *    DEL tombstone      REMOVE without a field
  *
- * So DEL names each element.  One effect with the site's vector would not do: a vector does not say how
- * much of a counter was seen.  For the same reason an expired collection is removed by writes.
- * Under `lww` DEL also leaves a mark with its time, for the elements that it has not seen (site_tombstones.c). */
+ * An effect's meta is a u8 type, optionally with SITE_ONLY_SEEN, followed by the versions
+ * that the write has seen (crdt/cell.h).
+ *
+ * DEL therefore lists every element. A single effect with the site's version vector is
+ * not enough, because a vector does not say how much of a counter was seen. For the same
+ * reason an expired collection is removed by writes. Under last-writer-wins, DEL also
+ * leaves a tombstone with its time, which later removes the older elements that it had
+ * not seen (site_tombstones.c). */
 #include "data/eval.h"
 #include "shard/multi/site.h"
 
@@ -61,7 +66,7 @@ struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
     return c;
 }
 
-/* The names of the types stand for values. */
+/* The conflict record shows the type names as the conflicting values. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb)
 {
     struct crdt_collection *b = &sb->crdt;
@@ -94,7 +99,8 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
     struct cell *c = site_collection_load(s->site, &sb.crdt, name);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (s->config.bugs.sweeps_by_time) w.only_seen = false;
-    check(cell_write(c, &w, &clash)); /* site_collection_takes() */
+    /* site_collection_takes() has validated the write. */
+    check(cell_write(c, &w, &clash));
     const struct site_cell at = {e->key, name, c};
     if (records) site_check_write(s, &at, &w, &clash);
     site_note_delete(s, &at, &w, false);
@@ -104,8 +110,9 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
     store_crdt_collection_stage(&sb);
 }
 
-/* An own write: `e` has all but key, field and meta.  A REMOVE that is EXPIRED was asked for by no client.
- * `only_ms` is that of struct write. */
+/* Logs and applies a local write of one cell. The function fills in the key, field and
+ * meta of `e`. EFFECT_EXPIRED marks a REMOVE as background cleanup. `only_ms` is copied
+ * to struct write. */
 static void write_parts(struct shard *s, struct store_crdt_collection *sb,
                         struct cell_name name, struct effect e, int64_t only_ms)
 {
@@ -145,9 +152,10 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
                 x->until_ms);
 }
 
-/* ---- what commands emit ---- */
+/* ---- converting the effects of commands ---- */
 
-/* A deadline leaves the collection the time at which it was begun. */
+/* Writes the collection's head with an expiry time. Unless the collection `begins` now,
+ * the head keeps the original creation time. */
 static void write_head(struct shard *s, struct store_crdt_collection *sb,
                        enum item_type type, int64_t deadline_ms, bool begins)
 {
@@ -164,12 +172,14 @@ static void write_head(struct shard *s, struct store_crdt_collection *sb,
 }
 
 struct removal {
-    uint64_t most; /* elements */
-    bool asked;    /* by a client; else they are of another type, or have expired */
-    bool hides;    /* expired elements are hidden instead of removed (site_expiry.c) */
+    uint64_t most; /* Maximum number of elements to remove. */
+    /* A client requested the removal. Otherwise the elements have expired or belong to
+     * another type. */
+    bool asked;
+    bool hides; /* Hide expired elements instead of removing them (site_expiry.c). */
 };
 
-/* The elements of a range as EFFECT_CUT has it. */
+/* Removes the elements in the range that an EFFECT_CUT describes. */
 static void remove_range(struct shard *s, struct store_crdt_collection *sb,
                          enum item_type type, const struct effect *cut,
                          struct removal how)
@@ -186,7 +196,8 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb,
     buf_free(&field);
 }
 
-/* The head goes last: until then its deadline hides what is left. */
+/* Removes the collection of one type. The head is removed last, because its expiry time
+ * hides the remaining elements until then. */
 static void remove_type(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type, struct removal how)
 {
@@ -200,7 +211,8 @@ static void remove_type(struct shard *s, struct store_crdt_collection *sb,
                    (struct effect){.kind = EFFECT_REMOVE});
 }
 
-/* A write removes all that its client was not shown: other types, and what is over. */
+/* Removes the key's data of every type except `kept`. A write uses this to remove what
+ * its client could not see: other types and expired data. */
 static void remove_but(struct shard *s, struct store_crdt_collection *sb,
                        enum item_type kept, struct removal how)
 {
@@ -231,7 +243,8 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
     buf_free(&room);
 }
 
-/* Sites choose the same places in a list, so a new one ends in the dot of its entry. */
+/* Writes one element. Two sites may choose the same list position, so a new position gets
+ * the entry's dot as a unique suffix. */
 static void write_element(struct shard *s, struct store_crdt_collection *sb,
                           enum item_type type, const struct effect *e)
 {
@@ -260,8 +273,8 @@ enum item_type site_shown_type(const struct shard *s, struct item item)
                : ITEM_STRING;
 }
 
-/* It is staged even where the request stands: a commit would move the pages of collections that the
- * command has open. */
+/* The result is always staged, even if the request cannot be undone. Committing it now
+ * would move pages of collections that the command still has open. */
 bool site_collection_emit(struct shard *s, const struct effect *e,
                           const struct item *item)
 {
@@ -284,7 +297,9 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
                                 asked, begins && !overwrites && site_may_merge(s)});
     if (asked && s->site->lww && !e->emptied)
         write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
-    /* A start joins effect by effect, and finds no bundle then: it counts by what is noted of a plain string (W1). */
+    /* No collection cells remain, so let the caller write a plain string. Replay will
+     * also see a plain string here, and needs the key count flags that only that path
+     * logs (W1 in site.h). */
     if (!clears && type == ITEM_STRING && sb.crdt.cells.c.tree.count == 0) {
         store_crdt_collection_stage(&sb);
         return false;

@@ -1,24 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Restores the elements of a collection that expired at one site while another extended its TTL.
- * Needs feature level 4.
+/* Restores the elements of a collection that expired at one site while another site
+ * extended its TTL. A site is one server's replica of a MODE multi shard. This needs
+ * feature level 4.
  *
- * A client that adds an element to an expired collection must start with an empty one.  Removing
- * the old elements would be final, although an extension may still be on its way.  So the site
- * hides them instead (site_collection.c): it gives each element the collection's expiry time, and an
- * element with an expiry time is not in the collection that commands read.
+ * A client that adds an element to an expired collection must start with an empty one.
+ * Removing the old elements would be final, although an extension may still be on its
+ * way. So the site "hides" them instead (site_collection.c): it gives each element the
+ * collection's expiry time. Commands do not see an element that has an expiry time.
  *
- * A version of the collection's head covers a hidden element if it belongs to a collection that
- * began before the element expired, and its TTL had not ended when the element was hidden.  The
- * site that hides removes all head versions that it has seen, so such a version is a concurrent
- * extension.  Any site that has both restores the element, by a write that removes its expiry time.
- * When the hiding is settled and nothing covers the element, a write removes it for good.
+ * The collection's head stores its creation time and TTL. A version of the head "covers"
+ * a hidden element if its collection was created before the element expired, and its TTL
+ * had not ended when the element was hidden. The hiding site removes all head versions
+ * that it has seen, so a covering version must be a concurrent extension. Any site that
+ * has both restores the element, by a write that removes the element's expiry time. Once
+ * the hiding is causally stable and nothing covers the element, a write removes the
+ * element permanently.
  *
- * Both decisions are ordinary writes to the element's cell.  So the sites converge even if they
- * decide differently, and it does no harm if several sites restore the same element. */
+ * Both decisions are ordinary writes to the element's cell. So the sites converge even if
+ * they decide differently, and several sites may safely restore the same element. */
 #include "shard/multi/site.h"
 
 enum {
-    QUEUE_BYTES_MAX = 1 << 20, /* keys beyond this wait until the hiding is settled */
+    /* Keys that do not fit are restored later, once the hiding is causally stable. */
+    QUEUE_BYTES_MAX = 1 << 20,
     KEYS_PER_CALL = 128,
 };
 
@@ -39,7 +43,8 @@ static const struct reg *load_head(struct shard *s, struct crdt_collection *b,
     return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
 }
 
-/* Looks only at the first candidate of each head version, so that it takes O(log n). */
+/* Finds a hidden element that a head version covers. It checks only the first candidate
+ * of each version, so it takes O(log n). */
 static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
                          struct buf *room, struct crdt_collection_hidden *x)
 {
@@ -108,7 +113,7 @@ bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
     return true;
 }
 
-/* ---- the keys that received writes have changed ---- */
+/* ---- queue of keys that received writes have changed ---- */
 
 static void push_key(struct buf *queue, struct bytes key)
 {
@@ -182,7 +187,8 @@ bool site_restore_queued(struct shard *s)
 
         if (!site->ready || !site_may_log(s)) return false;
         left -= restore_key(s, pop_key(queue), left);
-        if (left == 0) queue->len = len; /* the key may have more */
+        /* Keep the key queued, because it may have more elements to restore. */
+        if (left == 0) queue->len = len;
     }
     if (queue->len == 0) buf_free(queue);
     return queue->len > 0;

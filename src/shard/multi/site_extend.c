@@ -1,19 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies a TTL extension to a sketch or bitmap that this site has changed concurrently.
+/* Applies a TTL extension to a HyperLogLog or bitmap that this site has changed
+ * concurrently. A site is one server's replica of a MODE multi shard.
  *
- * A TTL belongs to the versions that its writer had seen.  PFADD and SETBIT write a new version,
- * which inherits the old TTL, so a concurrent extension misses that version.  The site that wrote
- * the version always receives the extension afterwards.  It then writes the merged value again,
- * with the longer TTL and the same merge rule.  This is an ordinary write, so the sites converge.
- * A write of the TTL alone could miss the next version in the same way. */
+ * A TTL applies only to the versions that its writer had seen. PFADD and SETBIT write a
+ * new version, which inherits the old TTL, so a concurrent extension misses that version.
+ * The site that wrote the version always receives the extension afterwards. That site
+ * then writes the merged value again, with the longer TTL and the same merge rule. This
+ * is an ordinary write, so the sites converge. A write of the TTL alone could miss the
+ * next version in the same way. */
 #include "data/multi/merged.h"
 #include "shard/multi/site.h"
 
-enum { EXTENSIONS_MAX = 1024 }; /* further ones are recorded as conflicts */
+/* Queue limit. Further extensions are recorded as conflicts. */
+enum { EXTENSIONS_MAX = 1024 };
 
 struct site_extension {
     struct buf key;
-    int64_t written_ms, until_ms; /* until_ms is INT64_MAX for PERSIST */
+    int64_t written_ms, until_ms; /* `until_ms` is INT64_MAX for PERSIST. */
 };
 
 static struct site_extension *queued(const struct site *site, size_t *n)
@@ -46,7 +49,8 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
-    for (size_t i = 0; i < n; i++) { /* a TTL that is refreshed again and again */
+    /* If the key is already queued, only update its expiry time. */
+    for (size_t i = 0; i < n; i++) {
         if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||
             all[i].until_ms < x.written_ms)
             continue;
@@ -76,7 +80,8 @@ static void rewrite(struct shard *s, const struct site_extension *x,
     site_read(s, buf_bytes(&x->key), &value);
     buf_put(&copy, value.at, value.len);
     site_put_stamp(s);
-    site->now.ms = x->written_ms; /* the versions may have expired since */
+    /* Write as of the extension's time, because the versions may have expired since. */
+    site->now.ms = x->written_ms;
     shard_emit(
         s, &(struct effect){.kind = EFFECT_PUT,
                             .type = ITEM_STRING,

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A site, as it tells of itself for status. */
+/* Reports the replication lag, conflicts and pending tombstones of a site (one server's
+ * replica of a MODE multi shard) for status output. */
 #include "shard/multi/site.h"
 
-enum { LOOK_BACK = 4096 /* entries of the log */ };
+enum { LOOK_BACK = 4096 /* Maximum number of log entries to search. */ };
 
-/* When the oldest of the last `n` own changes was made; 0: not known.  Of very many, one that is not as
- * old stands for it. */
+/* Returns the time of the oldest of this site's last `n` changes, or 0 if it is unknown.
+ * If that change is too far back in the log, returns the time of a newer change. */
 static int64_t written_us(struct shard *s, uint64_t n)
 {
     struct log_index at = s->applied;
@@ -26,8 +27,9 @@ static int64_t written_us(struct shard *s, uint64_t n)
     return time;
 }
 
-/* The core knows for how long one entry has been lacking.  While others go through, each takes its place,
- * and what is lacking may be older. */
+/* The replication core measures the lag by one sample entry at a time. While entries keep
+ * flowing, that sample is often replaced and understates the lag. So the write time of
+ * the oldest unsent change is also considered. */
 bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
                 struct causal_site *out)
 {

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Derives the options of a write from its command: the merge rule, the expired parts
- * that stay, and the exact result of an increment.
+/* Derives the options of a MODE multi write from its command: the merge rule, the expired
+ * parts to keep, and the exact result of an increment.
  *
- * All of these need feature level 4.  The level is checked only here, where a write is made.  The
- * write carries its options, so every site applies it in the same way, whatever level that site
- * has learned of so far. */
+ * All of these need feature level 4. The level is checked only here, where a write is
+ * created. The write carries its options, so every replica applies it in the same way,
+ * whichever level that replica currently knows. */
 #include <math.h>
 
 #include "crdt/edits.h"
@@ -79,7 +79,8 @@ void site_choose_options(struct shard *s, const struct cell *c, enum item_type t
     if (s->config.bugs.drops_rows) w->keeps_from_ms = INT64_MAX;
 }
 
-/* Sums of a few such numbers are exact as doubles. */
+/* Returns whether `v` is an integer small enough that sums of a few such values are exact
+ * as doubles. */
 static bool is_small_integer(double v)
 {
     return fabs(v) < 0x1p40 && v == (double)(int64_t)v && (v != 0 || !signbit(v));
@@ -112,7 +113,8 @@ struct bytes site_exact_result(struct shard *s, const struct cell *c,
     if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
     struct cell after = cell_new(s->config.mem, false);
     const struct vector nothing = vector_new(s->config.mem);
-    cell_join(&after, c, &nothing, c, &nothing); /* a copy */
+    /* Merging a cell with itself copies it. */
+    cell_join(&after, c, &nothing, c, &nothing);
     check(cell_write(&after, w, NULL));
     out->len = 0;
     cell_put_result(out, &after, now_ms, e->value);

@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decides which concurrent writes have lost something, and records them for CONFLICTS.
+/* Decides which concurrent writes have lost data, and records them for CONFLICTS. A site
+ * is one server's replica of a MODE multi shard, and a cell is the CRDT state of one key
+ * or element.
  *
- * The cell shows most losses by itself (struct clash).  It cannot show a delete that is overruled
- * by a write that arrives later, because a delete usually leaves nothing behind.  So a site
- * remembers its recent deletes in a small table in memory.  The site of the winning write receives
- * the delete second, and needs no table.
+ * The cell shows most losses by itself (struct clash). It cannot show a delete that loses
+ * to a write that arrives later, because a delete usually leaves nothing behind. So a
+ * site remembers its recent deletes in a small table in memory. The site of the winning
+ * write receives the delete second, and needs no table.
  *
- * The records do not affect the data, so sites of different versions may record different conflicts. */
+ * The records do not affect the data, so sites of different versions may record different
+ * conflicts. */
 #include <inttypes.h>
 
 #include "base/hash.h"
@@ -14,14 +17,16 @@
 #include "data/number.h"
 #include "shard/multi/site.h"
 
-enum { DELETES = 1024 }; /* a newer delete replaces one with the same hash */
+/* Size of the table of recent deletes. A newer delete replaces an older one in the same
+ * table slot. */
+enum { DELETES = 1024 };
 
 struct site_delete {
-    uint64_t hash; /* of the key, type and field */
+    uint64_t hash; /* Hash of the key, type and field. */
     struct dot dot;
-    struct dot removed; /* one of the versions that the delete had seen */
-    int64_t lacked_us;  /* until this time some site had not received the delete */
-    bool popped;        /* a client of this site has received the element */
+    struct dot removed; /* One of the versions that the delete had seen. */
+    int64_t lacked_us;  /* Until this time, some site had not received the delete. */
+    bool popped;        /* A client of this site received the removed element. */
 };
 
 void site_losses_free(struct shard *s)
@@ -37,7 +42,8 @@ static uint64_t hash_of(const struct site_cell *at)
     return hash64_seed(at->key, hash64_seed(at->name.field, at->name.type));
 }
 
-/* Heads and the marks of DEL hold no value of a client. */
+/* Returns whether the cell stores client data. Collection heads and DEL tombstones do
+ * not. */
 static bool holds_values(struct cell_name name)
 {
     return name.type == ITEM_STRING || name.field.len > 0;
@@ -155,7 +161,8 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     struct shown shown;
 
     if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
-    /* The site that wrote such a value extends it (site_extend.c). */
+    /* The site that wrote a value with a merge rule extends its TTL (site_extend.c), so
+     * nothing is lost. */
     if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
         return;
     /* A later value without a TTL may have been written because the old one had expired. */
@@ -170,7 +177,8 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     record_text(s, at, w->dot, &text);
 }
 
-/* Records that two sites have removed an element which one of them gave to a client. */
+/* Records that two sites removed the same element, and that this site returned the
+ * element to a client. */
 static void record_double_pop(struct shard *s, const struct site_cell *at,
                               const struct write *w, struct site_delete *d)
 {
@@ -208,7 +216,7 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
         record_double_pop(s, at, w, d);
 }
 
-/* ---- the join of two states ---- */
+/* ---- merging two states ---- */
 
 /* Returns the latest version that the other side has not seen, or NULL. */
 static const struct version *latest_unseen(const struct site_side *side,
@@ -254,7 +262,8 @@ bool site_check_join(struct shard *s, const struct site_cell *joined,
         if (record_clash(s, joined, lost, time_of(s, joined))) return true;
     }
     struct site_delete *d = b != NULL && !b->gone ? find_delete(s, joined) : NULL;
-    /* The other site may have joined our state first, and then it has seen the delete. */
+    /* The other site may have merged our state first, in which case it has already seen
+     * the delete. */
     if (d != NULL && vector_sees(ours->seen, d->dot) &&
         (!vector_sees(theirs->seen, d->dot) || b->time <= d->lacked_us))
         record_delete(s, joined, d);

@@ -1,30 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* state - a site that the others' logs no longer reach takes all that another one has, and serves and
- * writes meanwhile [M12].
+/* Full state transfer between sites. A site is one server's replica of a MODE multi
+ * shard. If a site needs entries that no other site's log still has, it fetches another
+ * site's whole state. It keeps serving reads and writes meanwhile [M12].
  *
- * The two are joined into a store of its own, as of a checkpoint of each.  The own
- * log is joined into that, from the checkpoint on, until nothing of it is left; then the new store takes
- * the place of the old one, between two entries.  Until that moment nobody sees any of it, and a crash
- * leaves things as they were.  To join into living data would be wrong: a write made meanwhile would
- * replace what its vector does not tell of.
+ * The receiver merges a checkpoint of each site into a separate store. It then replays
+ * its own log into that store, starting at its checkpoint. Finally the new store replaces
+ * the old one, between two entries. Until then clients see nothing of the transfer, and a
+ * crash changes nothing. Merging into the live store would be wrong: a new write could
+ * replace versions that its version vector does not cover.
  *
- *     WANT   u8 kind, u64 number of the transfer, varint items taken so far, u8 (1: that is all)
- *     PART   u8 kind, u64 number, varint items before it, u8 (1: the last), at the beginning blob what
- *            the site had saved with its checkpoint; then each item, which is one cell: u8 type, blob key,
- *            but for a string blob field (data/multi/crdt_collection.h), blob meta, blob value
+ *      WANT   u8 kind, u64 transfer number, varint items received so far, u8 (1: done)
+ *      PART   u8 kind, u64 transfer number, varint items before this part, u8 (1: last
+ *             part), in the first part a blob with the sender's saved replication
+ *             state, then the items
+ *      item   one cell: u8 type, blob key, blob field (omitted for a string; see
+ *             data/multi/crdt_collection.h), blob meta, blob value
  *
- * One part is asked for after the other, so the receiver sets the pace.  The sender holds its
- * checkpoint open until all has arrived, or until nobody has asked for a while. */
+ * The receiver requests one part at a time and so sets the pace. The sender keeps its
+ * checkpoint open until the transfer is done or the requests stop. */
 #include "base/hash.h"
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
 enum {
-    STATE_WANT = 0x40, /* no kind of causal.h's messages */
+    STATE_WANT = 0x40, /* Above all message kinds in causal.h. */
     STATE_PART,
     PART_BYTES = 512 * 1024,
     PART_ELEMENTS =
-        2000, /* a part is joined in one turn, and they cost more than strings */
+        /* Maximum elements per part. A part is merged in one event loop iteration, and
+         * elements cost more than strings. */
+    2000,
     ASK_AGAIN_MS = 2000,
     GIVE_UP_MS = 20000,
     JOIN_PER_ITERATION = 500,
@@ -36,7 +41,8 @@ bool site_is_state(struct bytes body)
     return body.len > 0 && body.at[0] >= STATE_WANT;
 }
 
-/* A store as of the last checkpoint, whatever becomes of it: its reader is never renewed. */
+/* Opens a store that stays at the current checkpoint, even after newer checkpoints are
+ * written. */
 static struct store *open_store(const struct shard *s, uint32_t bits, bool *found)
 {
     const struct store_config config = {
@@ -45,14 +51,14 @@ static struct store *open_store(const struct shard *s, uint32_t bits, bool *foun
     return store_open(&config, found);
 }
 
-/* ---- the site that gives ---- */
+/* ---- sender ---- */
 
 struct site_sender {
     struct server_id to;
     uint64_t number;
     struct store *store;
-    struct cell_walk at, before; /* of the next part, and of the one that was sent last */
-    uint64_t given, given_before; /* items */
+    struct cell_walk at, before;  /* Start of the next part, and of the last part sent. */
+    uint64_t given, given_before; /* Number of items before each of those positions. */
     struct instant asked;
     struct buf part;
 };
@@ -113,7 +119,8 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to,
     return g;
 }
 
-/* Several may ask; one is answered at a time, for each holds pages of the engine. */
+/* Handles a WANT message. Only one site is served at a time, because each transfer pins
+ * pages in the storage engine. */
 static void on_want(struct shard *s, struct server_id from, uint64_t number,
                     uint64_t taken, bool all)
 {
@@ -129,13 +136,16 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
     if (g == NULL) {
         struct term term;
         if (taken != 0 || store_mixed(s->store, &term).v != 0)
-            return; /* it begins anew */
+            /* Cannot resume, or the checkpoint is incomplete. The receiver will try
+             * again. */
+            return;
         g = site->sender = sender_new(s, from, number);
         site_note_lacked_deletes(s);
         if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     }
     g->asked = s->now;
-    if (taken == g->given_before && g->given > 0) { /* the part was lost */
+    /* The last part was lost, so send it again. */
+    if (taken == g->given_before && g->given > 0) {
         g->at = g->before;
         g->given = g->given_before;
     }
@@ -145,15 +155,18 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
     site_send(s, from, buf_bytes(&g->part));
 }
 
-/* ---- the site that takes ---- */
+/* ---- receiver ---- */
 
 enum state_step {
-    STATE_CLEARS = 0, /* what an earlier try has left goes */
-    STATE_MARKS,      /* an own checkpoint is made */
+    STATE_CLEARS = 0, /* Drop the store that an earlier attempt left behind. */
+    STATE_MARKS,      /* Wait for a local checkpoint. */
+    /* Receive and merge the sender's cells. */
     STATE_TAKES,
-    STATE_ADDS,  /* what only this site has */
-    STATE_KEEPS, /* all of it is written */
+    STATE_ADDS,  /* Add the cells that only this site has. */
+    STATE_KEEPS, /* Write the merged store to disk. */
+    /* Replay the local log into the merged store. */
     STATE_REPLAYS,
+    /* Replace the live store with the merged store. */
     STATE_SWITCHES,
 };
 
@@ -164,17 +177,18 @@ struct site_receiver {
     bool ended;
     struct instant asked, heard;
     struct store *next, *own;
-    struct causal *joined, *ours, *theirs; /* of each of the three states */
-    struct cell_walk at;                   /* of the walk over our own */
-    struct log_index applied;              /* in `next` */
+    /* Replication state of the merged store and of its two inputs. */
+    struct causal *joined, *ours, *theirs;
+    struct cell_walk at;      /* Position of the scan over the local checkpoint. */
+    struct log_index applied; /* Last local entry that `next` contains. */
     struct term applied_term;
     struct cell mine, other;
-    uint64_t new_key; /* hash of the last key of which one side lacked a write */
+    uint64_t new_key; /* Hash of the last key for which one side lacked a write. */
     struct buf room, whole;
     struct kv_job *job;
-    bool loads;  /* the next entry is on disk only */
-    bool near;   /* little is left to be kept */
-    bool failed; /* it ends once no job is out */
+    bool loads;  /* The next entry to replay must be read from the WAL. */
+    bool near;   /* The merged store is nearly up to date on disk. */
+    bool failed; /* The transfer is aborted once its job has ended. */
 };
 
 static void receiver_end(struct shard *s)
@@ -199,7 +213,8 @@ void site_state_free(struct shard *s)
 {
     if (s->site->sender != NULL) sender_end(s, s->site->sender);
     if (s->site->receiver == NULL) return;
-    s->site->receiver->job = NULL; /* it will never run */
+    /* The shard is being freed, so the job will never run. */
+    s->site->receiver->job = NULL;
     receiver_end(s);
 }
 
@@ -223,7 +238,7 @@ void site_state_want(struct shard *s, struct server_id from)
     s->want_checkpoint = true;
 }
 
-/* Behind which the log has to stay. */
+/* The transfer replays the log after its checkpoint, so those entries must be kept. */
 struct log_index site_log_floor(const struct shard *s, struct log_index base)
 {
     const struct site_receiver *t = s->site->receiver;
@@ -234,9 +249,10 @@ struct log_index site_log_floor(const struct shard *s, struct log_index base)
     return of.v < base.v ? of : base;
 }
 
-/* ---- joining ---- */
+/* ---- merging ---- */
 
-/* Of the string in site->cell, where its key has nothing else. */
+/* Writes the string cell in site->cell to the merged store, for a key that has no other
+ * cells there. */
 static void put_string(struct shard *s, struct site_receiver *t, struct bytes key)
 {
     struct site *site = s->site;
@@ -255,8 +271,8 @@ static void put_string(struct shard *s, struct site_receiver *t, struct bytes ke
     buf_free(&meta);
 }
 
-/* Stores a joined cell in its bundle.  Several types at a key are a new conflict only if one side
- * lacked a write of that key. */
+/* Stores a merged cell in its CRDT collection. Several types at a key are a new conflict
+ * only if one side lacked a write of that key. */
 static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
                                    const struct site_cell *at)
 {
@@ -271,7 +287,8 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
     if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
         site_restore_later(s, &sb, type);
     if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
-        s->site->causal = t->joined; /* its table of writers decodes the cells */
+        /* The cells must be decoded with the merged table of writers. */
+        s->site->causal = t->joined;
         site_check_types(s, &sb);
         s->site->causal = causal;
     }
@@ -279,7 +296,8 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
     store_commit(t->next, t->applied);
 }
 
-/* The join of our cell with theirs goes into the new store.  False: theirs is malformed. */
+/* Merges our cell with the sender's and writes the result to the merged store. Returns
+ * false if the sender's cell is malformed. */
 static bool join_cell(struct shard *s, struct site_receiver *t,
                       const struct cell_found *our, struct cell_bytes their)
 {
@@ -328,7 +346,8 @@ static bool take_item(struct shard *s, struct site_receiver *t, struct cursor *i
     return join_cell(s, t, &our, their);
 }
 
-/* False: it makes no sense, and the transfer is given up. */
+/* Merges one received part. Returns false if the part is malformed, which aborts the
+ * transfer. */
 static bool take_part(struct shard *s, struct site_receiver *t, struct cursor *in,
                       bool last)
 {
@@ -366,7 +385,9 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
     if (t == NULL || t->step != STATE_TAKES || t->ended || t->failed) return;
     if (t->from.v != from.v || t->number != number || t->taken != before) return;
     t->heard = s->now;
-    if (t->job != NULL) return; /* checkpoint_next_store(); it is asked for again */
+    /* A checkpoint of the merged store is running. The part is requested again
+     * afterwards. */
+    if (t->job != NULL) return;
     if (!get_u8(in, &last) || !take_part(s, t, in, last == 1)) {
         s->site->malformed = from;
         t->failed = true;
@@ -393,7 +414,7 @@ bool site_state_receive(struct shard *s, struct server_id from, struct bytes bod
     return true;
 }
 
-/* ---- step by step ---- */
+/* ---- the receiver's steps ---- */
 
 static struct store_base base_of(struct shard *s, struct site_receiver *t)
 {
@@ -417,9 +438,13 @@ static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *jo
     out->job = job;
 }
 
-/* The table of the new store is written before it grows large.  A store tells by an item's index whether
- * it is written, and all that is joined has the same index.  So until the join ends, a checkpoint is as of
- * the index before, and nothing is joined while one is written: its end empties the store's memory. */
+/* Writes the merged store's memtable to disk if it is large, or unconditionally if `all`
+ * is true.
+ *
+ * A store uses an item's log index to decide whether the item has been written, and all
+ * merged items have the same index. So until merging ends, the checkpoint uses the
+ * previous index. Nothing is merged while the job runs, because its end empties the
+ * memtable. */
 static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool all,
                                   struct shard_out *out)
 {
@@ -435,7 +460,8 @@ static void mark(struct shard *s, struct site_receiver *t)
     struct term term;
     bool found;
 
-    /* All that was acknowledged by now is in it. */
+    /* Wait for a complete checkpoint, which contains every write acknowledged before the
+     * transfer began. */
     if (s->want_checkpoint || s->job != NULL || store_mixed(s->store, &term).v != 0)
         return;
     t->own = open_store(s, 0, &found);
@@ -448,7 +474,8 @@ static void mark(struct shard *s, struct site_receiver *t)
     ask(s, t);
 }
 
-/* Cells that the other has were joined as they came. */
+/* Copies the cells that only this site has. The other cells were merged when they
+ * arrived. */
 static void add_own(struct shard *s, struct site_receiver *t)
 {
     struct cell_found our;
@@ -465,7 +492,7 @@ static void add_own(struct shard *s, struct site_receiver *t)
     }
 }
 
-/* The shard's knowledge of itself goes along. */
+/* Copies this shard's system items to the merged store. */
 static void add_system(struct site_receiver *t)
 {
     struct key_place from = system_kind_place(0), place;
@@ -487,14 +514,15 @@ static void add_system(struct site_receiver *t)
     }
 }
 
-/* The own log behind the checkpoint, as far as the other had not seen it. */
+/* Replays the local log after the checkpoint into the merged store. Entries that the
+ * sender had already seen are skipped. */
 static void replay(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
     struct causal *const causal = s->site->causal;
 
     t->loads = false;
-    s->site->has_found = false; /* that was in the other store */
+    s->site->has_found = false; /* The cached key belongs to the live store. */
     s->store = t->next;
     s->site->causal = t->joined;
     for (uint32_t n = 0; n < REPLAY_PER_ITERATION && t->applied.v < s->applied.v; n++) {
@@ -513,12 +541,15 @@ static void replay(struct shard *s, struct site_receiver *t)
     s->site->causal = causal;
 }
 
-/* All of the log up to the switch is in what is kept: a start would join it again with a state that has
- * seen more.  The most is kept while the shard goes on; then it stands still for the rest. */
+/* Brings the merged store up to date on disk and then switches to it. Its checkpoint must
+ * cover the whole log, or a restart would replay old entries into a state that has seen
+ * newer writes. Most of the work happens while the shard serves; requests pause only for
+ * the last entries. */
 static void approach(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
     s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;
-    /* Also an entry without an effect has a place in the vector. */
+    /* Even entries without effects must be replayed, because they advance the version
+     * vector. */
     if (t->applied.v < raft_last(s->raft).v) {
         checkpoint_next_store(s, t, false, out);
     } else if (store_base(t->next).index.v < t->applied.v) {
@@ -557,7 +588,8 @@ static void step(struct shard *s, struct site_receiver *t, struct shard_out *out
     }
 }
 
-/* It is what the engine has by now. */
+/* Makes the merged store the live store in memory. The storage engine has already
+ * switched. */
 static void take_over(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
@@ -586,7 +618,7 @@ void site_state_job_done(struct shard *s, int error)
 
     store_job_done(t->next, t->job, error);
     t->job = NULL;
-    if (error != 0) { /* for want of room, as for a checkpoint; all of it begins anew */
+    if (error != 0) { /* The disk is probably full. The transfer starts over later. */
         s->site->switches = false;
         receiver_end(s);
         return;
@@ -615,11 +647,11 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
         step(s, t, out);
 }
 
-/* Something else will step the shard when there is more to do. */
+/* Returns whether the receiver waits for an event that will wake the shard anyway. */
 static bool waits(const struct shard *s, const struct site_receiver *t)
 {
     if (t->job != NULL || s->job != NULL || t->loads) return true;
-    if (s->site->store_waits) return true; /* for the disk */
+    if (s->site->store_waits) return true; /* Waiting for a WAL sync. */
     if (s->retry_at.ns > s->now.ns) return true;
     return t->step == STATE_REPLAYS && t->applied.v == s->applied.v;
 }

@@ -1,19 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keys with elements are tidied once all sites have settled what is due there, a few cells in each entry:
+/* Cleans up the collections of a site (one server's replica of a MODE multi shard). A
+ * cell, the CRDT state of one element, is cleaned up once it is causally stable, which
+ * means that every site has received it. Each log entry handles a few cells:
  *
- *   marks of removals        are forgotten.  That stays here: in an entry without a stamp a REMOVE has its cell
- *                            forget, and its meta is u8 type, i64 settled time
- *   a collection that is over  is removed by writes
- *   hidden elements          are restored or removed, by writes (site_expiry.c)
- *   the mark of a DEL        all that is older has come by now.  The elements among that, which the DEL had not seen,
- *                            are removed by writes; then the mark is forgotten
+ *  - Tombstones of elements are removed locally. The entry has no stamp, and each REMOVE
+ *    effect has the meta u8 type, i64 stable time.
+ *  - An expired collection is removed by replicated writes.
+ *  - Hidden elements are restored or removed by replicated writes (site_expiry.c).
+ *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable, all
+ *    older elements have arrived. Those that the DEL had not seen are removed by
+ *    replicated writes, and then the tombstone is removed.
  *
- * To remove these as the DEL arrives would be a search of all the collection within one turn, for each DEL. */
+ * Removing those elements when the DEL arrives would need a search of the whole
+ * collection within one event loop iteration. */
 #include "shard/multi/site.h"
 
-enum { FORGET_CELLS = 16 }; /* in one entry */
+enum { FORGET_CELLS = 16 }; /* Maximum cells per log entry. */
 
-/* ---- marks ---- */
+/* ---- tombstones ---- */
 
 static void forget(struct site *site, struct crdt_collection *b, const struct effect *e)
 {
@@ -63,7 +67,8 @@ static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
     return n > 0;
 }
 
-/* The mark of a DEL only if it is the first: then the search is done. */
+/* Removes the tombstones that are due. A DEL's tombstone is removed only if it comes
+ * first, because only then has the search for older elements finished. */
 static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
                          struct settled settled, struct buf *room)
 {
@@ -85,9 +90,10 @@ static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
     }
 }
 
-/* ---- what a DEL has left behind ---- */
+/* ---- elements that a DEL had not seen ---- */
 
-/* It is in memory alone: a start, or another key that was due between, begins it anew. */
+/* Returns the search state for this DEL. The state is only in memory, so the search
+ * starts over after a restart or after another key was searched. */
 static struct site_search *search_of(struct site *site, struct bytes key, struct dot del)
 {
     struct site_search *x = &site->search;
@@ -100,7 +106,9 @@ static struct site_search *search_of(struct site *site, struct bytes key, struct
     return x;
 }
 
-/* A removal leaves a mark, so ranks stay meanwhile.  False: no cell was left to look at. */
+/* Checks the next few cells and removes the elements that are older than the DEL. Returns
+ * false if no cells were left. A removal leaves a tombstone, so ranks do not shift during
+ * the loop. */
 static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf *room)
 {
     struct crdt_collection *b = &sb->crdt;
@@ -125,12 +133,13 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
         x->type = name.type;
         x->field.len = 0;
         buf_put(&x->field, name.field.at, name.field.len);
-        buf_put_u8(&x->field, 0); /* the least name behind it */
+        /* Appending a zero byte gives the next possible name. */
+        buf_put_u8(&x->field, 0);
     }
     return n > 0;
 }
 
-/* ---- whichever is first ---- */
+/* ---- choosing the next cleanup step ---- */
 
 static void end_type(struct shard *s, struct store_crdt_collection *sb,
                      enum item_type type)

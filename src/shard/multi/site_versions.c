@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Values that were written side by side, as clients are told of them: VGET's contexts, and the
- * conflicts of late.
+/* Shows concurrent values (siblings) of a MODE multi key to clients. This file implements
+ * VGET, the checks for VSET and VDEL, and the list of recent conflicts.
  *
- * A context is a text that VGET gives and VSET or VDEL bring back, here or at another site: the dots of
- * the versions that the client has read.
+ * VGET returns a context, which the client passes to VSET or VDEL at any server. The
+ * context lists the dots (writer, sequence number) of the versions that the client has
+ * read. It is the hexadecimal form of:
  *
- *   in hexadecimal digits: u8 format 1, each dot: u64 writer, varint n; u64 XXH3-64 of all before it,
- *   seeded by the shard and the key, so that a context of another key is told from one of this
- */
+ *    u8 format 1; for each dot u64 writer, varint n; u64 XXH3-64 of the preceding bytes
+ *
+ * The hash is seeded with the shard and the key, so the context of another key is
+ * rejected. */
 #include "base/hash.h"
 #include "base/hex.h"
 #include "data/multi/merged.h"
@@ -15,8 +17,9 @@
 
 enum {
     CONTEXT_FORMAT = 1,
-    SIBLINGS_MAX = 100,       /* that clients may write; others' are taken all the same */
-    CONFLICT_VALUE_MAX = 256, /* bytes of a value that are kept */
+    /* Maximum siblings that clients may create. Replicated writes may exceed this. */
+    SIBLINGS_MAX = 100,
+    CONFLICT_VALUE_MAX = 256, /* Maximum bytes of a value in a conflict record. */
 };
 
 /* ---- contexts ---- */
@@ -41,14 +44,15 @@ void site_context_put(const struct shard *s, struct bytes key,
     buf_free(&bytes);
 }
 
-/* Of the key in site->cell. */
+/* Replies with the context of the key in site->cell. */
 static void reply_context(const struct shard *s, struct bytes key, struct reply *reply)
 {
     const struct reg *r = &s->site->cell.reg;
     struct buf text = buf_new(s->config.mem);
     struct site_context c = {.n = 0};
 
-    for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++) /* the rest stays */
+    /* Versions beyond the limit are omitted, so VSET will not replace them. */
+    for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++)
         c.dots[c.n] = r->at[c.n].dot;
     site_context_put(s, key, &c, &text);
     reply_bulk(reply, buf_bytes(&text));
@@ -75,7 +79,8 @@ bool site_context(const struct shard *s, struct bytes key, struct bytes text,
     bool ok = false;
 
     out->n = 0;
-    if (text.len == 0) return true; /* of a key that was never read */
+    /* An empty context means that the client has not read the key. */
+    if (text.len == 0) return true;
     if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_get(text, &bytes) && bytes.len > 8) {
         const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
         ok = load_u64le(bytes.at + body.len) == hash64_seed(body, seed_of(s, key)) &&
@@ -135,7 +140,8 @@ static void reply_merged(struct site *site, const struct shown *shown,
                merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
 }
 
-/* False: the key has elements, and that is answered. */
+/* Loads the key's string cell. If the key is a collection, replies WRONGTYPE and returns
+ * false. */
 static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
 {
     struct item item;
@@ -197,7 +203,9 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     const struct reg *r = &s->site->cell.reg;
     for (uint32_t i = 0; i < r->n; i++)
         beside += !dot_is_among(r->at[i].dot, context.dots, context.n);
-    if (!adds && beside == r->n) { /* also under `lww`, where a delete would take all */
+    /* VDEL names no existing version, so do nothing. Under last-writer-wins a delete
+     * would remove all versions. */
+    if (!adds && beside == r->n) {
         reply_ok(reply);
         return false;
     }
@@ -225,7 +233,8 @@ static void put_member(struct buf *out, struct cell_name name, struct bytes valu
     buf_put(out, member.at, member.len);
 }
 
-/* One that lies in pieces is still in the store: what met it is not there yet. */
+/* Appends one version to a conflict record. A large value is read from the store, which
+ * the conflicting write has not changed yet. */
 static void put_value(const struct shard *s, struct bytes key, struct cell_name name,
                       const struct version *v, struct buf *out)
 {
@@ -263,8 +272,8 @@ void site_record_conflict(struct shard *s, struct bytes key, struct cell_name na
     one->told.len = one->error.len = 0;
     buf_put_u8(&one->told, (uint8_t)s->site->conflict);
     buf_put_blob(&one->told, key);
-    if (n > 0)
-        for (uint32_t i = n; i-- > 0;) /* the latest is shown */
+    if (n > 0) /* List the latest version first, because that is the visible one. */
+        for (uint32_t i = n; i-- > 0;)
             put_value(s, key, name, at[i], &one->told);
     else if (r->n > 0)
         put_value(s, key, name, &r->at[0], &one->told);
@@ -290,7 +299,7 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
 {
     struct site_conflict *one = conflict_of(s, key);
 
-    if (one == NULL) { /* it was met long ago, or before the last start */
+    if (one == NULL) { /* The conflict's record was overwritten, or lost in a restart. */
         site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg,
                              &(struct version){0});
         one = conflict_of(s, key);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The entries of a site: its own as commands make them, others' as they come, and all again at a start. */
+/* Builds and applies the log entries of a site (one server's replica of a MODE multi
+ * shard). It handles local writes, entries from other sites, and log replay. site.h
+ * defines the terms. */
 #include "shard/multi/site.h"
 
-/* ---- own writes ---- */
+/* ---- local writes ---- */
 
 void site_begin(struct shard *s, struct wall now)
 {
@@ -107,14 +109,15 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
     site_choose_options(s, c, e->type, &w);
     const struct amount more = {e->delta, e->part};
     const bool by_context = site_context(s, e->key, e->context, &named);
-    check(by_context); /* may_replace() has seen to it */
+    check(by_context); /* may_replace() has validated the context. */
     const struct context context = {named.dots, named.n};
     const size_t from = site->seen.len;
     cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, now_ms);
     if (s->config.bugs.unnamed && !site_is_collection_key(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
         site->seen.len = 0;
-    if (e->kind == EFFECT_ADD) { /* each site has its own sum */
+    /* Replicate the increment, not the total, because each site computes its own sum. */
+    if (e->kind == EFFECT_ADD) {
         w.seen = (struct bytes){site->seen.at + from, site->seen.len - from};
         w.value.len = 0;
         w.value = e->value = site_exact_result(s, c, &w, e, now_ms);
@@ -124,7 +127,8 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
     return w;
 }
 
-/* Others are told what a command has emitted, and what it saw. */
+/* Logs a command's effect together with the versions that it has seen, and stages the
+ * merged result. */
 static void emit(struct shard *s, struct effect *e)
 {
     struct site *site = s->site;
@@ -157,21 +161,25 @@ void site_emit(struct shard *s, const struct effect *e)
     } else if ((e->flags & EFFECT_SYSTEM) != 0) {
         site_put_stamp(s);
         shard_put(s, e, e);
-    } else if ((e->flags & EFFECT_EXPIRED) == 0) { /* time is no write */
+        /* Expiry is not a write, so it is not replicated. */
+    } else if ((e->flags & EFFECT_EXPIRED) == 0) {
         emit(s, &own);
     }
 }
 
-/* ---- entries with a stamp, of whichever site ---- */
+/* ---- merging stamped entries ---- */
 
-/* The entry's own copy: what its effects do here is noted in it (W1). */
+/* Context for merging one stamped entry. On first receipt, the key count changes are
+ * written into this site's copy of the entry (W1 in site.h). */
 struct joined {
     struct shard *s;
     const struct stamp *stamp;
     struct block *block;
-    bool again;  /* it is in the log: at a start, or for a state that was joined */
-    bool noted;  /* what it did here is known, too */
-    bool direct; /* not staged: nothing else is, and no checkpoint waits */
+    bool again; /* The entry is already in the log and is being replayed. */
+    bool noted; /* The entry's flags already have the key count changes for this store. */
+    /* Apply to the memtable directly. Allowed if nothing is staged and no checkpoint is
+     * waiting. */
+    bool direct;
 };
 
 static int8_t more_noted(const struct effect *e)
@@ -199,8 +207,8 @@ static void to_store(const struct joined *j, struct log_index index,
     if (notifications_is_tracked(j->s)) notifications_note(j->s, e);
 }
 
-/* An item of the shard itself is the last that came.  Another site may have had one where there is
- * none here, or the other way round. */
+/* Applies a system item; the last write to arrive wins. The flags are recomputed, because
+ * the item may exist at the writing site and not here, or vice versa. */
 static void join_system(const struct joined *j, struct log_index index, struct effect *e,
                         uint8_t *flags)
 {
@@ -215,7 +223,8 @@ static void join_system(const struct joined *j, struct log_index index, struct e
     to_store(j, index, e);
 }
 
-/* For a mutant: the names that follow the rule stay. */
+/* For a simulator bug: removes the merge rule from a write and keeps its list of seen
+ * versions. */
 static void drop_rule(struct write *w)
 {
     const struct bytes rule = write_rule(w);
@@ -225,7 +234,7 @@ static void drop_rule(struct write *w)
     w->seen.at = rule.at + rule.len;
 }
 
-/* `flags`: of the effect, where it lies in the entry. */
+/* Merges one effect. `flags` points to the effect's flags byte inside the entry. */
 static void join_effect(const struct joined *j, struct log_index index, struct effect *e,
                         uint8_t *flags)
 {
@@ -262,7 +271,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
         return;
     }
     const bool ok = site_join(s, &w, was_key, &out, &more);
-    check(ok); /* is_sound() */
+    check(ok); /* is_sound() has validated the entry. */
     if (!j->again) note_more(flags, e->kind, more);
     if (out.kind != 0) to_store(j, index, &out);
 }
@@ -286,7 +295,8 @@ bool site_may_log(const struct shard *s)
     return s->ready && !s->site->switches && raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
-/* W3: all of it is looked at before any of it is applied; and what its keys have is fetched meanwhile. */
+/* Validates a whole entry before any of it is applied (W3 in site.h). Also prefetches the
+ * entry's keys. */
 static bool is_sound(struct shard *s, const struct causal_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);
@@ -358,7 +368,8 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     const bool ok = stamp_decode(meta, &site->grew, &stamp);
     check(ok);
     causal_logged(site->causal, entry->index, &stamp);
-    site->now.ms = stamp.time / 1000; /* a start does not know the time yet */
+    /* The wall-clock time is not yet known during startup. */
+    site->now.ms = stamp.time / 1000;
     const struct joined j = {.s = s,
                              .stamp = &stamp,
                              .block = entry->block,
@@ -376,7 +387,9 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry)
     struct effect e;
     struct cursor in = entry_effects(entry->payload, &meta);
 
-    if (meta.len == 0) { /* what was forgotten here may have come back from there */
+    /* Skip local tombstone removals, because the merged state may contain those versions
+     * again. */
+    if (meta.len == 0) {
         const struct joined j = {.s = s, .again = true, .direct = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
             if ((e.flags & EFFECT_SYSTEM) != 0) join_system(&j, entry->index, &e, NULL);
@@ -391,8 +404,8 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry)
     join_all(&j, entry->index, entry->payload);
 }
 
-/* W2, before a checkpoint in parts is made whole: some of it is newer than the entries that are
- * joined first. */
+/* This runs before a partial checkpoint is completed. Such a checkpoint may already
+ * contain cells from writers whose entries have not been replayed yet. */
 void site_note_writer(struct shard *s, const struct raft_entry *entry)
 {
     struct stamp stamp;

@@ -1,19 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Life of an acceptor, and the requests of its clients. */
+/* The life cycle of a MODE paxos replica (acceptor), and the evaluation of client
+ * requests. A bucket is a hash slot; acceptor.h defines the other terms. */
 #include "shard/paxos/acceptor.h"
 
 #include "base/hash.h"
 #include "meta/meta.h"
 
 enum {
-    SAVED_ACCEPTOR = 2, /* 1 is a site's */
+    SAVED_ACCEPTOR = 2, /* Format byte in a checkpoint. MODE multi uses 1. */
     EXPIRED_PER_ITERATION = 64,
     EXPIRED_STEPS = 512,
     STRAY_MS =
-        10000, /* so long after its end any server deletes a key that has no owner */
+        /* This long after a key has expired, any server may acquire its bucket to delete
+         * the key. */
+    10000,
 };
 
-/* ---- life ---- */
+/* ---- creation, saving and membership ---- */
 
 void acceptor_new(struct shard *s)
 {
@@ -52,7 +55,7 @@ void acceptor_save(const struct shard *s, struct buf *out)
     buf_put_u8(out, SAVED_ACCEPTOR);
 }
 
-/* The records of buckets are items of the store. */
+/* Loads each bucket's Paxos state from the store's system items. */
 static void load(struct shard *s)
 {
     const struct key_place end = system_kind_place(SYSTEM_BUCKET + 1);
@@ -64,7 +67,7 @@ static void load(struct shard *s)
     while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const bool ok = key.len == 3 && paxos_load(s->acceptor->core,
                                                    acceptor_bucket_of(key), item.value);
-        check(ok); /* we wrote it */
+        check(ok); /* This server saved the record, so it must decode. */
         s->acceptor->n_records++;
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
@@ -105,7 +108,8 @@ struct paxos_info shard_agreement(const struct shard *s, struct instant now)
 
 /* ---- requests ---- */
 
-/* B1 */
+/* The bucket of a request's keys. `apart` means that the keys are in several buckets,
+ * which B1 in acceptor.h forbids. */
 struct names {
     uint32_t bucket;
     bool any, apart;
@@ -156,7 +160,8 @@ static bool is_flush(const struct shard_request *q)
     return q->n_commands == 1 && q->commands[0]->id == COMMAND_FLUSHALL;
 }
 
-/* False: the request was carried out before, or may not be remembered; the answer says so. */
+/* Returns whether a request with an id should be executed. Otherwise the original reply
+ * was written, or s->refused is set because the id cannot be remembered. */
 static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
     if (dedup_repeat_reply(s, q, reply)) return false;
@@ -164,7 +169,8 @@ static bool is_new(struct shard *s, const struct shard_request *q, struct reply 
     return s->refused == SHARD_TAKEN;
 }
 
-/* An older server would take the position of a write for a position in this acceptor's log. */
+/* Returns whether write replies may carry a position. An older server would misread it as
+ * a position in this acceptor's log. */
 static bool gives_positions(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
@@ -172,8 +178,9 @@ static bool gives_positions(const struct shard *s)
     return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
 }
 
-/* The others are sent it, and it is answered when a majority has it on disk.  A command that changes nothing is
- * written, too: by then the bucket may be another server's. */
+/* Evaluates a request as a write. The reply waits until a majority has the entry on disk.
+ * A command that changes nothing still logs an entry, which proves that this server still
+ * owns the bucket. */
 static enum shard_refusal run_write(struct shard *s, const struct shard_request *q,
                                     struct reply *reply,
                                     struct shard_reply_condition *condition)
@@ -205,7 +212,8 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     return SHARD_TAKEN;
 }
 
-/* On what is here: a majority has to say that it has the same. */
+/* Evaluates a read on the local state. The reply waits until a majority confirms that it
+ * has the same data. */
 static enum shard_refusal run_read(struct shard *s, const struct shard_request *q,
                                    struct reply *reply,
                                    struct shard_reply_condition *condition)
@@ -259,7 +267,8 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
                    : run_write(s, q, reply, condition);
     if (!names.any && writes) return answer_with(reply, ERROR_MODE);
     if (!names.any) {
-        s->acceptor->bucket = PAXOS_BUCKETS; /* a script may look at no key */
+        /* The request declares no keys, so a script in it may not access any. */
+        s->acceptor->bucket = PAXOS_BUCKETS;
         return run_read(s, q, reply, condition);
     }
     s->acceptor->bucket = names.bucket;
@@ -280,7 +289,8 @@ enum shard_condition_state acceptor_condition(
     return CONDITION_LOST;
 }
 
-/* A change is known again by the entry that brought it here, so nobody has to be asked. */
+/* WATCH records the local log index of each key's last change, so it needs no messages to
+ * other acceptors. */
 enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
                                   struct log_index *changes,
                                   struct shard_reply_condition *condition)
@@ -297,7 +307,7 @@ void shard_condition_end(struct shard *s, const struct shard_reply_condition *co
     if (condition->agreed) paxos_drop(s->acceptor->core, condition->round);
 }
 
-/* ---- deadlines, and ids that are old ---- */
+/* ---- removing expired keys and old request ids ---- */
 
 static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
 {
@@ -307,7 +317,8 @@ static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
     acceptor_stamp(s, &stamp, true);
 }
 
-/* Nobody waits for it. */
+/* Proposes a background entry and drops its ticket, because no reply waits for the
+ * entry. */
 static void end_own(struct shard *s)
 {
     struct shard_reply_condition condition;
@@ -328,7 +339,8 @@ bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change
     const uint32_t bucket = acceptor_bucket_of(key);
 
     if (bucket == a->forgets) return true;
-    forget_end(s); /* to take a bucket is an entry, too */
+    /* End the current entry first, because acquiring a bucket logs an entry too. */
+    forget_end(s);
     if (!paxos_has(a->core, bucket) &&
         (change.v > s->ages.older.v || !paxos_owns(a->core, bucket, s->now)))
         return false;
@@ -337,7 +349,9 @@ bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change
     return true;
 }
 
-/* The owner of a bucket deletes what is over.  A bucket that nobody writes any more is left to whoever comes first. */
+/* Returns whether this server should delete an expired key. Normally the bucket's owner
+ * does. After STRAY_MS any server may acquire the bucket, in case it has no active
+ * owner. */
 static bool is_ours(struct shard *s, struct bytes key, struct wall now)
 {
     const uint32_t bucket = key_slot(key);
@@ -369,7 +383,7 @@ bool acceptor_expire(struct shard *s, struct wall now)
     return n > 0;
 }
 
-/* ---- other servers ---- */
+/* ---- messages between acceptors ---- */
 
 void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up)
 {
@@ -382,7 +396,7 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
 {
     struct acceptor *a = s->acceptor;
 
-    if (!s->ready) return true; /* it will come again */
+    if (!s->ready) return true; /* Not ready yet. The sender will retransmit. */
     a->refuses = !has_room;
     const bool ok = paxos_receive(a->core, from, body, block, s->now);
     a->refuses = false;
@@ -414,7 +428,8 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     acceptor_sweep_on_iteration(s);
     paxos_end_iteration(a->core, s->now, &p);
     if (raft_last(s->raft).v > logged.v)
-        out->wake = s->now; /* the log is given that by the next turn */
+        /* New entries were proposed. Run another iteration to write them to the WAL. */
+        out->wake = s->now;
     if (s->config.counts != NULL) count(s);
     if (p.n_msgs > a->letters_cap) {
         a->letters = mem_resize(s->config.mem, a->letters,

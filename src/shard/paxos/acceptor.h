@@ -1,60 +1,71 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* acceptor - a replica of a Paxos shard, which every server writes, and none alone.
+/* An acceptor is one server's replica of a MODE paxos shard. Any server can start a
+ * write, and the write succeeds once a majority has it. Each hash slot (called a bucket
+ * in the code) is agreed on separately. A server must own a bucket, by collecting
+ * promises from a majority, before it writes there.
  *
- * It is the only voter of a group of its own, so log, store and answers are those of every shard.  Each entry
- * about a bucket begins with a stamp (replication/paxos/paxos.h), whoever wrote it; its owner sends it to the others as it
- * lies in the log:
+ * An acceptor is the only voter of its own Raft group, so it uses the same log, store and
+ * reply code as any shard. Each entry for a bucket starts with a stamp that names the
+ * bucket and the ballot (replication/paxos/paxos.h). The bucket's owner sends the logged
+ * entry unchanged to the other acceptors:
  *
- *     client ──► acceptor_run() ──► entry ──┬──► log ──► store
- *                                           ▼
- *                                         paxos ──► other acceptors ──► their logs
+ *      client ──► acceptor_run() ──► entry ──┬──► log ──► store
+ *                                            ▼
+ *                                          paxos ──► other acceptors ──► their logs
  *
- * An item's meta is the ballot of its last change; what is known of a bucket beside its keys is a system item.
+ * An item's meta is the ballot of its last change. A bucket's Paxos state is stored as a
+ * system item. A ticket identifies a read or write that waits for a majority. A survey is
+ * a read that confirms a whole range of buckets.
  *
- * B1  a request changes keys of one bucket, and only a survey lets it see several
- * B2  an entry of another server is applied whole or not at all
- */
+ *  B1  A request changes keys of only one bucket, and reads several only through a survey.
+ *  B2  Another server's entry is applied completely or not at all. */
 #pragma once
 
 #include "replication/paxos/paxos.h"
 #include "shard/shard_internal.h"
 
-/* Buckets that are taken one after the other, some at a time. */
+/* Maximum number of buckets that a sweep acquires concurrently (acceptor_sweep.c). */
 enum { ACCEPTOR_SWEEPS = 128 };
 struct acceptor_sweep {
-    uint64_t number, done; /* of sweeps: the last that began, and that came to its end */
+    /* Numbers of the last sweep that started and the last that completed. */
+    uint64_t number, done;
     bool active;
     uint64_t epoch;
     uint32_t next, last, n;
     struct acceptor_swept {
         uint32_t bucket;
-        uint64_t ticket; /* 0: it is being taken */
-        bool differs;    /* others have something */
+        uint64_t ticket; /* 0 while the bucket is still being acquired. */
+        bool differs;    /* The last check failed, so the next attempt must write. */
     } at[ACCEPTOR_SWEEPS];
 };
 
 struct acceptor {
     struct paxos *core;
-    bool refuses;       /* others' entries: there is no room for them */
-    uint64_t n_records; /* of buckets, among the system items */
+    bool refuses; /* Refuse other servers' entries because there is no free space. */
+    uint64_t n_records; /* Number of system items that hold a bucket's Paxos state. */
 
-    /* The entry that is being made, if it has a stamp. */
+    /* State of the entry that is being built, valid if `stamped` is set. */
     struct paxos_stamp stamp;
     bool stamped, is_own, deletes;
-    bool changes;                /* it does something to keys */
-    struct buf change;           /* its ballot, as items have it */
-    uint64_t ticket;             /* of the last own write */
-    struct paxos_counts counted; /* in shard_counts */
+    bool changes;      /* The entry has at least one effect. */
+    struct buf change; /* The entry's ballot, encoded as an item's meta. */
+    uint64_t ticket;   /* Ticket of this server's last write. */
+    /* Counter values that were already added to shard_counts. */
+    struct paxos_counts counted;
 
-    /* The request at hand. */
+    /* State of the current request. */
     uint32_t bucket;
-    bool looking;     /* others are asked whether they have the same */
-    bool needs_owner; /* a script has listed keys while looking: listing.c */
-    struct buf looks; /* what it has looked at: blob key, u8 1: it is there, ballot */
-    uint32_t walked_first,
-        walked_last; /* buckets that it has walked over; first > last: none */
+    bool looking; /* A read is recording its lookups for other acceptors to confirm. */
+    /* A read-only script listed keys and must run again as a write (listing.c). */
+    bool needs_owner;
+    /* The recorded lookups, each as blob key, u8 (1 if found), ballot. */
+    struct buf looks;
+    /* Range of buckets that the request has scanned; empty if first > last. */
+    uint32_t walked_first, walked_last;
 
-    uint32_t forgets; /* the entry at hand takes ids out of it; PAXOS_BUCKETS: none */
+    /* The bucket from which the current entry removes old request ids; PAXOS_BUCKETS if
+     * none. */
+    uint32_t forgets;
 
     struct acceptor_sweep sweep;
     struct buf scratch;
@@ -62,11 +73,13 @@ struct acceptor {
     uint32_t letters_cap;
 };
 
-/* For dedup_sweep(): whether an old id may go.  The entry is one of its bucket then. */
+/* Returns whether this server may remove an old request id now. If so, the current entry
+ * is an entry for that id's bucket. dedup_sweep() calls this. */
 bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
 
 /* acceptor_range.c */
-/* Sets `gate` to a survey of these buckets.  It stays as it is if the shard has none of them. */
+/* Sets `condition` to wait for a survey of these buckets. The condition is unchanged if
+ * the shard has none of them. */
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
                             uint32_t first, uint32_t last,
                             struct shard_reply_condition *condition);
@@ -79,18 +92,22 @@ bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
 void acceptor_flush_bucket(struct shard *s, struct reply *reply);
 
 /* acceptor_sweep.c */
+/* Advances the running sweep, if there is one. */
 void acceptor_sweep_on_iteration(struct shard *s);
+/* Cancels the running sweep. */
 void acceptor_sweep_end(struct shard *s);
 
 /* acceptor_log.c */
+/* The callbacks through which the Paxos core reads and writes this shard. */
 extern const struct paxos_log acceptor_log;
-/* System items of a bucket have its number behind their kind. */
+/* Returns the bucket of a system key. The bucket number follows the key's kind byte. */
 static inline uint32_t acceptor_bucket_of(struct bytes system_key)
 {
     return (uint32_t)system_key.at[1] << 8 | system_key.at[2];
 }
-struct key_place acceptor_place(uint32_t bucket); /* where its keys begin */
+/* Returns the place in the store's key order at which a bucket begins. */
+struct key_place acceptor_place(uint32_t bucket);
 /* Returns the bucket of a place, or PAXOS_BUCKETS for a place after the last key. */
 uint32_t acceptor_bucket_at(struct key_place place);
-/* Behind evaluation_begin(): the entry is one of a bucket. */
+/* Writes the stamp of the current entry. Call this directly after evaluation_begin(). */
 void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_own);

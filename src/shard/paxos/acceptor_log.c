@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The entries of an acceptor: own ones as commands make them, others' as they come, and all again at a start. */
+/* Builds and applies the log entries of a MODE paxos replica: local writes, entries from
+ * other servers, and log replay. This file also transfers a whole hash slot (bucket) to a
+ * replica that has missed writes. */
 #include "base/hash.h"
 #include "shard/paxos/acceptor.h"
 
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
 static_assert(PAXOS_BUCKETS == 1 << 14, "a bucket is a hash slot");
 
-/* ---- an entry that is being made ---- */
+/* ---- building an entry ---- */
 
 void acceptor_begin(struct shard *s)
 {
@@ -33,7 +35,7 @@ void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_ow
     entry_put_meta(&s->entry, buf_bytes(&a->scratch));
 }
 
-/* As the store is to have it. */
+/* Returns the effect as it is stored, with the entry's ballot as its meta. */
 static struct effect marked(struct acceptor *a, const struct effect *e)
 {
     struct effect own = *e;
@@ -60,7 +62,8 @@ static struct bytes bucket_key(uint8_t at[3], uint32_t bucket)
     return (struct bytes){at, 3};
 }
 
-/* Tells the core, and makes the item of what it knows now. */
+/* Reports the logged entry to the Paxos core, and sets `record` to the system item with
+ * the bucket's new Paxos state. */
 static void note(struct shard *s, struct log_index at, uint8_t key[3],
                  struct effect *record)
 {
@@ -119,7 +122,7 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
     a->stamped = false;
 }
 
-/* ---- entries of other servers ---- */
+/* ---- entries from other servers ---- */
 
 static bool may_log(const struct shard *s)
 {
@@ -145,7 +148,8 @@ static enum paxos_took take_promise(void *ctx, const struct paxos_stamp *stamp)
     return PAXOS_TOOK;
 }
 
-/* Keys belong to a bucket, and what is remembered of requests for them. */
+/* Returns whether a key belongs to the bucket. The only system keys that qualify are the
+ * bucket's request ids. */
 static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
 {
     if (!system) return key.len <= KEY_MAX && key_slot(key) == bucket;
@@ -153,7 +157,7 @@ static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
            acceptor_bucket_of(key) == bucket;
 }
 
-/* B2: all of it is looked at before any of it is applied. */
+/* Validates a whole entry before any of it is applied (B2 in acceptor.h). */
 static bool is_sound(struct bytes payload, uint32_t bucket)
 {
     struct cursor in = entry_effects(payload, NULL);
@@ -197,7 +201,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
     return PAXOS_TOOK;
 }
 
-/* ---- a whole bucket ---- */
+/* ---- transferring a whole bucket ---- */
 
 struct key_place acceptor_place(uint32_t bucket)
 {
@@ -211,12 +215,13 @@ uint32_t acceptor_bucket_at(struct key_place place)
     return bucket < PAXOS_BUCKETS ? (uint32_t)bucket : PAXOS_BUCKETS;
 }
 
-/* Something of a bucket, in the order of places: its keys, then what is remembered of requests. */
+/* One item of a bucket. Lists of items are in store order: first the keys, then the
+ * request ids. */
 struct known {
     struct key_place place;
     struct bytes key, meta;
     bool system;
-    bool there; /* a value travels, too */
+    bool there; /* The list includes the item's value. */
     struct item item;
 };
 
@@ -266,7 +271,8 @@ static void put_listed(struct buf *out, const struct known *k, bool with_value)
     buf_put_blob(out, k->meta);
 }
 
-/* Each u8 flags, blob key, blob meta. */
+/* Appends the list of a bucket's items without their values. Each item is u8 flags, blob
+ * key, blob meta. */
 static void put_known(void *ctx, uint32_t bucket, struct buf *out)
 {
     struct walk w = walk_from(ctx, bucket);
@@ -302,7 +308,8 @@ static struct known *list_room(struct mem *mem, struct known *list, uint32_t n,
     return list;
 }
 
-/* As if the key were there. */
+/* Returns the effect that stores this item. The caller adds EFFECT_CREATED if the key is
+ * new. */
 static struct effect put_of(const struct known *k)
 {
     return (struct effect){.kind = EFFECT_PUT,
@@ -343,7 +350,8 @@ static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
     return type != ITEM_MARK && effect_is_sound(&e);
 }
 
-/* The list of put_known() or put_state().  False: malformed. */
+/* Parses a list from put_known() or put_state(). Returns false if the list is
+ * malformed. */
 static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket,
                       struct known **list, uint32_t *n, uint32_t *cap)
 {
@@ -371,7 +379,9 @@ static void put_value(struct shard *s, struct bytes key, const struct item *item
         store_read(s->store, key, 0, item->value.len, out);
 }
 
-/* As put_known(); with flag 1 there follow u8 type, i64 deadline, blob value, else the receiver has them. */
+/* Appends a bucket's items in the format of put_known(). An item that the receiver's list
+ * `known` lacks gets the flag LISTED_VALUE, followed by u8 type, i64 expiry time, blob
+ * value. */
 static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
 {
     struct shard *s = ctx;
@@ -411,7 +421,8 @@ static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
     return false;
 }
 
-/* All that is here and not on the list; the store may not change while it is walked. */
+/* Deletes the bucket's items that are not on the list. The keys are collected first,
+ * because the store must not change during a scan. */
 static void clear_others(struct shard *s, uint32_t bucket, const struct known *list,
                          uint32_t n)
 {
@@ -464,7 +475,7 @@ static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
     return took;
 }
 
-/* ---- what a reader has looked at ---- */
+/* ---- confirming reads ---- */
 
 static void put_look(struct shard *s, uint32_t bucket, struct bytes key, bool found,
                      const struct item *item, struct buf *out)
@@ -484,6 +495,7 @@ void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct it
     if (a->looking) put_look(s, a->bucket, key, found, item, &a->looks);
 }
 
+/* Returns whether the same lookups give the same results on this replica. */
 static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
 {
     struct shard *s = ctx;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* acceptor_range - the requests that cover a range of buckets in MODE paxos: reads that walk
- * over keys or count them, and FLUSHALL.  A survey (replication/paxos/survey.c) confirms each such read. */
+/* MODE paxos requests that cover a range of hash slots (buckets): reads that scan or
+ * count keys, and FLUSHALL. A survey (replication/paxos/survey.c) confirms with a
+ * majority that this replica has missed no write in the range. */
 #include "base/hash.h"
 #include "base/text.h"
 #include "meta/meta.h"
@@ -88,7 +89,9 @@ void acceptor_flush_bucket(struct shard *s, struct reply *reply)
             break;
         }
         a->looks.len = 0;
-        buf_put(&a->looks, key.at, key.len); /* what walk gives is borrowed */
+        /* Copy the key, because the store's pointer is valid only until the next store
+         * call. */
+        buf_put(&a->looks, key.at, key.len);
         shard_emit(s,
                    &(struct effect){.kind = EFFECT_CLEAR, .key = buf_bytes(&a->looks)});
     }

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A sweep takes every bucket once, and writes nothing into those that have something.  By its end this server has
- * all that was agreed on before it began, and a majority of those that count now has it, too. */
+/* A sweep acquires every hash slot (bucket) of a MODE paxos shard once, and writes an
+ * empty entry to each bucket that has data. Afterwards this server and a majority of the
+ * current members have every write that was agreed before the sweep. Membership changes
+ * and backups need this. */
 #include "shard/paxos/acceptor.h"
 
 static uint64_t write_nothing(struct shard *s, uint32_t bucket)
@@ -14,7 +16,9 @@ static uint64_t write_nothing(struct shard *s, uint32_t bucket)
     return s->acceptor->ticket;
 }
 
-/* Another server may have taken the bucket meanwhile.  Of an empty one it is enough to ask. */
+/* Starts to confirm a bucket with a majority and returns the ticket. This is needed
+ * because another server may have acquired the bucket meanwhile. An empty bucket needs
+ * only a read; any other needs a write. */
 static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
 {
     const struct bytes nothing = {NULL, 0};
@@ -26,7 +30,7 @@ static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
     return paxos_read(core, b->bucket, nothing, s->now);
 }
 
-/* True: the bucket is done. */
+/* Advances the sweep of one bucket. Returns true when the bucket is done. */
 static bool go_on(struct shard *s, struct acceptor_swept *b)
 {
     struct paxos *core = s->acceptor->core;
@@ -60,7 +64,8 @@ void acceptor_sweep_on_iteration(struct shard *s)
     uint32_t kept = 0;
 
     if (!w->active || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
-    if (w->epoch != paxos_epoch(a->core)) stop(a); /* and it is asked for again */
+    /* The membership has changed. The caller will start a new sweep. */
+    if (w->epoch != paxos_epoch(a->core)) stop(a);
     for (uint32_t i = 0; i < w->n; i++)
         if (!go_on(s, &w->at[i])) w->at[kept++] = w->at[i];
     w->n = kept;

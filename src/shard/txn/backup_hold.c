@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Pauses cross-shard transactions in one shard while a consistent backup is started.
+ * backup_hold.h lists the steps. */
 #include "shard/txn/backup_hold.h"
 
 #include "shard/shard_internal.h"
@@ -49,7 +51,7 @@ void shard_let_go(struct shard *s, uint64_t by)
     if (s->hold.by == by) hold_end(s);
 }
 
-/* ---- what the shard does for it ---- */
+/* ---- called by the shard ---- */
 
 void hold_end(struct shard *s)
 {

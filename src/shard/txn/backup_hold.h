@@ -1,39 +1,47 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hold - several shards are copied so that each transaction is in all of their copies, or in none.
+/* Makes a backup of several shards consistent: each cross-shard transaction is in the
+ * backups of all its shards or in none. A backup "holds" each shard in these steps:
  *
- *     shard_hold()   no transaction over several shards is prepared here from now on.  It is refused, and does
- *                    not wait: it may be prepared elsewhere, and others wait for its end
- *     HOLD_QUIET     ... and none is any more
- *                    ── it is so in all of the shards ──
- *     shard_fix()    the copy has at least what the log holds now
- *     HOLD_FROZEN    what it has stands, and transactions go on
- *     HOLD_WRITTEN   it may be read: shard_take_copy()
+ *      shard_hold()   The shard refuses to prepare new transactions. They must not wait
+ *                     here, because they may be prepared in another held shard.
+ *      HOLD_QUIET     No transaction is prepared in this shard any more.
+ *                     ── wait until all shards are quiet ──
+ *      shard_fix()    The backup will contain at least the current log.
+ *      HOLD_FROZEN    The backup's contents are fixed, and transactions resume.
+ *      HOLD_WRITTEN   The checkpoint is on disk; read it with shard_take_copy().
  *
- * H1  a transaction that was committed in one shard when all were quiet was settled in each, and so is in
- *     each copy; one that comes later is prepared behind what the copies have.  That holds for a leader:
- *     so whoever takes copies has a majority confirm, once all are quiet, that it is still the one
+ *  H1  A transaction that was committed in one shard when all were quiet has finished in
+ *      every shard, so it is in every backup. A later transaction is prepared after the
+ *      backups are fixed. This is true only on a real leader, so the caller must have a
+ *      majority confirm each leader once all shards are quiet.
  *
- * Owner     one holds a shard at a time, known by a number; the end of its leader's term ends the hold
- */
+ * Only one backup, identified by the number `by`, can hold a shard at a time. The hold
+ * ends with the leader's term. */
 #pragma once
 
 #include "shard/shard.h"
 #include "store/disk/export.h"
 
 enum hold_state {
-    HOLD_NONE = 0, /* it is not held by this one, or not any more */
-    HOLD_BEGUN,    /* transactions are open */
+    HOLD_NONE = 0, /* This backup does not hold the shard. */
+    HOLD_BEGUN,    /* Some transactions are still prepared. */
     HOLD_QUIET,
     HOLD_FIXING,
     HOLD_FROZEN,
     HOLD_WRITTEN,
 };
 
-/* False: another one holds it, or it does not lead. */
+/* Starts a hold. Returns false if another backup holds the shard or this replica is not
+ * the leader. */
 MUST_USE bool shard_hold(struct shard *s, uint64_t by);
-bool shard_holds(const struct shard *s); /* transactions back */
+/* Returns whether a hold is blocking new transactions. */
+bool shard_holds(const struct shard *s);
+/* Returns the state of this backup's hold. */
 enum hold_state shard_held(const struct shard *s, uint64_t by);
-void shard_fix(struct shard *s, uint64_t by); /* it is quiet */
-/* It ends the hold.  NULL: too many readers of the engine are open. */
+/* Fixes the log index that the backup must include. The state must be HOLD_QUIET. */
+void shard_fix(struct shard *s, uint64_t by);
+/* Ends the hold and returns the export of the checkpoint. Returns NULL if too many
+ * readers of the storage engine are open. */
 struct store_export *shard_take_copy(struct shard *s, uint64_t by);
+/* Cancels this backup's hold, if it has one. */
 void shard_let_go(struct shard *s, uint64_t by);

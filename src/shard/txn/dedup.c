@@ -1,24 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* once - a request that bears an id (CLIENT REQUEST) is carried out once, and its repeats
- * get the first one's answer.
+/* Deduplicates requests. A request with an id (CLIENT REQUEST) is executed once, and
+ * retries get the original reply.
  *
- * The memory of a request is a system item of the shard, put by the very entry that bears
- * the request's effects: so both are there or neither is, at every replica, in every
- * snapshot and at every new leader [THESIS 6.3].  A repeat finds it on the newest state,
- * and its answer waits for the commit of what it saw, as any answer does; so one that
- * comes while the first is under way shares its fate.
+ * The id and the reply are stored as a system item, in the same log entry as the
+ * request's effects. So every replica, snapshot and new leader has either both or neither
+ * [THESIS 6.3]. A retry finds the item in the newest state and waits for its commit. A
+ * retry that arrives during the first execution therefore succeeds or fails with that
+ * execution.
  *
- *   key     u8 SYSTEM_REQUEST, id; at an acceptor u8 SYSTEM_AGREED, u16 bucket (big-endian), id
- *   value   u8 format 1, u8 answer kept, u64 fingerprint of the commands, answer
+ *    key     u8 SYSTEM_REQUEST, id
+ *            in MODE paxos: u8 SYSTEM_AGREED, u16 hash slot (big-endian), id
+ *    value   u8 format 1, u8 reply kept, u64 fingerprint of the commands, reply
  *
- * Remembered is what was carried out, whether or not it changed anything.  An answer that
- * says no did nothing, and to ask again is to try again.
+ * A request is remembered even if it changed nothing. A request that got an error is not
+ * remembered, so a retry executes it again.
  *
- * Age.  Clocks of two servers are never compared here: a wall that jumps must not make a
- * shard forget.  Each replica notes how far it had applied at times of its own monotonic
- * clock; what it had applied `keep` ago is old enough, and its leader logs the delete.  A new
- * leader that has not run for so long remembers longer, which is the safe side.
- */
+ * The age of an id does not depend on wall clocks, because a clock jump must not remove
+ * ids early. Each replica samples its applied index on its own monotonic clock. Entries
+ * that it applied at least `dedup_keep_ns` ago are old enough, and the leader logs the
+ * deletes. A leader that started recently keeps ids longer, which is safe. */
 #include "base/hash.h"
 #include "shard/paxos/acceptor.h"
 
@@ -26,9 +26,10 @@ enum {
     DEDUP_FORMAT = 1,
     DEDUP_HEAD = 1 + 1 + 8,
     DEDUP_ANSWER_MAX = 4096,
-    SWEEP_ENTRY_MAX = 256, /* forgotten in one entry */
+    SWEEP_ENTRY_MAX = 256, /* Maximum ids removed per log entry. */
     SWEEP_STEPS_MIN = 64,
-    SWEEP_CALLS = 600, /* of shard_expire(), for one walk over all */
+    /* A scan over all ids takes about this many calls of shard_expire(). */
+    SWEEP_CALLS = 600,
 };
 static_assert(DEDUP_HEAD + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
               "a record must fit in a system item");
@@ -59,8 +60,8 @@ static struct dedup_key key_of(const struct shard *s, struct bytes id)
     return key;
 }
 
-/* Of what is asked and how it is to be answered; not of the watches, which a repeat has
- * anew. */
+/* Returns a hash of the commands and the reply format. Watches are excluded, because a
+ * retry sets new ones. */
 static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
 {
     uint64_t h = (uint64_t)resp << 1 | q->exec;
@@ -152,14 +153,15 @@ void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
     buf_free(&value);
 }
 
-/* ---- age ---- */
+/* ---- removing old ids ---- */
 
 void dedup_age(struct shard *s, struct instant now)
 {
     struct shard_ages *a = &s->ages;
     const uint64_t keep_ns = s->config.dedup_keep_ns;
 
-    /* An idle follower is not stepped, so its next sample may be taken minutes after the last entry. */
+    /* An idle follower runs no iterations, so its next sample may come minutes after the
+     * last entry. Record the time of the change itself. */
     if (a->newest.applied.v != s->applied.v)
         a->newest = (struct shard_age){now, s->applied};
     while (a->n > 0 && a->at[a->first].when.ns + keep_ns <= now.ns) {
@@ -176,7 +178,6 @@ void dedup_age(struct shard *s, struct instant now)
     a->next.ns = now.ns + keep_ns / (SHARD_AGES_MAX - 2);
 }
 
-/* Goes on with the walk over all that is remembered; old ones are forgotten. */
 void dedup_sweep(struct shard *s)
 {
     const uint64_t end = system_kind_place(kind_of(s) + 1).v;
@@ -199,14 +200,16 @@ void dedup_sweep(struct shard *s)
         skip++;
         if (item.change.v > s->ages.old.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
-        memcpy(copy, key.at, key.len); /* what walk gives is borrowed */
+        /* The store's key is valid only until the next store call. */
+        memcpy(copy, key.at, key.len);
         const struct effect e = {
             .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
         if (s->acceptor != NULL && !acceptor_forgets(s, e.key, item.change)) continue;
         shard_emit(s, &e);
-        skip--; /* it is not there any more */
+        skip--; /* The item is gone, so the scan must not skip it. */
         forgotten++;
     }
-    /* Items that share this place are left to the next walk. */
+    /* Advance to the next place. Remaining items at this place are left to the next
+     * scan. */
     s->dedup_at.v++;
 }

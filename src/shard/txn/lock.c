@@ -1,26 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lock - LOCK and FENCE: locks are leases, and the token of each is checked by the shard itself.
+/* Implements LOCK and FENCE. A lock is a lease with a fencing token, and the shard itself
+ * checks the token.
  *
- * A lock is a system item (data/item.h), put by the entry that grants it and removed by LOCK RELEASE
- * or, once its lease has ended, by the leader.  The same entry writes the shard's last token.
+ * A lock is a system item (data/item.h). The entry that grants the lock writes the item
+ * and the shard's last token. LOCK RELEASE removes the item, or the leader does when the
+ * lease ends.
  *
- *   key   u8 SYSTEM_LOCK, name      value   u8 format 1, u64 token, u32 time to live in ms, owner
- *                                   or      u8 format 2, u64 token, u32 time to live, u32 ms used, owner
- *   key   u8 SYSTEM_TOKEN           value   u8 format 1, u64 token, u32 epoch in which it was given
+ *    key u8 SYSTEM_LOCK, name   value u8 format 1, u64 token, u32 TTL in ms, owner
+ *                               or    u8 format 2, u64 token, u32 TTL, u32 ms used, owner
+ *    key u8 SYSTEM_TOKEN        value u8 format 1, u64 token, u32 epoch of the token
  *
- * Leases run on the leader's monotonic clock and are in its memory alone, so no wall clock ends one.
- * A new leader restarts each lease with the item's remaining time: the TTL minus the part that a planned
- * leader transfer has logged as used (lock_carry.c).  That is why a renewal for longer than the item's
- * remaining time is logged before the owner gets the reply.
+ * Leases exist only in the leader's memory and use its monotonic clock, so wall clocks
+ * cannot end them. A new leader restarts each lease with the item's remaining time: the
+ * TTL minus the part that a planned leader transfer has logged as used (lock_carry.c). A
+ * renewal for longer than that remaining time must therefore be logged before the owner
+ * gets the reply.
  *
- * Tokens.  The next one is the last plus 1, or the time in us since 1970 if that is more: it is below
- * 2^53, the most that JavaScript reads exactly, until 2255.  The last token is lost with the log (FORCE,
- * recover) or with the whole shard (DROP, a restore into another cluster), and then time alone makes them
- * grow.  So the first token of an epoch is not given before its leader has led for longer than two
- * servers' clocks may differ.
+ * The next token is the last token plus 1, or the Unix time in microseconds if that is
+ * larger. Tokens stay below 2^53, the largest exact integer in JavaScript, until the year
+ * 2255. The last token can be lost with the log (FORCE, recover) or with the shard (DROP,
+ * restore into another cluster). Then only the time keeps tokens increasing. So a leader
+ * issues the first token of an epoch only after it has led for longer than two servers'
+ * clocks may differ.
  *
- * FENCE asks for the item alone: while it has the token nobody else was granted the lock, however long
- * ago the lease ended. */
+ * FENCE checks only the item, not the lease. While the item has the token, no other
+ * client was granted the lock, even if the lease ended long ago. */
 #include "base/hash.h"
 #include "base/text.h"
 #include "meta/meta.h"
@@ -33,15 +37,19 @@ enum {
     LOCKS_MAX = 65536,
     DAY_MS = 86400000,
     EARLY_MS = 1000,
-    EXPIRED_MAX = 128, /* in one entry */
-    LISTED = 256,      /* in one part of LOCK LIST, or a few more */
-    AGAIN_MS = 100,    /* until a leader that may not write tries again */
+    EXPIRED_MAX = 128, /* Maximum expired locks removed per log entry. */
+    LISTED = 256,      /* Approximate number of locks per LOCK LIST page. */
+    /* Retry delay if the leader cannot log the removal of an expired lock. */
+    AGAIN_MS = 100,
 };
 #define TOKEN_MAX ((INT64_C(1) << 53) - 1)
-#define TOKENS UINT64_MAX /* what is waited for until tokens may be given */
+/* Requests that wait until tokens may be issued are parked on this value instead of a
+ * lock's hash. */
+#define TOKENS UINT64_MAX
 
 struct lease {
-    struct heap_node end; /* when it ends, in ns of the leader's clock */
+    /* Heap node keyed by the lease's end time, in ns of the leader's monotonic clock. */
+    struct heap_node end;
     struct log_index granted;
     uint32_t ttl_ms;
     uint32_t len;
@@ -51,11 +59,13 @@ struct lease {
 struct lock {
     uint64_t token;
     uint32_t ttl_ms;
-    struct bytes owner; /* borrowed, as what store_find_system() gives */
-    uint32_t used_ms;   /* less than ttl_ms, or 0 */
+    /* Points into the store and is valid until the next store call. */
+    struct bytes owner;
+    /* Part of the TTL that is logged as used; less than `ttl_ms`, or 0. */
+    uint32_t used_ms;
 };
 
-struct ask { /* LOCK ACQUIRE */
+struct ask { /* The arguments of LOCK ACQUIRE. */
     struct bytes name, owner;
     int64_t ttl_ms, wait_ms;
 };
@@ -95,7 +105,8 @@ static struct bytes key_of(struct item_key *room, enum system_kind kind,
     return (struct bytes){room->at, 1 + name.len};
 }
 
-/* The log and the engine were checked by sum: any other value was not written by us. */
+/* Decodes a lock item. The WAL and the storage engine have checksums, so a malformed
+ * value is a bug and aborts. */
 static struct lock read_lock(struct bytes value)
 {
     struct cursor in = cursor_of(value);
@@ -123,7 +134,9 @@ static bool find(struct shard *s, enum system_kind kind, struct bytes name,
     return found;
 }
 
-/* While older servers remain, the remaining time replaces the TTL.  They restart a lease with that field. */
+/* Encodes a lock item. While the cluster has older servers, it uses format 1 with the
+ * remaining time in the TTL field, because those servers restart a lease from that
+ * field. */
 static void encode(const struct shard *s, const struct lock *lock, struct buf *out)
 {
     const struct meta *m = s->config.meta;
@@ -196,7 +209,8 @@ static void lease_free(struct shard *s, struct lease *lease)
     mem_free(s->config.mem, lease, sizeof *lease + lease->len);
 }
 
-/* One that is not committed yet has not begun. */
+/* Returns whether the lease has ended. A lease whose grant is not yet committed has not
+ * begun. */
 static bool has_ended(const struct shard *s, const struct lease *lease)
 {
     return lease->end.key <= s->now.ns && lease->granted.v <= s->applied.v;
@@ -207,7 +221,7 @@ void shard_note_freed(struct shard *s, uint64_t what)
     buf_put(&s->locks.freed, &what, sizeof what);
 }
 
-/* ---- the part of a leader ---- */
+/* ---- the leader's duties ---- */
 
 void lock_begin(struct shard *s)
 {
@@ -274,7 +288,8 @@ bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *ski
     for (; most > 0; most--) {
         if (!next_lock(s, place, skip, &name, &lock)) return false;
         const struct lease *lease = lease_find(s, name);
-        if (lease->granted.v > s->applied.v) continue; /* the lease has not begun */
+        /* The grant is not committed, so the lease has not begun. */
+        if (lease->granted.v > s->applied.v) continue;
         const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns
                                                             : 1;
         const uint64_t left_ms = (left_ns + MS_NS - 1) / MS_NS;
@@ -421,9 +436,10 @@ uint64_t shard_patience(const struct command *command, const struct bytes *args,
 
 enum standing {
     STANDING_FREE = 1,
-    STANDING_OWN,   /* its OWNER has it */
-    STANDING_HELD,  /* somebody else has it, or others wait that came before */
-    STANDING_EARLY, /* nobody may be given a token yet */
+    STANDING_OWN, /* The requesting OWNER already holds the lock. */
+    /* Another client holds the lock, or earlier requests are waiting for it. */
+    STANDING_HELD,
+    STANDING_EARLY, /* The leader may not issue the epoch's first token yet. */
 };
 
 static bool is_early(struct shard *s)
@@ -435,7 +451,8 @@ static bool is_early(struct shard *s)
     return !find(s, SYSTEM_TOKEN, none, &last) || last.ttl_ms != term_epoch(s->lead_term);
 }
 
-/* *lock: as it is held, in the first three. */
+/* Returns the state of a lock for an acquire request. Fills in `lock` if the lock's item
+ * exists. */
 static enum standing standing(struct shard *s, const struct shard_request *q,
                               const struct ask *ask, struct lock *lock)
 {
@@ -514,7 +531,8 @@ static void grant(struct shard *s, const struct ask *ask, struct wall now,
     reply_int(reply, (int64_t)lock.token);
 }
 
-/* Never for less than is left, and for more than a next leader would give only once it is logged. */
+/* Extends a lease and never shortens it. If the new TTL exceeds the logged remaining
+ * time, which a new leader would use, the extension is logged. */
 static void prolong(struct shard *s, struct bytes name, struct lock *lock,
                     uint32_t ttl_ms)
 {
@@ -551,9 +569,10 @@ static enum error_code acquire(struct shard *s, const struct shard_request *q,
     return ERROR_NONE;
 }
 
-/* ---- with a token ---- */
+/* ---- commands that take a token ---- */
 
-/* FENCED: the lock is not held under it. */
+/* Checks that the lock is held with the token in `text`. Returns ERROR_FENCED if it is
+ * not. */
 static enum error_code held(struct shard *s, struct bytes name, struct bytes text,
                             struct lock *lock)
 {
@@ -593,7 +612,8 @@ static enum error_code release(struct shard *s, const struct command_call *call)
     return ERROR_NONE;
 }
 
-/* For as long as a new leader would give them: nobody knows any more how much was left. */
+/* The actual time left is no longer known, so each lease restarts with its logged
+ * remaining time, as on a new leader. */
 void lock_undone(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -657,7 +677,8 @@ static enum error_code info(struct shard *s, const struct shard_request *q,
     return ERROR_NONE;
 }
 
-/* LOCK LIST place, of one shard: as SCAN's parts (data/command.h), [next place, [lock ...]]. */
+/* Executes `LOCK LIST place` for one shard. The reply is [next place, [lock ...]], like a
+ * shard's part of SCAN (data/command.h). */
 static enum error_code list(struct shard *s, const struct shard_request *q,
                             const struct command_call *call)
 {
@@ -699,13 +720,15 @@ void lock_run(void *ctx, const struct command_call *call)
     s->proves = true;
     if (o == ERROR_NONE) {
         switch (
-            (int)call->command->id) { /* of all the commands, those that are CF_LOCK */
+            /* Only commands with CF_LOCK reach this function. */
+            (int)call->command->id) {
         case COMMAND_LOCK_ACQUIRE: o = acquire(s, q, call); break;
         case COMMAND_LOCK_RENEW: o = renew(s, call); break;
         case COMMAND_LOCK_RELEASE: o = release(s, call); break;
         case COMMAND_LOCK_INFO: o = info(s, q, call); break;
         case COMMAND_LOCK_LIST: o = list(s, q, call); break;
-        case COMMAND_FENCE: reply_ok(call->reply); break; /* lock_fences() has asked */
+        /* lock_fences() has already checked the token. */
+        case COMMAND_FENCE: reply_ok(call->reply); break;
         }
     }
     if (o != ERROR_NONE) reply_error(call->reply, error_row(o)->text);

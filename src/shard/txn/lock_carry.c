@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* lock_carry - logs the remaining time of each lock before a planned leader transfer.
+/* Logs the remaining time of each lock before a planned leader transfer.
  *
- * Only the leader knows when a lease ends.  A new leader restarts each lease with the time in the lock's
- * item (lock.c).  If that were always the full TTL, frequent transfers would keep a dead owner's lock
- * forever.  So a leader that is asked to transfer leadership, or to remove itself from the voters, first
- * makes a "pass": it visits all locks and rewrites each item with the time that remains.
+ * Only the leader knows when a lease ends. A new leader restarts each lease with the time
+ * in the lock's item (lock.c). If that were always the full TTL, frequent transfers would
+ * keep a dead owner's lock forever. So a leader that is asked to transfer leadership, or
+ * to remove itself from the voters, first makes a "pass": it visits all locks and
+ * rewrites each item with the time that remains.
  *
- * Safety does not depend on the transfer.  An item's time is a duration that is never less than what is
- * left of the lease, and any renewal for longer rewrites the item before the owner gets the reply.  So the
- * transfer may fail, the pass may stop halfway, and either server may crash.  The lock then ends late, but
- * never early.
+ * Safety does not depend on the transfer. An item's time is a duration that is never less
+ * than the rest of the lease, and any longer renewal rewrites the item before the owner
+ * gets the reply. So the transfer may fail, the pass may stop halfway, and either server
+ * may crash. The lock then ends late, but never early.
  *
- * The shard keeps serving during a pass, which logs one batch per event loop iteration.  A pass that cannot
- * log anything for half an election timeout is abandoned, so that locks never prevent a transfer. */
+ * The shard keeps serving during a pass, which logs one batch per event loop iteration. A
+ * pass that cannot log anything for half an election timeout is abandoned, so that locks
+ * never prevent a transfer. */
 #include "shard/shard_internal.h"
 
 enum {
@@ -72,7 +74,8 @@ static void end_pass(struct shard *s)
     raft_step(s->raft, &transfer);
 }
 
-/* Returns false after the last lock. */
+/* Logs the remaining times of the next batch of locks. Returns false after the last
+ * lock. */
 static bool log_batch(struct shard *s)
 {
     struct lock_carry *c = &s->locks.carry;

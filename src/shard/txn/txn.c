@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Prepares, commits and aborts a shard's part of cross-shard transactions, and queues
+ * requests that wait for claims (transaction locks on keys). txn.h describes the
+ * protocol. */
 #include "shard/txn/txn.h"
 
 #include <stdlib.h>
@@ -11,22 +14,25 @@
 enum { COMMITTED_MAX = 1024 };
 enum { TXN_FORMAT = 1, ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 
-/* Of one shard; NULL where no transaction has come yet: there may be thousands of shards. */
+/* The transaction state of one shard. It is allocated on first use, because a server may
+ * have thousands of shards. */
 struct claims {
-    struct hmap open;  /* an id's hash -> struct txn_open */
-    struct hmap keys;  /* a claim without its lowest bit -> how it is claimed */
-    struct hmap marks; /* hashes of ids that are not to be prepared in this term */
+    struct hmap open;  /* Maps the hash of a transaction id to its struct txn_open. */
+    struct hmap keys;  /* Maps claim_key() to CLAIM_WRITES or the reader count. */
+    struct hmap marks; /* Hashes of the ids that must not be prepared in this term. */
     uint32_t n_prepared, n_writes;
-    struct hmap wants; /* ticket -> struct want */
-    struct hmap lines; /* as `keys` -> the first place of a want there */
-    uint32_t n_plain;  /* wants that claim nothing */
+    struct hmap wants; /* Maps a ticket to its struct want. */
+    struct hmap lines; /* Maps claim_key() to the first waiter in that key's queue. */
+    uint32_t n_plain;  /* Number of waiting requests that are not transactions. */
     uint64_t
-        committed[COMMITTED_MAX]; /* entries of this term, each at its index' remainder */
+        /* Indexes of this term's entries that commit a transaction, each stored at index
+         * % COMMITTED_MAX. */
+        committed[COMMITTED_MAX];
 };
 
-/* A request that waits for claimed keys has a place in the line of each, in order of arrival.  It is told
- * (shard_freed()) once none of them is claimed; if it is to claim them itself, once those before it that want
- * the same have gone, too. */
+/* A request that waits for claimed keys. It has a place in each key's queue, in arrival
+ * order. shard_freed() returns its ticket once none of the keys is claimed. A transaction
+ * must also wait for earlier waiters that need the same keys. */
 struct want {
     uint64_t ticket;
     bool claims;
@@ -34,13 +40,16 @@ struct want {
     struct place {
         uint64_t claim;
         struct want *want;
-        struct place *next, *prev; /* of the first one: the last */
+        /* The first waiter's `prev` points to the last waiter. */
+        struct place *next, *prev;
     } of[];
 };
 
-/* How a key is claimed, in place of a pointer: by one that writes it, or by so many that read it. */
+/* Values in `claims.keys`, stored instead of pointers: CLAIM_WRITES for one writer, or
+ * CLAIM_READER times the number of readers. */
 enum { CLAIM_WRITES = 1, CLAIM_READER = 2 };
-/* In place of a key's: what SCAN and FLUSHALL want.  Nobody claims it; each claim is one of it. */
+/* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A claim on
+ * any key also counts as a claim on this one. */
 enum { CLAIM_ALL = 0 };
 
 /* ---- items ---- */
@@ -76,10 +85,11 @@ static uint64_t id_hash(const struct txn_id *id)
 struct head {
     uint8_t state, n_groups;
     uint32_t parts;
-    struct cursor rest; /* behind the groups */
+    struct cursor rest; /* The bytes after the list of groups. */
 };
 
-/* The log and the engine were checked by sum: what does not decode was not written by us. */
+/* Decodes the header of a transaction record. The WAL and the storage engine have
+ * checksums, so a malformed value is a bug and aborts. */
 static struct head read_head(struct bytes value, struct txn *txn)
 {
     struct cursor in = cursor_of(value);
@@ -97,7 +107,7 @@ static struct head read_head(struct bytes value, struct txn *txn)
     return h;
 }
 
-/* The values of all its parts. */
+/* Appends the concatenated parts of a transaction's record. */
 static void read_parts(struct shard *s, const struct txn_id *id, struct buf *out)
 {
     uint8_t room[KEY_BYTES];
@@ -150,7 +160,8 @@ static void clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
 
 static uint64_t claim_key(uint64_t claim)
 {
-    return claim | 1; /* no key of a map is 0 then */
+    /* Setting the write bit gives reads and writes one map key, which is never 0. */
+    return claim | 1;
 }
 
 static uintptr_t claimed(const struct claims *c, uint64_t claim)
@@ -168,7 +179,7 @@ static void claim_set(struct claims *c, uint64_t claim, uintptr_t how)
         hmap_remove(&c->keys, claim_key(claim));
 }
 
-/* Whether it can't be claimed so, nor used. */
+/* Returns whether an existing claim conflicts with this one. */
 static bool is_taken(const struct claims *c, uint64_t claim)
 {
     const uintptr_t how = claimed(c, claim);
@@ -198,7 +209,7 @@ static void claims_give_back(struct claims *c, const struct txn_open *o)
     c->n_prepared--;
 }
 
-/* ---- who waits for them ---- */
+/* ---- queues of waiting requests ---- */
 
 static struct place *line_first(const struct claims *c, uint64_t claim)
 {
@@ -234,7 +245,8 @@ static void line_leave(struct claims *c, const struct place *p)
         first->prev = p->prev;
 }
 
-/* C3.  A key that both only read is no reason to wait. */
+/* Returns whether an earlier waiter needs one of the same keys (C3 in txn.h). Two reads
+ * of a key do not conflict. */
 static bool is_behind(const struct claims *c, const struct want *w)
 {
     if (line_first(c, CLAIM_ALL) != NULL) return true;
@@ -253,9 +265,12 @@ static bool may_go(const struct claims *c, const struct want *w)
     return !w->claims || !is_behind(c, w);
 }
 
+/* Wakes the requests in one key's queue that can now proceed. */
 static void line_look(struct shard *s, uint64_t claim)
 {
-    bool barred = false; /* to those that claim */
+    /* Set after a waiting transaction that writes the key, which blocks later
+     * transactions. */
+    bool barred = false;
 
     for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
         const bool claims = p->want->claims;
@@ -297,7 +312,7 @@ void shard_wants_no_more(struct shard *s, uint64_t ticket)
     want_free(s, w);
 }
 
-/* ---- what is open ---- */
+/* ---- PREPARED and DONE records in memory ---- */
 
 static size_t open_size(const struct txn_open *o)
 {
@@ -383,7 +398,8 @@ void txn_free(struct shard *s)
     s->claims = NULL;
 }
 
-/* Part 0 is written last and cleared last, so the others are there, or gone, when it tells. */
+/* Only part 0 of a record triggers an update. It is written last and deleted last, so the
+ * other parts are already in their final state. */
 void txn_note(struct shard *s, struct log_index index, const struct effect *e,
               bool inherited)
 {
@@ -418,7 +434,7 @@ void txn_rebuild(struct shard *s)
     }
 }
 
-/* ---- who has to wait ---- */
+/* ---- deciding whether a request must wait ---- */
 
 static uint64_t claim_of(struct bytes key, bool writes)
 {
@@ -430,7 +446,7 @@ static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wal
     const uintptr_t how = claimed(s->claims, claim_of(key, writes));
 
     if (how == 0) return false;
-    /* A read would log that the key is past its deadline, which is a write. */
+    /* Reading an expired key logs its removal, so that read counts as a write. */
     return writes || how == CLAIM_WRITES || evaluation_is_past(s, key, now);
 }
 
@@ -468,7 +484,8 @@ static int by_value(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-/* Each key once; one that is read and written is written. */
+/* Appends the request's claims, one per key. A key that is both read and written gets a
+ * write claim. */
 static void claims_of(const struct shard *s, const struct shard_request *q,
                       struct buf *out)
 {
@@ -532,7 +549,8 @@ bool txn_is_behind(struct shard *s, const struct shard_request *q)
     const struct want *own = hmap_find(&c->wants, q->ticket);
     bool waits = is_claimed(s, q);
     if (own != NULL) return waits || !may_go(c, own);
-    /* Requests that claim nothing hold up nobody, and need not stand behind. */
+    /* A request that is not a transaction blocks no other request, so it need not queue
+     * behind waiters. */
     if (s->lead_term.v == 0 || (!waits && !q->claims)) return waits;
     struct buf claims = buf_new(s->config.mem);
     struct want *w = want_new(s, q, &claims);
@@ -557,7 +575,8 @@ static bool wait_for(struct shard *s, uint64_t claim)
     return true;
 }
 
-/* As one that writes it: so nobody else claims it while the request waits. */
+/* The request queues as a writer, so that no other transaction claims the key while it
+ * waits. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes)
 {
     return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
@@ -579,7 +598,8 @@ bool txn_has_claimed(const struct shard *s, struct bytes key)
 static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
                           struct bytes effects, struct wall now)
 {
-    /* Its events are announced by whichever leader commits it. */
+    /* Store the keyspace events in the record, so that any leader that commits the
+     * transaction can send them. */
     const bool tells = s->events != NULL && s->events->out.len <= TXN_BYTES_MAX;
     const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
     struct buf whole = buf_new(s->config.mem);
@@ -653,7 +673,7 @@ enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
     return SHARD_TAKEN;
 }
 
-/* ---- the end ---- */
+/* ---- commit, abort and status queries ---- */
 
 static enum shard_refusal may_log(const struct shard *s)
 {
@@ -716,7 +736,8 @@ bool txn_has_decided(const struct shard *s, struct log_index index)
     return s->claims != NULL && s->claims->committed[index.v % COMMITTED_MAX] == index.v;
 }
 
-/* T4, T5 of the rules: the mark first, then a proof that no other leader prepares it. */
+/* The id is marked first (C2 in txn.h). The reply then waits for a read round, which
+ * proves that no other leader can have prepared the transaction. */
 enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
                               enum txn_state *state,
                               struct shard_reply_condition *condition)
@@ -767,7 +788,7 @@ void txn_term_ends(struct shard *s)
     wants_free(s);
 }
 
-/* ---- looking in ---- */
+/* ---- inspection ---- */
 
 struct txn_open *shard_open(const struct shard *s, const struct txn_id *id)
 {

@@ -1,32 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* txn - a shard's part in a transaction over several shards.
+/* A shard's role as participant in the two-phase commit of a cross-shard transaction. The
+ * coordinator is in src/txn. A "claim" is a transaction's lock on a key.
  *
- *     coordinator              each shard that takes part
- *     shard_prepare()  ──────► PREPARED: its effects are logged, and do nothing yet;
- *                              its keys are claimed
- *     shard_settle()   ──────► DONE: the effects, and the claims are gone; or the item is gone
- *                              with both
- *     shard_forget()   ──────► nothing is left
+ *      shard_prepare()  PREPARED: the effects are logged but not applied, and the keys
+ *                       are claimed.
+ *      shard_settle()   On commit, DONE: the effects are applied and the claims released.
+ *                       On abort, the record and its claims are removed.
+ *      shard_forget()   The DONE record is removed.
  *
- * The transaction is committed when each of its shards has PREPARED committed in its log, and nothing
- * else decides.  So a shard that hears no more of it asks the others: shard_tell().
+ * A transaction is committed exactly when all of its shards have committed a PREPARED
+ * record. No separate decision is logged. A shard that receives no decision therefore
+ * asks the other shards, which reply with shard_tell().
  *
- * C1  a key that is written is neither read nor written by others, one that is read is not written, from
- *     PREPARED to DONE; so the effects fit the state that they come to
- * C2  who was told that a transaction is not known here prepares it no more: the id is marked for as
- *     long as the term lasts, and PREPARE names its term
+ *  C1  From PREPARED to DONE, other requests cannot access a key that the transaction
+ *      writes, or write a key that it reads. So the logged effects remain valid.
+ *  C2  Once a shard has reported a transaction as unknown, it never prepares it. The id is
+ *      marked for the rest of the term, and a PREPARE is valid only in the term it names.
+ *  C3  A request that waits for claims is not overtaken by later transactions that need
+ *      the same keys.
  *
- * C3  who waits for claims is not passed by later ones that want the same keys
+ * The record is split into system items with the key u8 SYSTEM_TXN, u32 server, u64
+ * incarnation, u64 number, u32 part. Their concatenated values are:
  *
- * Items    key u8 SYSTEM_TXN, u32 server, u64 incarnation, u64 number, u32 part; the parts' values in
- *          their order are
- *            u8 format 1, u8 state, u32 parts, u8 n, n * u32 group,
- *            PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h), effects
- *          A claim is a key's hash with the lowest bit set if it is written.  Keys that share a hash
- *          wait for one another, which is no harm.
- * Limits   TXN_BYTES_MAX for each shard and transaction, TXN_OPEN_MAX items of a shard
- * Not for  sites of multi-master shards
- */
+ *      u8 format 1, u8 state, u32 parts, u8 n, n * u32 group
+ *      if PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h), effects
+ *
+ * A claim is encoded as the key's hash, with the lowest bit set for a write. Keys with
+ * equal hashes wait for each other, which is harmless.
+ *
+ * A shard accepts at most TXN_BYTES_MAX per transaction and TXN_OPEN_MAX records. MODE
+ * multi and MODE paxos shards cannot take part. */
 #pragma once
 
 #include "shard/shard.h"
@@ -37,74 +40,89 @@ enum {
     TXN_OPEN_MAX = 1 << 17,
 };
 
-struct txn_id { /* of one try */
+struct txn_id { /* Identifies one attempt of a transaction. */
     struct server_id server;
-    struct incarnation incarnation; /* of the server that coordinates it */
+    struct incarnation incarnation; /* The coordinator's incarnation. */
     uint64_t number;
 };
 
 struct txn {
     struct txn_id id;
     uint32_t n_groups;
-    struct group_id groups[TXN_GROUPS_MAX]; /* all that take part */
+    struct group_id groups[TXN_GROUPS_MAX]; /* All participating shards. */
 };
 
 enum txn_state { TXN_NOTHING = 1, TXN_PREPARED, TXN_DONE, TXN_STATE_END };
 
+/* A shard's reply to PREPARE. Only TXN_YES means that something was prepared. */
 enum txn_vote {
     TXN_YES = 1,
-    TXN_KNOWN,   /* its request id is: the first one's replies, and nothing was done */
-    TXN_CHANGED, /* a watched key has; nothing was done */
-    TXN_LONG,    /* more than TXN_BYTES_MAX; likewise */
-    TXN_REFUSED, /* by a FENCE; the error is all that is replied, and nothing was done */
-    TXN_CLAIMED, /* other transactions have a key of it: said by who sends on, not by the shard */
-    TXN_OTHER, /* a reply is not the one in q->expects: all replies, and nothing was done */
+    /* The request id was already executed; the original replies are returned. */
+    TXN_KNOWN,
+    TXN_CHANGED, /* A watched key has changed. */
+    TXN_LONG,    /* The claims and effects exceed TXN_BYTES_MAX. */
+    /* The part failed, for example on a FENCE. The reply is only the error. */
+    TXN_REFUSED,
+    /* Other transactions have claimed a key. The routing layer sends this vote, not the
+     * shard. */
+    TXN_CLAIMED,
+    TXN_OTHER, /* A reply differs from q->expects. All replies are returned. */
 };
 
 enum txn_end {
-    TXN_ENDS = 0, /* one of its shards refused it, and always will */
-    TXN_COMMITS,  /* all are prepared */
-    TXN_LEFT,     /* its coordinator does not know, and says no more of it */
+    /* Abort: a shard has refused the transaction and will never prepare it. */
+    TXN_ENDS = 0,
+    TXN_COMMITS, /* Commit: all shards are prepared. */
+    TXN_LEFT, /* The coordinator does not know the outcome and leaves it to the shards. */
 };
 
-/* As shard_run() for an EXEC, but that the replies, of which each is whole, stand one after the
- * other, and nobody sees the effects yet.  q->claims is true. */
+/* Evaluates and prepares this shard's part of a transaction, and sets `vote`. Unlike
+ * shard_run(), it appends the replies without an array header and does not make the
+ * effects visible. q->claims must be true. */
 MUST_USE enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
                                           const struct txn *txn, struct reply *reply,
                                           struct shard_reply_condition *condition,
                                           enum txn_vote *vote);
-/* Of what is not PREPARED here it does nothing. */
+/* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_LEFT). Does
+ * nothing if the transaction is not PREPARED here. */
 MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
                                          enum txn_end end,
                                          struct shard_reply_condition *condition);
-/* Tells what is true of it here once the gate is open.  `prepared`: it is so where the question comes from,
- * where NOTHING ends it. */
+/* Gets the transaction's state in this shard. The result is valid once `condition` is
+ * met. `prepared` means that the asking shard is PREPARED and will abort on TXN_NOTHING,
+ * so this shard must then never prepare the transaction. */
 MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id,
                                        bool prepared, enum txn_state *state,
                                        struct shard_reply_condition *condition);
-/* Those of them that are DONE here, as one entry. */
+/* Removes the records of those transactions in `ids` that are DONE, in one log entry. */
 MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids,
                                          uint32_t n);
 
-/* ---- what is open here, on the newest state ---- */
+/* ---- transactions that have a record in the newest state ---- */
 struct txn_open {
     struct txn txn;
-    enum txn_state state;    /* PREPARED or DONE */
-    struct log_index change; /* the entry that made it so */
-    struct instant since;    /* this server knows that */
-    /* For whoever settles it: of which groups the answer is there, and when they were asked. */
+    enum txn_state state;    /* TXN_PREPARED or TXN_DONE. */
+    struct log_index change; /* The entry that set this state. */
+    struct instant since;    /* When this server learned of this state. */
+    /* For src/txn/in_doubt.c: one bit for each of txn.groups that has replied. `asked` is
+     * the time of the last query. */
     uint64_t heard;
     struct instant asked;
-    bool left; /* TXN_LEFT, or its coordinator may take this shard's leader for lost */
+    /* The coordinator may never send a decision, because it gave up or the shard's leader
+     * changed. */
+    bool left;
     uint32_t n_claims;
     uint64_t claims[];
 };
-/* NULL: it is neither. */
+/* Returns the record of a PREPARED or DONE transaction, or NULL. */
 struct txn_open *shard_open(const struct shard *s, const struct txn_id *id);
-/* Each of them: *at is 0 at first; NULL at the end.  None may come or go in between. */
+/* Iterates over the records and returns NULL at the end. Start with `*at` set to 0. No
+ * record may be added or removed during the iteration. */
 struct txn_open *shard_open_next(const struct shard *s, uint64_t *at);
+/* Returns the number of records, and stores the number of PREPARED ones in `prepared`. */
 uint32_t shard_n_open(const struct shard *s, uint32_t *prepared);
-/* Whether no effects from before this entry are still to come. */
+/* Returns whether every transaction that was prepared up to this index has been committed
+ * or aborted. */
 bool shard_settled(const struct shard *s, struct log_index upto);
 
 static inline bool txn_id_equal(const struct txn_id *a, const struct txn_id *b)

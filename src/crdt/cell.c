@@ -165,7 +165,7 @@ bool write_is_sound(const struct write *w, bool lww)
 /* ---- preparing a write on its originating site ---- */
 
 /* Returns true if a part with expiry time `until` has expired so recently that the write
- * must not replace it; see write.keeps_from_ms. */
+ * must not replace the part; see write.keeps_from_ms. */
 static bool keeps(const struct write *w, int64_t until, int64_t now_ms)
 {
     return w->keeps_from_ms != 0 && w->keeps_from_ms <= until && until < now_ms;
@@ -252,7 +252,7 @@ static void see_row(struct buf *seen, const struct cell *c, struct write *w,
     struct tally t = {dot.writer, dot.n, dot.n, more};
     struct shown shown;
 
-    /* Continue the writer's row only if it is neither fully reset (K3) nor expired
+    /* Continue the writer's row only if that row is neither fully reset (K3) nor expired
      * (G2). */
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
@@ -378,7 +378,8 @@ static void find_clash(const struct cell *c, const struct write *w,
  *
  * A transaction can begin a row, reset it, and begin it again with the same dot. If that
  * transaction is replayed after later increments by the same writer, the cell holds the
- * second row, and the reset must not apply to it. The reset is skipped in that case. */
+ * second row, and the reset must not apply to that row. The reset is skipped in that
+ * case. */
 static void take(struct cell *c, const struct write *w, const struct tally *seen)
 {
     const struct counter_row *row = counter_row_at(

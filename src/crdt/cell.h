@@ -19,7 +19,7 @@
  *
  *    PUT       Adds a version, replaces the observed versions and resets the observed
  *              increments.
- *    REMOVE    Like PUT, but adds no version. Under `lww` it adds a tombstone, or with
+ *    REMOVE    Like PUT, but adds no version. Under `lww`, adds a tombstone, or with
  *              `only_seen` turns the observed versions into tombstones.
  *    ADD       Increments the writer's counter row, or begins a new row if the writer has
  *              no live row.
@@ -59,7 +59,7 @@ void cell_free(struct cell *c);
 
 enum write_kind { WRITE_PUT = 1, WRITE_REMOVE, WRITE_ADD, WRITE_DEADLINE };
 
-/* An operation on one cell, in the form in which it is replicated. */
+/* An operation on one cell, in replicated form. */
 struct write {
     enum write_kind kind;
     /* The dot of the write's log entry. One entry may contain several writes to the same
@@ -73,7 +73,7 @@ struct write {
     int64_t deadline_ms;
     struct bytes seen; /* The parts that the write observed, as encoded by cell_see(). */
     /* True for a REMOVE that no client requested, such as the removal of expired
-     * elements. Even under `lww` it deletes only the observed versions, never a
+     * elements. Even under `lww` such a write deletes only the observed versions, never a
      * concurrent write with an older timestamp. */
     bool only_seen;
 
@@ -113,7 +113,7 @@ struct context {
  *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
  *                 for each older row that is kept, and a dot of kind 3 for the part whose
  *                 TTL the row inherits.
- *    DEADLINE     For each live part: dot, then the dot of each expiry time it replaces.
+ *    DEADLINE     For each live part: dot, then the dot of each replaced expiry time.
  *
  *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1. For
  *                 another writer's dot, m is n. For the same writer, m is w->dot.n - n,
@@ -144,14 +144,14 @@ struct dot write_first_name(const struct write *w);
  * inherits; n is 0 if there is none. */
 uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
                          struct dot *follows);
-/* Returns the encoded merge rule of a PUT; it is empty if the PUT has none. */
+/* Returns the encoded merge rule of a PUT, or empty bytes if the PUT has none. */
 struct bytes write_rule(const struct write *w);
 /* Returns true if w->seen is well formed for the write's kind and for a cell with the
  * given `lww` setting. */
 MUST_USE bool write_is_sound(const struct write *w, bool lww);
 /* Applies a write to the cell. Returns false and changes nothing if the write is
- * malformed. If `clash` is not NULL, it receives any conflict that the write found; pass
- * NULL when replaying a write. */
+ * malformed. If `clash` is not NULL, any conflict that the write found is stored there;
+ * pass NULL when replaying a write. */
 MUST_USE bool cell_write(struct cell *c, const struct write *w, struct clash *clash);
 
 /* Merges the cells `a` and `b`, given the version vectors of their sites. The result
@@ -161,7 +161,7 @@ void cell_join(struct cell *out, const struct cell *a, const struct vector *seen
 
 /* ---- reading ---- */
 
-/* The state of a cell as clients see it.
+/* The client-visible state of a cell.
  *
  *    value        The latest unexpired version, or NULL if there are only counter rows.
  *    sum          The sum of the live (unexpired and non-empty) counter rows.
@@ -175,9 +175,9 @@ struct shown {
 /* Fills `out` with the state that clients see at `now_ms`. Returns false if the key does
  * not exist at that time. */
 bool cell_shown(const struct cell *c, int64_t now_ms, struct shown *out);
-/* Returns the last millisecond in which a version or row is visible: INT64_MAX if it has
- * no TTL, INT64_MIN if the cell has no such part. A row is identified by the dot with
- * which it began. */
+/* Returns the last millisecond in which a version or row is visible: INT64_MAX if the
+ * part has no TTL, INT64_MIN if the cell has no such part. A row is identified by the dot
+ * of the row's first write. */
 int64_t cell_until(const struct cell *c, struct dot part);
 /* Appends the value for an ADD that carries its exact result: a hash of the cell `c`
  * after the ADD, followed by `result`. Floating-point sums depend on the order of
@@ -189,14 +189,14 @@ void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
  * current state, or else empty bytes. */
 struct bytes cell_result(const struct cell *c, int64_t now_ms);
 /* Returns true if the cell has a value or a non-empty counter row, even an expired one.
- * Key counts use this test because it does not depend on the clock. */
+ * Key counts use this test because the result does not depend on the clock. */
 bool cell_is_key(const struct cell *c);
 
 /* ---- removing tombstones and expired parts ---- */
 
 /* Returns the earliest time, in milliseconds, at which cell_forget() may have something
- * to remove, or 0 if it never will. `now_ms` is the time of the cell's last write, and is
- * the lowest nonzero result. */
+ * to remove, or 0 if there is no such time. `now_ms` is the time of the cell's last
+ * write, and is the lowest nonzero result. */
 int64_t cell_due_ms(const struct cell *c, int64_t now_ms);
 /* Removes the tombstones, fully reset counter rows and expired parts that are not needed
  * at or after `settled_ms`. That argument is the causally stable time minus the allowed
@@ -206,7 +206,7 @@ int64_t cell_due_ms(const struct cell *c, int64_t now_ms);
  * and no restart may replay those writes. Otherwise a write that had lost to a removed
  * tombstone could reappear. */
 void cell_forget(struct cell *c, int64_t settled_ms);
-/* Returns true if the cell has no versions, tombstones or rows, so it need not be
+/* Returns true if the cell has no versions, tombstones or rows, and so need not be
  * stored. */
 bool cell_is_empty(const struct cell *c);
 

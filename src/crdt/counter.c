@@ -184,8 +184,8 @@ static struct counter_row join_rows(const struct counter_row *a,
 }
 
 /* Adds the rows of `of` that survive a merge with `other` to `out`. If the other site has
- * seen a row's last increment but lacks the row, it has removed or replaced that row, so
- * the row is dropped. */
+ * seen a row's last increment but lacks the row, that site has removed or replaced that
+ * row, so the row is dropped. */
 static void keep_rows(struct counter *out, const struct counter *of,
                       const struct counter *other, const struct vector *seen_other)
 {

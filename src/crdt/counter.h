@@ -123,8 +123,8 @@ struct amount amount_plus(struct amount a, struct amount b);
 struct amount counter_row_sum(const struct counter_row *row);
 /* Returns the total of counter_row_sum() over all rows. */
 struct amount counter_sum(const struct counter *c);
-/* Returns the integer component clamped to int64_t, and sets *bounded to true if it was
- * out of range. */
+/* Returns the integer component clamped to int64_t, and sets *bounded to true if the
+ * value was out of range. */
 int64_t amount_bound(struct amount a, bool *bounded);
 
 /* Appends the integer component as a zigzag varint of at most 19 bytes. If `part` is

@@ -47,7 +47,7 @@ void deadlines_drop(struct deadlines *d, struct dot of);
 /* Returns the longest expiry time of the part `of`, or INT64_MAX if the part has none. */
 int64_t deadlines_longest(const struct deadlines *d, struct dot of);
 /* Merges the sets `a` and `b`, given the version vectors of their sites. An expiry time
- * survives if both sides have it, or if the side without it has not seen its dot. The
+ * survives if present on both sides, or if the other side has not seen its dot. The
  * result replaces the contents of `out`, which must be a third set. The caller must then
  * drop the expiry times of parts that did not survive. */
 void deadlines_join(struct deadlines *out, const struct deadlines *a,
@@ -57,7 +57,7 @@ void deadlines_join(struct deadlines *out, const struct deadlines *a,
 /* Appends one expiry time, without its `of` field: varint writer index, varint n, i64
  * time, i64 ms. */
 void deadline_encode(struct buf *out, const struct deadline *d, struct writers *w);
-/* Decodes one expiry time of the part `of` and appends it to `out`. Returns false if the
- * input is malformed or does not sort after the last element of `out`. */
+/* Decodes one expiry time of the part `of` and appends the result to `out`. Returns false
+ * if the input is malformed or does not sort after the last element of `out`. */
 MUST_USE bool deadlines_decode(struct cursor *in, struct dot of, const struct writers *w,
                                struct deadlines *out);

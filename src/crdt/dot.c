@@ -26,8 +26,7 @@ struct vector vector_copy(struct mem *mem, const struct vector *v)
     return copy;
 }
 
-/* Returns the position of `writer` in the vector, or the position at which to insert
- * it. */
+/* Returns the position of `writer` in the vector, or the insertion point if absent. */
 static uint32_t row_of(const struct vector *v, uint64_t writer)
 {
     uint32_t from = 0, to = v->n;

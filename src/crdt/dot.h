@@ -16,7 +16,7 @@
  *      vector_sees(&seen, older)           true for every earlier dot of that writer
  *
  *  V1  A version vector has no gaps and never decreases.
- *  V2  Its elements are sorted by writer and none has n = 0, so equal vectors have equal
+ *  V2  The elements are sorted by writer and none has n = 0, so equal vectors have equal
  *      encodings. */
 #pragma once
 
@@ -78,7 +78,8 @@ static inline bool vector_next(const struct vector *v, struct dot d)
 }
 /* Returns true if `v` includes every change that `other` includes. */
 bool vector_covers(const struct vector *v, const struct vector *other);
-/* Raises the sequence number of d.writer in `v` to d.n, unless it is already higher. */
+/* Raises the sequence number of d.writer in `v` to d.n, unless that number is already
+ * higher. */
 void vector_raise(struct vector *v, struct dot d);
 /* Merges `other` into `v` by taking the maximum for each writer. */
 void vector_join(struct vector *v, const struct vector *other);
@@ -106,7 +107,7 @@ struct writers {
 struct writers writers_new(struct mem *mem);
 /* Frees the table's memory and leaves the table empty. */
 void writers_free(struct writers *w);
-/* Returns the index of `writer`, and adds the writer to the table if it is new. */
+/* Returns the index of `writer`, and adds a new writer to the table. */
 uint32_t writers_place(struct writers *w, uint64_t writer);
 /* Sets *writer to the writer id with index `place`. Returns false if there is no such
  * index. */

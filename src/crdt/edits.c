@@ -85,7 +85,7 @@ bool rule_is_sound(struct bytes rule)
     return true;
 }
 
-/* Returns the index of the server's entry, or n_editors if it has none. */
+/* Returns the index of the server's entry, or n_editors if there is none. */
 static uint8_t editor_index(const struct history *h, uint32_t server)
 {
     uint8_t i = 0;
@@ -155,8 +155,8 @@ static int oldest_first(const void *left, const void *right)
     return a->bits.only_sets - b->bits.only_sets;
 }
 
-/* Selects the latest version and those that can be merged with it, and reads their
- * edits. */
+/* Selects the latest version and the versions that can be merged with that version, and
+ * reads their edits. */
 static void merge_open(struct merge *m, struct edited versions)
 {
     struct edit e;
@@ -259,7 +259,7 @@ bool edits_lose_nothing(struct edited versions)
 /* ---- the history of a new version ---- */
 
 /* Raises the times of a server's entry. Returns false if the history has no space for
- * it. */
+ * another server. */
 static bool raise_editor(struct history *h, struct editor to)
 {
     const uint8_t i = editor_index(h, to.server);
@@ -281,8 +281,8 @@ static void add_edit(struct merge *m, struct edit e)
         const struct edit old = m->edits[i];
 
         /* An edit that only sets bits may be dropped early. If this edit overlaps an
-         * older edit that clears bits, the older edit would then undo it, so clear the
-         * flag. */
+         * older edit that clears bits, the older edit would then undo this edit, so clear
+         * the flag. */
         if (!old.bits.only_sets && overlap(old.bits, e.bits)) e.bits.only_sets = false;
         if (old.server != e.server || old.bits.from != e.bits.from ||
             old.bits.n != e.bits.n)

@@ -2,11 +2,11 @@
 /* Merges concurrent versions of a string that was changed in place, by SETBIT, BITFIELD
  * or SETRANGE (the merge rule MERGE_BITS).
  *
- * The bitwise OR of the versions keeps every bit that was set, but it also brings back
- * bits that one version has cleared. So each version carries a history of its recent
- * edits. An edit is a range of bits, with the server and the timestamp of the write. A
- * merge first takes the OR. Then, for each edit that some version has not seen, oldest
- * first, the merge copies the edit's range from the version that has the edit.
+ * The bitwise OR of the versions keeps every bit that was set, but also brings back bits
+ * that one version has cleared. So each version carries a history of its recent edits. An
+ * edit is a range of bits, with the server and the timestamp of the write. A merge first
+ * takes the OR. Then, for each edit that some version has not seen, oldest first, the
+ * merge copies the edit's range from the version that has the edit.
  *
  * The history is limited. An edit that only sets bits can be dropped, because the OR
  * covers it. If any other edit is dropped before a concurrent version has seen it, the

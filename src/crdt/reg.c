@@ -227,8 +227,8 @@ uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **o
 
 /* ---- encoding ---- */
 
-/* Appends the header of version `v`. Every SET runs this code, so it reserves buffer
- * space once instead of once per field. */
+/* Appends the header of version `v`. Every SET runs this code, so buffer space is
+ * reserved once instead of once per field. */
 static void put_head(struct buf *out, const struct reg *r, const struct version *v,
                      struct writers *w)
 {

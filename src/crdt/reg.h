@@ -84,8 +84,8 @@ void reg_bury(struct reg *r, struct dot dot);
 void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
                   uint32_t n_replaced);
 /* Merges the registers `a` and `b`, given the version vectors of their sites. A version
- * or expiry time survives if both sides have it, or if the side without it has not seen
- * its dot. The result replaces the contents of `out`, which must be a third register. */
+ * or expiry time survives if present on both sides, or if the other side has not seen its
+ * dot. The result replaces the contents of `out`, which must be a third register. */
 void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
               const struct reg *b, const struct vector *seen_b);
 
@@ -98,7 +98,7 @@ const struct version *reg_shown(const struct reg *r, int64_t now_ms);
 /* Stores all unexpired versions in `out`, oldest first, and returns their number.
  * Tombstones are skipped. `out` must have space for r->n pointers. */
 uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **out);
-/* Returns the expiry time of the version `of`, or INT64_MAX if it has no TTL. */
+/* Returns the expiry time of the version `of`, or INT64_MAX if the part has no TTL. */
 int64_t reg_deadline_ms(const struct reg *r, struct dot of);
 
 /* Encodes the register as the metadata and value of a stored item (data/effect.h).

@@ -166,7 +166,7 @@ void causal_peer_lost(struct causal *c, struct server_id peer, struct instant no
  * Reuse is safe only if no site has, or can still receive, a change of that writer that
  * is missing here; otherwise a dot would be assigned twice. So every peer must have
  * reported no later change. Every peer must also know the same incarnations and member
- * list, which shows that it has discarded any buffered entries of the previous
+ * list, which shows that the peer has discarded any buffered entries of the previous
  * incarnation. */
 static bool may_keep_writer(const struct causal *c)
 {
@@ -260,7 +260,7 @@ void causal_durable(struct causal *c, struct log_index upto)
 void causal_loaded(struct causal *c, bool there)
 {
     c->load_out = false;
-    /* Treat an unreadable entry as if the log started after it. */
+    /* Treat an unreadable entry as if the log started at the next entry. */
     if (!there) causal_log_begins(c, (struct log_index){c->load.v + 1});
 }
 
@@ -285,9 +285,8 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
     };
 }
 
-/* Updates `lag` to track a change that is in the vector `has` but not in `lacks`. Keeps
- * the tracked change while it is still missing, and otherwise moves on to the next
- * writer. */
+/* Updates `lag` to track a change that is in the vector `has` but not in `lacks`. Once
+ * the tracked change has arrived, moves on to the next writer. */
 static void watch(struct causal_lag *lag, const struct vector *has,
                   const struct vector *lacks, struct instant now)
 {

@@ -12,11 +12,11 @@
  *
  * Each site has its own log, which holds its own entries and those of other sites in the
  * order of their arrival. This core stamps local entries and sends them to the other
- * sites once they are durable. It delivers remote entries in causal order: after the
- * writer's previous entry, and after every entry that the writer had seen. The core also
- * determines which entries are causally stable, so that their tombstones can be removed
- * (settled.c). The contents of entries are opaque here. The caller (src/shard/multi) logs
- * them and applies them to the CRDTs of src/crdt.
+ * sites once they are durable. The core delivers remote entries in causal order: after
+ * the writer's previous entry, and after every entry that the writer had seen. The core
+ * also determines which entries are causally stable, so that their tombstones can be
+ * removed (settled.c). The contents of entries are opaque here. The caller
+ * (src/shard/multi) logs them and applies them to the CRDTs of src/crdt.
  *
  *      causal_stamp()         ─┐                   ┌─► messages to other sites
  *      causal_logged()         │                   ├─► the take() callback
@@ -117,9 +117,9 @@ struct causal_config {
     uint32_t mark_entries;
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
-     * log and apply the entry, and call causal_logged(), before it returns true. It may
-     * return false if it cannot accept the entry now; the entry is then delivered again
-     * later. Only causal_receive() calls this callback. */
+     * log and apply the entry, and call causal_logged(), before returning true. The
+     * callback may return false to decline the entry for now; the entry is then delivered
+     * again later. Only causal_receive() calls this callback. */
     bool (*take)(void *ctx, const struct causal_entry *e);
     /* Looks up a durable entry of the local log, and sets out->payload and out->block if
      * the entry is in memory. out->stamp need not be set, because the payload contains
@@ -128,8 +128,8 @@ struct causal_config {
                                struct causal_entry *out);
     void *ctx;
 
-    /* Mutants: each flag deliberately breaks one rule, so that the simulator can prove
-     * that it detects the bug. All are false in production. */
+    /* Mutants: each flag deliberately breaks one rule, so that the simulator can be shown
+     * to detect the bug. All are false in production. */
     bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time,
         bug_settled_there, bug_settled_here, bug_settled_clocks, bug_same_members,
         bug_same_start, bug_removed, bug_before_durable;
@@ -142,7 +142,7 @@ struct causal;
  *
  * To finish recovery, call causal_logged() for each log entry after the checkpoint, then
  * causal_log_begins(), then causal_begin(). The caller must supply the latest member list
- * before it passes in any message. */
+ * before passing in any message. */
 struct causal *causal_new(const struct causal_config *config, struct bytes saved,
                           struct log_index base);
 /* Returns a new core for the result of a state transfer, in which the checkpoints of the
@@ -165,7 +165,7 @@ struct writers *causal_writers(struct causal *c);
  * list may or may not include this site. Afterwards, call causal_peer_up() for each
  * connected site.
  *
- * `ready` is false for a new site until it has caught up (M14). Such a site receives
+ * `ready` is false for a new site that has not caught up (M14). Such a site receives
  * entries or a state transfer, but does not take part in causal stability. The caller
  * sets `ready` after causal_out.joined was reported and a checkpoint has been written. */
 void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
@@ -174,7 +174,7 @@ void causal_members(struct causal *c, uint64_t version, const struct server_id *
 /* ---- entries ---- */
 
 /* Fills `out` with the stamp for the next local write. The stamp takes effect only when
- * it is passed to causal_logged(), and is valid until the next call to the core. */
+ * passed to causal_logged(), and is valid until the next call to the core. */
 void causal_stamp(struct causal *c, struct wall wall, struct stamp *out);
 /* Reports that the entry with stamp `s` was appended to the log at `index`, or was
  * replayed at startup. Every stamped entry must be reported, in log order. */
@@ -256,7 +256,7 @@ const struct vector *causal_vector(const struct causal *c);
 /* Returns the version vector of the durable entries. */
 const struct vector *causal_durable_vector(const struct causal *c);
 /* Returns the dot of this site's last change. Its n is 0 if the site has not written
- * since it started. */
+ * since startup. */
 struct dot causal_last(const struct causal *c);
 /* Returns the log index of this site's last durable entry, or 0 if the core has seen
  * none. */

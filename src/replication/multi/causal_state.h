@@ -84,8 +84,8 @@ struct causal_peer {
      * the first waits for its acknowledgement. */
     struct causal_flight flight[2];
     struct instant lost_at; /* When to assume that the entries in flight were lost. */
-    /* Until this time the peer also gets entries written by other sites, because it sent
-     * ASK. */
+    /* Until this time the peer also gets entries written by other sites, in response to
+     * an ASK. */
     struct instant asked_until;
     bool answer; /* True if a BEAT must be sent to the peer in this iteration. */
     struct instant beat_at; /* The earliest time to request another BEAT from the peer. */
@@ -271,8 +271,8 @@ void causal_take_none(struct causal *c);
 /* --- message.c --- */
 /* Returns the sum of the incarnation ids of all sites, as far as this site knows them. */
 uint64_t causal_starts(const struct causal *c);
-/* Advances the site's clock to the wall clock and returns it, in microseconds. The result
- * never decreases. */
+/* Advances the site's clock to the wall clock and returns the new value, in microseconds.
+ * The result never decreases. */
 int64_t causal_clock(struct causal *c, struct wall wall);
 /* Queues the SEEN, ASK and BEAT messages that are due. Sets *cut to a site if a state
  * transfer from that site is needed. */

@@ -8,9 +8,10 @@
  *    varint count, then for each span of the log:
  *        varint index of the span's first entry, vector `grew`
  *
- * A writer costs 9 to 13 bytes, plus the same again for each span in which it wrote. Five
- * sites need 1 to 3 KB. Thousands of writers would need tens of KB, but a restart adds a
- * writer only if the site could not check with its peers before its first write (M2). */
+ * A writer costs 9 to 13 bytes, plus the same again for each span in which the writer
+ * wrote. Five sites need 1 to 3 KB. Thousands of writers would need tens of KB, but a
+ * restart adds a writer only if the site could not check with its peers before its first
+ * write (M2). */
 #include "replication/multi/causal_state.h"
 
 void causal_save(struct causal *c, struct buf *out)

@@ -120,7 +120,7 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t st
 }
 
 /* Processes the clock and member list version in a BEAT. A peer whose clock is too far
- * ahead is treated as having a different member list, so it cannot confirm a stability
+ * ahead is treated as having a different member list, and so cannot confirm a stability
  * mark. */
 static void on_clock(struct causal *c, struct causal_peer *p, const struct beat *b,
                      struct wall wall)

@@ -4,7 +4,7 @@
  *
  * An entry that arrives before its dependencies is buffered ("put aside") and retried
  * after each ENTRIES message. If the buffer is full, the entry is dropped. This site
- * later notices that the entry is missing and requests it with ASK. */
+ * later notices that the entry is missing and sends ASK. */
 #include "replication/multi/causal_state.h"
 
 /* The bytes charged per buffered entry in addition to its payload. */
@@ -35,7 +35,7 @@ static struct block *large_block(struct bytes payload, struct block *block)
     return payload.len >= BLOCK_BYTES_MIN ? block : NULL;
 }
 
-/* Returns the position of `dot` in the buffer, or the position at which to insert it. */
+/* Returns the position of `dot` in the buffer, or the insertion point if absent. */
 static uint32_t place_of(const struct causal *c, struct dot dot)
 {
     uint32_t from = 0, to = c->n_aside;
@@ -143,8 +143,8 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     /* The sender has this entry, and therefore all earlier entries of its writer. */
     if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
     if (vector_sees(&c->vector, dot)) {
-        /* The entry is a duplicate. Acknowledge it again, because the sender may have
-         * missed the first SEEN. */
+        /* The entry is a duplicate. Send another acknowledgement, because the sender may
+         * have missed the first SEEN. */
         vector_raise(&c->untold,
                      (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
         return;

@@ -101,8 +101,8 @@ static bool find_place(struct causal *c, struct causal_peer *p)
 
 /* ---- building an ENTRIES message ---- */
 
-/* Adds entry `e` to the message, or skips the entry if the peer should not get it.
- * Returns false if the message is full. */
+/* Adds entry `e` to the message, or skips an entry that the peer should not get. Returns
+ * false if the message is full. */
 static bool add(struct causal *c, const struct causal_peer *p, struct parcel *parcel,
                 const struct causal_entry *e)
 {

@@ -66,7 +66,7 @@ static void set_mark(struct causal *c, struct wall wall)
     m->is_kept = false;
     m->clock = causal_clock(c, wall);
     /* Include log entries without a stamp, which `last` does not count. A stored item
-     * records the index of the last entry that changed it, stamped or not. */
+     * records the index of the last entry that changed the item, stamped or not. */
     m->index = c->durable.v > c->last.v ? c->durable : c->last;
     m->vector.n = 0;
     vector_join(&m->vector, &c->vector);

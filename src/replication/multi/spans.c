@@ -3,8 +3,8 @@
  * a lagging peer needs without reading the whole log.
  *
  * The durable log is divided into "spans". Each span records the highest dot of each
- * writer that it contains (`grew`). The version vector `before` covers everything before
- * the first span. If a peer has all of `before`, sending starts at the first span that
+ * writer in that span (`grew`). The version vector `before` covers everything before the
+ * first span. If a peer has all of `before`, sending starts at the first span that
  * contains an entry that the peer is missing. Otherwise the log does not go back far
  * enough for that peer.
  *
@@ -14,7 +14,7 @@
 
 /* Two adjacent spans are merged if together they are at most 1 / SPAN_PART as long as the
  * log after them. The number of spans is then logarithmic in the log's length, and a
- * catch-up reads few unneeded entries compared with the entries that it sends. */
+ * catch-up reads few unneeded entries compared with the number of entries sent. */
 enum { SPAN_PART = 2 };
 
 static void drop(struct causal *c, uint32_t i)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The acceptor role of MODE paxos: handles the requests of proposers and readers for a
  * hash slot (bucket). A promise, acknowledgement or read confirmation is held until the
- * state that it reports is durable (P5 in paxos_state.h). */
+ * reported state is durable (P5 in paxos_state.h). */
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 
@@ -125,9 +125,9 @@ static bool took(struct paxos *p, const struct paxos_heard *m, struct paxos_buck
     return true;
 }
 
-/* Handles ACCEPT. The message carries only a change, so it applies only to the exact
- * state on which the owner based it. An acceptor with another state replies BEHIND.
- * Returns false if the message is malformed. */
+/* Handles ACCEPT. The message carries only a change, which applies only to the exact
+ * state that the owner had before the write. An acceptor with another state replies
+ * BEHIND. Returns false if the message is malformed. */
 static bool on_accept(struct paxos *p, const struct paxos_heard *m,
                       struct paxos_bucket *b)
 {

@@ -144,8 +144,8 @@ static void post(struct paxos *p, uint32_t to, struct far far)
     m->posted = m->text.len;
 }
 
-/* A large payload is referenced instead of copied. It must be the last part of a batch,
- * so the current batch ends with this message. */
+/* A large payload is referenced instead of copied. Such a payload must be the last part
+ * of a batch, so the current batch ends with this message. */
 void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct bytes payload, struct block *block)
 {

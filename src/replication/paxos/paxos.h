@@ -6,9 +6,9 @@
  * the hash slot. Every member stores every hash slot and acts as both proposer and
  * acceptor.
  *
- * To write to a hash slot, a server first acquires it. The server runs Paxos Phase 1
- * (PREPARE and PROMISE) with a new round, and fetches the slot's latest accepted state if
- * its own is older. The server is then the slot's "owner". As in Multi-Paxos, each
+ * To write to a hash slot, a server first acquires the slot. The server runs Paxos Phase
+ * 1 (PREPARE and PROMISE) with a new round, and fetches the slot's latest accepted state
+ * if its own is older. The server is then the slot's "owner". As in Multi-Paxos, each
  * further write needs only Phase 2 (ACCEPT and ACCEPTED), which is one round trip, until
  * another server acquires the slot. ACCEPT carries only the change. An acceptor that
  * missed an earlier change receives the slot's whole state instead.
@@ -92,7 +92,7 @@ struct paxos_log {
     /* Logs a promise. On success, this and the next two callbacks must call
      * paxos_logged() before they return. */
     enum paxos_took (*promise)(void *ctx, const struct paxos_stamp *s);
-    /* Logs and applies a write. `payload` is the log entry as the owner logged it.
+    /* Logs and applies a write. `payload` is the log entry exactly as in the owner's log.
      * `block` is the block that contains the payload, or NULL. */
     enum paxos_took (*write)(void *ctx, const struct paxos_stamp *s, struct bytes payload,
                              struct block *block);
@@ -191,9 +191,8 @@ void paxos_durable(struct paxos *p, struct log_index upto);
 
 /* ---- requests ---- */
 
-/* Returns true if this server owns the hash slot and may write to it now. Otherwise
- * starts to acquire the slot, and the caller tries again after paxos_out.progressed is
- * set. */
+/* Returns true if this server owns the hash slot and may write now. Otherwise starts to
+ * acquire the slot, and the caller tries again after paxos_out.progressed is set. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
 /* Starts to acquire a hash slot that a queued request will need. Until paxos_owns() is
  * called for the slot, this server gives the slot up as soon as another server asks.
@@ -239,7 +238,7 @@ enum paxos_outcome {
 enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket);
 /* Adds a second holder to a ticket. Each holder must call paxos_drop(). */
 void paxos_share(struct paxos *p, uint64_t ticket);
-/* Releases a ticket. The request itself continues if it is still pending. */
+/* Releases a ticket. A pending request continues regardless. */
 void paxos_drop(struct paxos *p, uint64_t ticket);
 
 /* ---- other members ---- */
@@ -293,8 +292,8 @@ struct ballot paxos_deleted(const struct paxos *p, uint32_t bucket);
 /* Counters since the core was created. */
 struct paxos_counts {
     uint64_t taken; /* Number of times that this server acquired a hash slot. */
-    /* Number of times that another server acquired a hash slot while this server was
-     * acquiring it, or shortly afterwards. */
+    /* Number of times that another server acquired a hash slot during or shortly after
+     * this server's own attempt. */
     uint64_t ballot_conflicts;
     uint64_t writes, reads; /* Number of requests that a majority confirmed. */
     uint64_t trips; /* Round trips used for those writes and for acquiring hash slots. */

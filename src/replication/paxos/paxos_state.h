@@ -56,7 +56,7 @@ struct paxos_kept {
 enum paxos_phase {
     PHASE_ASKS = 1, /* Waiting for the previous owner to finish its writes. */
     PHASE_TAKES,    /* Paxos Phase 1: waiting for a majority of promises. */
-    /* Waiting for the highest accepted state from the acceptor that has it. */
+    /* Waiting for the highest accepted state to arrive from an acceptor. */
     PHASE_FETCHES,
     PHASE_OWNS,
     PHASE_RESTS, /* Backing off after another server acquired the hash slot. */
@@ -98,8 +98,8 @@ struct paxos_bucket {
     struct paxos_kept now;  /* The acceptor state after the latest log entry. */
     struct paxos_kept disk; /* The acceptor state after the latest durable entry (P3). */
     struct log_index index; /* The log index of the hash slot's latest entry. */
-    /* The proposer state, or NULL if this server does not own the hash slot and is not
-     * acquiring it or backing off. */
+    /* The proposer state, or NULL unless this server is acquiring the hash slot, owns the
+     * slot, or is backing off. */
     struct paxos_owner *owner;
 };
 
@@ -122,7 +122,7 @@ struct paxos_ticket {
     struct paxos_ticket *earlier, *later;
 };
 
-/* A log entry that is not durable yet, with the acceptor state that results from it. */
+/* A log entry that is not durable yet, with the resulting acceptor state. */
 struct paxos_fresh {
     struct log_index index;
     struct paxos_bucket *bucket;
@@ -183,8 +183,7 @@ struct paxos {
     uint64_t epoch;       /* The highest epoch seen in any message or log entry. */
     uint64_t epoch_known; /* The epoch of the member list in `members`. */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
-    /* `self` is this server's position in `members`, or n_members if it is not a
-     * member. */
+    /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;
     /* The sets of members of which a quorum needs a majority. sets[1] is the old member
      * list during a change, and otherwise 0. */
@@ -216,7 +215,8 @@ struct paxos {
     /* True if `msgs` has been handed to the caller and must be cleared before reuse. */
     bool gave;
     bool progressed;
-    /* info.ballot_conflicts_recent is not maintained here; paxos_info() computes it. */
+    /* info.ballot_conflicts_recent is not maintained here; paxos_info() computes the
+     * value. */
     struct paxos_info info;
     struct minute ballot_conflicts;
 };
@@ -233,15 +233,14 @@ struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number);
 /* Returns true if the set `members` is a quorum: a majority of the member list, and
  * during a membership change also of the old list. */
 bool paxos_majority(const struct paxos *p, uint32_t members);
-/* Returns the position of server `id` in p->members, or n_members if it is not a
- * member. */
+/* Returns the position of server `id` in p->members, or n_members for a non-member. */
 uint32_t paxos_place(const struct paxos *p, struct server_id id);
-/* Adopts `epoch` if it is newer. That ends all ownerships and fails the pending
- * requests. */
+/* Adopts `epoch` if newer than the current epoch. That ends all ownerships and fails the
+ * pending requests. */
 void paxos_hear_epoch(struct paxos *p, uint64_t epoch);
 /* Creates a ticket with the outcome PAXOS_WAITS. */
 struct paxos_ticket *paxos_ticket(struct paxos *p);
-/* Sets the final outcome of a ticket, and frees the ticket if it has been dropped. */
+/* Sets the final outcome of a ticket, and frees a ticket that has been dropped. */
 void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome);
 
 /* --- message.c --- */
@@ -278,7 +277,7 @@ void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
 void paxos_own_durable(struct paxos *p, struct paxos_bucket *b);
 /* Runs the expired proposer timers and fails the reads that have timed out. */
 void paxos_due(struct paxos *p);
-/* Decides the outcome of a pending read, if the replies so far determine it. */
+/* Decides the outcome of a pending read, if enough replies have arrived. */
 void paxos_look(struct paxos *p, struct paxos_ticket *t);
 /* Drops the proposer state of a hash slot. Its pending writes end as PAXOS_LOST. */
 void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);

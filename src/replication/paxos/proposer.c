@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The proposer role of MODE paxos: acquiring a hash slot (bucket), writing to it, and
+/* The proposer role of MODE paxos: acquiring a hash slot (bucket), writing, and
  * confirming reads. A write goes through these steps; an owner repeats only the last one.
  *
  *   1. ASK the previous owner to finish its pending writes. This step is optional.
@@ -14,11 +14,11 @@
 
 enum {
     DOUBLED_MAX = 6,
-    /* Losing a hash slot after owning it for this many pause_ns intervals does not count
-     * as a ballot conflict. */
+    /* Losing a hash slot after an ownership of this many pause_ns intervals does not
+     * count as a ballot conflict. */
     STABLE_PAUSES = 64,
-    /* An owner that has been asked for its hash slot may still start writes until it has
-     * owned the slot for this many pause_ns intervals. */
+    /* An owner that has been asked for its hash slot may still start writes until the
+     * ownership has lasted this many pause_ns intervals. */
     TENURE_PAUSES = 8,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
@@ -176,8 +176,8 @@ static void start_phase1(struct paxos *p, struct paxos_bucket *b)
  *
  * Preempting an owner leaves its pending writes with an unknown outcome, which its
  * clients see as errors. After an ASK, the owner first finishes those writes and then
- * replies with LEFT, naming the server that may go next. The exchange only avoids errors;
- * safety does not depend on it. */
+ * replies with LEFT, naming the server that may go next. The exchange only avoids errors
+ * and is not needed for safety. */
 static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server)
 {
     const struct paxos_heard m = {.kind = SAY_ASK, .bucket = b->number};
@@ -194,8 +194,8 @@ static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server
     paxos_say(p, to, &m);
 }
 
-/* Releases the hash slot if other members have asked for it and no write is pending. The
- * next owner is chosen round-robin among those members. */
+/* Releases the hash slot if other members have asked for the slot and no write is
+ * pending. The next owner is chosen round-robin among those members. */
 static void leave(struct paxos *p, struct paxos_owner *o)
 {
     uint32_t next = p->self;
@@ -263,7 +263,8 @@ bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
     p->now = now;
     if (!may_act(p)) return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
-    /* Another server would request a contended hash slot before this server uses it. */
+    /* Another server would request a contended hash slot before this server uses the
+     * slot. */
     if (now.ns < b->contended_until.ns) return false;
     if (b->owner != NULL) return true;
     acquire(p, b);
@@ -312,7 +313,7 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
 /* Completes Phase 1 once a majority has promised. The majority must include this server's
  * own durable promise; otherwise the server could reuse the round after a crash (P1). As
  * Paxos requires, the proposer continues from the state with the highest accepted ballot,
- * which it fetches if necessary. */
+ * and fetches that state if necessary. */
 static void look_at_promises(struct paxos *p, struct paxos_owner *o)
 {
     if (!(o->promised & bit(p->self)) || !paxos_majority(p, o->promised)) return;
@@ -380,10 +381,10 @@ static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
     paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
 }
 
-/* Handles FETCHED: adopts the fetched state and proposes it as the first write of this
- * server's round. The state must not be logged under its original ballot. That ballot may
- * be lower than one of a write that was never chosen, and a later Phase 1 would then
- * prefer that write. */
+/* Handles FETCHED: adopts the fetched state and proposes that state as the first write of
+ * this server's round. The state must not be logged under its original ballot. That
+ * ballot may be lower than one of a write that was never chosen, and a later Phase 1
+ * would then prefer that write. */
 static void on_fetched(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_owner *o)
 {
@@ -525,7 +526,7 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
 
 /* Returns true if a majority can still confirm the read. Disconnected members are not
  * expected to reply, unless the connected members are no majority; in that case the read
- * waits for reconnections until it times out. */
+ * waits for reconnections until the timeout. */
 static bool may_agree(const struct paxos *p, const struct paxos_ticket *t)
 {
     const uint32_t all = bit(p->n_members) - 1;

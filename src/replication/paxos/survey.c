@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Surveys confirm a read of a range of hash slots (buckets), such as KEYS or DBSIZE.
  *
- * paxos_read() compares named keys, so it cannot detect a key that this server has
+ * paxos_read() compares named keys, and so cannot detect a key that this server has
  * missed. A survey instead asks each member for its ballot of every hash slot in the
  * range, and compares these with the ballots that the local read saw. The read is
  * confirmed if the state of each hash slot is both
@@ -9,9 +9,9 @@
  *    chosen   a majority has accepted its ballot, or a later ballot of the same round;
  *    recent   a majority has no higher ballot, so no acknowledged write is missing.
  *
- * Otherwise this server catches up. It waits briefly for writes in flight, and then
- * "repairs" each remaining hash slot by acquiring the slot and making an empty write. The
- * survey then reports PAXOS_LOST, and the caller evaluates the read again.
+ * Otherwise this server catches up. The server waits briefly for writes in flight, and
+ * then "repairs" each remaining hash slot by acquiring the slot and making an empty
+ * write. The survey then reports PAXOS_LOST, and the caller evaluates the read again.
  *
  * Under load some member is always ahead in some hash slot, so the second attempt would
  * fail like the first. The second attempt does not have to be recent, though: after the

@@ -4,8 +4,8 @@
  *      FOLLOWER ──timeout──► PRECANDIDATE ──quorum──► CANDIDATE ──quorum──► LEADER
  *
  * A follower that receives TimeoutNow skips the PreVote phase. Every role returns to
- * FOLLOWER on seeing a higher term. A candidate or pre-candidate also does so when it
- * loses or finds a leader, and a leader does so when it cannot reach a quorum.
+ * FOLLOWER on seeing a higher term. A candidate or pre-candidate also does so on losing
+ * the election or finding a leader, and a leader does so on losing contact with a quorum.
  *
  * A replica denies its vote to an up-to-date candidate, and does not adopt the
  * candidate's term, in two cases:
@@ -43,7 +43,8 @@ bool raft_elect_may_campaign(const struct raft *raft)
     if (raft->apart) return false;
     if (!raft_elect_begun(raft) && !raft->settings.bug_epoch_elects) return false;
     /* A voter may campaign. So may a replica whose removal is not yet committed, because
-     * it may be the only one whose log is recent enough to win [THESIS 4.2.2]. */
+     * that replica may be the only one whose log is recent enough to win [THESIS
+     * 4.2.2]. */
     if (raft_members_has_voter(raft_member_config(raft), self)) return true;
     return at.v > raft->commit.v && raft->n_configs > 1 &&
            raft_members_has_voter(&raft->configs[raft->n_configs - 2].config, self);
@@ -117,8 +118,8 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
 /* Returns true if a leader other than `requester` is active or may hold a lease. */
 static bool leader_is_active(const struct raft *raft, struct server_id requester)
 {
-    /* A leader whose process was paused may receive a vote request before its CheckQuorum
-     * timer makes it step down. So check for contact with a quorum here. */
+    /* A leader whose process was paused may receive a vote request before the CheckQuorum
+     * timer has fired. So check for contact with a quorum here. */
     if (raft->role == RAFT_LEADER) return raft_is_answered(raft);
     if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
     if (raft->now.ns < raft->promised_until) return true;
@@ -134,8 +135,8 @@ bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
 
 /* Returns true if the candidate's log is at least as up-to-date as this replica's log
  * [RAFT 5.4.1]: its last term is higher, or the last terms are equal and its log is at
- * least as long. The candidate's last entry must also be from the epoch in which it
- * campaigns, so that no election can compete with a forced failover. */
+ * least as long. The candidate's last entry must also be from the epoch of the election,
+ * so that no election can compete with a forced failover. */
 static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = log_term_at(&raft->log, raft->log.last);
@@ -165,7 +166,7 @@ static bool can_vote(const struct raft *raft)
     return raft_trust_elects(raft->state.trust) || raft->settings.bug_doubtful_counts;
 }
 
-/* A PreVote only reports whether a real vote would be granted; it changes neither the
+/* A PreVote only reports whether a real vote would be granted, and changes neither the
  * term nor the vote. A grant carries the proposed term. A rejection carries this
  * replica's term, so that a requester with an older term catches up. */
 void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
@@ -176,8 +177,7 @@ void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
 
     reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
     /* We are a pre-candidate and the sender's log is behind ours. The sender cannot get
-     * our vote, but it has lost the leader too and may now grant us its vote. Retry
-     * soon. */
+     * our vote, but has lost the leader too and may now grant us its vote. Retry soon. */
     if (raft->role == RAFT_PRECANDIDATE && !candidate_is_up_to_date(raft, msg))
         raft_elect_on_leader_lost(raft);
 }
@@ -381,7 +381,7 @@ void raft_elect_on_peer_up(struct raft *raft)
 
 static void on_timeout(struct raft *raft)
 {
-    /* This replica cannot campaign (it is a learner, for example), so it only forgets the
+    /* This replica cannot campaign (a learner, for example) and so only forgets the
      * leader. */
     if (!raft_elect_may_campaign(raft)) {
         raft_elect_step_down(raft);

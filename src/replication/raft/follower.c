@@ -268,7 +268,7 @@ void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg)
     raft_elect_leader_heard(raft, msg);
     if (raft->apart) return;
     /* After a forced failover, a snapshot that does not match our log may replace
-     * committed entries, and it gives no way to find out which ones. */
+     * committed entries, and there is no way to find out which ones. */
     if (!raft_elect_begun(raft) && raft->commit.v > 0 && !fits) {
         cant_compare(raft, msg);
         return;

@@ -39,8 +39,8 @@ static void chunk_free(struct log *log, struct log_chunk *chunk)
     mem_free(log->mem, chunk, sizeof *chunk + chunk->cap);
 }
 
-/* Frees a chunk, or keeps it as a spare. Entries are appended and removed in bursts, and
- * the spares let a log of steady size avoid allocation. */
+/* Frees a chunk, or keeps the chunk as a spare. Entries are appended and removed in
+ * bursts, and the spares let a log of steady size avoid allocation. */
 static void chunk_release(struct log *log, struct log_chunk *chunk)
 {
     if (log->n_spare == LOG_SPARE_MAX || chunk->cap != LOG_CHUNK_BYTES) {

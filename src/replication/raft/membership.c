@@ -33,11 +33,11 @@ bool raft_member_is_alone(const struct raft *raft)
     return c->n_old == 0 && c->n_voters == 1 && c->voters[0].v == raft->settings.self.v;
 }
 
-/* A single voter cannot be replaced by an election, so it normally needs no confirmation
+/* A single voter cannot be replaced by an election, and so normally needs no confirmation
  * for a read. A forced failover can still appoint another leader. The failover is
- * considered safe if it has reached one of the followers that every acknowledged write
- * must reach. So if the ACK rule waits for followers, reads must be confirmed by as many
- * followers. Otherwise a deposed leader could serve stale reads. */
+ * considered safe if the meta shard has reached one of the followers that every
+ * acknowledged write must reach. So if the ACK rule waits for followers, reads must be
+ * confirmed by as many followers. Otherwise a deposed leader could serve stale reads. */
 bool raft_member_reads_alone(const struct raft *raft)
 {
     const struct raft_rules *rules = raft_member_rules(raft);
@@ -244,9 +244,9 @@ const struct raft_rules *raft_member_rules(const struct raft *raft)
     return &raft_member_config(raft)->rules;
 }
 
-/* This check lets the leader reject a write before appending it, instead of failing it
- * later with UNCERTAIN. Safety does not depend on the result: an unreachable follower may
- * return in time, and a reachable one may fail. */
+/* This check lets the leader reject a write up front, instead of appending the write and
+ * later failing with UNCERTAIN. Safety does not depend on the result: an unreachable
+ * follower may return in time, and a reachable one may fail. */
 bool raft_member_can_ack(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);

@@ -184,8 +184,8 @@ bool raft_members_has(const struct raft_members *m, struct server_id id)
 }
 
 /* Returns true if the member lists are consistent. A voter of the new set cannot also be
- * a learner, but a voter of the old set can, since it may be being demoted. There must be
- * at most RAFT_PEERS_MAX distinct members. */
+ * a learner, but a voter of the old set can, during a demotion. There must be at most
+ * RAFT_PEERS_MAX distinct members. */
 static bool config_is_sound(const struct raft_config *c)
 {
     unsigned members = c->n_voters;

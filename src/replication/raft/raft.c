@@ -154,7 +154,7 @@ static void give_discarded(struct raft *raft, struct raft_out *out)
         e.payload.at = at;
         at += e.payload.len;
         /* Skip an entry that is back in the log. Another leader may have sent the entry
-         * again after it was truncated. */
+         * again after the truncation. */
         if (raft->apart || log_term_at(&raft->log, e.index).v != e.term.v)
             raft->discarded[n++] = e;
     }
@@ -501,7 +501,7 @@ static void lead(struct raft *raft)
 }
 
 /* Returns the commit index to persist. The index is limited to the durable part of the
- * log, so that recovery always finds the entries that it refers to. */
+ * log, so that recovery always finds the committed entries. */
 static struct log_index noted_commit(const struct raft *raft)
 {
     return raft->commit.v < raft->durable.v ? raft->commit : raft->durable;
@@ -515,9 +515,9 @@ void raft_note_commit(struct raft *raft)
 }
 
 /* Returns true if the commit index should be persisted now. Raft does not require this,
- * but it lets a restarted replica serve its data before it finds a leader. The index is
- * written when writes pause, not with every write: under continuous writes, recovery
- * would find later entries of unknown status anyway. */
+ * but a persisted commit index lets a restarted replica serve reads before finding a
+ * leader. The index is written when writes pause, not with every write: under continuous
+ * writes, recovery would find later entries of unknown status anyway. */
 static bool note_is_due(const struct raft *raft)
 {
     if (raft->quiet || noted_commit(raft).v <= raft->state.commit.v) return false;
@@ -557,7 +557,7 @@ static void give_writes(struct raft *raft, struct raft_out *out)
 
 /* Completes the outgoing messages with the sender and the repair flags, and makes each
  * message wait until the current term and vote are durable. Otherwise a replica could
- * crash, forget a vote that it had sent, and vote again in the same term. Snapshot
+ * crash, forget a vote that was already sent, and vote again in the same term. Snapshot
  * chunks, which the caller sends itself, need not wait; README.md explains why. */
 static void seal_messages(struct raft *raft)
 {
@@ -691,7 +691,7 @@ struct raft *raft_new(const struct raft_settings *settings,
     raft->prng = prng_seed(settings->seed);
     raft->now = start->now;
     raft->state = start->state;
-    /* Persist the need for repair before any message reports it. */
+    /* Persist the need for repair before sending any message with RAFT_NEEDS_REPAIR. */
     raft->state_dirty = !raft_trust_counts(start->state.trust);
     raft->told_term = start->state.term;
     raft->loaded_bytes = buf_new(raft->mem);

@@ -27,7 +27,7 @@
  *
  * Read rounds. The leader numbers the heartbeat rounds of the ReadIndex protocol. Every
  * AppendEntries request ("append") carries the current round number, and the reply echoes
- * it. See read.c.
+ * that number. See read.c.
  *
  * Snapshots. The core decides who needs a snapshot and when; the caller transfers the
  * bytes.
@@ -45,9 +45,9 @@
  *      store to the snapshot and reports RAFT_INSTALLED.
  *   5. The sender reports success or failure with RAFT_SNAPSHOT_SENT.
  *
- * Repair. Raft assumes that a server never loses what it has acknowledged. Here, a
- * replica that may have lost such data "needs repair" and is left out of quorums until
- * the leader has restored its log. See trust.h.
+ * Repair. Raft assumes that a server never loses acknowledged data. Here, a replica that
+ * may have lost such data "needs repair" and is left out of quorums until the leader has
+ * restored its log. See trust.h.
  *
  * Epochs. The high bits of a term are its epoch (base/ids.h). An epoch begins only with a
  * forced failover (FORCE), in which the meta shard, the Raft group that stores cluster
@@ -59,9 +59,9 @@
  * replica discards the entries after the point where the two logs last agree, or all
  * entries still in its log if that point has been compacted away.
  *
- * Staleness. A follower can measure its staleness without synchronized clocks.
- * Each of its replies carries a timestamp. The leader echoes that timestamp together with
- * the leader's last log index. Once the follower has applied that index, its state is at
+ * Staleness. A follower can measure its staleness without synchronized clocks. Each of
+ * its replies carries a timestamp. The leader echoes that timestamp together with the
+ * leader's last log index. Once the follower has applied that index, its state is at
  * least as recent as the timestamp. A partitioned leader keeps echoing for at most an
  * election timeout.
  *
@@ -98,7 +98,7 @@ struct raft_entry {
      * changes. */
     struct bytes payload;
     /* The reference-counted block that holds a large payload, or NULL. Take a reference
-     * to keep the payload without copying it. */
+     * to keep the payload without copying. */
     struct block *block;
 };
 
@@ -111,12 +111,12 @@ struct raft_rules {
      * leader. */
     bool early;
     uint8_t ack; /* Number of followers to wait for, or RAFT_ACK_ALL. */
-    /* If true (DURABILITY memory), an entry counts as durable as soon as it is written,
-     * without waiting for fsync. */
+    /* If true (DURABILITY memory), an entry counts as durable once written, without
+     * waiting for fsync. */
     bool memory;
-    /* The size of the commit quorum, leader included, if it is less than a majority; 0
-     * means a majority. An election among n voters then needs n - copies + 1 votes, so
-     * that every election quorum intersects every commit quorum, as in Flexible Paxos. */
+    /* The size of the commit quorum, leader included, if less than a majority; 0 means a
+     * majority. An election among n voters then needs n - copies + 1 votes, so that every
+     * election quorum intersects every commit quorum, as in Flexible Paxos. */
     uint8_t copies;
 };
 enum { RAFT_ACK_ALL = 255 };
@@ -142,9 +142,10 @@ struct raft_config {
 bool raft_rules_equal(const struct raft_rules *a, const struct raft_rules *b);
 /* Appends the encoding of a configuration to `out`. */
 void raft_config_encode(struct buf *out, const struct raft_config *c);
-/* Decodes a configuration that fills all of `in`. Returns false if it is invalid. */
+/* Decodes a configuration that fills all of `in`. Returns false if the configuration is
+ * invalid. */
 MUST_USE bool raft_config_decode(struct bytes in, struct raft_config *out);
-/* Decodes a configuration at the cursor and advances past it. Returns false if the
+/* Decodes a configuration at the cursor and advances the cursor. Returns false if the
  * configuration is invalid. */
 MUST_USE bool raft_config_get(struct cursor *in, struct raft_config *out);
 
@@ -188,7 +189,8 @@ enum raft_msg_flag {
      * append: the leader found that the receiver lacks entries which the receiver
      * acknowledged in this term. */
     RAFT_NEEDS_REPAIR = 2,
-    /* In an append: the receiver's repair is complete, and it counts in quorums again. */
+    /* In an append: the receiver's repair is complete, and the receiver counts in quorums
+     * again. */
     RAFT_CLEARED = 4,
     /* In a vote request: the leader asked for this election (leadership transfer), so
      * vote even if that leader is still active. */
@@ -229,7 +231,7 @@ struct raft_msg {
     /* In RAFT_SNAPSHOT and its reply, the byte offset in the snapshot. */
     uint64_t offset;
     /* In an append, the send time on the leader's clock. The reply echoes the value, and
-     * leases are measured from it. */
+     * leases are measured from this time. */
     uint64_t sent_ns;
     /* In an append reply, the send time on the follower's clock. Later appends echo the
      * value, which lets the follower measure its staleness. */
@@ -270,7 +272,7 @@ struct raft_state {
     uint64_t boot; /* The machine's boot id when this record was written. */
     /* An index that is known to be committed and that was durable before this record was
      * written. The value is stored as the WAL record's index; raft_state_encode() omits
-     * it. */
+     * this field. */
     struct log_index commit;
 };
 /* Appends the encoding of the persistent state to `out`. */
@@ -278,8 +280,8 @@ void raft_state_encode(struct buf *out, const struct raft_state *s);
 /* Decodes the persistent state. Returns false if the input is malformed. */
 MUST_USE bool raft_state_decode(struct bytes in, struct raft_state *out);
 
-/* How a leader confirms that it is still the leader before a read: by a round of
- * heartbeats (ReadIndex), or by its lease. */
+/* How a leader confirms its leadership before a read: by a round of heartbeats
+ * (ReadIndex), or by its lease. */
 enum raft_read_mode { RAFT_READ_ROUND = 1, RAFT_READ_LEASE };
 
 struct raft_settings {
@@ -344,13 +346,14 @@ enum raft_event_kind {
      * timeout. */
     RAFT_PEER_LOST,
     RAFT_PEER_UP, /* The connection to `peer` is established. */
-    /* The idle heartbeats of `peer` no longer confirm that it leads this idle group. */
+    /* The idle heartbeats of `peer` no longer confirm that the peer leads this idle
+     * group. */
     RAFT_WAKE,
     /* `peer` is unreachable, and is either the leader of this idle group or a follower of
      * this idle leader. */
     RAFT_SILENT,
     /* Proposes `config` as the new configuration. The core handles joint consensus. The
-     * caller must add a new server as a learner before making it a voter. */
+     * caller must add a new server as a learner first, and as a voter later. */
     RAFT_CHANGE,
     /* Transfers leadership to `peer`, or to the most up-to-date voter if `peer` is 0. */
     RAFT_TRANSFER_TO,
@@ -444,15 +447,15 @@ struct raft_out {
     uint32_t n_snapshots_wanted;
     struct server_id snapshots_wanted[RAFT_SNAPSHOTS_MAX];
     bool role_changed;
-    /* True if this replica has diverged: it committed entries that the leader of a newer
-     * epoch lacks. See "Epochs" at the top of this file. */
+    /* True if this replica has diverged, having committed entries that the leader of a
+     * newer epoch lacks. See "Epochs" at the top of this file. */
     bool apart;
     /* If `apart` is set, the range of discarded entries that are only on disk and are
      * therefore missing from `discarded`. */
     struct log_index apart_from, apart_upto;
     bool quiet; /* True if the group is idle and needs no timer; see idle.c. */
-    /* On a leader, a peer that was found in this iteration to have lost entries that it
-     * had acknowledged, or 0. */
+    /* On a leader, a peer that was found in this iteration to have lost acknowledged
+     * entries, or 0. */
     struct server_id accused;
     struct instant wake; /* When to send the next RAFT_TICK; 0 if none is needed. */
 };
@@ -470,9 +473,9 @@ void raft_free(struct raft *raft);
  * with the same or a higher index. */
 void raft_restore(struct raft *raft, const struct raft_entry *entry);
 
-/* Restores the term and vote that this server saved with raft_promises() when it last
- * left the group. Call this before the other restore functions. The replica needs repair
- * until a leader has refilled its log. */
+/* Restores the term and vote that this server saved with raft_promises() on last leaving
+ * the group. Call this before the other restore functions. The replica needs repair until
+ * a leader has refilled its log. */
 void raft_return(struct raft *raft, const struct raft_state *state);
 /* Restores a state record found on disk. A record with an older term is ignored. */
 void raft_restore_state(struct raft *raft, const struct raft_state *state);
@@ -489,8 +492,8 @@ void raft_doubt(struct raft *raft);
 void raft_restored(struct raft *raft);
 /* Raises the commit index to `index` because the store already contains data from the
  * committed entry (index, term). Call this after raft_restored(). Returns false if the
- * log lacks that entry; the replica is then marked as diverged (`apart`) unless it is the
- * only voter. */
+ * log lacks that entry; the replica is then marked as diverged (`apart`), except in a
+ * group with a single voter. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
                                   struct term term);
 
@@ -518,7 +521,7 @@ enum raft_propose_result {
     RAFT_LONELY,       /* Fewer followers are reachable than the ACK rule requires. */
 };
 /* Returns RAFT_PROPOSED if a proposal would be accepted now, or else the reason why not.
- * The caller checks this before it evaluates a command. */
+ * The caller checks this before evaluating a command. */
 enum raft_propose_result raft_may_propose(const struct raft *raft);
 /* Returns true if this leader has had replies from a quorum within the last election
  * timeout. In that case RAFT_FULL is likely to be temporary. */
@@ -526,8 +529,8 @@ bool raft_is_answered(const struct raft *raft);
 /* Returns the size of the leader's uncommitted entries, in bytes. */
 uint64_t raft_uncommitted_bytes(const struct raft *raft);
 /* Appends a command to the leader's log and returns its index. Returns 0 if this replica
- * is not the leader or is giving up leadership. The payload is copied unless it is in
- * `block`. */
+ * is not the leader or is giving up leadership. The payload is copied if `block` is NULL,
+ * and must otherwise be in `block`. */
 struct log_index raft_propose(struct raft *raft, struct bytes payload,
                               struct block *block);
 
@@ -612,7 +615,7 @@ struct raft_peer {
     struct server_id id;
     bool voter, learner, active, probing, snapshotting, needs_repair;
     /* True for a new member that does not yet have all entries that were acknowledged
-     * before it joined. */
+     * before the member joined. */
     bool filling;
     /* True if the leader found that the peer lost acknowledged entries, and the peer has
      * not yet confirmed that it needs repair. */

@@ -66,7 +66,7 @@ enum raft_flow {
     RAFT_FLOW_SNAPSHOT,
 };
 
-/* The repair state of a peer, as the leader sees it. Only trust.c changes this state. */
+/* The leader's view of a peer's repair state. Only trust.c changes this state. */
 enum raft_doubt {
     RAFT_REPAIR_NONE = 0, /* The peer is healthy and counts in quorums. */
     /* The leader found that the peer lost acknowledged entries. Appends carry
@@ -122,7 +122,8 @@ struct raft_progress {
 
     /* `filling` is true while a new member is far behind; ACK all does not wait for such
      * a member. When `filling` ends, `whole_at` records the leader's last index. Once the
-     * member has that entry, it has every entry that was acknowledged without it. */
+     * member has that entry, the member has every entry that was acknowledged in the
+     * meantime. */
     bool filling;
     struct log_index whole_at;
 
@@ -145,9 +146,9 @@ struct raft_progress {
     struct instant snapshot_after;
     struct log_index snapshot_index;
 
-    /* The peer's pending ReadIndex requests, as pairs of request number and the read
-     * round that confirms it. The second pair covers all requests that arrived after the
-     * first pair's round began. */
+    /* The peer's pending ReadIndex requests, as pairs of request number and required read
+     * round. The second pair covers all requests that arrived after the first pair's
+     * round began. */
     uint64_t read_number, read_round;
     uint64_t read_number_next, read_round_next;
 
@@ -182,8 +183,8 @@ struct raft_ack {
     bool due, reject; /* Whether to send an acknowledgement, and a rejection. */
     /* A heartbeat or a new read round arrived, so reply without waiting for the disk. */
     bool at_once;
-    /* A large entry arrived. The leader sends no small entries until it is acknowledged,
-     * so do not delay the reply. */
+    /* A large entry arrived. The leader sends no small entries until the large entry is
+     * acknowledged, so do not delay the reply. */
     bool large;
     /* For a rejection: the rejected prevLogIndex, and the index that the leader should
      * try next. */
@@ -346,8 +347,8 @@ struct raft {
 /* --- raft.c --- */
 /* Queues a copy of `msg` to be sent at the end of the event loop iteration. */
 void raft_enqueue(struct raft *raft, const struct raft_msg *msg);
-/* Adds a message to the current output and returns it for the caller to fill in. Use this
- * only during raft_end_iteration(). */
+/* Adds a message to the current output and returns the message for the caller to fill in.
+ * Use this only during raft_end_iteration(). */
 struct raft_msg *raft_emit(struct raft *raft);
 /* Appends an entry to the log and returns its index. A configuration entry takes effect
  * immediately. */
@@ -358,7 +359,7 @@ void raft_truncate(struct raft *raft, struct log_index last);
 /* Copies the in-memory command entries after index `kept`, to be reported in
  * raft_out.discarded. */
 void raft_note_discarded(struct raft *raft, struct log_index kept);
-/* Discards the whole log and restarts it after a snapshot that ends at `base`. */
+/* Discards the whole log, which then continues after a snapshot that ends at `base`. */
 void raft_reset_log(struct raft *raft, struct log_index base, struct term base_term);
 /* Returns the mark of the disk write that makes the log durable up to `index`, or 0 if
  * the log is already durable that far. */
@@ -409,7 +410,7 @@ void raft_elect_on_peer_up(struct raft *raft);
 bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg);
 /* Replies to a PreVote request. */
 void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg);
-/* Replies to a vote request and records the vote if it is granted. */
+/* Replies to a vote request and records a granted vote. */
 void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg);
 /* Counts a reply to a vote or PreVote request. */
 void raft_elect_on_reply(struct raft *raft, const struct raft_msg *msg);
@@ -524,7 +525,7 @@ struct instant raft_replicate_wake(const struct raft *raft);
 /* --- idle.c --- */
 /* Records that the group has work now, which postpones becoming idle. */
 void raft_idle_busy(struct raft *raft);
-/* Wakes the group if it is idle, and restarts its timers. */
+/* Wakes an idle group and restarts its timers. */
 void raft_idle_wake(struct raft *raft);
 /* Restarts the timers of a just-woken leader again, with the iteration's current time. */
 void raft_idle_on_iteration(struct raft *raft);
@@ -539,7 +540,8 @@ bool raft_idle_is_due(const struct raft *raft);
 /* Returns true if `peer` should receive the final append with RAFT_IDLE, which is the
  * case unless the peer is unreachable. */
 bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer);
-/* Makes this follower idle after an append with RAFT_IDLE, if it is fully caught up. */
+/* Makes this follower idle after an append with RAFT_IDLE, if the follower is fully
+ * caught up. */
 void raft_idle_follow(struct raft *raft, const struct raft_msg *msg);
 /* Checks the invariants I11 and I12. */
 void raft_idle_verify(const struct raft *raft);
@@ -568,8 +570,8 @@ void raft_read_refuse(struct raft *raft);
 /* Advances the leader's confirmed read round and replies to the ReadIndex requests that
  * the round confirms. */
 void raft_read_confirm(struct raft *raft);
-/* Sends or resends this follower's ReadIndex request, or fails it if there is no leader
- * or the request has timed out. */
+/* Sends or resends this follower's ReadIndex request, or fails the request if there is no
+ * leader or the request has timed out. */
 void raft_read_send(struct raft *raft);
 /* Moves this iteration's ReadIndex results to `out`. */
 void raft_read_give(struct raft *raft, struct raft_out *out);

@@ -4,8 +4,8 @@
  * ReadIndex. A read waits until a quorum has replied to an append that was sent after the
  * read arrived. The replies prove that no other leader had been elected when the read
  * arrived. All reads of one event loop iteration share a "read round". Appends carry the
- * round number, and replies echo it. Numbers are never reused, so a late reply cannot
- * confirm a newer read. No round is confirmed before the leader's no-op entry is
+ * round number, and replies echo that number. Numbers are never reused, so a late reply
+ * cannot confirm a newer read. No round is confirmed before the leader's no-op entry is
  * committed, because until then the leader does not know the true commit index.
  *
  * Leases. A follower that replies to an append with RAFT_LEASE, sent at time s, promises
@@ -15,7 +15,7 @@
  *
  * Follower reads. A follower sends one ReadIndex request for all reads of an iteration.
  * After the next round, the leader replies with its commit index, which the follower must
- * apply before it reads. Request numbers start at a random value, so that a reply to an
+ * apply before reading. Request numbers start at a random value, so that a reply to an
  * earlier incarnation of the server matches no pending request. */
 #include "replication/raft/raft_state.h"
 

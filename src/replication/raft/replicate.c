@@ -41,7 +41,7 @@ static void window_clear(struct raft_progress *peer)
 
 /* Returns true if an append of this size is "large", meaning a single entry above
  * append_bytes_max. The transport sends a large append in fragments, and smaller messages
- * can overtake it. */
+ * can overtake the fragments. */
 static bool is_large(const struct raft *raft, uint64_t bytes)
 {
     return bytes > raft->settings.append_bytes_max;
@@ -417,7 +417,7 @@ static uint32_t take(const struct raft *raft, const struct raft_entry *entries,
 
 /* Sends an append that tests whether the logs match at next - 1. The probe includes
  * entries if they are in memory; an empty probe works equally well. A large entry is left
- * out, because it would be sent again with every rejected probe. */
+ * out, because that entry would be sent again with every rejected probe. */
 static void send_probe(struct raft *raft, struct raft_progress *peer)
 {
     const struct log_index prev = {peer->next.v - 1};
@@ -431,7 +431,8 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
 }
 
 /* Returns true if an append of this size may be sent now. A small append must wait while
- * a large one is in flight, because it would arrive first and be rejected. */
+ * a large one is in flight, because the small append would arrive first and be
+ * rejected. */
 static bool may_follow(const struct raft *raft, const struct raft_progress *peer,
                        uint64_t bytes)
 {
@@ -482,7 +483,7 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
  * The commit index normally travels with the next entries, so the leader waits a fraction
  * of a heartbeat interval for those. In MODE primary, followers serve reads locally and a
  * delay would make those reads staler. There the leader announces the index immediately,
- * but at most once per RAFT_NOTICES_NS, since under load the next entries carry it
+ * but at most once per RAFT_NOTICES_NS, since under load the next entries carry the index
  * anyway. ACK async keeps the normal delay unless raft_hurry() was called, because its
  * followers show entries before they are committed. */
 static uint64_t notify_due(const struct raft *raft, const struct raft_progress *peer)
@@ -505,9 +506,9 @@ void raft_hurry(struct raft *raft)
 }
 
 /* Sends an append without entries (a heartbeat). Its prevLogIndex is normally the last
- * entry sent, so the follower rejects it if an append was lost. While a large entry or a
- * snapshot is in flight, the heartbeat would overtake it and be rejected although nothing
- * was lost, so the match index is used instead. */
+ * entry sent, so the follower rejects the heartbeat if an append was lost. While a large
+ * entry or a snapshot is in flight, the heartbeat would overtake that transfer and be
+ * rejected although nothing was lost, so the match index is used instead. */
 static void send_empty(struct raft *raft, struct raft_progress *peer)
 {
     struct log_index prev = {peer->next.v - 1};
@@ -588,8 +589,8 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
 /* --- committing --- */
 
 /* Only an entry of the leader's current term is committed by counting replicas; earlier
- * entries are committed along with it [RAFT 5.4.2]. An entry of an older term can still
- * be overwritten even if a majority has it, as Figure 8 of the paper shows. */
+ * entries are committed indirectly [RAFT 5.4.2]. An entry of an older term can still be
+ * overwritten even if stored on a majority, as Figure 8 of the paper shows. */
 void raft_replicate_commit(struct raft *raft)
 {
     struct log_index upto = {raft_member_quorum(raft, RAFT_COUNT_MATCH)};
@@ -706,7 +707,7 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
 /* If TimeoutNow was already sent, the target may start an election at any time, and that
  * election overrides lease promises. The lease therefore stays invalid until the target
  * has replied to a later read round. After that reply the TimeoutNow is harmless, because
- * a follower ignores a TimeoutNow older than a round that it has seen. If the target has
+ * a follower ignores a TimeoutNow older than the latest round received. If the target has
  * left the group, no reply will come, so leases are disabled for the rest of the term. */
 void raft_replicate_transfer_end(struct raft *raft)
 {

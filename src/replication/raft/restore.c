@@ -17,8 +17,8 @@ void raft_keep_still(struct raft *raft)
 }
 
 /* If the log contains a higher term than the state record, the record with that term's
- * vote may have been lost. Recording a vote for this replica itself ensures that it
- * cannot vote twice in that term. */
+ * vote may have been lost. Recording a vote for this replica itself rules out a second
+ * vote in that term. */
 void raft_own_up_to_term(struct raft *raft, struct term term)
 {
     if (term.v <= raft->state.term.v) return;
@@ -36,8 +36,9 @@ void raft_doubt(struct raft *raft)
     raft_trust_move(raft, raft->found);
 }
 
-/* A rejoining replica needs repair until a leader has refilled its log. Otherwise it
- * could install an old snapshot that lists it as the only voter, and elect itself. */
+/* A rejoining replica needs repair until a leader has refilled its log. Otherwise the
+ * replica could install an old snapshot that lists this replica as the only voter, and
+ * elect itself. */
 void raft_return(struct raft *raft, const struct raft_state *state)
 {
     raft->found = RAFT_TRUST_ON_RETURN;
@@ -114,7 +115,7 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
     raft_truncate(raft, raft->log.base);
 }
 
-/* The write-ahead log is append-only, so it can contain entries that were later
+/* The write-ahead log is append-only and can therefore contain entries that were later
  * overwritten. Replay handles them as follows:
  *
  *   - An entry replaces all restored entries from its index onward. This also applies to
@@ -160,8 +161,8 @@ static bool was_held_in_memory(const struct raft *raft)
 
 /* Detects a reboot of the machine, which may have lost unsynced writes, and sets the
  * trust state to REBOOTED if the group uses DURABILITY memory. Configuration entries are
- * always synced, so the log reliably shows whether it does. An unknown boot id is treated
- * as a reboot. */
+ * always synced, so the log reliably shows the durability setting. An unknown boot id is
+ * treated as a reboot. */
 static void note_boot(struct raft *raft)
 {
     struct raft_state *state = &raft->state;

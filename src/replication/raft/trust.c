@@ -79,7 +79,7 @@ static void begin_repair(struct raft *raft, struct raft_progress *peer,
         raft_replicate_probe(peer, raft->log.last.v + 1);
 }
 
-/* Returns true if `msg` proves that the peer has lost entries that it acknowledged.
+/* Returns true if `msg` proves that the peer has lost acknowledged entries.
  *
  * A leader never removes entries from its own log. A peer that has acknowledged up to
  * `match` therefore has no reason to reject a prevLogIndex at or below `match`, or to
@@ -94,8 +94,8 @@ static bool shows_loss(const struct raft_progress *peer, const struct raft_msg *
 }
 
 /* Starts the repair of a peer that has not noticed its own data loss, and informs the
- * peer immediately. The peer must persist the fact, so that it stops voting and reports
- * its state to later leaders. */
+ * peer immediately. The peer must persist the fact, so that the peer stops voting and
+ * reports its state to later leaders. */
 static void accuse(struct raft *raft, struct raft_progress *peer)
 {
     begin_repair(raft, peer, RAFT_REPAIR_ACCUSED);
@@ -104,9 +104,9 @@ static void accuse(struct raft *raft, struct raft_progress *peer)
     raft->accusations++;
 }
 
-/* A reply without RAFT_NEEDS_REPAIR ends the repair only if it accepts an append that
- * carried RAFT_CLEARED. Any other reply may predate the data loss, or come from a peer
- * that has not yet learned of the loss. */
+/* A reply without RAFT_NEEDS_REPAIR ends the repair only if the reply accepts an append
+ * that carried RAFT_CLEARED. Any other reply may predate the data loss, or come from a
+ * peer that has not yet learned of the loss. */
 void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
                       const struct raft_msg *msg)
 {

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Handling of Raft replicas that may have lost persistent state.
  *
- * Raft is safe only if a server never forgets an entry that it acknowledged or a vote
- * that it cast. Disk corruption, a restored disk image or a power loss without fsync
- * breaks that assumption. Each replica therefore has a persistent trust state, which
- * limits what the replica may do:
+ * Raft is safe only if a server never forgets an acknowledged entry or a vote. Disk
+ * corruption, a restored disk image or a power loss without fsync breaks that assumption.
+ * Each replica therefore has a persistent trust state, which limits what the replica may
+ * do:
  *
  *    state     the replica's log                               elects  counts  recalls
  *    WHOLE     has every entry that the replica acknowledged    yes     yes     yes
@@ -19,7 +19,7 @@
  *
  * A replica that is not WHOLE "needs repair" and sets RAFT_NEEDS_REPAIR in its replies to
  * appends and vote requests. Either recovery at startup or the leader detects the loss.
- * The replica becomes WHOLE again when the leader clears it, or when the replica itself
+ * The replica becomes WHOLE again when cleared by the leader, or when the replica itself
  * becomes leader. trust.c has the transition table.
  *
  * Repair. The leader clears a replica, with RAFT_CLEARED in an append, when two
@@ -61,13 +61,13 @@ enum raft_trust_event {
     /* Events detected during recovery at startup. */
     RAFT_TRUST_ON_DAMAGE = 1, /* Log entries or the state record are missing. */
     RAFT_TRUST_ON_POWER_CUT,  /* Writes that were not synced may have been lost. */
-    RAFT_TRUST_ON_RETURN,     /* The server rejoins a group that it had left. */
+    RAFT_TRUST_ON_RETURN,     /* The server rejoins a group after having left. */
     /* Events that the leader reports in an append. */
-    RAFT_TRUST_ON_ACCUSED, /* The replica lacks entries that it acknowledged. */
+    RAFT_TRUST_ON_ACCUSED, /* The replica has lost acknowledged entries. */
     RAFT_TRUST_ON_CLEARED,
     /* Events with which the replica becomes leader. */
     RAFT_TRUST_ON_ELECTED,
-    /* A forced failover appointed the replica, regardless of any data that it lost. */
+    /* A forced failover appointed the replica, regardless of any lost data. */
     RAFT_TRUST_ON_DECREED,
     RAFT_TRUST_EVENT_END,
 };

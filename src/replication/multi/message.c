@@ -32,7 +32,8 @@ static uint64_t later(uint64_t a, uint64_t b)
 /* ---- BEAT ---- */
 
 /* If two sites have the same sum, they know the same incarnation of every site. Both have
- * then discarded any buffered entries from earlier incarnations; see on_peer_restart(). */
+ * then discarded any buffered entries from earlier incarnations; see
+ * on_peer_restart(). */
 uint64_t causal_starts(const struct causal *c)
 {
     uint64_t sum = c->config.start;

@@ -691,7 +691,7 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
     bool voter = false;
 
     if (raft->role != RAFT_LEADER) return;
-    /* Wake first: in an idle group, all peers would look inactive to most_up_to_date_voter(). */
+    /* Wake first, or all peers of an idle group would look inactive below. */
     raft_idle_wake(raft);
     if (id.v == 0) id = most_up_to_date_voter(raft);
     for (uint16_t i = 0; i < c->n_voters; i++)

@@ -93,7 +93,8 @@ static bool is_table_large(const struct shard *s)
 }
 
 /* Evict-first data, such as a queue's backlog, should leave memory without waiting for a
- * full memtable. Write it only if it makes up a large part of the checkpoint. */
+ * full memtable. Write a checkpoint only if that data makes up a large part of the
+ * checkpoint. */
 void checkpoint_on_idle(struct shard *s)
 {
     const uint64_t bytes = store_evict_first_bytes(s->store);
@@ -201,7 +202,7 @@ static void checkpoint_made(struct shard *s)
     }
     struct raft_event ev = {.kind = RAFT_COMPACT, .now = s->now};
     /* Use the checkpoint's own index, not the applied index at the start of the job. A
-     * retried checkpoint keeps the older index at which its memtable was frozen. */
+     * retried checkpoint keeps the older index at which the memtable was frozen. */
     ev.index = log_floor(s);
     ev.keep = entries_kept(s);
     raft_step(s->raft, &ev);

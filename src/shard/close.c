@@ -2,7 +2,7 @@
 /* Closed prefixes: key prefixes that a shard refuses to serve because they are moving to
  * another keyspace (see shard.h). This file also counts the keys with a given prefix.
  *
- * A closed prefix is stored as a system item (data/item.h). It is therefore staged,
+ * A closed prefix is stored as a system item (data/item.h). The item is therefore staged,
  * committed, checkpointed and sent in snapshots like any key:
  *
  *    key    u8 SYSTEM_CLOSED, the name (empty for all keys)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evaluates requests on the leader. It decides whether a request may run, runs its
+/* Evaluates requests on the leader. This file decides whether a request may run, runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
 #include "data/collection/field_ttl.h"
@@ -590,7 +590,7 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
         return SHARD_TAKEN;
     }
     evaluation_begin(s, q->now);
-    /* A script may be evaluated again, so its request's block must not be overwritten. */
+    /* A script may be evaluated again, so the request's block must not be overwritten. */
     s->lent = q->lent != NULL && reaches_keys(q) ? NULL : q->lent;
     s->lent_at = q->lent_at;
     const bool hold = evaluation_run(s, q, reply, may_write_now);
@@ -618,7 +618,7 @@ void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx)
     s->awaits_ctx = ctx;
 }
 
-/* Refuses WATCH if a watched key has expired and its removal cannot be logged now.
+/* Refuses WATCH if a watched key has expired and the removal cannot be logged now.
  * Without that entry, a new leader whose clock is behind ours would return the old value,
  * and EXEC would not notice a change. */
 static enum shard_refusal watched_may_end(struct shard *s, const struct shard_request *q)

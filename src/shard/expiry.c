@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Background cleanup on the leader. It logs the removal of expired keys, of the pages of
- * deleted collections, and of old request ids, a limited amount per entry. */
+/* Background cleanup on the leader. This file logs the removal of expired keys, of the
+ * pages of deleted collections, and of old request ids, a limited amount per entry. */
 #include "data/collection/field_ttl.h"
 #include "shard/shard_internal.h"
 

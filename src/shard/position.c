@@ -39,7 +39,8 @@ void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool 
         (condition->wrote && condition->index.v != 0))
         return;
 
-    /* The reply's position will be this site's last durable entry. */
+    /* By default the reply's position is this site's last durable entry. Log a new entry
+     * only if that position is not enough. */
     const struct causal *core = s->site->causal;
     const bool moved = seen->index.v != 0 && seen->term.v != causal_last(core).writer;
     if (!moved && condition->saw.v <= causal_own_durable(core).v) return;
@@ -103,9 +104,8 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     return (struct shard_position){index, term, settled};
 }
 
-/* A leader compares the position with its whole log, and a follower with the entries that
- * it shows to reads. Two entries with the same index and term are identical [RAFT
- * 5.3]. */
+/* A leader compares the position with the whole log, and a follower with the entries that
+ * reads can see. Two entries with the same index and term are identical [RAFT 5.3]. */
 enum shard_position_state shard_position(const struct shard *s,
                                          const struct shard_position *p)
 {

@@ -4,9 +4,9 @@
  *
  * Under ACK async the leader shows a write before any follower has it, and may lose that
  * write. A follower may do the same for READ any, which saves two network hops. The
- * follower stages the entries in its overlay, but only when a read arrives; without reads
- * it just applies committed entries. A new leader may have different entries, so a leader
- * change drops everything that is staged.
+ * follower stages the entries in the overlay, but only when a read arrives; otherwise
+ * only committed entries are applied. A new leader may have different entries, so a
+ * leader change drops everything that is staged.
  *
  * Membership, checkpoints, transaction locks, closed prefixes and locks use only
  * committed state. Staging therefore stops at an entry that changes a system item, until

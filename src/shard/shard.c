@@ -189,7 +189,7 @@ void shard_return(struct shard *s, struct bytes promises)
 
 /* Every WAL segment starts with the term and vote of every group. A checkpoint from an
  * elected term therefore implies such a record. If the record is missing, the replica has
- * lost its vote and its entries after the checkpoint. The first term of an epoch is
+ * lost its vote and the entries after the checkpoint. The first term of an epoch is
  * exempt, because it comes from founding or recovery and had no election. */
 bool shard_lacks_log(const struct shard *s)
 {
@@ -433,9 +433,9 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
         if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
             s->config.on_effect(s->config.ctx, &e);
     }
-    /* The entry has passed the checksum and term checks. If it does not decode, an
-     * incompatible version wrote it. Abort, because guessing would make the replicas
-     * diverge. */
+    /* The entry has passed the checksum and term checks. An entry that still does not
+     * decode comes from an incompatible version. Abort, because guessing would make the
+     * replicas diverge. */
     check(got == EFFECT_END);
     if (stages) store_commit(s->store, entry->index);
 }

@@ -12,16 +12,16 @@
  * in the store's overlay until they are committed. The "newest state" is the committed
  * state plus that overlay.
  *
- * A reply is written immediately, but the caller must hold it until its reply condition
- * is met. For example, the entries that the request wrote or read may have to be
- * committed first.
+ * A reply is written immediately, but the caller must hold the reply until the reply
+ * condition is met. For example, the entries that the request wrote or read may have to
+ * be committed first.
  *
  *      if (shard_run(shard, &request, &reply, &condition) == SHARD_TAKEN) ...
  *      shard_end_iteration(shard, wal, now, wall, &out);
  *      if (shard_reply_condition(shard, &condition) == CONDITION_MET) ... send the reply
  *
  * In MODE multi a replica is called a site (multi/site.h), and in MODE paxos an acceptor
- * (paxos/acceptor.h). Each of these is the only voter of its own local Raft group.
+ * (paxos/acceptor.h). Each of these is the only voter of a local Raft group.
  *
  * All arguments are borrowed. The data in struct shard_out is valid until the next call.
  * shard_state.h lists the invariants S1 to S6. */
@@ -159,7 +159,7 @@ struct site_bugs {
     bool runs_ahead;
     /* A state transfer drops the entries that were logged during the transfer. */
     bool unreplayed;
-    bool joins_early;    /* A new site serves before it has caught up. */
+    bool joins_early;    /* A new site serves before catching up. */
     bool sweeps_by_time; /* Removing expired elements also removes later writes. */
     bool
         /* Under last-writer-wins, an element survives a later DEL that had not seen the
@@ -271,7 +271,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now);
  * immediately; the other founders wait for that.
  *
  * A MODE multi site is the only voter of its group. There, `first` means that the other
- * sites have no data either. Otherwise the site must catch up before it serves. */
+ * sites have no data either. Otherwise the site must catch up before serving. */
 void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
                  bool first);
 /* Replays one WAL record of this group during startup. */
@@ -297,7 +297,7 @@ void shard_replay(struct shard *s);
 /* Appends the data that a checkpoint stores beside the keys: the membership and, for a
  * site, its version vector. */
 void shard_save(struct shard *s, const struct raft_config *config, struct buf *out);
-/* Frees the replica's memory. Its data on disk is unchanged. */
+/* Frees the replica's memory. The data on disk is unchanged. */
 void shard_free(struct shard *s);
 
 /* ---- requests ---- */
@@ -328,7 +328,7 @@ struct shard_request {
     size_t lent_at;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
     struct far *far;
-    /* Collects the messages of PUBLISH. Its `said` buffer must be empty. */
+    /* Collects the messages of PUBLISH. The `said` buffer must be empty. */
     const struct outbox *outbox;
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
@@ -445,7 +445,7 @@ struct log_index shard_shown(const struct shard *s);
  * wait or its keys are closed. */
 MUST_USE bool shard_read_here(struct shard *s, const struct shard_request *request,
                               struct reply *reply);
-/* Returns whether a key of the request has expired by this server's clock while its
+/* Returns whether a key of the request has expired by this server's clock while the
  * removal is not yet logged. Only a leader may report such a key as absent. */
 bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
 /* A value of shard_watch.change that never matches, so that EXEC fails. */
@@ -487,8 +487,9 @@ enum shard_position_state shard_position(const struct shard *s,
  *
  * Creating a keyspace takes a key prefix away from the `default` keyspace, and dropping
  * it gives the prefix back. Servers learn of the change at different times. So a shard
- * that loses keys first "closes" their prefix by an entry in its own log. From then on
- * the shard refuses requests for those keys, even if they were routed with old metadata.
+ * that loses keys first "closes" their prefix by an entry in the shard's log. From then
+ * on the shard refuses requests for those keys, even if they were routed with old
+ * metadata.
  *
  * A name stands for the prefix that meta_key_prefix() extracts. The empty name closes the
  * whole shard. */
@@ -540,11 +541,11 @@ struct log_index shard_applied(const struct shard *s);
 /* Returns whether this replica has every write that was acknowledged at least
  * `lag_max_ns` ago (see Lag in raft.h). This is always true on a leader. */
 bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns);
-/* Returns whether this replica has again applied everything that it may have applied
- * before its last restart. */
+/* Returns whether this replica has caught up to everything that it may have applied
+ * before the last restart. */
 bool shard_regained(const struct shard *s);
 /* Returns, for WAIT, how many other replicas (including learners) have the entry at `p`.
- * An entry counts once it is synced, or once it is written under DURABILITY memory. */
+ * An entry counts once synced, or once written under DURABILITY memory. */
 uint32_t shard_copies(const struct shard *s, const struct shard_position *p);
 /* Asks followers to acknowledge immediately instead of delaying, because a client is
  * waiting for replication. */
@@ -552,7 +553,7 @@ void shard_hurry(struct shard *s);
 
 /* ---- MODE multi sites (multi/site.h) ----
  *
- * Each site is the only member of its own Raft group. These functions connect a site to
+ * Each site is the only member of a local Raft group. These functions connect a site to
  * the other sites of the shard. */
 
 /* Returns whether the replica is the only voter of a local group, which is true for MODE
@@ -719,13 +720,12 @@ struct shard_out {
     /* The replica has diverged from the leader of this epoch and must be recreated. */
     bool apart;
     struct log_index apart_from, apart_upto; /* See struct raft_out. */
-    bool quiet; /* The shard is idle. Its server sends idle heartbeats on its behalf. */
+    bool quiet; /* The shard is idle. The server sends idle heartbeats for the shard. */
     /* Discarded entries (see struct raft_out), valid until the end of the next
      * iteration. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
-    /* A replica that was found to have lost entries that it had acknowledged; 0 if
-     * none. */
+    /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
     struct server_id accused;
     bool progressed; /* Reply conditions may have been met or lost. */
     /* The WAL may drop this shard's entries up to this index; 0 if unchanged. */
@@ -734,7 +734,7 @@ struct shard_out {
 };
 /* Ends an event loop iteration: appends new records to `wal`, applies committed entries
  * and fills in `out`. `wall` is 0 while the wall-clock time is unknown. Sites and
- * acceptors do not serve until it is known; a site needs the time to timestamp its
+ * acceptors do not serve until the time is known; a site needs the time to timestamp its
  * writes. */
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall wall, struct shard_out *out);

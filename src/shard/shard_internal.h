@@ -42,7 +42,8 @@ static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q
 /* Returns whether a script must wait for a transaction lock on a key that the script did
  * not declare. If so, queues the request. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes);
-/* Like txn_meets(), for a script that lists keys: it waits while any key is claimed for writing. */
+/* Like txn_meets(), for a script that lists keys. Such a script waits while any key has a
+ * transaction's write lock. */
 bool txn_meets_any_write(struct shard *s);
 /* Returns whether the entry at `index` holds the effects of a committed cross-shard
  * transaction. Readers need not wait for this entry: if it is lost, the next leader finds
@@ -133,8 +134,7 @@ void evaluation_open(struct shard *s); /* Sets up the view of a new replica. */
 void evaluation_refresh_view(struct shard *s);
 /* Adds an effect to the current entry in the way that the shard's mode requires. */
 void shard_emit(struct shard *s, const struct effect *e);
-/* Returns the index of the key's last change, as WATCH uses it, or 0 if the key is
- * absent. */
+/* Returns the index of the key's last change for WATCH, or 0 if the key is absent. */
 struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
 /* Records that the reply shows this item, or its absence. The reply then waits until that
  * state is committed. */
@@ -349,7 +349,8 @@ bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
 /* Returns true if the membership `next` removes this leader and must wait for the same reason.  The caller
  * requests the change again later. */
 bool lock_carry_delays_change(struct shard *s, const struct raft_config *next);
-/* Logs the next batch of remaining times.  It is called before Raft's output is collected. */
+/* Logs the next batch of remaining times.  Call this before Raft's output is
+ * collected. */
 void lock_carry_on_iteration(struct shard *s);
 /* Returns when lock_carry_on_iteration() must run again; 0 if no pass is active. */
 struct instant lock_carry_wake(const struct shard *s);
@@ -364,5 +365,5 @@ void received_follow(struct shard *s);
 bool received_is_staged(struct shard *s, const struct raft_entry *entry);
 
 /* shard.c */
-/* Queues a Raft message. The message is sent once its mark is durable. */
+/* Queues a Raft message. The message is sent once the message's mark is durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);

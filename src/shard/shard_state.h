@@ -84,7 +84,7 @@ struct shard_age {
 struct shard_ages {
     struct shard_age at[SHARD_AGES_MAX]; /* A ring whose oldest sample is at `first`. */
     uint32_t first, n;
-    /* The last change of `applied`. Its time is 0 once it is in the ring. */
+    /* The last change of `applied`. `when` is 0 once the sample is in the ring. */
     struct shard_age newest;
     struct instant next; /* Time of the next sample. */
     /* Entries up to this index were applied at least `dedup_keep_ns` ago. */
@@ -167,7 +167,7 @@ struct shard {
     struct shard_pending *pending; /* Ring of batches that are not yet durable. */
     uint32_t pending_at, n_pending, pending_cap;
     uint64_t durable_mark;
-    /* Outgoing messages, each waiting until its mark is durable. */
+    /* Outgoing messages, each waiting until a mark is durable. */
     struct raft_msg *held;
     uint32_t n_held, held_cap;
     struct raft_msg *out_msgs;

@@ -15,8 +15,8 @@
 bool compute_is(const struct command *command);
 /* Plans a command that stores its result. */
 plan_fn compute_plan_store;
-/* Plans a read-only command as one TXDUMP per key. It writes no reply; compute_reply()
- * does that. */
+/* Plans a read-only command as one TXDUMP per key. The planner writes no reply;
+ * compute_reply() does that. */
 plan_fn compute_plan_read;
 /* Runs a read-only command on the TXDUMP replies and writes its reply. */
 void compute_reply(const struct plan *p, const struct plan_call *call,

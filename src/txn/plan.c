@@ -112,8 +112,8 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     part->n_commands++;
     buf_put_blob(&part->origins, bytes_of_str(c != p->origin ? p->origin->name : ""));
     buf_put_u8(&p->joins, (uint8_t)(part - p->parts));
-    /* Treat a read-only script as a write. It may access undeclared keys, and only
-     * PREPARE refuses that. */
+    /* Treat a read-only script as a write. The script may access undeclared keys, and
+     * only PREPARE refuses that. */
     p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
     /* FENCE can refuse the whole transaction, and only PREPARE can report a refusal. */
     p->writes |= c->id == COMMAND_FENCE;

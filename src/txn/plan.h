@@ -12,10 +12,10 @@
  *
  * Other commands write to one shard based on data in another (move.h, take.h, compute.h),
  * which earlier commands of the EXEC may have changed. Such a plan "depends on" the
- * replies to some of its own commands. It sends the expected replies along, and a shard
- * refuses its part if a reply differs. The plan then learns the actual reply and is made
- * again. A committed transaction is therefore always consistent, even if the first
- * expectation was a guess.
+ * replies to some of its own commands. The expected replies are sent with each part, and
+ * a shard refuses its part if a reply differs. The plan then learns the actual reply and
+ * is made again. A committed transaction is therefore always consistent, even if the
+ * first expectation was a guess.
  *
  * A plan has at most TXN_GROUPS_MAX shards, each with fewer than FORWARD_COMMANDS_MAX
  * commands. */

@@ -7,7 +7,7 @@
 
 /* Returns whether this file plans the command. */
 bool streams_is(const struct command *command);
-/* Plans one read per stream. It writes no reply; streams_reply() does that. */
+/* Plans one read per stream. The planner writes no reply; streams_reply() does that. */
 plan_fn streams_plan;
 /* Joins the `n` replies of the planned commands into the client's reply. */
 void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out);

@@ -205,9 +205,10 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     if (r->kind == FORWARD_LOOK) buf_put(&r->body, part->keys.at, part->keys.len);
 }
 
-/* Returns the latest time at which the shards may evaluate this try; 0 lets each leader use its own clock.
- * A fixed time makes replies repeatable, and keeps moved values alive.  It is sent only where one of these
- * matters, because it shortens the TTLs that the transaction sets if this server's clock is behind. */
+/* Returns the latest time at which the shards may evaluate this attempt; 0 lets each
+ * leader use its own clock. A fixed time makes replies repeatable, and keeps moved values
+ * alive.  The time is sent only where one of these matters, because it shortens the TTLs
+ * that the transaction sets if this server's clock is behind. */
 static int64_t evaluation_limit_ms(const struct transaction *x)
 {
     const struct plan *p = x->plan;

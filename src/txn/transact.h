@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The coordinator of cross-shard transactions, which runs on the client's server. It
- * executes a plan (plan.h) by two-phase commit. A "claim" is a transaction's lock on a
- * key (shard/txn/txn.h).
+/* The coordinator of cross-shard transactions, which runs on the client's server. The
+ * coordinator executes a plan (plan.h) by two-phase commit. A "claim" is a transaction's
+ * lock on a key (shard/txn/txn.h).
  *
  * Each shard votes once per attempt, in reply to PREPARE. If all vote yes, the
  * transaction is committed, and the client's reply is sent together with the decision. If
@@ -11,16 +11,16 @@
  * that way if this server already has transactions waiting for one of the shards.
  *
  * A plan may depend on a reply that keeps changing, such as the head of a queue. After
- * such a conflict, that shard is prepared first and may return any reply. Its claims then
- * keep the value stable while the other parts are planned again. This breaks the group id
- * order, so the attempt waits only briefly in shards with lower ids.
+ * such a conflict, that shard is prepared first and may return any reply. That shard's
+ * claims then keep the value stable while the other parts are planned again. This breaks
+ * the group id order, so the attempt waits only briefly in shards with lower ids.
  *
  * A read-only transaction normally claims nothing. Each leader returns the values and how
  * long they have been unchanged. If that is longer than the whole read took, all values
  * existed together when the read began. Otherwise the keys are read again. If they are
  * still unchanged, all values existed together between the two reads.
  *
- *  X1  A PREPARE is sent only once. It names a leader term that was known before the
+ *  X1  A PREPARE is sent only once, and names a leader term that was known before the
  *      attempt's first PREPARE was sent.
  *  X2  A shard is told to abort only if another shard has refused or is never asked. A
  *      shard that does not reply may have voted yes. In that case the client gets

@@ -343,8 +343,8 @@ struct shard_position site_position(const struct shard *s)
     return (struct shard_position){{vector_of(durable, writer)}, {writer}, true};
 }
 
-/* If the site has received writes since its own last entry, it logs an empty entry whose
- * dot covers them. That entry may not be durable yet. */
+/* If the site has received writes since the last local entry, this logs an empty entry
+ * whose dot covers them. That entry may not be durable yet. */
 struct shard_position shard_session(struct shard *s)
 {
     struct shard_reply_condition condition;

@@ -12,11 +12,11 @@
  *  head             the cell that holds a collection's creation time and TTL
  *  causally stable  received by every site, so that no concurrent write can still arrive
  *
- * A site is the only voter of its own Raft group, so it uses the same log, store and
- * reply code as any shard. Its log contains its own writes and those of other sites, in
- * arrival order. Each effect lists the versions that its writer had seen, and every site
- * merges the effect into its own cell. Replication sends the log entries themselves, and
- * a restart merges them again:
+ * A site is the only voter of a local Raft group, and so uses the same log, store and
+ * reply code as any shard. The site's log contains local writes and those of other sites,
+ * in arrival order. Each effect lists the versions that the writer had seen, and every
+ * site merges the effect into the local cell. Replication sends the log entries
+ * themselves, and a restart merges them again:
  *
  *      client ──► site_emit() ──► entry ──┬──► log ──► causal ──► other sites
  *                                         ▼
@@ -27,7 +27,7 @@
  *
  *  W1  The flags of a logged effect record how it changed this site's key count. Replay
  *      uses the flags, because after a partial checkpoint it may merge into newer data.
- *  W2  An entry's writer is in the table of writers before any of its data is stored.
+ *  W2  An entry's writer is in the table of writers before the entry is stored.
  *  W3  Another site's entry is applied completely or not at all. */
 #pragma once
 
@@ -109,7 +109,7 @@ struct site {
     /* TTL extensions that are still to be applied (site_extend.c). */
     struct buf extensions;
     struct cells *digested; /* Cell decoder for the running digest job. */
-    /* The new site has caught up. It becomes ready after the next checkpoint. */
+    /* The new site has caught up. The site becomes ready after the next checkpoint. */
     bool joined;
     bool ready; /* The site has all data that the other sites had when it was added. */
     bool begun; /* Log replay is complete, and messages from other sites are accepted. */
@@ -195,8 +195,8 @@ enum item_type site_shown_type(const struct shard *s, struct item item);
  * must then apply the effect as a plain string write. */
 MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
                                    const struct item *item);
-/* Flag in the type byte of a collection effect's meta. It encodes `only_seen` of struct
- * write. */
+/* Flag in the type byte of a collection effect's meta. The flag encodes `only_seen` of
+ * struct write. */
 enum { SITE_ONLY_SEEN = 0x80 };
 /* Flag in the same byte, from feature level 4 on. The REMOVE effect then sets an
  * element's expiry time, which follows the type byte as i64. EFFECT_DEADLINE cannot be
@@ -267,7 +267,7 @@ struct site_cell {
     struct cell_name name;
     const struct cell *cell; /* The cell after the write or merge. */
 };
-/* One side of a merge of two states: its cell and its version vector. */
+/* The cell and the version vector of one side in a merge of two states. */
 struct site_side {
     const struct cell *cell;
     const struct vector *seen;
@@ -288,9 +288,10 @@ void site_note_lacked_deletes(struct shard *s);
 /* Frees the table of recent deletes. */
 void site_losses_free(struct shard *s);
 
-/* ---- site_extend.c: TTL extensions that have missed a sketch or bitmap ---- */
+/* ---- site_extend.c: TTL extensions that have missed a HyperLogLog or bitmap ---- */
 
-/* Queues a received DEADLINE if it has missed a version of this site, and returns whether it did. */
+/* Queues a received TTL extension that does not cover a version written by this site.
+ * Returns whether the extension was queued. */
 bool site_extend_later(struct shard *s, const struct site_cell *at,
                        const struct write *w);
 /* Applies some of the queued extensions, in entries of their own. */

@@ -14,7 +14,7 @@
  * DEL therefore lists every element. A single effect with the site's version vector is
  * not enough, because a vector does not say how much of a counter was seen. For the same
  * reason an expired collection is removed by writes. Under last-writer-wins, DEL also
- * leaves a tombstone with its time, which later removes the older elements that it had
+ * leaves a timestamped tombstone, which later removes the older elements that the DEL had
  * not seen (site_tombstones.c). */
 #include "data/eval.h"
 #include "shard/multi/site.h"
@@ -287,7 +287,8 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     struct store_crdt_collection sb;
 
     store_crdt_collection_open(&sb, s->store, e->key, s->next_index, s->site->now);
-    /* A new TTL replaces the head's versions, and with them the reason to restore elements. */
+    /* Restore hidden elements first. A new TTL replaces the head's versions, including
+     * any concurrent extension that would restore them (site_expiry.c). */
     if (e->kind == EFFECT_DEADLINE && shown != ITEM_STRING)
         (void)site_restore(s, &sb, MANY_REMOVED_MAX);
     if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))

@@ -9,12 +9,12 @@
  * collection's expiry time. Commands do not see an element that has an expiry time.
  *
  * The collection's head stores its creation time and TTL. A version of the head "covers"
- * a hidden element if its collection was created before the element expired, and its TTL
- * had not ended when the element was hidden. The hiding site removes all head versions
- * that it has seen, so a covering version must be a concurrent extension. Any site that
- * has both restores the element, by a write that removes the element's expiry time. Once
- * the hiding is causally stable and nothing covers the element, a write removes the
- * element permanently.
+ * a hidden element if that version's collection was created before the element expired,
+ * and that version's TTL had not ended when the element was hidden. The hiding site
+ * removes all head versions that it has seen, so a covering version must be a concurrent
+ * extension. Any site that has both restores the element, by a write that removes the
+ * element's expiry time. Once the hiding is causally stable and nothing covers the
+ * element, a write removes the element permanently.
  *
  * Both decisions are ordinary writes to the element's cell. So the sites converge even if
  * they decide differently, and several sites may safely restore the same element. */
@@ -43,8 +43,8 @@ static const struct reg *load_head(struct shard *s, struct crdt_collection *b,
     return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
 }
 
-/* Finds a hidden element that a head version covers. It checks only the first candidate
- * of each version, so it takes O(log n). */
+/* Finds a hidden element that a head version covers. Only the first candidate of each
+ * version is checked, so this takes O(log n). */
 static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
                          struct buf *room, struct crdt_collection_hidden *x)
 {

@@ -3,8 +3,8 @@
  * parts to keep, and the exact result of an increment.
  *
  * All of these need feature level 4. The level is checked only here, where a write is
- * created. The write carries its options, so every replica applies it in the same way,
- * whichever level that replica currently knows. */
+ * created. The write carries the options, so every replica applies the write in the same
+ * way, whichever level that replica currently knows. */
 #include <math.h>
 
 #include "crdt/edits.h"
@@ -55,8 +55,8 @@ static struct bytes rule_of(struct shard *s, const struct cell *c, const struct 
 
     intent->encoded.len = 0;
     if (type != (of_score ? ITEM_ZSET : ITEM_STRING)) return (struct bytes){NULL, 0};
-    /* This entry has already replaced all older versions, and it must still do so at a site
-     * that receives one of them later. */
+    /* Use no merge rule. An earlier write in this entry has replaced all older versions,
+     * and must also win at a site that receives one of those versions later. */
     if (c->reg.lww && own != NULL && own->rule.len == 0) return (struct bytes){NULL, 0};
     if (intent->rule == MERGE_BITS)
         put_edits(s, c, w, &intent->encoded);

@@ -3,9 +3,9 @@
  * is one server's replica of a MODE multi shard, and a cell is the CRDT state of one key
  * or element.
  *
- * The cell shows most losses by itself (struct clash). It cannot show a delete that loses
- * to a write that arrives later, because a delete usually leaves nothing behind. So a
- * site remembers its recent deletes in a small table in memory. The site of the winning
+ * The cell shows most losses by itself (struct clash). The cell cannot show a delete that
+ * loses to a write that arrives later, because a delete usually leaves nothing behind. So
+ * a site remembers its recent deletes in a small table in memory. The site of the winning
  * write receives the delete second, and needs no table.
  *
  * The records do not affect the data, so sites of different versions may record different
@@ -165,7 +165,9 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
      * nothing is lost. */
     if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
         return;
-    /* A later value without a TTL may have been written because the old one had expired. */
+    /* Record nothing if the visible value lives at least as long as the new TTL, unless
+     * that value is a later write without a TTL. Such a write may exist only because the
+     * old value had expired. */
     if (shown.deadline_ms == 0
             ? shown.value->time < w->time
             : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Full state transfer between sites. A site is one server's replica of a MODE multi
  * shard. If a site needs entries that no other site's log still has, it fetches another
- * site's whole state. It keeps serving reads and writes meanwhile [M12].
+ * site's whole state. The receiver keeps serving reads and writes meanwhile [M12].
  *
- * The receiver merges a checkpoint of each site into a separate store. It then replays
- * its own log into that store, starting at its checkpoint. Finally the new store replaces
- * the old one, between two entries. Until then clients see nothing of the transfer, and a
- * crash changes nothing. Merging into the live store would be wrong: a new write could
- * replace versions that its version vector does not cover.
+ * The receiver merges a checkpoint of each site into a separate store. The local log
+ * after the local checkpoint is then replayed into that store. Finally the new store
+ * replaces the old one, between two entries. Until then clients see nothing of the
+ * transfer, and a crash changes nothing. Merging into the live store would be wrong: a
+ * new write could replace versions that its version vector does not cover.
  *
  *      WANT   u8 kind, u64 transfer number, varint items received so far, u8 (1: done)
  *      PART   u8 kind, u64 transfer number, varint items before this part, u8 (1: last
@@ -541,10 +541,10 @@ static void replay(struct shard *s, struct site_receiver *t)
     s->site->causal = causal;
 }
 
-/* Brings the merged store up to date on disk and then switches to it. Its checkpoint must
- * cover the whole log, or a restart would replay old entries into a state that has seen
- * newer writes. Most of the work happens while the shard serves; requests pause only for
- * the last entries. */
+/* Brings the merged store up to date on disk and then switches stores. The merged store's
+ * checkpoint must cover the whole log, or a restart would replay old entries into a state
+ * that has seen newer writes. Most of the work happens while the shard serves; requests
+ * pause only for the last entries. */
 static void approach(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
     s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Cleans up the collections of a site (one server's replica of a MODE multi shard). A
- * cell, the CRDT state of one element, is cleaned up once it is causally stable, which
- * means that every site has received it. Each log entry handles a few cells:
+ * cell, the CRDT state of one element, is cleaned up once causally stable, which means
+ * that every site has received the cell's writes. Each log entry handles a few cells:
  *
  *  - Tombstones of elements are removed locally. The entry has no stamp, and each REMOVE
  *    effect has the meta u8 type, i64 stable time.
@@ -54,7 +54,8 @@ static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_na
            crdt_collection_hidden_part(site_collection_load(s->site, b, name), 0, &x);
 }
 
-/* Returns false if the first cell that is due has no hidden parts. */
+/* Restores or removes the hidden elements that are due (site_expiry.c). Returns false if
+ * the first cell that is due has no hidden parts. */
 static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                            struct settled settled, struct buf *room)
 {

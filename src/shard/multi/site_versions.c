@@ -4,7 +4,7 @@
  *
  * VGET returns a context, which the client passes to VSET or VDEL at any server. The
  * context lists the dots (writer, sequence number) of the versions that the client has
- * read. It is the hexadecimal form of:
+ * read. The context is the hexadecimal form of:
  *
  *    u8 format 1; for each dot u64 writer, varint n; u64 XXH3-64 of the preceding bytes
  *

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Builds and applies the log entries of a site (one server's replica of a MODE multi
- * shard). It handles local writes, entries from other sites, and log replay. site.h
- * defines the terms. */
+ * shard). This file handles local writes, entries from other sites, and log replay.
+ * site.h defines the terms. */
 #include "shard/multi/site.h"
 
 /* ---- local writes ---- */
@@ -295,7 +295,7 @@ bool site_may_log(const struct shard *s)
     return s->ready && !s->site->switches && raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
-/* Validates a whole entry before any of it is applied (W3 in site.h). Also prefetches the
+/* Validates a whole entry before any part is applied (W3 in site.h). Also prefetches the
  * entry's keys. */
 static bool is_sound(struct shard *s, const struct causal_entry *entry)
 {

@@ -2,10 +2,10 @@
 /* An acceptor is one server's replica of a MODE paxos shard. Any server can start a
  * write, and the write succeeds once a majority has it. Each hash slot (called a bucket
  * in the code) is agreed on separately. A server must own a bucket, by collecting
- * promises from a majority, before it writes there.
+ * promises from a majority, before writing there.
  *
- * An acceptor is the only voter of its own Raft group, so it uses the same log, store and
- * reply code as any shard. Each entry for a bucket starts with a stamp that names the
+ * An acceptor is the only voter of a local Raft group, and so uses the same log, store
+ * and reply code as any shard. Each entry for a bucket starts with a stamp that names the
  * bucket and the ballot (replication/paxos/paxos.h). The bucket's owner sends the logged
  * entry unchanged to the other acceptors:
  *

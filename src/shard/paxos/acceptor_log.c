@@ -35,7 +35,7 @@ void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_ow
     entry_put_meta(&s->entry, buf_bytes(&a->scratch));
 }
 
-/* Returns the effect as it is stored, with the entry's ballot as its meta. */
+/* Returns the stored form of the effect, with the entry's ballot as its meta. */
 static struct effect marked(struct acceptor *a, const struct effect *e)
 {
     struct effect own = *e;
@@ -157,7 +157,7 @@ static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
            acceptor_bucket_of(key) == bucket;
 }
 
-/* Validates a whole entry before any of it is applied (B2 in acceptor.h). */
+/* Validates a whole entry before any part is applied (B2 in acceptor.h). */
 static bool is_sound(struct bytes payload, uint32_t bucket)
 {
     struct cursor in = entry_effects(payload, NULL);

@@ -16,8 +16,8 @@
  * remembered, so a retry executes it again.
  *
  * The age of an id does not depend on wall clocks, because a clock jump must not remove
- * ids early. Each replica samples its applied index on its own monotonic clock. Entries
- * that it applied at least `dedup_keep_ns` ago are old enough, and the leader logs the
+ * ids early. Each replica samples the applied index on the local monotonic clock. Entries
+ * that were applied at least `dedup_keep_ns` ago are old enough, and the leader logs the
  * deletes. A leader that started recently keeps ids longer, which is safe. */
 #include "base/hash.h"
 #include "shard/paxos/acceptor.h"

@@ -14,8 +14,8 @@
 enum { COMMITTED_MAX = 1024 };
 enum { TXN_FORMAT = 1, ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 
-/* The transaction state of one shard. It is allocated on first use, because a server may
- * have thousands of shards. */
+/* The transaction state of one shard. The struct is allocated on first use, because a
+ * server may have thousands of shards. */
 struct claims {
     struct hmap open;  /* Maps the hash of a transaction id to its struct txn_open. */
     struct hmap keys;  /* Maps claim_key() to CLAIM_WRITES or the reader count. */
@@ -30,9 +30,9 @@ struct claims {
         committed[COMMITTED_MAX];
 };
 
-/* A request that waits for claimed keys. It has a place in each key's queue, in arrival
- * order. shard_freed() returns its ticket once none of the keys is claimed. A transaction
- * must also wait for earlier waiters that need the same keys. */
+/* A request that waits for claimed keys. The request has a place in each key's queue, in
+ * arrival order. shard_freed() returns its ticket once none of the keys is claimed. A
+ * transaction must also wait for earlier waiters that need the same keys. */
 struct want {
     uint64_t ticket;
     bool claims;
@@ -398,8 +398,8 @@ void txn_free(struct shard *s)
     s->claims = NULL;
 }
 
-/* Only part 0 of a record triggers an update. It is written last and deleted last, so the
- * other parts are already in their final state. */
+/* Only part 0 of a record triggers an update. Part 0 is written last and deleted last, so
+ * the other parts are already in their final state. */
 void txn_note(struct shard *s, struct log_index index, const struct effect *e,
               bool inherited)
 {
@@ -446,7 +446,7 @@ static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wal
     const uintptr_t how = claimed(s->claims, claim_of(key, writes));
 
     if (how == 0) return false;
-    /* Reading an expired key logs its removal, so that read counts as a write. */
+    /* Reading an expired key logs the key's removal, so that read counts as a write. */
     return writes || how == CLAIM_WRITES || evaluation_is_past(s, key, now);
 }
 

@@ -160,7 +160,7 @@ def test_one_keyspace_with_another_number_of_shards(make_cluster, source, copy, 
     assert everything(target[0]) == bank
     told(backup(cluster[1], tmp_path / "x", "--keyspace", "nosuch"), "no keyspace 'nosuch'")
     assert not os.path.exists(tmp_path / "x")
-    told(restore(target[0], only, "--keyspace", "cache"), "holds no keyspace 'cache'")
+    told(restore(target[0], only, "--keyspace", "cache"), "has no keyspace 'cache'")
 
 
 def test_what_has_expired_is_left_out(make_cluster, tmp_path):
@@ -284,7 +284,7 @@ def test_the_only_server_dies_in_the_middle_and_no_copy_is_left(make_cluster, tm
     cluster[0].kill9()
     _, err = process.communicate(timeout=60)
     assert process.returncode == 1
-    assert "shard 1 of keyspace default can't be copied" in err
+    assert "cannot back up shard 1 of keyspace default" in err
     assert "no backup was made" in err
     assert not path.exists()
 
@@ -298,9 +298,9 @@ def test_a_copy_that_is_killed_is_none(make_cluster, tmp_path):
     wait_until(lambda: (path / "shard-1.copy").exists(), 30, "it has begun", 0.002)
     process.kill()
     process.wait(10)
-    told(verify(path), "was not finished")
-    told(restore(cluster[0], path, "--continue"), "was not finished")
-    told(backup(cluster[0], path), "holds a backup that was not finished")
+    told(verify(path), "is an incomplete backup")
+    told(restore(cluster[0], path, "--continue"), "is an incomplete backup")
+    told(backup(cluster[0], path), "contains an incomplete backup")
 
 
 # ---- interrupted restores ----
@@ -335,7 +335,7 @@ def test_an_interrupted_restore_goes_on(make_cluster, many):
     process.wait(10)
     n = cluster[0].ask("DBSIZE")
     assert 0 < n < 300000
-    told(restore(cluster[0], many), "keyspace default of this cluster holds", "--continue")
+    told(restore(cluster[0], many), "keyspace default already holds", "--continue")
     tally = json.loads(good(restore(cluster[0], many, "--continue", "--json")).stdout)
     assert tally["restored"] + tally["there"] == 300000 and tally["there"] >= n
     assert cluster[0].ask("DBSIZE") == 300000
@@ -364,7 +364,7 @@ def test_a_restore_that_overwrites_and_fails_says_how_it_goes_on(make_cluster, m
     process = begun(cluster, many, "--overwrite")
     cluster[0].kill9()
     _, err = process.communicate(timeout=100)
-    assert process.returncode == 1 and "--overwrite goes on with it" in err, err
+    assert process.returncode == 1 and "run it again with --overwrite" in err, err
 
 
 # ---- what is there already ----
@@ -374,7 +374,7 @@ def test_keys_of_others_are_neither_replaced_nor_hidden(make_cluster, source, co
     some = sorted(k for k in source[1] if k.startswith(b"cache:"))
     with cluster[0].conn() as c:
         assert c("SET", some[0], "mine") == "OK"
-    told(restore(cluster[0], copy, "--continue"), "KEYSEXIST 1 keys of default")
+    told(restore(cluster[0], copy, "--continue"), "KEYSEXIST 1 keys in keyspace 'default'")
     with cluster[0].conn() as c:
         assert c("DEL", some[0]) == 1
         assert c("KEYSPACE", "CREATE", "cache", "MODE", "raft") == "OK"
@@ -383,8 +383,8 @@ def test_keys_of_others_are_neither_replaced_nor_hidden(make_cluster, source, co
         assert c("SET", "own", "mine") == "OK"
         assert c("SET", some[1], source[1][some[1]][0], "PXAT", FAR - 1) == "OK"
     told(restore(cluster[0], copy, "--keyspace", "cache"), "holds 2 keys", "--overwrite")
-    told(restore(cluster[0], copy, "--keyspace", "cache", "--continue"), "2 keys were there",
-         "was left as it is")
+    told(restore(cluster[0], copy, "--keyspace", "cache", "--continue"), "2 keys were not restored",
+         "was left unchanged")
     with cluster[0].conn() as c:
         assert c("GET", some[0]) == b"mine"
         assert c("PEXPIRETIME", some[1]) == FAR - 1
@@ -455,18 +455,18 @@ def newer(path):
 
 
 @pytest.mark.parametrize("change,words", [
-    (lambda p: flip(shard_file(p), 3), ["is damaged"]),
-    (lambda p: flip(shard_file(p), 40), ["is damaged"]),
-    (lambda p: flip(shard_file(p), os.path.getsize(shard_file(p)) // 2), ["from byte"]),
-    (lambda p: flip(shard_file(p), os.path.getsize(shard_file(p)) - 1), ["is damaged"]),
-    (lambda p: os.truncate(shard_file(p), os.path.getsize(shard_file(p)) - 8), ["bytes, and"]),
+    (lambda p: flip(shard_file(p), 3), ["is corrupt"]),
+    (lambda p: flip(shard_file(p), 40), ["is corrupt"]),
+    (lambda p: flip(shard_file(p), os.path.getsize(shard_file(p)) // 2), ["at byte"]),
+    (lambda p: flip(shard_file(p), os.path.getsize(shard_file(p)) - 1), ["is corrupt"]),
+    (lambda p: os.truncate(shard_file(p), os.path.getsize(shard_file(p)) - 8), ["bytes, but"]),
     (lambda p: os.remove(shard_file(p)), ["No such file"]),
-    (swap, ["another shard or position"]),
-    (lambda p: flip(os.path.join(p, "manifest"), 200), ["manifest is damaged"]),
-    (lambda p: os.truncate(os.path.join(p, "manifest"), 300), ["manifest is damaged"]),
-    (lambda p: open(os.path.join(p, "manifest"), "w").close(), ["something else"]),
-    (lambda p: os.remove(os.path.join(p, "manifest")), ["was not finished"]),
-    (newer, ["newer format"]),
+    (swap, ["shard or log position"]),
+    (lambda p: flip(os.path.join(p, "manifest"), 200), ["manifest is corrupt"]),
+    (lambda p: os.truncate(os.path.join(p, "manifest"), 300), ["manifest is corrupt"]),
+    (lambda p: open(os.path.join(p, "manifest"), "w").close(), ["unknown format"]),
+    (lambda p: os.remove(os.path.join(p, "manifest")), ["is an incomplete backup"]),
+    (newer, ["newer backup format"]),
 ])
 def test_damage_is_told_before_anything_is_restored(source, copy, tmp_path, change, words):
     path = damaged(copy, tmp_path, change)
@@ -477,12 +477,12 @@ def test_damage_is_told_before_anything_is_restored(source, copy, tmp_path, chan
 
 def test_what_is_no_copy_is_told(one, copy, tmp_path):
     told(verify(tmp_path / "nosuch"), "No such file")
-    told(verify(tmp_path), "is no backup")
-    told(restore(one[0], tmp_path), "is no backup")
-    told(backup(one[0], copy), "holds a backup already")
+    told(verify(tmp_path), "is not a backup")
+    told(restore(one[0], tmp_path), "is not a backup")
+    told(backup(one[0], copy), "already contains a backup")
     (tmp_path / "file").write_text("x")
     told(backup(one[0], tmp_path), "is not empty")
-    told(backup(one[0], tmp_path / "no" / "parent"), "cannot make")
+    told(backup(one[0], tmp_path / "no" / "parent"), "cannot create")
     told(backup(one[0], tmp_path / "file"), "cannot open")
     good(verify(copy))
 
@@ -498,7 +498,7 @@ def test_a_restore_that_can_not_be_finished_says_so_at_once(make_cluster, tmp_pa
     alone = make_cluster(1)[0]
     for _ in range(2):
         began = time.monotonic()
-        text = told(restore(alone, tmp_path / "copy"), "keyspace two wants each write on 2 servers",
+        text = told(restore(alone, tmp_path / "copy"), "keyspace two needs 2 servers for each write",
                     "has 1", "nothing was restored")
         assert time.monotonic() - began < 3, text
         if b"two" not in alone.ask("KEYSPACE", "LIST"):
@@ -517,10 +517,10 @@ def test_a_password_is_needed_and_given(make_cluster, tmp_path):
     cluster = make_cluster(1, args=["--password-file", str(tmp_path / "password")],
                            password="secret")
     copy_path = tmp_path / "copy"
-    told(backup(cluster[0], copy_path), "wants a password")
+    told(backup(cluster[0], copy_path), "requires a password")
     told(backup(cluster[0], copy_path, "--password-file", tmp_path / "wrong"), "was refused")
     good(backup(cluster[0], copy_path, "--password-file", tmp_path / "password"))
-    told(restore(cluster[0], copy_path), "wants a password")
+    told(restore(cluster[0], copy_path), "requires a password")
     good(restore(cluster[0], copy_path, "--password-file", tmp_path / "password"))
 
 
@@ -571,7 +571,7 @@ def test_a_copy_belongs_to_its_connection(three):
     leader = three.wait_leader()
     with leader.conn() as c:
         reply = c("BACKUP", "NEXT")
-        assert isinstance(reply, Error) and "no copy has been begun" in reply
+        assert isinstance(reply, Error) and "no backup in progress" in reply
         for wrong in ("0", "99999", "-1", "x", str(1 << 32)):
             reply = c("BACKUP", "BEGIN", wrong)
             assert isinstance(reply, Error) and "no such shard" in reply

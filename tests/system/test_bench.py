@@ -129,7 +129,7 @@ def test_a_rate_that_cannot_be_kept_is_told(port):
     told = bench(port, "--rate", 100000000, "--seconds", 1, "--clients", 1)
     assert not told["rate_kept"] and told["rate"] < 100000000
     done = run(*command(port, "--rate", 100000000, "--seconds", 1, "--clients", 1))
-    assert "the rate was not kept" in done.stdout
+    assert "the target rate was not reached" in done.stdout
 
 
 def test_a_pause_is_charged_to_all_requests_that_were_due_in_it(make_cluster):
@@ -291,8 +291,8 @@ def test_an_unknown_keyspace_is_told(one):
     (["--keyspace", "a,,b"], ["--keyspace", "''"]),
     (["--keyspace", "a:b"], ["--keyspace", "'a:b'"]),
     (["--server", "nowhere"], ["HOST:PORT"]),
-    (["--value", "100000000", "--pipeline", "100"], ["of memory"]),
-    (["--json", "--histogram"], ["for people"]),
+    (["--value", "100000000", "--pipeline", "100"], ["must be at most 2 GB"]),
+    (["--json", "--histogram"], ["cannot be combined with --json"]),
     (["--password-file", "/nonexistent"], ["/nonexistent"]),
 ])
 def test_wrong_use_ends_with_2_and_says_how(args, words):

@@ -47,7 +47,7 @@ def test_every_subcommand_has_help_with_an_example(name):
     (["up", "--nodes"], ["--nodes needs a value"]),
     (["up", "--port", "x"], ["--port must be"]),
     (["status", "--server", "nowhere"], ["--server must be HOST:PORT"]),
-    (["keyspace"], ["which of create, alter, drop, flush, list, info, conflicts?", "--help"]),
+    (["keyspace"], ["one of create, alter, drop, flush, list, info, conflicts;", "--help"]),
     (["keyspace", "nosuch"], ["unknown argument 'nosuch'"]),
     (["keyspace", "create", "x"], ["wrong number of arguments", "create NAME MODE"]),
     (["keyspace", "info"], ["wrong number of arguments"]),
@@ -55,8 +55,8 @@ def test_every_subcommand_has_help_with_an_example(name):
     (["cluster", "join", "127.0.0.1:1"], ["--join 127.0.0.1:1"]),
     (["cluster", "dran", "s1"], ["did you mean", "drain"]),
     (["cluster", "drain"], ["wrong number of arguments", "drain NAME"]),
-    (["cluster", "activate", "s1", "--shrink"], ["--shrink is for drain and remove"]),
-    (["cluster", "drain", "s1", "--force"], ["--force is for failover"]),
+    (["cluster", "activate", "s1", "--shrink"], ["--shrink applies only to drain and remove"]),
+    (["cluster", "drain", "s1", "--force"], ["--force applies only to failover"]),
     (["cluster", "list", "--json=yes"], ["--json takes no value"]),
     (["cluster", "list", "--color", "blue"], ["auto, always or never"]),
     (["status", "5"], ["unknown argument '5'"]),
@@ -64,15 +64,15 @@ def test_every_subcommand_has_help_with_an_example(name):
     (["status", "--watch", "1x"], ["from 0.1 to 3600"]),
     (["status", "--whatch"], ["did you mean --watch?"]),
     (["recover", "--data"], ["--data needs a value"]),
-    (["recover", "--data", "/nonexistent"], ["no data directory"]),
-    (["backup"], ["into which directory?"]),
+    (["recover", "--data", "/nonexistent"], ["not a sennit data directory"]),
+    (["backup"], ["missing directory"]),
     (["backup", "--keyspace"], ["--keyspace needs a name"]),
     (["backup", "--verfy", "x"], ["did you mean --verify?"]),
     (["backup", "x", "y"], ["one directory"]),
-    (["backup", "--verify", "--keyspace", "a", "x"], ["leave out --keyspace"]),
-    (["restore"], ["from which directory?"]),
+    (["backup", "--verify", "--keyspace", "a", "x"], ["omit --keyspace"]),
+    (["restore"], ["missing directory"]),
     (["restore", "--overwrit", "x"], ["did you mean --overwrite?"]),
-    (["restore", "--overwrite", "--continue", "x"], ["give one"]),
+    (["restore", "--overwrite", "--continue", "x"], ["use only one"]),
     (["restore", "x", "--server", "nowhere"], ["--server must be HOST:PORT"]),
 ])
 def test_wrong_use_ends_with_2_and_says_how(args, words):
@@ -95,7 +95,7 @@ def test_no_server_is_trouble_and_says_so(args, code):
 
 def test_status(three):
     at = ["--server", f"127.0.0.1:{three[1].port}"]
-    done = run("status", *at)
+    done = run("status", "--all", *at)
     assert done.returncode == 0, done.stderr
     assert "3 of 3 servers connected" in done.stdout
     for s in three.servers:
@@ -120,7 +120,7 @@ def test_status_shows_what_is_dead(make_cluster):
 
     def told():
         done = run("status", *at)
-        return "2 of 3 servers connected" in done.stdout and "not reachable" in done.stdout
+        return "2 of 3 servers connected" in done.stdout and "unreachable" in done.stdout
     wait_until(told, 10, every_s=0.2)
     seen = json.loads(run("status", "--json", *at).stdout)
     assert [s["name"] for s in seen["servers"] if not s["connected"]] == [victim.name]
@@ -187,11 +187,11 @@ def test_watch_goes_on_through_the_others(make_cluster):
     with Watch(first, "--json") as watch:
         assert all(s["connected"] for s in watch.look()["servers"])
         first.kill9()
-        look = watch.until(lambda told: any("not reachable" in a
+        look = watch.until(lambda told: any("unreachable" in a
                                             for a in told.get("attention", [])))
         assert [s["name"] for s in look["servers"] if not s["connected"]] == [first.name]
         second.kill9()
-        watch.until(lambda told: any("writes of default fail" in a
+        watch.until(lambda told: any("writes to default fail" in a
                                      for a in told.get("attention", [])))
         third.kill9()
         assert "refused" in watch.until(lambda told: "error" in told)["error"]
@@ -204,7 +204,7 @@ def test_colours_are_for_terminals_and_for_trouble(make_cluster):
     cluster = make_cluster(3)
     at = ["--server", f"127.0.0.1:{cluster[0].port}"]
     red, dim = "\033[31m", "\033[2m"
-    wait_until(lambda: "all is well" in run("status", *at).stdout, 20)
+    wait_until(lambda: "healthy: " in run("status", *at).stdout, 20)
     text, code = on_a_terminal("status", *at)
     assert code == 0 and dim in text and red not in text
     for env in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
@@ -213,7 +213,7 @@ def test_colours_are_for_terminals_and_for_trouble(make_cluster):
     assert dim in run("cluster", "list", "--color", "always", *at).stdout
     cluster[2].kill9()
     wait_until(lambda: red in on_a_terminal("status", *at)[0], 10)
-    assert f"{red}  ! {cluster[2].name} is not reachable" in on_a_terminal("status", *at)[0]
+    assert f"{red}  ! {cluster[2].name} is unreachable" in on_a_terminal("status", *at)[0]
     assert red in run("cluster", "list", "--color=always", *at).stdout
 
 
@@ -243,7 +243,7 @@ def test_status_shows_what_was_discarded(make_cluster):
     def told():
         look = json.loads(run("status", "--json", "--server", f"127.0.0.1:{other.port}").stdout)
         return [a for a in look["attention"]
-                if f"{leader.name} holds discarded writes in 1 file" in a]
+                if f"{leader.name} has discarded writes in 1 file" in a]
     wait_until(told, 20, every_s=0.3)
 
 
@@ -313,7 +313,7 @@ def test_keyspace_commands(three):
     assert run("keyspace", "alter", "shop", "READ", "any", *at).returncode == 0
     assert "any" in run("keyspace", "info", "shop", *at).stdout
     done = run("keyspace", "create", "shop", "MODE", "raft", *at)
-    assert done.returncode == 1 and "exists already" in done.stderr and done.stdout == ""
+    assert done.returncode == 1 and "already exists" in done.stderr and done.stdout == ""
     done = run("keyspace", "create", "x", "MODE", "nosuch", *at)
     assert done.returncode == 1 and "BADPOLICY" in done.stderr
     assert run("keyspace", "drop", "shop", *at).returncode == 0
@@ -322,11 +322,11 @@ def test_keyspace_commands(three):
 
 
 @pytest.mark.parametrize("command,words", [
-    (["keyspace", "drop", "k"], "removes keyspace k with its 3 keys"),
+    (["keyspace", "drop", "k"], "deletes keyspace k and its 3 keys"),
     (["keyspace", "flush", "k"], "deletes all 3 keys of keyspace k"),
     (["cluster", "failover", "k", "--force"], "may lose acknowledged writes of keyspace k"),
-    (["cluster", "remove", "s1"], "removes s1 for good"),
-    (["cluster", "replace", "s1", "s2"], "removes s1 for good")])
+    (["cluster", "remove", "s1"], "permanently removes s1"),
+    (["cluster", "replace", "s1", "s2"], "permanently removes s1")])
 def test_what_destroys_asks_on_a_terminal(one, command, words):
     at = ["--server", f"127.0.0.1:{one[0].port}"]
     s = one[0]
@@ -496,7 +496,7 @@ def test_what_up_prints_works_as_printed(up, tmp_path):
     program = shutil.copy(SENNIT, place / "sennit")
     subprocess.run(["git", "init", "-q", repository], check=True)
     made = up(program=program, cwd=repository, args=[])  # ./sennit-cluster
-    wait_until(lambda: "Ctrl-C stops it" in made.text(), 60)
+    wait_until(lambda: "Ctrl-C stops the cluster" in made.text(), 60)
     clean = ["git", "status", "--porcelain", "--untracked-files=all"]
     assert os.path.isdir(repository / "sennit-cluster" / "s1")
     assert subprocess.run(clean, cwd=repository, capture_output=True, check=True).stdout == b""
@@ -537,7 +537,7 @@ def test_up_hides_no_files_of_others(up, tmp_path):
 def test_what_the_screen_of_up_says_is_true_at_once(up):
     """It suggests to kill -9 a server: every shard goes on without it."""
     one = up()
-    wait_until(lambda: "Ctrl-C stops it" in one.text(), 60, every_s=0.005)
+    wait_until(lambda: "Ctrl-C stops the cluster" in one.text(), 60, every_s=0.005)
     pid = int(re.search(r"kill -9 (\d+)", one.text()).group(1))
     assert pid == one.pids()[0]
     os.kill(pid, signal.SIGKILL)
@@ -550,7 +550,7 @@ def test_what_the_screen_of_up_says_is_true_at_once(up):
 
 def test_up_suggests_no_kill_that_would_stop_it(up):
     two = up(nodes=2)
-    wait_until(lambda: "Ctrl-C stops it" in two.text(), 60)
+    wait_until(lambda: "Ctrl-C stops the cluster" in two.text(), 60)
     assert "2 servers are ready" in two.text() and "kill -9" not in two.text()
     assert "fewer voters" not in two.text()
 
@@ -559,7 +559,7 @@ def test_up_goes_on_without_one_and_says_so(up):
     one = up()
     one.wait_ready()
     os.kill(one.pids()[0], signal.SIGKILL)
-    wait_until(lambda: "2 of 3 servers go on" in one.text(), 10)
+    wait_until(lambda: "2 of 3 servers are still running" in one.text(), 10)
     assert "s1" in one.text() and "signal 9" in one.text()
     with Conn(one.port + 1) as c:
         wait_until(lambda: c("SET", "a", "1") == "OK", 10)

@@ -69,10 +69,10 @@ def test_a_leader_whose_clock_jumps_removes_nothing_and_hands_over(make_cluster,
     wait_until(lambda: other.ask("EXISTS", "short") == 0, began + 8 - time.monotonic())
     way = "ahead of" if hours > 0 else "behind"
     for s in cluster.servers:  # whoever is asked names it
-        assert any(re.search(rf"{leader.name}: its clock is . h {way} the others'", n)
+        assert any(re.search(rf"{leader.name}: its clock is . h {way} the other servers'", n)
                    for n in status(s)), status(s)
     said = [line for line in leader.log_text().splitlines() if "clock is" in line]
-    assert len(said) == 1 and f"{way} the others'" in said[0]
+    assert len(said) == 1 and f"{way} the other servers'" in said[0]
 
     clock.jump(-hours * 3600)
     wait_until(lambda: state(leader) == "ok", 10)
@@ -89,7 +89,7 @@ def test_who_comes_with_a_wrong_clock_brings_no_time(make_cluster, wall_clock, h
     wrong.terminate()
     cluster.restart(wrong)
     check_keys(wrong)
-    wait_until(lambda: wrong.log_text().count("the others': set it right") == 2, 10)
+    wait_until(lambda: wrong.log_text().count("the other servers' clocks: correct it") == 2, 10)
     assert cluster.wait_leader().ask("FAILOVER", "default", "TO", wrong.name) == "OK"
     cluster.wait_leader(other_than=wrong)  # it gives the lead back
     for s in cluster.servers:
@@ -109,7 +109,7 @@ def test_a_server_alone_follows_no_clock_that_jumps(make_cluster, wall_clock, ho
     clock.jump(hours * 3600)
     wait_until(lambda: state(server) == "apart", 10)
     check_keys(server)
-    assert any("the time by which keys expire" in n for n in status(server))
+    assert any("the cluster time, by which keys expire" in n for n in status(server))
     clock.jump(-hours * 3600)
     wait_until(lambda: state(server) == "ok", 10)
     clock.jump(hours * 3600)

@@ -39,7 +39,7 @@ def test_a_damaged_follower_is_repaired_by_its_peers(make_cluster):
     victim.kill9()
     flip_in_the_middle(cluster, victim, group)
     cluster.restart(victim)
-    wait_until(lambda: "the log is damaged in file" in victim.log_text(), 5)
+    wait_until(lambda: "corrupt write-ahead log in file" in victim.log_text(), 5)
     cluster.wait_ready()
     cluster.wait_equal_digests()
     load.check(victim)
@@ -62,7 +62,7 @@ def test_a_damaged_server_does_not_vote(make_cluster):
     healthy.kill9()
     victim.start()
     healthy.start()
-    wait_until(lambda: "the log is damaged in file" in victim.log_text(), 10)
+    wait_until(lambda: "corrupt write-ahead log in file" in victim.log_text(), 10)
     deadline = time.monotonic() + 6
     while time.monotonic() < deadline:
         for s in (healthy, victim):
@@ -118,7 +118,7 @@ def test_a_server_alone_with_damage_is_read_only_and_says_what_to_do(make_cluste
     last = found[-1]
     walfile.flip(found[len(found) // 2].path, found[len(found) // 2].body_at + 3)
     cluster.restart(s, within_s=5)
-    assert "the log is damaged in file" in s.log_text()
+    assert "corrupt write-ahead log in file" in s.log_text()
     reply = wait_until(lambda: s.ask("SET", "a", "1"), 5)
     assert isinstance(reply, Error) and reply.code == "READONLY", reply
     assert "sennit recover" in reply
@@ -169,7 +169,7 @@ def test_a_log_file_that_lost_its_end_is_repaired_by_the_peers(make_cluster, par
     last = walfile.entries(victim, group)[-1]
     os.truncate(last.path, last.offset + (part if part >= 0 else last.size - 1))
     cluster.restart(victim)
-    wait_until(lambda: "the log is damaged in file" in victim.log_text(), 5)
+    wait_until(lambda: "corrupt write-ahead log in file" in victim.log_text(), 5)
     cluster.wait_ready()
     cluster.wait_equal_digests()
     load.check(victim)
@@ -246,7 +246,7 @@ def test_a_missing_segment_is_refused_by_name(make_cluster):
     os.remove(paths[-2])
     s.start()
     assert s.process.wait(15) == 1
-    assert "the log can't be opened" in s.log_text()
+    assert "cannot open the write-ahead log" in s.log_text()
 
 
 def lose_data(server, suffix=".lost"):
@@ -311,7 +311,7 @@ def test_a_log_folder_that_was_emptied_is_missed(make_cluster):
     victim.terminate()  # its checkpoint is of all of it
     empty_log(victim)
     cluster.restart(victim)
-    assert "the log does not know shard" in victim.log_text()
+    assert "missing files in wal/" in victim.log_text()
     cluster.wait_ready()
     cluster.wait_equal_digests()
     load.check(victim)

@@ -17,7 +17,7 @@ from wire import Closed, Conn
 
 PASSES = {
     errno.ENOSPC: "no space is left on the disk",
-    errno.EDQUOT: "the disk quota is used up",
+    errno.EDQUOT: "the disk quota is exceeded",
 }
 BROKEN = {errno.EIO: "input/output error"}
 PLACES = [("wal/wal-", "write"), ("wal/wal-", "sync"), ("store/data.mdb", "write"),

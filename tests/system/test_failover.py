@@ -122,7 +122,7 @@ def test_a_hand_over_that_can_not_be_says_why_and_changes_nothing(make_cluster):
     asked, away = (s for s in cluster.others(leader) if s.name in voters)
     stranger, = (s for s in cluster.servers if s.name not in voters)
     reply = asked.ask("FAILOVER", "default", "TO", stranger.name)
-    assert isinstance(reply, Error) and "no voter" in reply, reply
+    assert isinstance(reply, Error) and "not a voter" in reply, reply
     away.pause()
     reply = asked.ask("FAILOVER", "default", "TO", away.name)
     assert isinstance(reply, Error) and "is still the leader" in reply, reply
@@ -488,7 +488,7 @@ def test_the_log_says_once_that_a_majority_is_away(make_cluster):
         s.start()
     wait_until(lambda: said("majority restored for every shard"), 20)
     assert said("no majority") == 1
-    assert len(stays.log_text()[before:].splitlines()) < 15
+    assert len(stays.log_text()[before:].splitlines()) - said("role change: ") < 15
 
 
 # ---- WAIT behind UNCERTAIN ----

@@ -96,7 +96,7 @@ def test_force_promotes_who_has_most_and_says_what_may_be_lost(make_cluster):
     assert {r["epoch"] for r in rows(cluster, others[0], "m")} == {0}
     primary.kill9()
     reply = ask(others[0], "FAILOVER", "m", "FORCE")
-    assert reply.startswith("OK but acknowledged writes may be lost: 2 replicas"), reply
+    assert reply.startswith("OK but acknowledged writes may be lost: only 2 replicas"), reply
     wait_until(lambda: ask(others[0], "SET", "m:new", "1") == "OK", what="a new primary")
     (leader,) = [r for r in rows(cluster, others[0], "m") if r["role"] == "leader"]
     assert leader["epoch"] == 1 and 0 < leader["term"] < 100  # two numbers, not one packed
@@ -159,10 +159,10 @@ def test_nothing_goes_before_it_is_kept_aside(make_cluster):
     in_the_way.write_text("")
     for _ in range(2):  # a restart in between changes nothing
         cluster.restart(primary)
-        said = "could not be written: Not a directory"
+        said = ": Not a directory; retrying every second"
         wait_until(lambda: primary.log_text().count(said) > 0, within_s=20, what="it is told")
         time.sleep(3)
-        assert "is no longer kept here" not in primary.log_text()
+        assert "removed the replica of shard" not in primary.log_text()
         primary.kill9()
     cluster.restart(primary)
     time.sleep(2)
@@ -171,7 +171,7 @@ def test_nothing_goes_before_it_is_kept_aside(make_cluster):
                what="what it had is kept aside")
     wait_until(lambda: ask(primary, "GET", "m:new") == "1", within_s=30,
                what="the old one is made anew")
-    wait_until(lambda: "is written now" in primary.log_text(), what="it is told")
+    wait_until(lambda: "after retrying" in primary.log_text(), what="it is told")
     assert int(primary.info()["rollback_files"]) == len(list(in_the_way.glob("*.jsonl")))
     cluster.wait_equal_digests()
 
@@ -192,7 +192,7 @@ def test_force_where_a_majority_of_voters_is_gone(make_cluster):
         s.kill9()
     wait_until(lambda: isinstance(ask(asked, "SET", "p:a", "2"), Error), what="no majority")
     reply = ask(asked, "FAILOVER", "p", "FORCE")
-    assert "acknowledged writes may be lost: 1 replicas" in reply, reply
+    assert "acknowledged writes may be lost: only 1 replicas" in reply, reply
     wait_until(lambda: ask(asked, "SET", "p:a", "3") == "OK", what="a primary")
     for s in gone:
         cluster.restart(s)

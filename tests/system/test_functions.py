@@ -196,7 +196,7 @@ def test_all_libraries_together_are_bounded(one, most, padding):
     with one[0].conn() as c:
         c("FUNCTION", "FLUSH")
         answers = [c(*constant("1" + " " * padding, f"f{i}")) for i in range(most + 1)]
-        assert "FUNCTION DELETE makes room" in answers[-1]
+        assert "remove one with FUNCTION DELETE" in answers[-1]
         assert c("FUNCTION", "RESTORE", c("FUNCTION", "DUMP"), "REPLACE") == "OK"
         assert len(names(one[0])) == most
         c("FUNCTION", "FLUSH")

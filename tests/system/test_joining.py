@@ -183,7 +183,7 @@ def test_a_name_in_use_is_refused(make_cluster):
     s.log += "-other"
     s.start(join=cluster[0].advertised)
     text = refused(cluster, s)
-    assert "the cluster refuses this server" in text and "s2" in text, text
+    assert "the cluster refused this server" in text and "s2" in text, text
     cluster.wait_ready()
 
 
@@ -192,12 +192,12 @@ def test_a_client_address_in_use_is_refused(make_cluster):
     same = ["--advertise-client", f"127.0.0.1:{cluster[0].port}"]
     s = cluster.new_server(args=same)
     s.start(join=cluster[0].advertised)
-    assert "has this client address" in refused(cluster, s)
+    assert "already uses this client address" in refused(cluster, s)
     moved = cluster[1]  # a member is told
     assert moved.terminate() == 0
     moved.args += same
     moved.start()
-    wait_until(lambda: "member 's1' is told of at" in moved.log_text(), 15)
+    wait_until(lambda: "address conflict: server 's1' advertises" in moved.log_text(), 15)
 
 
 def test_a_member_of_another_cluster_is_refused(make_cluster, tmp_path):

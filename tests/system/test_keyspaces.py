@@ -125,7 +125,7 @@ def test_many_hidden_keys_are_counted_while_others_are_served(hidden):
                 reply += c.sock.recv(1000)
             except BlockingIOError:
                 continue
-        assert reply.startswith(b"-KEYSEXIST %d keys of default begin" % HIDDEN), reply
+        assert reply.startswith(b"-KEYSEXIST %d keys in keyspace 'default' have" % HIDDEN), reply
         assert served > 3
         assert other("SET", "old:x", "1") == "OK"  # open again
         assert other("DEL", "old:x") == 1
@@ -295,7 +295,7 @@ def test_the_rules_in_force_are_told_while_an_alter_goes_on(make_cluster):
     assert rules(cluster, bare, "p") == ("", "", -1, 0)
     assert rules(cluster, leader, "p")[3] == 0
     told = json.loads(run("status", "--json", "--server", f"127.0.0.1:{leader.port}").stdout)
-    assert any("of p follows ACK" in a and "until ACK 1, DURABILITY fsync is in force" in a
+    assert any("of p uses ACK" in a and "until ACK 1, DURABILITY fsync takes effect" in a
                for a in told["attention"]), told["attention"]
     for s in followers:
         s.resume()

@@ -52,7 +52,7 @@ def test_a_server_drains_under_load_and_takes_replicas_again(four):
         load.wait_acked(100)
         done = sennit(four, "cluster", "drain", leader.name)
         assert done.returncode == 0, done
-        assert f"{leader.name} holds nothing any more" in done.stdout
+        assert f"{leader.name} is drained" in done.stdout
         load.wait_acked(100)
     assert not load.errors, load.errors
     check_all(four, load)
@@ -93,7 +93,7 @@ def test_a_removed_server_ends_and_can_not_come_back(four):
         load.wait_acked(100)
         done = sennit(four, "cluster", "remove", gone.name, asked=asked)
         assert done.returncode == 0, done
-        assert f"{gone.name} is no member any more" in done.stdout
+        assert f"{gone.name} was removed from the cluster" in done.stdout
         assert gone.process.wait(10) == 1
         load.wait_acked(100)
         assert "was removed from the cluster" in gone.log_text()
@@ -222,7 +222,7 @@ def test_a_server_that_is_asked_to_remove_itself_is_seen_to_go(make_cluster):
     cluster = make_cluster(4)
     leaves = cluster[3]
     done = sennit(cluster, "cluster", "remove", leaves.name, asked=leaves)
-    assert done.returncode == 0 and "is no member any more" in done.stdout, done
+    assert done.returncode == 0 and "was removed from the cluster" in done.stdout, done
     assert leaves.process.wait(10) == 1
     cluster.servers.remove(leaves)
 
@@ -241,7 +241,7 @@ def test_the_way_out_is_named_where_a_dead_server_held_the_only_copy(make_cluste
         assert command, line
         assert sennit(cluster, *command.group(1).split(), asked=asked).returncode == 0
         out, _ = removal.communicate(timeout=30)
-        assert removal.returncode == 0 and "is no member any more" in out
+        assert removal.returncode == 0 and "was removed from the cluster" in out
     cluster.servers.remove(holder)
     wait_until(lambda: asked.ask("SET", "one:a", "1") == "OK", 10)
 
@@ -277,7 +277,7 @@ def test_a_server_with_a_lost_disk_is_back_by_one_command(make_cluster, n, lost)
         load.wait_acked(50)
         assert s.is_running and servers(cluster, others[0]).keys() == before.keys()
         done = run(*command, timeout=60)
-        assert done.returncode == 0 and "has its place again" in done.stdout, done
+        assert done.returncode == 0 and "has rejoined the cluster" in done.stdout, done
         load.wait_acked(50)
     cluster.wait_ready()
     check_all(cluster, load)
@@ -295,7 +295,7 @@ def test_the_command_may_come_first_and_twice_and_be_interrupted(make_cluster):
     s, other = cluster[1], cluster[0]
     assert other.ask("SET", "a", "1") == "OK"
     done = sennit(cluster, "cluster", "replace", s.name, asked=other)
-    assert done.returncode == 1 and "can be reached" in done.stderr, done
+    assert done.returncode == 1 and "is reachable" in done.stderr, done
     lose_disk(s)
     wait_until(lambda: sennit(cluster, "cluster", "replace", s.name, "--no-wait",
                               asked=other).returncode == 0, 10)
@@ -306,7 +306,7 @@ def test_the_command_may_come_first_and_twice_and_be_interrupted(make_cluster):
         waits.kill()
     s.start(join=other.advertised)
     done = sennit(cluster, "cluster", "replace", s.name, asked=other)
-    assert done.returncode == 0 or "can be reached" in done.stderr, done
+    assert done.returncode == 0 or "is reachable" in done.stderr, done
     cluster.wait_ready()
     assert s.ask("GET", "a") == b"1"
 
@@ -385,7 +385,7 @@ def test_what_only_a_lost_disk_could_go_on_with_is_named(make_cluster):
         assert force and "is lost" in line, line
         assert sennit(cluster, *force.group(1).split(), asked=other).returncode == 0
         out, _ = renewal.communicate(timeout=60)
-        assert renewal.returncode == 0 and "has its place again" in out, out
+        assert renewal.returncode == 0 and "has rejoined the cluster" in out, out
     cluster.wait_ready()
     assert s.ask("GET", "hand:a") == b"1"
 
@@ -405,7 +405,7 @@ def test_a_founder_without_a_disk_finds_its_cluster(make_cluster, tmp_path, secr
     time.sleep(2)  # the others dial it less often by now
     founder.start()
     # The old cluster may be there before clients are.
-    wait_until(lambda: "asks to join" in founder.log_text() or founder.ask("PING") == "PONG",
+    wait_until(lambda: "asking to rejoin" in founder.log_text() or founder.ask("PING") == "PONG",
                10, every_s=0.002)
     for command in (("SET", "a", "2"), ("GET", "a")):
         with pytest.raises((OSError, Closed)):
@@ -413,7 +413,7 @@ def test_a_founder_without_a_disk_finds_its_cluster(make_cluster, tmp_path, secr
     command = told_command(founder.log_text)
     founder.kill9()
     founder.start()  # it has not forgotten where
-    wait_until(lambda: founder.log_text().count("asks to join the cluster that") == 2, 10)
+    wait_until(lambda: founder.log_text().count("asking to rejoin the cluster") == 2, 10)
     assert run(*command, timeout=60).returncode == 0
     cluster.wait_ready()
     assert founder.ask("GET", "a") == b"1"
@@ -433,7 +433,7 @@ def test_a_founder_that_has_served_keys_is_an_operators_to_judge(make_cluster):
         s.start()
     assert founder.process.wait(30) == 1
     log = founder.log_text()
-    assert "a member of another cluster" in log and "--join OTHER" in log, log
+    assert "a server of another cluster" in log and "--join OTHER" in log, log
     founder.start(join=cluster[1].advertised)
     assert founder.process.wait(5) == 1
     assert "--join OTHER" in founder.log_text()[len(log):]

@@ -56,7 +56,7 @@ def test_removing_the_site_warns_and_the_connection_learns_of_the_loss(make_clus
         cluster.wait_writes(forwarder)
 
         shown, code = on_a_terminal(*remove, typed="n\n")
-        assert shown.index(warning) < shown.index("Go on?") and code == 1
+        assert shown.index(warning) < shown.index("Continue?") and code == 1
         done = run(*remove, timeout=90)
         assert done.returncode == 0 and warning in done.stderr
 

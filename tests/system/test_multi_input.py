@@ -213,10 +213,10 @@ def test_a_rule_sees_all_values_and_writes_nothing(three):
 
 
 @pytest.mark.parametrize("options, why", [
-    (("merge",), "needs SCRIPT"),
+    (("merge",), "requires SCRIPT"),
     (("merge", "SCRIPT", "retur 1"), "can't be run"),
-    (("merge", "SCRIPT", "-- " + "x" * 20000), "it may have 16384"),
-    (("crdt", "SCRIPT", "return 1"), "belongs to CONFLICT merge"),
+    (("merge", "SCRIPT", "-- " + "x" * 20000), "at most 16384"),
+    (("crdt", "SCRIPT", "return 1"), "requires CONFLICT merge"),
     (("none",), "is not known"),
 ])
 def test_a_keyspace_that_can_not_be_is_not_made(three, options, why):

@@ -406,8 +406,8 @@ def test_a_copy_comes_back_beside_other_data(make_cluster, source):
         _, context = None, conn("VGET", "s:timed")[0]
         assert conn("VSET", "s:timed", context, "y") == "OK"  # a restore that was interrupted
     done = restore(c[0], path, "--continue")
-    assert done.returncode == 1 and "2 keys were there with another value" in done.stderr, done
-    assert "the latest is restored" in done.stderr
+    assert done.returncode == 1 and "2 keys were not restored" in done.stderr, done
+    assert "restoring the latest value" in done.stderr
     now = all_of(c[0], "s")
     assert now.pop(b"s:own")[1] == b"own" and now.pop(b"s:both")[0] == [b"own"]
     assert sorted(now.pop(b"s:timed")[0]) == [b"x", b"y", b"z"]
@@ -435,7 +435,7 @@ def test_more_values_than_a_client_may_write_are_restored_as_far_as_that(make_cl
         path = backup(c[0], str(tmp_path / "copy"))
     c = make_cluster(1)
     done = restore(c[0], path)
-    assert done.returncode == 1 and "lacks some of its 140 values" in done.stderr, done
+    assert done.returncode == 1 and "not all of its 140 sibling values" in done.stderr, done
     assert len(values(c[0], "s:many")) == 100
     latest = make_cluster(1)
     create(latest, "s", "CONFLICT", "lww")

@@ -70,7 +70,7 @@ def test_a_site_is_no_leader_and_any_one_is_enough(three):
     assert health(three[1], "cart") == (WELL, 1, 1, 2)
     shown = screen(three[2], "status", "--all")
     assert re.search(r"cart +yes +yes +2 +multi +one server +fsync", shown)
-    assert "leads shard 2" not in three[0].log_text()
+    assert "leader of shard 2" not in three[0].log_text()
 
 
 def test_a_server_that_is_cut_off(three):
@@ -111,7 +111,7 @@ def test_a_server_that_is_cut_off(three):
     wait_until(lambda: info(first)["to_forget_waits_for"] == "s3", 10)
     page = told(first, "keyspace", "info", "page")
     assert (page["to_forget"], page["waits_for"]) == (WRITES, "s3") and page["to_forget_ms"] > 0
-    assert "it waits for s3" in screen(first, "keyspace", "info", "page")
+    assert "removal waits for s3" in screen(first, "keyspace", "info", "page")
 
     three.heal()
     wait_all_sent(three)
@@ -198,7 +198,7 @@ def test_a_server_that_wrote_with_a_clock_far_ahead_is_told_in_the_log(make_clus
     cluster.restart(late)
     wait_until(lambda: late.ask("SET", "m:a", "1") == "OK", 30)
     cluster.heal()
-    line = "server 's3' writes at times that lie far ahead"
+    line = "writes from server 's3' have timestamps far in the future"
     wait_until(lambda: line in cluster[0].log_text(), 30)
     time.sleep(3)
     assert cluster[0].log_text().count(line) == 1

@@ -89,7 +89,7 @@ def test_a_key_that_all_servers_write_at_once(three, seconds):
         assert 0 < seen["paxos_duels_minute"] <= seen["paxos_duels"]
         assert seen["paxos_writes"] >= len(done[server.name]) and seen["paxos_waiting"] == 0
         assert seen["paxos_round_trips_per_write"] > 1
-    assert re.search(r"s1 +px +s2, s3 .* [1-9]\d*/min", screen(three[0], "status"))
+    assert re.search(r"s1 +px +s2, s3 .* [1-9]\d*/min", screen(three[0], "status", "--all"))
     told = json.loads(screen(three[0], "keyspace", "info", "px", "--json"))
     assert [r["role"] for r in told["acceptors"]] == ["acceptor"] * 3
 
@@ -105,8 +105,8 @@ def test_losses_one_after_the_other(three):
     assert first.ask("SET", "px:a", "1") == "OK"
     second.kill9()
     wait_until(lambda: health(first, "px") == (REFUSES, 0, 0, 0), 20)
-    assert "fail: s1, which tells this, hears none" in look(first)["summary"]
-    assert re.search(r"s1 +px +nobody", screen(first, "status"))
+    assert "fail: s1 (the server queried) cannot reach" in look(first)["summary"]
+    assert re.search(r"s1 +px +none", screen(first, "status"))
     three.restart(second)
     wait_until(lambda: health(first, "px") == (WEAK, 1, 1, 0), 20)
     assert first.ask("GET", "px:a") == b"1"
@@ -123,9 +123,9 @@ def test_without_a_majority_every_server_refuses_soon(make_cluster):
     for server in lost:
         server.kill9()
     names = ", ".join(sorted(s.name for s in lost))
-    wait_until(lambda: look(other)["summary"].startswith("Reads and writes of px fail"), 20)
-    assert f"2 of its 3 servers do not answer ({names})" in look(other)["summary"]
-    assert f"start {names} again: it is served as soon as 2" in look(other)["help"]
+    wait_until(lambda: look(other)["summary"].startswith("Reads and writes to px fail"), 20)
+    assert f"2 of 3 replicas are unreachable ({names})" in look(other)["summary"]
+    assert f"restart {names}; the keyspace is available as soon as 2" in look(other)["help"]
 
     def refused_soon(server, *command):
         start = time.monotonic()

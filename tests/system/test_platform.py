@@ -15,7 +15,7 @@ from cluster import wait_until
 from preload import build_preload, skip_if_sanitized
 
 NO_URING = "io_uring is not available"
-MISLEADING = re.compile(r"damaged|corrupt|restore|defect|check failed|not a data directory")
+MISLEADING = re.compile(r"damaged|corrupt|restore|defect|check failed|not a sennit data directory")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="mounting and changing user need root")
 
 

@@ -147,7 +147,7 @@ def test_a_removed_primary_keeps_what_it_had_alone(make_cluster):
 
 
 def is_sent_a_snapshot(cluster, leader, server):
-    return any(row["name"] == server.name and row["trouble"] == "it is sent a snapshot"
+    return any(row["name"] == server.name and row["trouble"] == "receiving a snapshot"
                for row in cluster.shard_rows(leader, "p"))
 
 

@@ -33,9 +33,9 @@ def test_a_survivor_becomes_a_cluster_of_one(make_cluster):
     assert "nothing was changed" in look.stdout and "--yes" in look.stdout
     told = re.findall(r"shard (\d+) of (\S+): voter, up to position (\d+)", look.stdout)
     assert sorted(k for _, k, _ in told) == ["(meta)", "default", "wide", "wide", "wide"]
-    assert "writes behind position" in look.stdout and "s2, s3" in look.stdout
+    assert "any writes after log index" in look.stdout and "s2, s3" in look.stdout
     done = recover(survivor, "--yes")
-    assert done.returncode == 0 and "cluster of one now" in done.stdout, done
+    assert done.returncode == 0 and "now a single-server cluster" in done.stdout, done
     cluster.restart(survivor)
     cluster.wait_writes(survivor, "wide:probe")
     lost = 0
@@ -52,7 +52,7 @@ def test_a_survivor_becomes_a_cluster_of_one(make_cluster):
         s.start(join=survivor.advertised)
         cluster.servers.append(s)
     cluster.wait_ready()
-    assert int(re.search(r"joined the cluster as server (\d+)", dead[0].log_text()[-2000:])[1])
+    assert int(re.search(r"joined the cluster as server '\w+' \(id (\d+)", dead[0].log_text()[-2000:])[1])
     cluster.wait_equal_digests("wide")
     survivor.kill9()
     cluster.wait_writes(dead[0], "wide:probe2")
@@ -73,7 +73,7 @@ def test_members_of_the_old_cluster_are_refused(make_cluster):
     for other in others:
         assert other.process.wait(20) == 1
         assert "recovered without this server" in other.log_text()
-    assert "recovered without it" in survivor.log_text()
+    assert "recovered without the refused server" in survivor.log_text()
     assert survivor.ask("GET", "a") == b"after"
     assert survivor.ask("SET", "a", "more") == "OK"
     assert len(cluster.nodes(survivor)) == 1
@@ -90,7 +90,7 @@ def test_a_recovery_that_was_interrupted_is_run_again(make_cluster):
     shutil.move(survivor.data + "/wal-kept", survivor.data + "/wal")
     survivor.start()
     assert survivor.process.wait(20) == 1
-    assert "not finished" in survivor.log_text()
+    assert "was interrupted" in survivor.log_text()
     assert recover(survivor, "--yes").returncode == 0
     cluster.restart(survivor)
     cluster.wait_writes(survivor, "a")
@@ -108,7 +108,7 @@ def test_shards_without_a_replica_here_begin_again_empty(make_cluster):
     survivor = cluster[3]
     done = recover(survivor, "--yes")
     assert done.returncode == 0, done
-    gone = set(re.findall(r"shard (\d+) of wide: no replica here: ALL of it is lost",
+    gone = set(re.findall(r"shard (\d+) of wide: this server has no replica, so ALL",
                           done.stdout))
     cluster.restart(survivor)
     cluster.wait_writes(survivor, "wide:probe")
@@ -133,7 +133,7 @@ def test_a_damaged_server_alone_writes_again(make_cluster):
     wait_until(lambda: isinstance(s.ask("SET", "a", "1"), Error), 20)
     assert s.terminate() == 0
     done = recover(s, "--yes")
-    assert done.returncode == 0 and "DAMAGED" in done.stdout, done
+    assert done.returncode == 0 and "CORRUPT" in done.stdout, done
     cluster.restart(s)
     cluster.wait_writes(s)
     with s.conn() as c:

@@ -382,8 +382,8 @@ def test_a_keyspace_may_not_hide_keys(three):
     with three[2].conn() as c:
         c("MSET", "{hidden:1}", "1", "hidden:2", "2")
         reply = c("KEYSPACE", "CREATE", "hidden", "MODE", "raft")
-        assert reply == "KEYSEXIST 2 keys of default begin with this name; delete or move " \
-                        "them first"
+        assert reply == "KEYSEXIST 2 keys in keyspace 'default' have this name as their prefix; " \
+                        "delete or move them first"
         assert c("GET", "hidden:2") == b"2"
         c("DEL", "hidden:2", "{hidden:1}")
         assert c("KEYSPACE", "CREATE", "hidden", "MODE", "raft") == "OK"
@@ -585,7 +585,7 @@ def test_latency_tells_what_was_very_slow(make_cluster):
         assert c("CONFIG", "SET", "latency-monitor-threshold", "60000") == "OK"
         c("LATENCY", "RESET")
         assert c("LATENCY", "LATEST") == [] and c("LATENCY", "HISTORY", "command") == []
-        assert text(c("LATENCY", "DOCTOR")).startswith("Nothing has taken longer than 60000 ms")
+        assert text(c("LATENCY", "DOCTOR")).startswith("No event has taken longer than 60000 ms")
         assert c("CONFIG", "SET", "latency-monitor-threshold", "1") == "OK"
         c.pipeline([("SET", f"k{i}", "x" * 100000) for i in range(50)])
         latest = {text(event): rest for event, *rest in c("LATENCY", "LATEST")}
@@ -599,7 +599,7 @@ def test_latency_tells_what_was_very_slow(make_cluster):
         assert c("CONFIG", "SET", "latency-monitor-threshold", "0") == "OK"
         assert c("LATENCY", "RESET", "command") == 1
         assert c("LATENCY", "RESET") >= 1 and c("LATENCY", "LATEST") == []
-        assert text(c("LATENCY", "DOCTOR")).startswith("Nothing is watched")
+        assert text(c("LATENCY", "DOCTOR")).startswith("Latency monitoring is disabled")
 
 
 def test_slow_iterations_are_counted_and_the_worst_is_logged(make_cluster):

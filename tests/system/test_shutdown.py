@@ -68,18 +68,18 @@ def test_a_shutdown_can_be_aborted_and_a_leader_transfers_leadership(make_cluste
     with leader.conn() as c:
         shut_down(c)
     assert leader.process.wait(15) == 0
-    assert "stopping: handing leadership over" in leader.log_text()
+    assert "stopping: transferring leadership" in leader.log_text()
     for server in cluster.others(leader):
         assert server.ask("SET", "after", 1) == "OK"
 
 
 def test_up_reports_a_shutdown_and_exits_with_0_after_the_last(up):  # noqa: F811
     cluster = up(nodes=2)
-    wait_until(lambda: "Ctrl-C stops it" in cluster.text(), 60)
+    wait_until(lambda: "Ctrl-C stops the cluster" in cluster.text(), 60)
     with Conn(cluster.port + 1) as c:
         shut_down(c)
-    wait_until(lambda: "1 of 2 servers go on" in cluster.text(), 15)
-    assert "was shut down" in cluster.text() and "the end of" not in cluster.text()
+    wait_until(lambda: "1 of 2 servers are still running" in cluster.text(), 15)
+    assert "was shut down" in cluster.text() and "last lines of" not in cluster.text()
     with Conn(cluster.port) as c:
         shut_down(c)
     assert cluster.process.wait(15) == 0, cluster.text()

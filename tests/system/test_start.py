@@ -78,7 +78,7 @@ def test_who_listens_everywhere_is_told_of_by_the_name_of_the_machine(make_clust
     ("memry = 1gb", [":2: unknown name 'memry' (did you mean memory?)"]),
     ("memory", [":2: a line must be `name = value`"]),
     ("memory = lots", [":2: memory must be a size"]),
-    ("config = other", [":2: a config file cannot name another one"]),
+    ("config = other", [":2: a config file cannot include another config file"]),
 ])
 def test_wrong_lines_of_a_config_file_are_named(tmp_path, line, words):
     path = tmp_path / "sennit.conf"
@@ -162,7 +162,7 @@ def test_a_log_without_an_identity(make_cluster, tmp_path):
     assert s.terminate() == 0
     for name in os.listdir(os.path.join(s.data, "store")):
         os.remove(os.path.join(s.data, "store", name))
-    refuses(1, ["a log but no identity"], "--data", s.data, *places(tmp_path)[2:])
+    refuses(1, ["a write-ahead log but no identity"], "--data", s.data, *places(tmp_path)[2:])
 
 
 @pytest.mark.parametrize("which", ["--client", "--peer"])
@@ -307,7 +307,7 @@ def test_closed_standard_files_harm_no_command_that_writes_files(make_cluster, t
 
 def test_a_new_data_directory_is_told_with_its_path(make_cluster):
     s = make_cluster(1)[0]
-    told = f"warn  made a new data directory, {os.path.realpath(s.data)}:"
+    told = f"warn  created a new data directory, {os.path.realpath(s.data)}:"
     assert s.log_text().count(told) == 1
     assert s.terminate() == 0
     s.start()

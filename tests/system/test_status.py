@@ -41,22 +41,22 @@ def test_losses_one_after_the_other(make_cluster):
     assert first.ask("KEYSPACE", "CREATE", "stale", "MODE", "raft", "READ", "any") == "OK"
     assert first.ask("SET", "stale:a", "1") == "OK"
     wait_until(lambda: health(second) == (WELL, 1, 1, 1), 20)
-    assert "all is well: every keyspace can be written, and 1 more server may fail" in \
+    assert "healthy: every keyspace is writable, and the cluster tolerates 1 more server failure" in \
         run("status", "--server", f"127.0.0.1:{second.port}").stdout
 
     third.kill9()
     wait_until(lambda: health(first) == (WEAK, 1, 1, 0), 20)
     assert is_written(first, "a")
     text = run("status", "--server", f"127.0.0.1:{first.port}").stdout
-    assert "no server may fail: 1 of its 3 servers does not answer (s3)" in text
-    assert "start s3 again" in text and "all is well" not in text
+    assert "cannot tolerate a server failure: 1 of 3 replicas is unreachable (s3)" in text
+    assert "restart s3" in text and "healthy: " not in text
 
     second.kill9()
     wait_until(lambda: health(first) == (REFUSES, 0, 0, 0), 20)
     assert health(first, "stale") == (REFUSES, 1, 0, 0)
     assert first.ask("GET", "stale:a") == b"1"
     seen = look(first)
-    assert "cut off" in seen["summary"] and seen["help"]
+    assert "partitioned" in seen["summary"] and seen["help"]
     assert seen["members"]["writable"] == 0
 
     second.start()
@@ -78,16 +78,16 @@ def test_a_keyspace_that_refuses_writes_is_told_though_a_majority_is_there(make_
     reply = s.ask("SET", "p:a", "1")  # the first may still have waited for it
     assert isinstance(reply, Error) and reply.code in ("NOQUORUM", "UNCERTAIN")
     text = run("status", "--server", f"127.0.0.1:{s.port}").stdout
-    assert text.startswith("Writes to p fail, reads go on: ") and f"({victim.name})" in text
+    assert text.startswith("Writes to p fail, but reads work: ") and f"({victim.name})" in text
 
 
 @pytest.mark.parametrize("servers,words", [
-    (1, "there is one server"), (2, "of two servers only s1 can decide")])
+    (1, "only one server"), (2, "two servers, and only s1 votes")])
 def test_too_few_servers_to_bear_a_loss_are_told_calmly(make_cluster, servers, words):
     cluster = make_cluster(servers)
     wait_until(lambda: health(cluster[0]) == (WEAK, 1, 1, 0), 20)
     seen = look(cluster[0])
-    assert words in seen["summary"] and "nothing, if that is enough" in seen["help"]
+    assert words in seen["summary"] and "no action is required" in seen["help"]
     wait_until(lambda: look(cluster[0])["attention"] == [], 20)
     member = re.search(r"--join (\S+)", seen["help"]).group(1)
     assert member == cluster[0].advertised
@@ -107,7 +107,7 @@ def test_who_can_not_be_dialled_from_here_is_not_dead(make_cluster):
     assert [s["connected"] for s in seen["servers"]] == [True] * 4
     assert [s["dialled"] for s in seen["servers"]] == [True, False, False, False]
     text = run("status", "--server", f"127.0.0.1:{cluster[0].port}").stdout
-    assert "4 of 4 servers connected" in text and "all is well" in text
+    assert "4 of 4 servers connected" in text and "healthy: " in text
     assert "s2, s3, s4" in text and "[::1]:" in text
 
 
@@ -117,13 +117,13 @@ def test_who_is_cut_off_does_not_call_the_others_dead(make_cluster):
     cluster.isolate(lone)
     told = wait_until(lambda: [r for r in map(dict_of, lone.ask("KEYSPACE", "HEALTH"))
                                if r["name"] == "default" and not r["writable"]], 30)
-    assert f"{lone.name}, which tells this, hears none of the other 2 servers: it is cut off" in \
+    assert f"{lone.name} (the server queried) cannot reach the other 2 servers: it is partitioned" in \
         told[0]["why"]
     # The others can be asked from here, and know better.
     seen = wait_until(lambda: look(lone) if look(lone)["code"] == WEAK else None, 20)
-    assert f"1 of its 3 servers does not answer ({lone.name})" in seen["summary"]
-    assert any(f"{lone.name} is cut off" in a for a in seen["attention"])
-    assert "127.0.0.1:%d has no majority" % lone.port in \
+    assert f"1 of 3 replicas is unreachable ({lone.name})" in seen["summary"]
+    assert any(f"{lone.name} is partitioned" in a for a in seen["attention"])
+    assert "127.0.0.1:%d is unreachable or has no majority" % lone.port in \
         " ".join(run("status", "--server", f"127.0.0.1:{lone.port}").stdout.split())
     cluster.heal()
     wait_until(lambda: health(lone)[0] == WELL, 30)
@@ -142,7 +142,7 @@ def test_a_full_disk(make_cluster, small_disk):  # noqa: F811
     fill_up(s)
     wait_until(lambda: s.ask("SET", "more", b"x" * 1000000).code == "FULL", 20)
     seen = wait_until(lambda: look(s) if look(s)["code"] == REFUSES else None, 10)
-    assert seen["summary"].startswith("Writes to default fail, reads go on") and \
+    assert seen["summary"].startswith("Writes to default fail, but reads work") and \
         "disk has no free space" in seen["summary"] and "free some space" in seen["help"]
     free_some()
     wait_until(lambda: health(s) == (WEAK, 1, 1, 0), 30)
@@ -189,7 +189,7 @@ def test_a_manual_failover_leaves_the_choice(make_cluster):
     primary.kill9()
     wait_until(lambda: health(other, "m")[2:] == (0, 0) and health(other)[2] == 1, 20)
     seen = look(other)
-    assert f"{primary.name}, which alone can write it, does not answer" in seen["summary"]
+    assert f"{primary.name}, the only server that can accept writes, is unreachable" in seen["summary"]
     command = re.search(r"sennit (cluster failover m --force)", seen["help"]).group(1)
     assert run(*command.split(), "--server", f"127.0.0.1:{other.port}").returncode == 0
     wait_until(lambda: is_written(other, "m:a"), 20)

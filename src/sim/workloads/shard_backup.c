@@ -57,7 +57,7 @@ static void lose_reply(void *ctx)
 static void refused(struct shard_backup_client *t, struct bytes text)
 {
     static const char *const may_be[] = {"MOVED ",     "NOLEADER ", "NOQUORUM ",
-                                         "UNCERTAIN ", "FULL ",     "ERR the copy was"};
+                                         "UNCERTAIN ", "FULL ",     "ERR backup aborted"};
     struct world *w = t->world;
     bool known = false;
 

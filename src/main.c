@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The entry point of the sennit executable. The commands are in src/cli. */
 #include <fcntl.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "cli/cli.h"
 
-/* Started with one of them closed (a supervisor's `>&-`), the next file that is opened would be
- * standard output, and be written into.  A directory stands in where there is no /dev/null:
- * writing to it fails, and harms nothing. */
+/* Opens a placeholder for each of stdin, stdout and stderr that is closed, and returns
+ * whether that worked. If a supervisor starts sennit with `>&-`, the next file opened
+ * would otherwise get descriptor 1, and output would corrupt that file. Without
+ * /dev/null, a directory is the placeholder: writes to a directory fail harmlessly. */
 static bool have_standard_files(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {

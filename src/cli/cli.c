@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Dispatches to the commands, and implements the shared helpers declared in cli.h. */
 #include "cli/cli.h"
 
 #include <stdarg.h>
@@ -96,7 +97,7 @@ struct target target_default(void)
     return (struct target){.server = {"127.0.0.1", 6379}};
 }
 
-/* ---- words ---- */
+/* ---- argument parsing and help ---- */
 
 static bool is_option(const char *word, const char *name)
 {
@@ -105,7 +106,8 @@ static bool is_option(const char *word, const char *name)
     return strncmp(word, name, len) == 0 && (word[len] == 0 || word[len] == '=');
 }
 
-/* The value of the option at *i, which moves to its last word; NULL: it has none. */
+/* Returns the value of the option args[*i], or NULL if the value is missing. If the value
+ * is the next argument, advances *i to that argument. */
 static const char *value_at_word(int n, const char *const *args, int *i)
 {
     const char *equals = strchr(args[*i], '=');
@@ -278,7 +280,7 @@ bool confirm(bool yes, const char *format, ...)
     return false;
 }
 
-/* ---- servers ---- */
+/* ---- connecting, error replies and colour ---- */
 
 bool target_open(const struct target *t, struct client *c)
 {
@@ -289,7 +291,8 @@ bool target_open(const struct target *t, struct client *c)
     return false;
 }
 
-/* Advice to a person about an error that begins with such a word. */
+/* Returns advice for the error code at the start of an error reply, or NULL if there is
+ * no advice for that code. */
 static const char *advice_on(struct bytes text)
 {
     static const struct {

@@ -1,98 +1,129 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cli - the program's commands: each takes what stands behind its name and returns the exit
- * code: 0 fine, 1 trouble, 2 wrong use. */
+/* The commands of the sennit executable, and the code that they share: argument parsing,
+ * help, error reporting and connecting to a server.
+ *
+ * Each command_*() function receives the arguments after the command name and returns the
+ * exit code: 0 for success, 1 for a failure, 2 for a usage error. */
 #pragma once
 
 #include <stdbool.h>
 
 #include "cli/client.h"
 
+/* Runs the command named by argv[1] and returns its exit code. */
 int cli_main(int argc, const char *const *argv);
 
+/* Runs `sennit server`, which is one server in the foreground. */
 int command_server(int n, const char *const *args);
+/* Runs `sennit up`, which starts a local cluster. */
 int command_up(int n, const char *const *args);
+/* Runs `sennit status`. The exit code is an enum status_code, or 2 for a usage error. */
 int command_status(int n, const char *const *args);
+/* Runs `sennit keyspace`, which manages keyspaces. */
 int command_keyspace(int n, const char *const *args);
+/* Runs `sennit lock`, which lists locks. */
 int command_lock(int n, const char *const *args);
+/* Runs `sennit cluster`, which manages membership and failover. */
 int command_cluster(int n, const char *const *args);
+/* Runs `sennit recover`, which turns a stopped server into a single-server cluster. */
 int command_recover(int n, const char *const *args);
+/* Runs `sennit backup`, which creates or verifies a backup directory. */
 int command_backup(int n, const char *const *args);
+/* Runs `sennit restore`, which loads a backup into a running cluster. */
 int command_restore(int n, const char *const *args);
+/* Runs `sennit bench`, the load generator. */
 int command_bench(int n, const char *const *args);
 
-/* ---- words ---- */
+/* ---- argument parsing and help ---- */
 
 enum { CLI_ARGS_MAX = 64 };
 
+/* A list of command-line arguments. The strings are borrowed from argv. */
 struct words {
     const char *all[CLI_ARGS_MAX];
     int n;
 };
 
-struct target { /* the server that is asked */
+/* The server to connect to, from --server and --password-file. */
+struct target {
     struct endpoint server;
     struct secret password;
 };
+/* Returns the default target: 127.0.0.1:6379 without a password. */
 struct target target_default(void);
 
+/* A command-line option. Exactly one of `set`, `value` and `values` is non-NULL. */
 struct option {
-    const char *name;     /* "--json" */
-    bool *set;            /* it has no value */
-    const char **value;   /* it has one: the next word, or what stands behind a '=' */
-    struct words *values; /* it may be given several times */
-    const char *wants;    /* what its value is: "a name" */
+    const char *name; /* The option's name, such as "--json". */
+    bool *set;        /* Set to true if this option, which takes no value, is present. */
+    /* Receives the option's value: the next argument, or the text after '='. */
+    const char **value;
+    struct words *values; /* Collects the values of a repeatable option. */
+    const char *wants;    /* Describes the value in error messages, such as "a name". */
 };
 
+/* The options that one command accepts. */
 struct grammar {
     const char *command;
     const struct option *options;
     size_t n_options;
-    struct target
-        *target; /* it takes --server and --password-file, too; NULL: no server */
+    /* Receives --server and --password-file. NULL if the command does not use these
+     * shared options. */
+    struct target *target;
 };
 
-/* Words that are no options go to `out`, in order.  0, or 2: wrong use, which has been
- * told. */
+/* Parses `args` and stores each option where its struct option points. The positional
+ * arguments go to `out`, in order. Returns 0, or 2 after printing a usage error. */
 int read_words(const struct grammar *g, int n, const char *const *args,
                struct words *out);
 
+/* Returns whether the list contains `word`. */
 bool words_have(const struct words *w, const char *word);
 
 struct subcommand {
     const char *name;
-    int least, most;   /* words behind it */
-    const char *usage; /* behind "sennit COMMAND " */
-    const char *what;  /* in a line */
-    const char *help;  /* more of it, with examples */
+    int least, most;   /* Minimum and maximum number of arguments. */
+    const char *usage; /* Usage text that follows "sennit COMMAND ". */
+    const char *what;  /* One-line summary. */
+    const char *help;  /* Detailed help, with examples. */
 };
 enum { SUBCOMMANDS_MAX = 8 };
 
+/* A command that has subcommands, such as `sennit cluster`. */
 struct family {
     const char *command;
     const struct subcommand *all;
     size_t n;
-    const char *options; /* what they take, for --help */
+    const char *options; /* Help text for the options of all subcommands. */
     const char *example;
 };
 
-/* --help of the family or of one of it: told, true. */
+/* If `args` contains --help or -h, prints the help for the named subcommand (or for the
+ * whole command) and returns true. Otherwise returns false. */
 bool family_help(const struct family *f, int n, const char *const *args);
-/* The one that words[0] names; NULL: it is wrong, which has been told. */
+/* Returns the subcommand named by the first word. Prints a usage error and returns NULL
+ * if the name is missing or unknown, or if the number of arguments is wrong. */
 const struct subcommand *family_find(const struct family *f, const struct words *words);
 
-bool wants_help(int n, const char *const *args);            /* --help or -h anywhere */
-PRINTF_LIKE(1, 2) int usage_error(const char *format, ...); /* told on stderr; 2 */
-PRINTF_LIKE(1, 2) int problem(const char *format, ...);     /* told on stderr; 1 */
+/* Returns whether any argument is --help or -h. */
+bool wants_help(int n, const char *const *args);
+/* Prints a usage error to stderr and returns exit code 2. */
+PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
+/* Prints an error or warning to stderr and returns exit code 1. */
+PRINTF_LIKE(1, 2) int problem(const char *format, ...);
+/* Reports an unknown argument and returns exit code 2. Suggests the most similar of the n
+ * `flags`, if any is similar. */
 int unknown_flag(const char *command, const char *flag, const char *const *flags,
                  size_t n);
 
-/* Before something that there is no way back from: on a terminal a person is asked, unless `yes`.
- * Elsewhere nobody is there to ask, and it is done.  False: it is not to be, which has been told. */
+/* Asks the user to confirm an irreversible action, and returns whether to proceed.
+ * Returns true without asking if `yes` is set or if stdin or stderr is not a terminal. If
+ * the user declines, prints that nothing was changed. */
 PRINTF_LIKE(2, 3) MUST_USE bool confirm(bool yes, const char *format, ...);
 #define HELP_YES                                                                         \
     "  --yes                    do not ask for confirmation (never asked in scripts)\n"
 
-/* ---- common to those that talk to a server ---- */
+/* ---- helpers for commands that connect to a server ---- */
 
 enum { CALL_TIMEOUT_MS = 15000 };
 
@@ -103,10 +134,13 @@ enum { CALL_TIMEOUT_MS = 15000 };
     "  --color WHEN             auto, always or never (default auto: color on a\n"       \
     "                           terminal, unless NO_COLOR is set or TERM is dumb)\n"
 
-/* False: told. */
+/* Connects `c` to the target. On failure, prints the error and returns false. */
 MUST_USE bool target_open(const struct target *t, struct client *c);
-/* An error that a server answered, told with what to do about it; 1. */
+/* Prints a server's error reply, with advice for well-known error codes. Returns exit
+ * code 1. */
 int print_error_reply(const struct value *reply);
-bool color_is_supported(void); /* stdout is a terminal, and nothing speaks against it */
-/* 0, or 2: `when` is none of --color's values, which has been told.  NULL: auto. */
+/* Returns whether stdout is a terminal and neither NO_COLOR nor TERM disables colour. */
+bool color_is_supported(void);
+/* Sets *coloured from `when`, the value of --color (NULL means auto). Returns 0, or 2
+ * after printing a usage error. */
 int color_choose(const char *command, const char *when, bool *coloured);

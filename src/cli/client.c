@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the blocking RESP2 client: connecting, sending commands and parsing
+ * replies. */
 #include "cli/client.h"
 
 #include <errno.h>
@@ -25,7 +27,7 @@ static bool fail(struct client *c, const char *what, const char *why)
 
 /* ---- connecting ---- */
 
-/* A connection that a router on the way has forgotten is found out, too. */
+/* Enables TCP keepalive, to detect a connection that a router has silently dropped. */
 static void keep_alive(int fd)
 {
     const int one = 1, idle_s = 10, again_s = 5, times = 3;
@@ -100,7 +102,7 @@ bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_m
     freeaddrinfo(found);
     if (c->fd < 0) return fail(c, what, strerror(last_error));
     if (password == NULL || password->len == 0) return true;
-    c->strict_timeout = true; /* this takes no server any time */
+    c->strict_timeout = true; /* AUTH is fast, so a timeout means failure. */
     const bool known = authenticate(c, password);
     c->strict_timeout = false;
     return known;
@@ -138,7 +140,8 @@ static struct value *add_value(struct client *c)
     return v;
 }
 
-/* One value without its elements, at *at, which moves behind it. */
+/* Parses the value at offset *at and advances *at. For an array, parses only the header
+ * and sets *elements to the array's length. */
 static enum parse_result parse_one(struct client *c, size_t *at, uint32_t *elements)
 {
     const uint8_t *line = c->in + *at;
@@ -180,7 +183,7 @@ static enum parse_result parse_one(struct client *c, size_t *at, uint32_t *eleme
     return PARSE_WHOLE;
 }
 
-/* The whole reply, from the start of what was received. */
+/* Parses one complete reply from the start of the input buffer into c->values. */
 static enum parse_result parse_reply(struct client *c)
 {
     struct {
@@ -211,7 +214,7 @@ static enum parse_result parse_reply(struct client *c)
     return PARSE_WHOLE;
 }
 
-/* ---- calling ---- */
+/* ---- sending and receiving ---- */
 
 bool client_send(struct client *c, struct bytes bytes)
 {
@@ -242,7 +245,8 @@ static bool send_command(struct client *c, int n, const char *const *args)
     return sent;
 }
 
-/* Any answer is one, also that it wants a password. */
+/* Returns whether the server replies to PING on a new connection. Any reply counts,
+ * including NOAUTH. */
 static bool server_is_alive(const struct client *c)
 {
     static const char *const ping[] = {"PING"};
@@ -320,7 +324,7 @@ void owned_reply_free(struct owned_reply *k)
     *k = (struct owned_reply){NULL, NULL, NULL};
 }
 
-/* ---- looking into a reply ---- */
+/* ---- reading a parsed reply ---- */
 
 const struct value *value_at(const struct value *array, uint32_t i)
 {

@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* client - a blocking RESP2 connection to one server, for the commands of this program.
+/* A blocking RESP2 connection to one server, used by the CLI commands.
  *
- * Time     a server knows how long a command may take: a hand-over, a new keyspace.  So an answer
- *          is waited for as long as the server answers PING on another connection, unless `hasty`;
- *          the timeout is for servers that say nothing at all
- * Errors   false, with a text in `error`: no connection, no answer in time, or bytes that are
- *          not RESP.  An error that the server answers is a value like any other
- * Limits   a reply of CLIENT_REPLY_MAX bytes, nested CLIENT_DEPTH_MAX deep
- * Owner    the reply points into the client and is good until its next call
- */
+ * Some commands, such as FAILOVER or KEYSPACE CREATE, can take long, and the server
+ * enforces their time limits. So when the timeout expires, the client sends PING on a
+ * second connection and keeps waiting if the server replies. Set `strict_timeout` to
+ * disable this.
+ *
+ * Functions return false and set `error` if the connection fails, the wait times out, or
+ * the reply is not RESP. An error reply from the server is not a failure: the caller gets
+ * a VALUE_ERROR.
+ *
+ * A reply may have at most CLIENT_REPLY_MAX bytes and CLIENT_DEPTH_MAX levels of nesting.
+ * A reply points into the client's buffers and is valid until the next call on that
+ * client. */
 #pragma once
 
 #include "host/config/config.h"
@@ -19,58 +23,71 @@ enum { CLIENT_REPLY_MAX = 64 << 20, CLIENT_DEPTH_MAX = 16 };
 enum value_kind {
     VALUE_SIMPLE = 1,
     VALUE_ERROR,
-    VALUE_INTEGER, /* its digits are in `text`, too */
+    VALUE_INTEGER, /* The digits are also available in `text`. */
     VALUE_BULK,
     VALUE_NULL,
     VALUE_ARRAY,
 };
 
-/* A reply is a run of values, an array before its elements. */
+/* One RESP value. A parsed reply is a flat array of these structs, in which each RESP
+ * array is directly followed by its elements. */
 struct value {
     enum value_kind kind;
     struct bytes text;
     int64_t integer;
-    uint32_t n; /* ARRAY: elements */
-    uint32_t
-        span; /* values that this one is, with all within it: the next is `v + span` */
+    uint32_t n; /* Number of elements of a VALUE_ARRAY. */
+    /* Number of structs that this value occupies, including nested elements. The next
+     * sibling of `v` is at `v + v->span`. */
+    uint32_t span;
 };
 
 struct client {
-    int fd; /* -1: not connected */
+    int fd; /* The socket, or -1 if not connected. */
     struct endpoint to;
     unsigned timeout_ms;
-    bool strict_timeout; /* what is not answered within the timeout is not worth more */
+    /* Fail at the timeout, even if the server still replies to PING. */
+    bool strict_timeout;
     char error[512];
     uint8_t *in;
     size_t len, cap;
-    size_t used; /* of `in`: by the reply that was given last */
+    size_t used; /* Bytes at the start of `in` that belong to the last returned reply. */
     struct value *values;
     uint32_t n_values, values_cap;
 };
 
-/* With a password it also sends AUTH. */
+/* Connects to `to`, and sends AUTH if `password` is non-NULL and not empty. Returns false
+ * on failure. Call client_close() in either case. */
 MUST_USE bool client_open(struct client *c, const struct endpoint *to,
                           unsigned timeout_ms, const struct secret *password);
+/* Closes the connection and frees the buffers. */
 void client_close(struct client *c);
+/* Sends a command of n arguments and waits for the reply. Returns false on failure. */
 MUST_USE bool client_call(struct client *c, int n, const char *const *args,
                           const struct value **reply);
 
-/* The reply given last, for longer than until the next call.  With nothing sent ahead. */
+/* A reply that owns its memory, and so stays valid across later calls on the client. */
 struct owned_reply {
-    const struct value *reply; /* NULL: nothing */
+    const struct value *reply; /* The parsed reply, or NULL if there is none. */
     struct value *values;
     uint8_t *bytes;
 };
+/* Moves the last reply out of the client into *out. No pipelined reply may be
+ * buffered. */
 void client_take(struct client *c, struct owned_reply *out);
+/* Frees the reply and resets *k to empty. */
 void owned_reply_free(struct owned_reply *k);
 
-/* For pipelines: bytes of commands as they are, and the next reply. */
+/* Sends RESP-encoded commands without waiting for replies, for pipelining. Returns false
+ * on failure. */
 MUST_USE bool client_send(struct client *c, struct bytes bytes);
+/* Waits for the next reply of a pipeline. Returns false on failure. */
 MUST_USE bool client_receive(struct client *c, const struct value **reply);
 
-/* The i-th element of an array. */
+/* Returns element i of an array. */
 const struct value *value_at(const struct value *array, uint32_t i);
-/* In an array of names and values, as RESP2 writes a map: the value, NULL if not there. */
+/* Looks up `name` (ignoring case) in a RESP2 map, which is an array of alternating names
+ * and values. Returns the value, or NULL if the name is absent. */
 const struct value *value_of(const struct value *map, const char *name);
-/* Its text; "" for NULL and for arrays. */
+/* Returns the text of a value. The text is empty for a NULL pointer, a nil or an
+ * array. */
 struct bytes value_text(const struct value *v);

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* `sennit cluster`: lists the servers, changes membership and transfers leadership.
+ *
+ * Most subcommands send one SERVER or FAILOVER command. After drain, remove and replace,
+ * the CLI polls SERVER LIST until the replicas have moved. To "renew" a server means
+ * `replace NAME` without a second name: the server has lost its disk, and rejoins under
+ * the same name with a new id. */
 #include <stdio.h>
 #include <string.h>
 
@@ -92,7 +98,7 @@ static const struct family family = {
 
 struct options {
     const struct subcommand *sub;
-    struct words words; /* the first is the subcommand's name */
+    struct words words; /* The subcommand's name and its arguments. */
     bool shrink, no_wait, force, yes, json, coloured;
     struct wait_options wait;
 };
@@ -102,7 +108,8 @@ static bool is_sub(const struct options *o, const char *name)
     return strcmp(o->sub->name, name) == 0;
 }
 
-/* Its own next life is to take its place. */
+/* Returns whether the command is `replace NAME` without a new name, which lets a server
+ * rejoin with an empty disk. */
 static bool renews(const struct options *o)
 {
     return is_sub(o, "replace") && o->words.n == 2;
@@ -127,8 +134,9 @@ static bool ask_list(struct client *c, const struct value **reply)
     return (*reply)->kind == VALUE_ARRAY;
 }
 
-/* Shards that a server leads now, by what each server says; SERVER LIST has those that it should
- * lead. */
+/* Returns how many data shards server `name` currently leads, according to SHARD LIST.
+ * The `leads` field of SERVER LIST is different: that field counts planned
+ * leaderships. */
 static int64_t leads_of(const struct value *shards, struct bytes name)
 {
     const struct value *row = shards + 1;
@@ -179,7 +187,8 @@ static void print_list(const struct value *servers, const struct value *shards,
     grid_free(&g);
 }
 
-/* As the server tells them, but for who leads. */
+/* Prints the rows of SERVER LIST as JSON, with `leads` replaced by the number of shards
+ * that each server currently leads. */
 static void print_list_json(const struct value *servers, const struct value *shards)
 {
     const struct value *row = servers + 1;
@@ -231,7 +240,8 @@ static int list(struct client *c, const struct options *o)
     return code;
 }
 
-/* NULL: it is no member (any more). */
+/* Returns the SERVER LIST row of server `name`, or NULL if that server is not a
+ * member. */
 static const struct value *row_of(const struct value *servers, const char *name)
 {
     for (uint32_t i = 0; i < servers->n; i++) {
@@ -253,8 +263,9 @@ static int ended(const struct options *o, const char *how)
     return 0;
 }
 
-/* Of the server that is asked or, once it has gone, of the next one that tells: the
- * server that is removed may be the one that was asked. */
+/* Sends SERVER LIST to the connected server, or to each other known server until one
+ * replies. The fallback is needed because the connected server may be the server being
+ * removed. */
 static bool ask_any(struct link *link, const struct value **reply)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
@@ -277,8 +288,9 @@ static bool has_leader(const struct value *rows, struct bytes shard)
     return false;
 }
 
-/* A server that is gone gives nothing away.  Replicas that only it could hand over wait
- * for it, or for somebody who says that it is lost. */
+/* Warns about each keyspace that has a shard without a leader. Called when a drain or
+ * removal of an unreachable server makes no progress. Such a shard cannot move until the
+ * server returns or the operator forces a failover. */
 static void warn_if_stuck(struct link *link, const struct options *o)
 {
     const char *name = o->words.all[1];
@@ -311,7 +323,7 @@ static void warn_if_stuck(struct link *link, const struct options *o)
     }
 }
 
-/* ---- who is waited for ---- */
+/* ---- following the departing server ---- */
 
 static int64_t number_of(const struct value *row, const char *name)
 {
@@ -327,7 +339,8 @@ static const struct value *row_of_id(const struct value *servers, int64_t id)
     return NULL;
 }
 
-/* The member of this name; or the one before it whose place it takes.  0: there is none. */
+/* Returns the id of the server whose departure to wait for, or 0 if the name is unknown.
+ * If a renewed server has already rejoined, this is the id of its predecessor. */
 static int64_t id_to_watch(const struct value *servers, const struct options *o)
 {
     const int64_t id = number_of(row_of(servers, o->words.all[1]), "id");
@@ -340,7 +353,10 @@ static int64_t id_to_watch(const struct value *servers, const struct options *o)
     return id;
 }
 
-/* Its record is open to the next of its name; false: the old one is there again. */
+/* Returns whether the cluster still waits for a renewed server to rejoin; the server's
+ * record then names itself as its successor. Returns false if the server came back with
+ * its old data, which cancels the renewal. The first call prints instructions and sets
+ * *told. */
 static bool still_awaits(const struct options *o, const struct value *row, bool *told)
 {
     const char *name = o->words.all[1];
@@ -356,7 +372,8 @@ static bool still_awaits(const struct options *o, const struct value *row, bool 
     return true;
 }
 
-/* Until the server has drained, or is gone; each number of shards is told once. */
+/* Polls until server `id` is drained or removed, and returns the exit code. Prints the
+ * number of remaining shards whenever that number changes. */
 static int wait_for(struct link *link, const struct options *o, int64_t id)
 {
     const char *name = o->words.all[1];
@@ -444,8 +461,9 @@ static void warn_of_unreplicated_writes(struct link *link, const char *name)
     }
 }
 
-/* A server that is removed can't come back with its data, and a forced hand-over may lose
- * some. */
+/* Asks for confirmation of a removal, a replacement or a forced failover, and returns
+ * whether to proceed. A removed server cannot return with its data, and a forced failover
+ * may lose writes. */
 static bool confirm_request(const struct options *o)
 {
     const char *name = o->words.all[1];
@@ -461,7 +479,8 @@ static bool confirm_request(const struct options *o)
                                 name);
 }
 
-/* 0.1.0 wants two names. */
+/* Returns whether the error comes from version 0.1.0, whose SERVER REPLACE requires two
+ * names. That version has no specific error code for this case. */
 static bool is_unknown_there(const struct value *reply)
 {
     static const char words[] = "ERR wrong number of arguments";
@@ -524,7 +543,7 @@ int command_cluster(int n, const char *const *args)
         {"--color", .value = &color, .wants = "auto, always or never"}};
     const struct grammar grammar = {"cluster", options, sizeof options / sizeof *options,
                                     &target};
-    static struct link link; /* large */
+    static struct link link; /* Static because it is too large for the stack. */
 
     if (family_help(&family, n, args)) return 0;
     int wrong = read_words(&grammar, n, args, &o.words);

@@ -18,7 +18,7 @@ struct waiter {
     struct safe_stop state;
     uint64_t started_ms, timeout_ms;
     bool json;
-    char progress[MESSAGE_TEXT_MAX]; /* the obstacle that was printed last */
+    char progress[MESSAGE_TEXT_MAX]; /* The obstacle that was printed last. */
     uint64_t progress_ms;
 };
 
@@ -36,7 +36,9 @@ static bool read_time(const char *flag, const char *text, uint64_t *ms)
     return true;
 }
 
-/* The server that was named may still be starting, so a failed connection is tried again. */
+/* Connects or reconnects the link, and returns whether it is open. The --server address
+ * may still be starting, so this reopens the link from scratch until other servers are
+ * known. */
 static bool connect_link(struct link *link, const struct target *target)
 {
     if (link->n_servers <= 1) {
@@ -131,7 +133,7 @@ static void print_result(const struct waiter *w, enum wait_code code)
 
 int cluster_wait(const struct target *target, const struct wait_options *options)
 {
-    static struct waiter w; /* too large for the stack */
+    static struct waiter w; /* Static because it is too large for the stack. */
 
     w.json = options->json;
     w.timeout_ms = UINT64_C(5) * 60 * 1000;

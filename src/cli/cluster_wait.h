@@ -6,7 +6,8 @@
 #include "cli/cli.h"
 
 struct wait_options {
-    const char *timeout, *max_lag; /* as on the command line; NULL: the default */
+    /* Values of --timeout and --max-lag, or NULL for the defaults. */
+    const char *timeout, *max_lag;
     bool json;
 };
 

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Lays out and prints text tables; grid.h describes how a wide table is folded. */
 #include "cli/grid.h"
 
 #include <stdarg.h>
@@ -7,7 +8,7 @@
 #include <sys/ioctl.h>
 #include <unistd.h>
 
-enum { GAP = 2 }; /* before each column */
+enum { GAP = 2 }; /* Spaces before each column. */
 
 struct grid grid_new(const struct grid_column *columns, uint32_t n)
 {
@@ -80,8 +81,9 @@ static struct bytes cell_text(const struct grid *g, const struct grid_cell *cell
                : (struct bytes){(const uint8_t *)g->text + cell->at, cell->len};
 }
 
-/* ---- a part of the columns: all, or what has room ---- */
+/* ---- printing a table, or one section of a folded table ---- */
 
+/* The columns of one section of a folded table. */
 struct part {
     uint32_t columns[GRID_COLUMNS_MAX], n;
     size_t width;
@@ -94,7 +96,7 @@ static void add(struct part *p, uint32_t column, const size_t *widths)
     p->width += GAP + widths[column];
 }
 
-/* A row's cells are `cells`; NULL: the heads. */
+/* Prints one row of `cells`, or the header row if `cells` is NULL. */
 static void print_row(const struct grid *g, FILE *out, bool coloured,
                       const struct part *p, const struct grid_cell *cells,
                       const size_t *widths)
@@ -115,7 +117,8 @@ static void print_row(const struct grid *g, FILE *out, bool coloured,
     fputc('\n', out);
 }
 
-/* Rows that say nothing in a part below the first are not repeated there. */
+/* Returns whether the row has text in this section, apart from its identifying columns.
+ * Rows without text are printed only in the first section. */
 static bool says_something(const struct grid *g, const struct part *p,
                            const struct grid_cell *cells)
 {
@@ -134,7 +137,7 @@ static void print_part(const struct grid *g, FILE *out, bool coloured,
             print_row(g, out, coloured, p, g->cells + i, widths);
 }
 
-/* ---- where a row's names leave too little room ---- */
+/* ---- one cell per line, for very narrow terminals ---- */
 
 static void print_lines(const struct grid *g, FILE *out, bool coloured,
                         const size_t *widths)
@@ -158,7 +161,7 @@ static void print_lines(const struct grid *g, FILE *out, bool coloured,
     }
 }
 
-/* ---- all of it ---- */
+/* ---- choosing the layout ---- */
 
 static void measure(const struct grid *g, size_t widths[GRID_COLUMNS_MAX])
 {
@@ -187,7 +190,8 @@ static bool is_narrow(const struct grid *g, const size_t *widths)
     return g->width > 0 && width_of(g, widths) > g->width;
 }
 
-/* The last extra columns go first.  True: one has gone. */
+/* Omits GRID_EXTRA columns, from right to left, until the table fits. Returns whether any
+ * column was omitted. */
 static bool leave_out_extras(const struct grid *g, size_t widths[GRID_COLUMNS_MAX])
 {
     bool left_out = false;
@@ -214,7 +218,7 @@ static struct part part_of_names(const struct grid *g, const size_t *widths)
 
 bool grid_print(const struct grid *g, FILE *out, bool coloured)
 {
-    size_t widths[GRID_COLUMNS_MAX] = {0}; /* 0: left out */
+    size_t widths[GRID_COLUMNS_MAX] = {0}; /* A width of 0 omits the column. */
     bool left_out = false, is_first = true;
 
     measure(g, widths);
@@ -238,7 +242,7 @@ bool grid_print(const struct grid *g, FILE *out, bool coloured)
     return !left_out;
 }
 
-/* ---- texts ---- */
+/* ---- wrapped text ---- */
 
 void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text)
 {

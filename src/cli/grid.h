@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* grid - rows of text in columns as wide as their widest cell.  A column in which no cell says
- * anything is left out.
+/* Prints text tables. Each column is as wide as its widest cell, and a column whose cells
+ * are all empty is omitted.
  *
- * On a terminal that is too narrow the table is folded: columns without room come below,
- * behind those that name a row once more, and where names take most of the room each cell
- * gets a line.  So nothing is cut, and no line wraps.  Elsewhere a table is as wide as it
- * is. */
+ * If the terminal is too narrow, the optional (GRID_EXTRA) columns are omitted first.
+ * Then the table is folded: the columns that do not fit form a second table below, which
+ * repeats the columns that identify a row. If those identifying columns leave too little
+ * space, each cell gets its own line. No cell is truncated. Output to a pipe or file is
+ * never folded. */
 #pragma once
 
 #include <stdio.h>
@@ -14,17 +15,19 @@
 
 enum { GRID_COLUMNS_MAX = 20 };
 
+/* The colour of a cell or text. */
 enum grid_tone {
     TONE_PLAIN = 0,
     TONE_HEAD,
-    TONE_WARN, /* look at it */
-    TONE_BAD,  /* do something */
+    TONE_WARN, /* Yellow: a warning. */
+    TONE_BAD,  /* Red: the operator must act. */
 };
 
-enum grid_kind { /* of a column */
-                 GRID_TEXT = 0,
-                 GRID_NUMBER = 1, /* to the right */
-                 GRID_EXTRA = 2,  /* left out, rather than folded, unless `all` */
+/* Flags that describe a column. */
+enum grid_kind {
+    GRID_TEXT = 0,
+    GRID_NUMBER = 1, /* Right-aligned. */
+    GRID_EXTRA = 2,  /* Omitted if space is short, unless `all` is set. */
 };
 
 struct grid_column {
@@ -33,35 +36,44 @@ struct grid_column {
 };
 
 struct grid_cell {
-    size_t at, len; /* in `text` */
+    size_t at, len; /* Offset and length within the grid's `text`. */
     enum grid_tone tone;
 };
 
 struct grid {
     const struct grid_column *columns;
     uint32_t n_columns, n_cells, cells_cap;
-    uint32_t n_names; /* columns, the first, that name a row: 1 */
-    uint32_t width;   /* of the terminal; 0: there is none */
+    /* Number of leading columns that identify a row. The default is 1. */
+    uint32_t n_names;
+    uint32_t width; /* Terminal width, or 0 if stdout is not a terminal. */
     /* Extra columns are omitted to fit this width too, even in a pipe. 0 means no limit. */
     uint32_t extras_width;
+    /* Never omit GRID_EXTRA columns. */
     bool all;
     struct grid_cell *cells;
     char *text;
     size_t text_len, text_cap;
 };
 
-struct grid grid_new(const struct grid_column *columns, uint32_t n);   /* borrowed */
-void grid_put(struct grid *g, struct bytes text, enum grid_tone tone); /* row by row */
+/* Returns an empty table with n columns. The `columns` array must outlive the table. */
+struct grid grid_new(const struct grid_column *columns, uint32_t n);
+/* Appends a cell with a copy of `text`. Cells are added left to right, row by row. */
+void grid_put(struct grid *g, struct bytes text, enum grid_tone tone);
+/* Appends a cell with printf-style text of at most 255 bytes. */
 PRINTF_LIKE(3, 4)
 void grid_putf(struct grid *g, enum grid_tone tone, const char *format, ...);
-/* False: extra columns had no room. */
+/* Prints the table. Returns false if any GRID_EXTRA column was omitted for lack of
+ * space. */
 bool grid_print(const struct grid *g, FILE *out, bool coloured);
+/* Frees the table's cells. */
 void grid_free(struct grid *g);
 
-uint32_t screen_width(void); /* columns of stdout's terminal; 0: it is none */
-/* A text of any length, with a line break between words where the terminal ends; all but the first
- * line are indented by so many columns. */
+/* Returns the width of the terminal on stdout, or 0 if stdout is not a terminal. */
+uint32_t screen_width(void);
+/* Prints `text`, wrapped between words at `width` columns (0 disables wrapping).
+ * Continuation lines are indented by `indent` spaces. */
 void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text);
 
-/* The text that follows is of this tone, until TONE_PLAIN. */
+/* Sets the colour of subsequent output, if `coloured` is true. TONE_PLAIN resets the
+ * colour. */
 void tone_set(FILE *out, bool coloured, enum grid_tone tone);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Converts parsed RESP replies to JSON. */
 #include "cli/json.h"
 
 #include <stdio.h>

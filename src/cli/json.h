@@ -1,22 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* json - replies as JSON. */
+/* Prints server replies as JSON, for --json. A "map" is a RESP2 array of alternating
+ * names and values. */
 #pragma once
 
 #include <stdio.h>
 
 #include "cli/client.h"
 
+/* Prints `text` as a quoted and escaped JSON string. */
 void json_text(FILE *out, struct bytes text);
-/* A number stays one; of an array the texts of its elements, and as objects those that are maps. */
+/* Prints a value as null, a number, a string or an array. Within an array, nested arrays
+ * are treated as maps and printed as objects; all other elements become strings. */
 void json_value(FILE *out, const struct value *v);
-void json_map(FILE *out, const struct value *map);   /* of names and values: an object */
-void json_pairs(FILE *out, const struct value *map); /* the same without its braces */
-/* "name":"text", with a comma behind it */
+/* Prints a map as a JSON object. */
+void json_map(FILE *out, const struct value *map);
+/* Prints the fields of a map and their aliases, without the enclosing braces. */
+void json_pairs(FILE *out, const struct value *map);
+/* Prints "name":"text" followed by a comma. */
 void json_field(FILE *out, const char *name, struct bytes text);
 /* Prints a standard name for each field of `map` whose name in the server's reply is obscure,
  * such as "problem" for "trouble". Each pair starts with a comma. The original fields must be
  * printed too, because existing scripts read them. */
 void json_aliases(FILE *out, const struct value *map);
-void json_rows(FILE *out, const struct value *rows); /* an array of maps */
-/* The answer of a command that changes something: {"ok":true}, or its text. */
+/* Prints an array of maps as a JSON array of objects. */
+void json_rows(FILE *out, const struct value *rows);
+/* Prints the reply to a successful change, either as plain text or, if `json` is set, as
+ * {"ok":true,"text":...}. */
 void json_or_text(FILE *out, bool json, const struct value *reply);

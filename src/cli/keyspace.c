@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* `sennit keyspace`: creates, alters, drops, flushes and inspects keyspaces. The
+ * subcommands send KEYSPACE or CONFLICTS to a server and format the reply. The server
+ * validates the keyspace options. */
 #include <stdio.h>
 #include <string.h>
 
@@ -83,13 +86,13 @@ static const struct family family = {
     "  redis-cli SET bank:alice 100\n"};
 
 struct options {
-    struct words words; /* the first is the subcommand's name */
+    struct words words; /* The subcommand's name and its arguments. */
     bool json, yes, coloured;
 };
 
 /* ---- info, conflicts ---- */
 
-/* Names and values in two columns. */
+/* Prints the names and values of a RESP map in two columns. */
 static void print_map(const struct value *map)
 {
     for (uint32_t i = 0; i + 1 < map->n; i += 2) {
@@ -249,7 +252,8 @@ static int list(struct client *c, const struct options *o)
         snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
         const char *const args[] = {"KEYSPACE", "INFO", name};
         if (!client_call(c, 3, args, &reply)) code = problem("%s", c->error);
-        if (code != 0 || reply->kind != VALUE_ARRAY) continue; /* dropped meanwhile */
+        /* An error reply means that the keyspace was dropped after KEYSPACE LIST. */
+        if (code != 0 || reply->kind != VALUE_ARRAY) continue;
         if (o->json && shown++ > 0) putchar(',');
         if (o->json) json_map(stdout, reply);
         put_row(&g, reply);
@@ -265,7 +269,8 @@ static int list(struct client *c, const struct options *o)
 
 /* ---- drop, flush ---- */
 
-/* -1: the server does not tell. */
+/* Returns the number of keys in keyspace `name`, or -1 if SHARD LIST fails. For each
+ * shard, the highest count among the authoritative replicas is used. */
 static int64_t keys_of(struct client *c, const char *name)
 {
     const char *const args[] = {"SHARD", "LIST", name};
@@ -291,7 +296,9 @@ static bool may_delete(struct client *c, const struct options *o, bool keyspace_
     const char *name = o->words.all[1];
     const int64_t keys = o->yes ? 0 : keys_of(c, name);
 
-    if (keys < 0) return true; /* it is not there, or nobody is: the server says so */
+    /* If the count failed, skip the prompt. The command itself will report the unknown
+     * keyspace or the lost connection. */
+    if (keys < 0) return true;
     if (keyspace_too)
         return confirm(o->yes, "This permanently deletes keyspace %s and its %lld keys.",
                        name, (long long)keys);
@@ -301,9 +308,9 @@ static bool may_delete(struct client *c, const struct options *o, bool keyspace_
 
 /* ---- the command ---- */
 
-/* A keyspace that was just made or altered may want more servers than there are: better
- * told now than by the first write.  Its leader may have begun just now, so one look is
- * not enough. */
+/* Warns if a keyspace that was just created or altered is not writable, for example
+ * because its policy needs more servers than exist. Checks up to three times, because a
+ * new shard may still be electing its leader. */
 static void warn_if_unwritable(struct client *c, const char *name)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", name};
@@ -313,7 +320,7 @@ static void warn_if_unwritable(struct client *c, const char *name)
         if (looks > 0) sleep_ms(LOOK_AGAIN_MS);
         if (!client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY ||
             reply->n == 0)
-            return; /* an older server */
+            return; /* Older servers have no KEYSPACE HEALTH. */
         health = value_at(reply, 0);
         const struct value *writable = value_of(health, "writable");
         if (writable != NULL && writable->integer != 0) return;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the reconnecting cluster connection of link.h, and reads a cluster's layout
+ * of keyspaces and shards. */
 #include "cli/link.h"
 
 #include <stdio.h>
@@ -50,8 +52,9 @@ static void lose(struct link *l)
     l->open = false;
 }
 
-/* A server answers its own tools CLUSTER, as whatever it presents itself to others.  It
- * need not take the name: the next question tells. */
+/* Identifies this connection as the sennit CLI. A server then accepts CLUSTER commands
+ * even if it presents itself to other clients as a standalone Redis. An error reply is
+ * ignored, because the next command reveals any real problem. */
 static bool say_name(struct link *l)
 {
     static const char *const args[] = {"CLIENT", "SETINFO", "LIB-NAME", "sennit"};
@@ -102,7 +105,8 @@ static uint32_t server_add(struct link *l, const struct endpoint *e)
     return i;
 }
 
-/* "::1:6379": as Redis writes an IPv6 address before a port. */
+/* Parses an IPv6 address and port without brackets, such as "::1:6379", which is how
+ * Redis writes them. */
 static bool read_bare(struct bytes address, struct endpoint *out)
 {
     char text[CONFIG_ENDPOINT_TEXT];
@@ -118,7 +122,8 @@ static bool read_bare(struct bytes address, struct endpoint *out)
            endpoint_parse(bytes_of_str(text), out);
 }
 
-/* A line of CLUSTER NODES: id host:port@... */
+/* Adds the server in one line of CLUSTER NODES ("id host:port@...") to the known
+ * servers. */
 static void learn_line(struct link *l, struct bytes line)
 {
     const uint8_t *space = line.len > 0 ? memchr(line.at, ' ', line.len) : NULL;
@@ -192,7 +197,7 @@ bool link_move(struct link *l, struct bytes address)
     return link_to(l, server_add(l, &e));
 }
 
-/* ---- asking ---- */
+/* ---- sending commands ---- */
 
 const struct value *link_call(struct link *l, int n, const char *const *args)
 {
@@ -219,7 +224,7 @@ const struct value *link_ask(struct link *l, int n, const char *const *args)
     return NULL;
 }
 
-/* ---- the layout ---- */
+/* ---- reading the keyspaces and shards ---- */
 
 static bool odd_reply(struct link *l, const char *what)
 {
@@ -228,7 +233,8 @@ static bool odd_reply(struct link *l, const char *what)
     return false;
 }
 
-/* "MODE raft REPLICAS 3 ...": what KEYSPACE CREATE takes of what INFO tells. */
+/* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft
+ * REPLICAS 3". A SCRIPT value is hex-encoded. Returns false if the reply is malformed. */
 static bool policy_read(const struct value *info, struct buf *out)
 {
     static const char *const options[] = {
@@ -318,7 +324,8 @@ bool row_is_authoritative(const struct value *row)
            bytes_equal(role, BYTES_OF("acceptor"));
 }
 
-/* The replicas of a shard come one after the other. */
+/* Adds one SHARD LIST row to the manifest. Relies on the rows of a shard being
+ * consecutive. */
 static bool row_read(struct link *l, const struct value *row, struct manifest *m)
 {
     const struct bytes keyspace = value_text(value_of(row, "keyspace"));
@@ -341,7 +348,7 @@ static bool row_read(struct link *l, const struct value *row, struct manifest *m
     return true;
 }
 
-/* The shards of each keyspace hold every slot. */
+/* Returns whether the shards of each keyspace add up to all hash slots. */
 static bool covers_all_slots(struct link *l, const struct manifest *m)
 {
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {

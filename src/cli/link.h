@@ -1,55 +1,74 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* link - a connection to a cluster, for what takes long: to the server that was named, and when
- * that is lost to any other of which it told.
+/* A link is a client connection to a cluster that can survive the loss of a server. The
+ * link first connects to the server given by --server, and learns the other addresses
+ * from CLUSTER NODES. If the connection fails, the caller can reconnect to any known
+ * server.
  *
- * Errors   false or NULL, with a text in `error`
- * Owner    a reply is good until the link's next call
- */
+ * On failure, functions return false or NULL and set `error`. A reply is valid until the
+ * next call on the link. */
 #pragma once
 
 #include "cli/backup/manifest.h"
 #include "cli/cli.h"
 
-/* A value of 512 MB may be under way, or a checkpoint be written. */
+/* A long timeout for backup and restore: a server may be transferring a 512 MB value or
+ * writing a checkpoint. */
 enum { LINK_TIMEOUT_MS = 120000 };
 enum { LINK_SERVERS_MAX = 256, LINK_ERROR_MAX = 768, LINK_WORDS_MAX = 72 };
 
 struct link {
     struct target target;
-    struct endpoint servers[LINK_SERVERS_MAX]; /* the one that was named comes first */
+    /* Known servers. The first is the --server address. */
+    struct endpoint servers[LINK_SERVERS_MAX];
+    /* `at` is the index in `servers` of the current or most recent connection. */
     uint32_t n_servers, at;
     unsigned timeout_ms;
-    unsigned database; /* of each connection */
+    unsigned database; /* Database to SELECT on every new connection. */
     bool open;
     struct client client;
     char error[LINK_ERROR_MAX];
 };
 
-/* To the server named; learns of the others. */
+/* Connects to the target and learns the addresses of the other servers. Returns false on
+ * failure. */
 MUST_USE bool link_open(struct link *l, const struct target *target, unsigned timeout_ms);
-void link_add_servers(struct link *l,
-                      struct bytes nodes); /* of what CLUSTER NODES tells */
+/* Adds the addresses in a CLUSTER NODES reply to the known servers. */
+void link_add_servers(struct link *l, struct bytes nodes);
+/* Closes the connection, if open. The link keeps its known servers. */
 void link_close(struct link *l);
-/* To the server it was connected with, or else the next one that lets it in.  False: none. */
+/* Reconnects to the most recent server or, failing that, to each other known server in
+ * order. Returns false if no server accepts the connection. */
 MUST_USE bool link_reconnect(struct link *l);
-MUST_USE bool link_to(struct link *l, uint32_t at);            /* that one alone */
-MUST_USE bool link_move(struct link *l, struct bytes address); /* "host:port" */
+/* Connects to servers[at] only. Returns false on failure. */
+MUST_USE bool link_to(struct link *l, uint32_t at);
+/* Connects to `address` ("host:port") and adds it to the known servers. Returns false on
+ * failure. */
+MUST_USE bool link_move(struct link *l, struct bytes address);
+/* Switches to `database`, by reconnecting if necessary. Returns false on failure. */
 MUST_USE bool link_select(struct link *l, unsigned database);
-/* NULL: the connection is lost and closed.  An error reply is a reply. */
+/* Sends a command and returns the reply, which may be an error reply. If the connection
+ * fails, closes it and returns NULL. */
 const struct value *link_call(struct link *l, int n, const char *const *args);
-/* Likewise, but an error reply gives NULL, too, with the connection open. */
+/* Works like link_call(), but also returns NULL for an error reply. In that case the
+ * connection stays open and `error` has the server's text. */
 const struct value *link_ask(struct link *l, int n, const char *const *args);
-/* The keyspaces with their policies, and the shards with what their leaders say they hold, as
- * KEYSPACE INFO and SHARD LIST tell; bytes, checksums and positions are 0. */
+/* Fills *out with the cluster's keyspaces, policies, shards and key counts, from KEYSPACE
+ * INFO and SHARD LIST. Byte counts, checksums and log positions are left 0. Returns false
+ * on failure. */
 MUST_USE bool link_layout(struct link *l, struct mem *mem, struct manifest *out);
 
-/* Of the replicas of a shard that SHARD LIST tells of, one by whose word it has so many keys: its leader,
- * or each site, of which the one with most counts. */
+/* Returns whether a SHARD LIST row is a source for the shard's key count: a leader, a
+ * MODE multi replica or a MODE paxos acceptor. If a shard has several such rows, callers
+ * use the highest count. */
 bool row_is_authoritative(const struct value *row);
 
-/* Nothing was applied, or perhaps it was; in any case the same may be asked again. */
+/* Returns whether `reply` is a temporary error, such as NOLEADER. This includes
+ * UNCERTAIN, where the command may have been applied, so retry only idempotent
+ * commands. */
 bool is_transient_error(const struct value *reply);
-bool is_code(const struct value *reply,
-             const char *code); /* an error that begins with it */
+/* Returns whether `reply` is an error that starts with `code` and a space. */
+bool is_code(const struct value *reply, const char *code);
+/* Sleeps for `ms` milliseconds, or until a signal arrives. */
 void sleep_ms(unsigned ms);
-uint64_t clock_ms(void); /* of this machine, monotonic */
+/* Returns this machine's monotonic time in milliseconds. */
+uint64_t clock_ms(void);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Draws the progress line of backup and restore. */
 #include "cli/progress.h"
 
 #include <stdio.h>
@@ -28,7 +29,8 @@ double progress_seconds(const struct progress *p)
     return (double)(clock_ms() - p->begun_ms) / 1000;
 }
 
-/* By bytes where their sum is known, else by keys; 0: nobody knows. */
+/* Returns the completed fraction, by bytes if the byte total is known and otherwise by
+ * keys. Returns 0 if neither total is known. */
 static double done_part(const struct progress *p)
 {
     if (p->of_bytes > 0) return (double)p->bytes / (double)p->of_bytes;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* `sennit recover`: parses the options and calls recover_run() in host/recover.c, which
+ * does the work. */
 #include <stdio.h>
 #include <string.h>
 

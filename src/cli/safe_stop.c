@@ -10,8 +10,8 @@
 #include "cli/status/cluster_snapshot.h"
 
 enum {
-    DIRECT_TIMEOUT_MS = 2000, /* for a connection to one particular server */
-    SITE_IN_FLIGHT = 1000,    /* writes; see check_site_lag() */
+    DIRECT_TIMEOUT_MS = 2000, /* Timeout for querying one specific server. */
+    SITE_IN_FLIGHT = 1000,    /* Allowance in writes; see check_site_lag(). */
 };
 
 /* The arguments for "%.*s" of a text field of a row. */
@@ -20,12 +20,14 @@ enum {
 
 struct replica_baseline {
     int64_t shard, server;
-    int64_t index; /* the end of the leader's log; of a site, the end of its own log */
+    /* The last index of the leader's log or, in MODE multi, of this replica's own log. */
+    int64_t index;
 };
 
-struct shard_rows { /* consecutive rows of SHARD LIST */
+/* The consecutive SHARD LIST rows that belong to one shard. */
+struct shard_rows {
     const struct value *first, *end;
-    const struct value *leader; /* NULL: the shard has none */
+    const struct value *leader; /* The leader's row, or NULL if there is no leader. */
     uint32_t n;
 };
 
@@ -240,12 +242,14 @@ static bool has_baseline(const struct safe_stop *s, const struct value *shards)
     return true;
 }
 
-/* Checks that the other sites of a MODE multi shard have what this site had at the baseline.
+/* Checks that the other replicas of a MODE multi shard have received the writes that this
+ * replica (site) had at the baseline.
  *
- * Sites share no log index, so this uses the age and the number of the unsent writes.  The
- * age alone is not enough: a server underestimates it while a long backlog drains.  So the
- * backlog must also be no longer than the growth of the log since the baseline.  One log
- * entry can hold many writes, so a busy site is allowed SITE_IN_FLIGHT more. */
+ * MODE multi replicas share no log index, so this uses the age and the number of the
+ * unsent writes. The age alone is not enough: a server underestimates the age while a
+ * long backlog drains. So the backlog must also be no longer than the growth of the log
+ * since the baseline. One log entry can hold many writes, so a busy replica is allowed
+ * SITE_IN_FLIGHT more. */
 static void check_site_lag(struct safe_stop *s, const struct value *row, int64_t baseline,
                            uint64_t elapsed_ms)
 {

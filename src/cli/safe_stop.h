@@ -28,7 +28,7 @@ enum { MESSAGES_MAX = 8, MESSAGE_TEXT_MAX = 1024 };
 
 struct messages {
     char text[MESSAGES_MAX][MESSAGE_TEXT_MAX];
-    uint32_t n, omitted; /* stored in `text`; counted only */
+    uint32_t n, omitted; /* Numbers of stored and of dropped messages. */
 };
 
 /* Adds a message to the list, or counts it as omitted if the list is full. */
@@ -37,17 +37,18 @@ PRINTF_LIKE(2, 3) void messages_add(struct messages *m, const char *format, ...)
 enum safe_stop_result {
     SAFE_STOP_SAFE = 1,
     SAFE_STOP_UNSAFE,
-    SAFE_STOP_PENDING,  /* a round is in progress */
-    SAFE_STOP_NO_REPLY, /* link->error has the reason */
+    SAFE_STOP_PENDING,  /* A catch-up round is in progress. */
+    SAFE_STOP_NO_REPLY, /* The query failed; link->error has the reason. */
 };
 
 struct safe_stop {
-    uint64_t round_ms;         /* the length of a round; set by the caller */
-    struct messages obstacles; /* UNSAFE: why a stop is not safe yet */
-    struct messages warnings;  /* SAFE: what a stop costs, and what was not checked */
-    struct replica_baseline *baseline; /* one for each row of SHARD LIST */
-    uint32_t n_baseline;               /* 0: no round is in progress */
-    uint64_t baseline_ms;              /* when the round started */
+    uint64_t round_ms;         /* Duration of a catch-up round, set by the caller. */
+    struct messages obstacles; /* Reasons why a stop is not safe yet. */
+    /* For a safe stop: its side effects, and any checks that were skipped. */
+    struct messages warnings;
+    struct replica_baseline *baseline; /* One catch-up target per SHARD LIST row. */
+    uint32_t n_baseline;  /* Number of targets, or 0 if no round is in progress. */
+    uint64_t baseline_ms; /* When the current round started. */
 };
 
 /* Queries the cluster once through an open link.  Call it again unless the result is SAFE. */

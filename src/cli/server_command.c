@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* `sennit server`: loads the configuration and runs a server with host_run(). */
 #include <stdio.h>
 
 #include "cli/cli.h"
@@ -26,7 +27,7 @@ static void print_help(void)
 
 int command_server(int n, const char *const *args)
 {
-    /* Too large for comfort on the stack of a small thread, but this is the main one. */
+    /* This struct is large, but the main thread's stack has enough space. */
     struct config config;
     struct config_error why;
 

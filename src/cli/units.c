@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Formats sizes, durations, counts and rates for display. */
 #include "cli/units.h"
 
 #include <stdio.h>

@@ -1,12 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* units - numbers as people read them.  Each fills `text` and returns it. */
+/* Formats numbers with units for display. Each function writes to `text` and returns
+ * `text`. */
 #pragma once
 
 #include <stdint.h>
 
 enum { UNIT_TEXT_MAX = 24 };
 
-const char *size_text(uint64_t bytes, char text[UNIT_TEXT_MAX]); /* "1.5 MB" */
-const char *time_text(uint64_t ms, char text[UNIT_TEXT_MAX]);    /* "250 ms", "3 h" */
-const char *count_text(uint64_t n, char text[UNIT_TEXT_MAX]);    /* "12.3 k" */
-const char *rate_text(double per_s, char text[UNIT_TEXT_MAX]);   /* "1.2 k/s" */
+/* Formats a size in powers of 1024, such as "1.5 MB". */
+const char *size_text(uint64_t bytes, char text[UNIT_TEXT_MAX]);
+/* Formats a duration, such as "250 ms" or "3 h". */
+const char *time_text(uint64_t ms, char text[UNIT_TEXT_MAX]);
+/* Formats a count in powers of 1000, such as "12.3 k". */
+const char *count_text(uint64_t n, char text[UNIT_TEXT_MAX]);
+/* Formats a rate per second, such as "1.2 k/s". */
+const char *rate_text(double per_s, char text[UNIT_TEXT_MAX]);

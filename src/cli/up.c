@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sennit up: a cluster on one machine, each server a process of its own.
+/* `sennit up`: runs a local cluster, with each server in a child process.
  *
- *   start  ─► ready: every server knows every other  ─► keyspaces
- *          ─► whole: every shard has its voters      ─► the screen  ─► wait
- *   Ctrl-C ─► SIGTERM to all, STOP_MS for them to end, SIGKILL
+ *   1. Start the servers, and wait until each is connected to all the others.
+ *   2. Create the example keyspaces.
+ *   3. Wait until every shard has its voters.
+ *   4. Print the summary and wait for a signal.
+ *   5. On Ctrl-C, send SIGTERM to all servers, and SIGKILL after UP_STOP_MS.
  *
- * The servers are in process groups of their own, so that Ctrl-C reaches only this process;
- * should it be killed, the kernel stops them (PR_SET_PDEATHSIG). */
+ * Each server has its own process group, so that Ctrl-C reaches only this process. If
+ * this process is killed, the kernel sends SIGTERM to the servers (PR_SET_PDEATHSIG). */
 #include <arpa/inet.h>
 #include <dirent.h>
 #include <errno.h>
@@ -37,7 +39,8 @@ enum {
     UP_LOST_MS = 1000,
     UP_ASK_MS = 2000,
     UP_PATH_MAX = 3000,
-    PROGRAM_WORD = 4 * PATH_MAX + 4, /* with every byte quoted */
+    /* Buffer size for a shell-quoted path, at 4 bytes per character. */
+    PROGRAM_WORD = 4 * PATH_MAX + 4,
     LOG_TAIL_BYTES = 1500,
 };
 
@@ -58,12 +61,15 @@ static const char help[] =
     "  redis-cli -p 6379 SET greeting hello\n";
 
 struct up_server {
-    pid_t pid;  /* 0: not running */
-    int status; /* of its end */
+    pid_t pid;  /* Process id, or 0 if not running. */
+    int status; /* Exit status from waitpid(). */
     uint16_t port;
     bool had_data;
-    bool joins; /* without data, while others have some: no member until it is ready */
-    uint64_t lost_ns; /* seems to be a member that lost its data, since then; 0: no */
+    /* The server started without data while others had data, so it is not counted as a
+     * member until it is ready. */
+    bool joins;
+    /* When the server first appeared to be a member that lost its data, or 0. */
+    uint64_t lost_ns;
     char name[8];
 };
 
@@ -72,12 +78,14 @@ struct up {
     uint16_t port;
     char dir[UP_PATH_MAX];
     char program[PATH_MAX];
-    sigset_t signals, before; /* those waited for; those blocked when we came */
+    /* The signals that this process waits for, and the original signal mask, which is
+     * restored in the children. */
+    sigset_t signals, before;
     struct up_server servers[UP_NODES_MAX];
 };
 
-/* Made in every new cluster, one of each strategy; one that this version does not have is
- * refused by the server and left out. */
+/* The example keyspaces, which cover every replication mode. If a server refuses to
+ * create a keyspace, the summary omits that keyspace. */
 static const struct {
     const char *name, *key, *what;
     const char *policy[6];
@@ -135,7 +143,8 @@ _Noreturn static void become_server(const struct up *up, const struct up_server 
 
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, SIGTERM);
-    if (getppid() != parent) _exit(1); /* gone before it could be watched */
+    /* The parent may have died before PR_SET_PDEATHSIG took effect. */
+    if (getppid() != parent) _exit(1);
     const int fd = open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (fd < 0 || dup2(fd, STDOUT_FILENO) < 0 || dup2(fd, STDERR_FILENO) < 0) _exit(1);
     sigprocmask(SIG_SETMASK, &up->before, NULL);
@@ -172,7 +181,8 @@ static void print_log_tail(const struct up *up, const struct up_server *s)
     fprintf(stderr, "last lines of %s:\n%s", path, line != NULL ? line + 1 : text);
 }
 
-/* Collects processes that have ended; how many did unasked.  `told`: say so. */
+/* Reaps the servers that have exited, and returns their number. If `told` is set, reports
+ * each exit, with the end of the server's log after a failure. */
 static uint32_t collect(struct up *up, bool told)
 {
     uint32_t ended = 0;
@@ -218,7 +228,8 @@ static uint32_t members(const struct up *up)
     return n;
 }
 
-/* The server to ask about the cluster. */
+/* Returns the first running member (or the first server if there is none), to which
+ * queries about the cluster are sent. */
 static const struct up_server *first_member(const struct up *up)
 {
     for (uint32_t i = 0; i < up->n; i++)
@@ -232,7 +243,7 @@ static void signal_all(const struct up *up, int number)
         if (up->servers[i].pid != 0) kill(up->servers[i].pid, number);
 }
 
-/* The signal that came within so long; 0: none. */
+/* Waits up to `ms` for a signal. Returns the signal number, or 0 on timeout. */
 static int wait_signal(const struct up *up, uint64_t ms)
 {
     const struct timespec limit = {(time_t)(ms / 1000), (long)(ms % 1000) * 1000000};
@@ -258,8 +269,9 @@ static int stop_all(struct up *up)
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_STOP_MS * MS_NS;
     bool clean = true;
 
+    /* Earlier exits were already reported, and do not affect the exit code. */
     for (uint32_t i = 0; i < up->n; i++)
-        if (up->servers[i].pid == 0) up->servers[i].status = 0; /* told when it ended */
+        if (up->servers[i].pid == 0) up->servers[i].status = 0;
     signal_all(up, SIGTERM);
     while (running(up) > 0 && clock_monotonic_ns() < give_up_ns) {
         wait_signal(up, UP_POLL_MS);
@@ -281,7 +293,8 @@ static int stop_all(struct up *up)
 
 /* ---- the directory ---- */
 
-/* Of a member: a server that has not joined yet has a directory without a log. */
+/* Returns whether the server's directory has a write-ahead log file. A server that has
+ * not yet joined a cluster has a directory, but no log. */
 static bool has_data(const struct up *up, const struct up_server *s)
 {
     char path[PATH_MAX];
@@ -296,7 +309,8 @@ static bool has_data(const struct up *up, const struct up_server *s)
     return found;
 }
 
-/* "s1", "s1.log" */
+/* Returns whether a directory entry is a hidden file or was created by `sennit up`, such
+ * as "s1" or "s1.log". */
 static bool is_ours(const char *name)
 {
     const size_t digits = name[0] == 's' ? strspn(name + 1, "0123456789") : 0;
@@ -305,9 +319,9 @@ static bool is_ours(const char *name)
                                              strcmp(name + 1 + digits, ".log") == 0));
 }
 
-/* Git does not offer the logs to be committed when sennit is tried out inside a
- * repository; the servers hide their data themselves.  A directory with other files in it
- * is somebody else's to ignore. */
+/* Writes a .gitignore, so that the logs are not committed by accident when sennit is
+ * tried inside a Git repository. Each server already does this for its own data
+ * directory. A directory that contains unrelated files is left alone. */
 static void hide_from_git(const struct up *up)
 {
     char path[PATH_MAX];
@@ -324,7 +338,8 @@ static void hide_from_git(const struct up *up)
     fclose(f);
 }
 
-/* Told here, since the servers would name flags that `up` does not have. */
+/* Returns whether a loopback port is free. The check is made here because a server's own
+ * error would mention flags that `sennit up` does not have. */
 static bool port_is_free(uint16_t port)
 {
     const struct sockaddr_in at = {.sin_family = AF_INET,
@@ -332,7 +347,7 @@ static bool port_is_free(uint16_t port)
                                    .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     const int one = 1, fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
 
-    if (fd < 0) return true; /* the servers will say why */
+    if (fd < 0) return true; /* The servers will report this failure. */
     setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
     const bool taken = bind(fd, (const struct sockaddr *)&at, sizeof at) != 0 &&
                        errno == EADDRINUSE;
@@ -354,22 +369,23 @@ static bool ports_are_free(const struct up *up)
     return true;
 }
 
-/* ---- talking to them ---- */
+/* ---- querying the servers ---- */
 
 static bool open_server(const struct up_server *s, struct client *c)
 {
     struct endpoint to = {"127.0.0.1", s->port};
 
     if (client_open(c, &to, UP_ASK_MS, NULL)) {
-        c->strict_timeout =
-            true; /* it is asked again, and Ctrl-C must get through meanwhile */
+        /* The callers retry, and a long wait would delay the handling of Ctrl-C. */
+        c->strict_timeout = true;
         return true;
     }
     client_close(c);
     return false;
 }
 
-/* A server is ready when it sees all members that run, each of them connected. */
+/* Returns whether server `s` is ready, which means that it is connected to all running
+ * members. */
 static bool is_ready(const struct up *up, const struct up_server *s)
 {
     static const char *const nodes[] = {"CLUSTER", "NODES"};
@@ -385,7 +401,7 @@ static bool is_ready(const struct up *up, const struct up_server *s)
     return seen >= members(up);
 }
 
-/* Whether the others have a member of this name. */
+/* Returns whether the cluster already has a member with the name of server `s`. */
 static bool is_known(const struct up *up, const struct up_server *s)
 {
     static const char *const list[] = {"SERVER", "LIST"};
@@ -402,8 +418,9 @@ static bool is_known(const struct up *up, const struct up_server *s)
     return found;
 }
 
-/* The cluster counts on what a member held, so its server waits for the operator's word.  One that is
- * just joining is known and without data for a moment, too. */
+/* Returns whether `s` is a member whose data directory has been lost. Such a server waits
+ * for `sennit cluster replace`, because the cluster relies on its data. A joining server
+ * is also briefly a member without data, so the condition must hold for UP_LOST_MS. */
 static bool has_lost_data(const struct up *up, struct up_server *s)
 {
     const uint64_t now_ns = clock_monotonic_ns();
@@ -415,8 +432,8 @@ static bool has_lost_data(const struct up *up, struct up_server *s)
     return s->lost_ns != 0 && now_ns >= s->lost_ns + UP_LOST_MS * MS_NS;
 }
 
-/* Some have ended.  A majority that came back with its data is a cluster all the same; what
- * has never been one is no use in part. */
+/* Returns whether startup can continue after some servers have exited. This requires a
+ * running majority of servers with existing data. A new cluster must start completely. */
 static bool can_continue(const struct up *up)
 {
     uint32_t back = 0;
@@ -426,8 +443,9 @@ static bool can_continue(const struct up *up)
     return back > up->n / 2;
 }
 
-/* 0: ready, but for those that have ended or lost their data.  1: too many have, or it took too
- * long.  2: stopped by the user. */
+/* Waits until every server is ready, has exited or has lost its data. Returns 0 on
+ * success, 1 on timeout or if too many servers exited, and 2 if the user interrupted the
+ * wait. */
 static int wait_ready(struct up *up)
 {
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * MS_NS;
@@ -451,7 +469,8 @@ static int wait_ready(struct up *up)
     return 0;
 }
 
-/* Until the first answers, which does not take the others; then they can join it. */
+/* Waits until the founding server accepts connections, so that the other servers can
+ * join. The return values are those of wait_ready(). */
 static int wait_open(struct up *up, const struct up_server *s)
 {
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * MS_NS;
@@ -480,8 +499,9 @@ static bool has_keyspace(const struct up *up, const char *name)
     return found;
 }
 
-/* True if it is there afterwards.  A cluster that has just begun may be without a leader for
- * a moment: then it is asked again. */
+/* Creates an example keyspace if it is missing, and returns whether the keyspace exists
+ * afterwards. Retries temporary errors, because a new cluster may briefly have no
+ * leader. */
 static bool make_keyspace(const struct up *up, size_t which)
 {
     const char *args[16] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
@@ -511,13 +531,15 @@ static bool make_keyspace(const struct up *up, size_t which)
 
 /* ---- shards ---- */
 
-/* Of two servers one votes: a vote of two would need both. */
+/* Returns the number of voters to expect with this many servers. Two servers have one
+ * voter, because a majority of two voters would need both. */
 static uint32_t voters_of(uint32_t servers)
 {
     return servers >= 3 ? 3 : 1;
 }
 
-/* Fewer than there are servers if its policy says so; all of them if that is not known. */
+/* Returns the keyspace's REPLICAS option, limited to the number of servers. Returns the
+ * number of servers if the query fails. */
 static uint32_t replicas_wanted(const struct up *up, struct bytes keyspace)
 {
     char name[CONFIG_NAME_MAX + 1];
@@ -544,7 +566,8 @@ static bool is_voter(const struct value *replica)
            bytes_equal(value_text(value_of(replica, "role")), BYTES_OF("follower"));
 }
 
-/* The rows of a shard follow each other, one a replica. */
+/* Returns whether every shard in a SHARD LIST reply has its expected number of voters.
+ * The reply has one row per replica, and the rows of a shard are consecutive. */
 static bool shards_have_voters(const struct up *up, const struct value *rows)
 {
     uint32_t i = 0;
@@ -578,17 +601,20 @@ static bool is_replicated(const struct up *up)
     return whole;
 }
 
-/* As wait_ready, but a cluster that is not whole in time is there all the same: then *whole
- * is false, which has been told.  It is looked at twice, because a replica calls itself a
- * follower from when it hears of it, and for two round trips more the shard still needs
- * those who voted before. */
+/* Waits until every shard has its voters, and sets *whole if so. The return values are
+ * those of wait_ready(), except that a timeout only prints a warning and returns 0.
+ *
+ * Two consecutive checks must pass. A new replica reports the follower role as soon as it
+ * receives the membership change, but the shard needs its previous voters for two more
+ * round trips. */
 static int wait_replicated(struct up *up, bool *whole)
 {
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * MS_NS;
     uint32_t looks = 0;
 
     while (looks < 2) {
-        if (members(up) < up->n) return 0; /* nor will it be */
+        /* With a server missing, the shards cannot get all their voters. */
+        if (members(up) < up->n) return 0;
         looks = is_replicated(up) ? looks + 1 : 0;
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
         if (collect(up, true) > 0 && !can_continue(up)) return 1;
@@ -602,7 +628,7 @@ static int wait_replicated(struct up *up, bool *whole)
     return 0;
 }
 
-/* ---- the screen ---- */
+/* ---- the summary screen ---- */
 
 static void print_servers(const struct up *up, bool coloured)
 {
@@ -636,7 +662,7 @@ static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPA
 
     for (size_t i = 0; i < EXAMPLE_KEYSPACES; i++) {
         if (!there[i]) continue;
-        /* Another server for each: any of them takes any command. */
+        /* Vary the port in the examples, to show that any server accepts any command. */
         const struct up_server *s = &up->servers[i % up->n];
         if (!is_member(s)) s = first_member(up);
         grid_put(&g, bytes_of_str(example_keyspaces[i].name), TONE_PLAIN);
@@ -648,8 +674,9 @@ static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPA
     grid_free(&g);
 }
 
-/* How this program is called from wherever the command is pasted to: by its name where the shell finds
- * it so, else by its path, in quotes if it needs them. */
+/* Returns the name of this executable for use in printed commands. This is "sennit" if
+ * PATH resolves that name to this executable. Otherwise it is the full path, shell-quoted
+ * if necessary. */
 static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
 {
     static const char plain[] =
@@ -666,7 +693,7 @@ static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
             if (path[0] == '/' && realpath(name, real) != NULL &&
                 strcmp(real, up->program) == 0)
                 return "sennit";
-            break; /* another one comes first */
+            break; /* PATH finds a different sennit first. */
         }
         path += n + (path[n] == ':');
     }
@@ -728,7 +755,7 @@ static void print_screen(const struct up *up, const bool there[EXAMPLE_KEYSPACES
     fflush(stdout);
 }
 
-/* ---- the whole ---- */
+/* ---- startup and main loop ---- */
 
 static bool prepare(struct up *up)
 {
@@ -751,7 +778,8 @@ static bool prepare(struct up *up)
         s->had_data = has_data(up, s);
         if (s->had_data && i >= up->n) up->n = i + 1;
     }
-    /* Fewer than there were might be without a majority. */
+    /* Start every server that has data, even beyond --nodes. A subset might not be a
+     * majority. */
     if (up->n > asked)
         printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
     hide_from_git(up);
@@ -768,7 +796,8 @@ static void catch_signals(struct up *up)
     sigprocmask(SIG_BLOCK, &up->signals, &up->before);
 }
 
-/* The first with data from there on; up->n: there is none. */
+/* Returns the index of the first server at or after `from` that had data, or up->n if
+ * there is none. */
 static uint32_t with_data(const struct up *up, uint32_t from)
 {
     while (from < up->n && !up->servers[from].had_data)
@@ -776,11 +805,13 @@ static uint32_t with_data(const struct up *up, uint32_t from)
     return from;
 }
 
-/* Servers with data come back by themselves, and serve nobody before a majority is back:
- * so all of them start at once.  A server without data joins one that has some; if none
- * has, the first one founds the cluster, and there is nobody to join until it has.  A
- * directory that was begun may hold nothing of a member, so that the first with data is
- * told of another, too. */
+/* Starts all servers and waits for them. The return values are those of wait_ready().
+ *
+ * Servers with data serve no client until a majority is running, so they all start
+ * without waiting for each other. A server without data joins a server that has data. If
+ * no server has data, the first server founds the cluster, and the others start once its
+ * port is open. The first server with data also gets --join, because an interrupted first
+ * start may have left a log without any membership. */
 static int start_all(struct up *up)
 {
     const uint32_t first = with_data(up, 0);

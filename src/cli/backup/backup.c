@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sennit backup: asks each shard's leader for its copy (BACKUP BEGIN, NEXT), checks what comes,
- * and writes it down.  Copies of shards that share transactions stand before the first is read, so a
- * leader that is lost costs them all; else it costs its shard's, which is begun anew at the next one. */
+/* `sennit backup`: downloads each shard from its leader (BACKUP BEGIN, BACKUP NEXT),
+ * validates the stream and writes it to the backup directory.
+ *
+ * Shards that can share a transaction are backed up as one set. Their snapshots are all
+ * fixed before the first is read (see holds.h), so losing any of their leaders restarts
+ * the whole set. MODE multi and MODE paxos shards are backed up one at a time, and a
+ * failure restarts only that shard. */
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -15,9 +19,9 @@
 #include "host/os/memory.h"
 
 enum {
-    TRY_FOR_MS = 20000, /* without a byte of a shard, before it is given up */
+    TRY_FOR_MS = 20000, /* Give up after this long without receiving any data. */
     PAUSE_MS = 300,
-    AHEAD = 2, /* pieces asked for at a time */
+    AHEAD = 2, /* Number of BACKUP NEXT requests in flight. */
 };
 
 static const char help[] =
@@ -40,7 +44,7 @@ static const char help[] =
 struct options {
     struct target target;
     const char *dir;
-    struct words keyspaces; /* none: all */
+    struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
     bool verify, json;
 };
 
@@ -48,15 +52,17 @@ struct run {
     const struct options *opts;
     struct mem mem;
     struct link link;
-    struct link *from;   /* whom the shard at hand is asked of */
-    struct holds *holds; /* of which it is; NULL: it is taken alone */
+    struct link *from; /* Connection from which the current shard is downloaded. */
+    /* The fixed snapshots of the current set, or NULL for a shard that is backed up
+     * alone. */
+    struct holds *holds;
     struct backup_dir dir;
-    struct manifest now;      /* what the cluster holds */
-    struct manifest manifest; /* what is written */
+    struct manifest now;      /* The cluster's layout at the start. */
+    struct manifest manifest; /* The manifest of this backup. */
     struct progress progress;
 };
 
-/* ---- the end ---- */
+/* ---- printing the result ---- */
 
 static void print_json(const struct run *r)
 {
@@ -155,12 +161,12 @@ static int verify(struct run *r)
                    r->opts->dir);
 }
 
-/* ---- one shard ---- */
+/* ---- downloading one shard ---- */
 
 enum step {
     STEP_DONE = 1,
-    STEP_AGAIN, /* the server was lost, or can't now: link.error says why */
-    STEP_FAILED /* told */
+    STEP_AGAIN, /* A temporary failure; the link's `error` has the reason. */
+    STEP_FAILED /* A permanent failure, which was already printed. */
 };
 
 static enum step failed(struct run *r, const char *text)
@@ -205,7 +211,8 @@ static bool cluster_of(struct bytes hex, uint64_t *out)
     return true;
 }
 
-/* The answer to BEGIN, about the copy that follows. */
+/* Parses the reply to BACKUP BEGIN, which gives the snapshot's log position, time and
+ * cluster id. Fails if the cluster id differs from that of earlier shards. */
 static enum step head_read(struct run *r, const struct value *map,
                            struct manifest_shard *s)
 {
@@ -229,7 +236,7 @@ static enum step head_read(struct run *r, const struct value *map,
     return STEP_DONE;
 }
 
-/* At its leader, whose address another server may have to tell. */
+/* Sends BACKUP BEGIN for shard `s`, following MOVED redirects to the shard's leader. */
 static enum step begin(struct run *r, struct manifest_shard *s)
 {
     enum { HOPS_MAX = 4 };
@@ -257,14 +264,16 @@ static enum step begin(struct run *r, struct manifest_shard *s)
     return STEP_AGAIN;
 }
 
-struct download { /* of one shard */
+/* The state of one shard's download. */
+struct download {
     struct manifest_shard *shard;
     int fd;
     struct backup_reader reader;
-    struct buf in; /* what is not a whole record yet */
+    struct buf in; /* Received bytes that do not form a complete record yet. */
 };
 
-/* Whether the bytes are a part of such a stream, so that no server's fault lands in a file. */
+/* Returns whether `piece` validly continues the shard's backup stream. Checking before
+ * writing keeps corrupt data from a faulty server out of the backup. */
 static bool check_piece(struct run *r, struct download *t, struct bytes piece)
 {
     size_t at = 0, used;
@@ -319,7 +328,8 @@ static enum step take_pieces(struct run *r, struct download *t)
         if (!ask_next(r)) return STEP_AGAIN;
         if (r->holds != NULL) holds_keep_alive(r->holds, r->from);
     }
-    for (int i = 1; i < AHEAD; i++) /* asked for behind the end: refused */
+    /* Discard the error replies to the requests that were pipelined past the end. */
+    for (int i = 1; i < AHEAD; i++)
         if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
     if (!t->reader.ended)
         return failed(r,
@@ -345,11 +355,12 @@ static enum step take_once(struct run *r, struct manifest_shard *shard)
     if (!shard_file_finish(&r->dir, t.fd) && step == STEP_DONE)
         step = failed(r, r->dir.error);
     buf_free(&t.in);
-    if (step == STEP_AGAIN) link_close(r->from); /* replies may be under way still */
+    /* Close the connection before a retry, because pipelined replies may still arrive. */
+    if (step == STEP_AGAIN) link_close(r->from);
     return step;
 }
 
-/* ---- several, as far as transactions go ---- */
+/* ---- sets of shards that share transactions ---- */
 
 struct set {
     struct manifest_shard **shards;
@@ -396,7 +407,8 @@ static enum step take_set(struct run *r, const struct set *set)
     return step;
 }
 
-/* Until it is there, or for TRY_FOR_MS nothing has come of it. */
+/* Backs up a set of shards, retrying after temporary failures. Returns false after a
+ * permanent failure, or after TRY_FOR_MS without any data. */
 static bool take_with_retries(struct run *r, const struct set *set)
 {
     const struct progress before = r->progress;
@@ -420,7 +432,8 @@ static bool take_with_retries(struct run *r, const struct set *set)
         r->progress.bytes = before.bytes;
         if (clock_ms() - began_ms >= TRY_FOR_MS) break;
         sleep_ms(PAUSE_MS);
-        /* The server may be there and lead nothing; another knows more then. */
+        /* Retry through the next server, which may have newer information about the
+         * leader. */
         if (r->link.open) r->link.at = (r->link.at + 1) % r->link.n_servers;
         link_close(&r->link);
     }
@@ -430,14 +443,15 @@ static bool take_with_retries(struct run *r, const struct set *set)
     return false;
 }
 
-/* ---- all of them ---- */
+/* ---- the whole backup ---- */
 
 static bool is_wanted(const struct options *w, const char *name)
 {
     return w->keyspaces.n == 0 || words_have(&w->keyspaces, name);
 }
 
-/* The keyspaces and shards that are wanted, of those there are. */
+/* Copies the requested keyspaces and their shards from the cluster's layout to the
+ * manifest. Returns false if a requested keyspace does not exist. */
 static bool choose(struct run *r)
 {
     const struct manifest *now = &r->now;
@@ -476,8 +490,9 @@ static bool same_layout(const struct manifest *a, const struct manifest *b)
     return true;
 }
 
-/* Keys may have moved with a keyspace that came or went, past a copy of where they had been
- * or will be. */
+/* Returns whether the keyspaces and shards are unchanged since the backup started.
+ * Creating or dropping a keyspace changes which shard a key belongs to, so the backup
+ * could have missed keys. */
 static bool still_the_same(struct run *r)
 {
     struct manifest after;
@@ -495,7 +510,8 @@ static bool still_the_same(struct run *r)
     return same;
 }
 
-/* No transaction is over shards of these modes, so each of them is taken alone. */
+/* Returns whether a shard is backed up on its own. This applies to MODE multi and MODE
+ * paxos, which have no cross-shard transactions. */
 static bool is_apart(const struct run *r, const struct manifest_shard *s)
 {
     static const char multi[] = "MODE multi", paxos[] = "MODE paxos";
@@ -552,7 +568,7 @@ static int take(struct run *r)
     return problem("no backup was made; the partial files were removed");
 }
 
-/* ---- words ---- */
+/* ---- the command line ---- */
 
 static int read_options(struct options *w, int n, const char *const *args)
 {

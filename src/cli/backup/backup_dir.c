@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates, syncs and reads the files of a backup directory; backup_dir.h has the
+ * layout. */
 #include "cli/backup/backup_dir.h"
 
 #include <dirent.h>
@@ -174,7 +176,7 @@ bool shard_file_finish(struct backup_dir *d, int fd)
     return (close(fd) == 0 || fail(d, "close a file in", "", errno)) && synced;
 }
 
-/* That the directory itself is found after a crash. */
+/* Syncs the parent directory, so that the backup directory itself survives a crash. */
 static bool sync_parent(struct backup_dir *d)
 {
     const int fd = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -284,7 +286,8 @@ static bool fill(struct shard_reader *s)
     return true;
 }
 
-/* That the file is the one that the manifest tells of. */
+/* Returns false if a header or trailer record disagrees with the manifest, which means
+ * that the file belongs to another shard or backup. */
 static bool matches_manifest(struct shard_reader *s, const struct backup_record *r)
 {
     const struct manifest_shard *m = s->shard;

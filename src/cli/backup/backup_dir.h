@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* copy_files - the directory of a backup: written so that it looks whole only when it is,
- * and read so that what is not whole is told from what is no backup.
+/* Writes and reads the files of a backup directory.
  *
- *   DIR/shard-<n>.copy   the stream of one shard (data/backup_format.h), written first and synced
- *   DIR/manifest         cli/backup/manifest.h: written as manifest.partial, synced, then renamed
+ *   DIR/shard-<n>.copy   one shard's stream (data/backup_format.h); synced first
+ *   DIR/manifest         see manifest.h; written as manifest.partial, synced, renamed
  *
- * Errors   false, with a text for the operator in `error`
- */
+ * The manifest appears last, so an interrupted backup never looks complete. When reading,
+ * the errors distinguish an incomplete backup, a corrupt backup, and a directory that is
+ * not a backup.
+ *
+ * On failure, functions return false and put a message for the operator in `error`. */
 #pragma once
 
 #include "cli/backup/manifest.h"
@@ -18,49 +20,62 @@ struct backup_dir {
     struct mem *mem;
     const char *path;
     int fd;
-    bool made; /* by us, so that we may remove it again */
+    bool made; /* This process created the directory, and may remove it. */
     char error[COPY_ERROR_MAX];
 };
 
-/* A new directory, or one that is there and empty. */
+/* Creates the directory for a new backup. An existing directory is accepted only if
+ * empty. Returns false on failure. */
 MUST_USE bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path);
-/* One that is there, with its manifest. */
+/* Opens an existing backup and parses its manifest into *out. Returns false on
+ * failure. */
 MUST_USE bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
                               struct manifest *out);
+/* Closes the directory. */
 void backup_dir_close(struct backup_dir *d);
 
-/* The file of a shard, empty again if it was there; -1: see error. */
+/* Creates or truncates the file of `shard`. Returns the file descriptor, or -1 with the
+ * reason in d->error. */
 MUST_USE int shard_file_create(struct backup_dir *d, uint32_t shard);
+/* Appends `bytes` to the file. Returns false on failure. */
 MUST_USE bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes);
-MUST_USE bool shard_file_finish(struct backup_dir *d,
-                                int fd); /* synced; closed in any case */
-/* The backup is whole once this is true. */
+/* Syncs and closes the file. Returns false on failure, but always closes the file. */
+MUST_USE bool shard_file_finish(struct backup_dir *d, int fd);
+/* Writes the manifest durably. The backup is complete once this returns true. */
 MUST_USE bool backup_dir_finish(struct backup_dir *d, const struct manifest *m);
-/* Takes back what was written of one that will not be whole. */
+/* Deletes the files of a failed backup, and also the directory if this process created
+ * it. */
 void backup_dir_discard(struct backup_dir *d, const struct manifest *m);
 
 /* ---- reading a shard's file ---- */
 
-struct shard_file_position { /* a place between two records */
+/* A saved position between two records of a shard file. */
+struct shard_file_position {
     uint64_t offset;
     struct backup_reader reader;
 };
 
+/* Reads the records of one shard file and verifies their checksums. */
 struct shard_reader {
     struct backup_dir *dir;
     const struct manifest_shard *shard;
     int fd;
-    bool at_end; /* of the file */
+    bool at_end; /* read() has reached the end of the file. */
     struct buf in;
     size_t in_at;
     struct shard_file_position at;
 };
 
+/* Opens the file of `shard` and checks its size against the manifest. Returns false on
+ * failure. Call shard_reader_close() in either case. */
 MUST_USE bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
                                 const struct manifest_shard *shard);
+/* Closes the file and frees the buffer. */
 void shard_reader_close(struct shard_reader *s);
-/* The next record, checked: HEAD and END against the manifest, too.  *end: there was none. */
+/* Reads and verifies the next record, or sets *end if no record is left. The first and
+ * last records are also compared with the manifest. Returns false on failure. */
 MUST_USE bool shard_reader_next(struct shard_reader *s, struct backup_record *out,
                                 bool *end);
+/* Moves the reader to a position saved earlier from `s->at`. Returns false on failure. */
 MUST_USE bool shard_reader_seek(struct shard_reader *s,
                                 const struct shard_file_position *mark);

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Runs the BACKUP HOLD and BACKUP FIX rounds that holds.h describes. */
 #include "cli/backup/holds.h"
 
 #include <stdio.h>
 #include <string.h>
 
 enum {
-    CONNECT_MS = 3000, /* a server that is gone should hold up nobody */
-    STAY_MS = 10000,   /* servers end after a minute what nobody asks for */
+    CONNECT_MS = 3000, /* Short, so that a dead server delays the backup little. */
+    /* Keep-alive interval. Servers discard a snapshot that is unused for one minute. */
+    STAY_MS = 10000,
 };
 
 static void put_hold(struct buf *out, struct manifest_shard *const *shards, uint32_t n)
@@ -20,7 +22,8 @@ static void put_hold(struct buf *out, struct manifest_shard *const *shards, uint
     }
 }
 
-/* False: the server is not there, and others may lead what it led. */
+/* Sends a command, or closes the link and returns false if the server is unreachable. For
+ * BACKUP HOLD that is not fatal, because other servers may now lead the shards. */
 static bool send_to(struct holds *h, struct link *l, struct bytes command)
 {
     if (l->open && client_send(&l->client, command)) return true;
@@ -45,7 +48,8 @@ static void note(struct holds *h, const struct value *reply)
              (const char *)reply->text.at);
 }
 
-/* Which of the shards a server leads, and holds. */
+/* Records connection `link` as the leader of each shard listed in its reply to BACKUP
+ * HOLD. */
 static void take_names(struct holds *h, uint32_t link, const struct value *reply,
                        struct manifest_shard *const *shards)
 {
@@ -138,8 +142,10 @@ void holds_keep_alive(struct holds *h, const struct link *giving)
     if (clock_ms() - h->told_ms < STAY_MS) return;
     h->told_ms = clock_ms();
     for (uint32_t i = 0; i < h->n_links; i++)
+        /* Errors are ignored here, because the later BACKUP BEGIN detects a lost
+         * server. */
         if (&h->links[i] != giving && h->links[i].open)
-            (void)link_call(&h->links[i], 2, args); /* BEGIN will tell if it is gone */
+            (void)link_call(&h->links[i], 2, args);
 }
 
 struct link *holds_link(struct holds *h, uint32_t i)

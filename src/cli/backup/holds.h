@@ -1,38 +1,46 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* holds - copies of several shards, each of which has all of a transaction over them, or none has any of it.
+/* Fixes snapshots of several shards so that each cross-shard transaction is in all of the
+ * snapshots or in none.
  *
  *     struct holds h = {0};
  *     if (holds_take(&h, mem, link, shards, n) == HOLDS_TAKEN) ...
- *     link_call(holds_link(&h, i), BACKUP BEGIN of shards[i])       gives the copy that stands
+ *     link_call(holds_link(&h, i), BACKUP BEGIN of shards[i])    reads a fixed snapshot
  *     holds_free(&h);
  *
- * All servers are told to hold such transactions back (BACKUP HOLD), and when no shard has an open one,
- * to fix their copies (BACKUP FIX).  That takes two rounds, in which all else goes on.
- */
+ * This takes two rounds. BACKUP HOLD makes every server delay new cross-shard
+ * transactions and wait for the open transactions to finish. BACKUP FIX then fixes the
+ * snapshots. Other commands keep running during both rounds. */
 #pragma once
 
 #include "cli/link.h"
 
 struct holds {
     struct mem *mem;
-    struct link *links; /* to each server */
-    uint32_t *of;       /* each shard's link */
+    struct link *links; /* One connection per server. */
+    uint32_t *of;       /* For each shard, its leader's index in `links`. */
     uint32_t n_links, n;
-    uint64_t told_ms; /* the servers, that their copies are wanted */
+    uint64_t told_ms; /* When the servers last received a keep-alive. */
     char error[LINK_ERROR_MAX];
 };
 
 enum holds_result {
     HOLDS_TAKEN = 1,
-    HOLDS_NEEDLESS, /* servers of an older version are there, and so no such transactions */
-    HOLDS_FAILED,   /* error says why, and it may be tried again */
+    /* A server is too old for BACKUP HOLD, so the cluster cannot run cross-shard
+     * transactions. */
+    HOLDS_NEEDLESS,
+    HOLDS_FAILED, /* `error` has the reason; the caller may retry. */
 };
 
-/* `known` tells of the servers, and stays as it is. */
+/* Connects to every server that `known` lists, and fixes snapshots of the n shards.
+ * `known` is not modified. Call holds_free() whatever the result. */
 MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem,
                                       const struct link *known,
                                       struct manifest_shard *const *shards, uint32_t n);
-/* While one server gives its copies the others keep theirs, if they hear so now and then. */
+/* Keeps the snapshots on the other servers from expiring while the caller downloads from
+ * `giving`. Call this often; the function limits the rate of keep-alives. */
 void holds_keep_alive(struct holds *h, const struct link *giving);
+/* Returns the connection to the server that has the snapshot of shard number i in the
+ * set. */
 struct link *holds_link(struct holds *h, uint32_t i);
+/* Closes all connections, which releases the snapshots, and frees the memory. */
 void holds_free(struct holds *h);

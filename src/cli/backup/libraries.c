@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sends FUNCTION DUMP and FUNCTION RESTORE, and retries temporary errors. */
 #include "cli/backup/libraries.h"
 
 #include <stdio.h>
@@ -6,12 +7,13 @@
 #include "resp/reply.h"
 
 enum {
-    EMPTY_DUMP_BYTES = 2 + 8, /* version and checksum */
+    EMPTY_DUMP_BYTES = 2 + 8, /* An empty dump has only a version and a checksum. */
     TRY_FOR_MS = 20000,
     PAUSE_MS = 200,
 };
 
-/* NULL: the connection is lost.  The words may be any bytes. */
+/* Sends a command with binary-safe arguments. Returns the reply, or NULL if the
+ * connection is lost. */
 static const struct value *call(struct link *l, struct mem *mem,
                                 const struct bytes *words, uint32_t n)
 {
@@ -61,7 +63,8 @@ bool libraries_dump(struct link *l, struct buf *dump)
     return true;
 }
 
-/* A try whose outcome was not known may have brought them. */
+/* Each attempt first compares the cluster's libraries with the dump, because an earlier
+ * attempt with an unknown result may have succeeded. */
 bool libraries_restore(struct link *l, const struct buf *dump, bool replace)
 {
     const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"),

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraries - those of FUNCTION LOAD, out of a cluster and into one, as FUNCTION DUMP has them.
- *
- * Errors   false, with a text in the link's `error`
- */
+/* Backs up and restores the Lua function libraries (FUNCTION LOAD) of a cluster, in the
+ * format of FUNCTION DUMP. On failure, functions return false and set the link's
+ * `error`. */
 #pragma once
 
 #include "cli/link.h"
 
-/* Appends nothing if there are none, as in a cluster that knows no functions. */
+/* Appends the cluster's FUNCTION DUMP to `dump`. Appends nothing if there are no
+ * libraries, or if the server is too old to support functions. */
 MUST_USE bool libraries_dump(struct link *l, struct buf *dump);
-/* All or none.  A name that the cluster has already is an error, unless it is to be replaced, or all there is as in
- * the dump. */
+/* Restores all libraries in `dump` atomically. An existing library of the same name is an
+ * error, unless `replace` is set or the cluster's libraries already equal the dump. */
 MUST_USE bool libraries_restore(struct link *l, const struct buf *dump, bool replace);

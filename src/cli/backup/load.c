@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Loads the keys of a backup into a cluster: batches of small keys, streamed large
+ * values, and sibling values. load.h explains why every step can be retried. */
 #include "cli/backup/load.h"
 
 #include <stdio.h>
@@ -7,22 +9,26 @@
 #include "base/text.h"
 
 enum {
-    BATCH_KEYS = 10000, /* and syncs of the log that overlap */
+    BATCH_KEYS = 10000, /* Large, so that many writes share each log sync. */
     BATCH_BYTES = 4 << 20,
     PAUSE_MS = 200,
     NAMED_MAX = 5,
 };
 
-/* How a key is set: a string by SET, a collection by RESTORE, a large one by several. */
+/* The properties of a key that determine how it is restored: a string by SET, a
+ * collection by RESTORE, and a large collection by one RESTORE per part. */
 struct key_info {
     enum item_type type;
     int64_t deadline_ms;
     struct backup_key_part part;
 };
 
-struct item { /* a key of a batch; its parts lie in the batch's text */
+/* One key in a batch. The key and value are stored in the batch's `text` buffer. */
+struct item {
     size_t key_at, key_len, value_at, value_len;
     struct key_info info;
+    /* UNSET: to be written. IS_THERE: may exist, and must be compared. LOOKS_SAME: the
+     * length and TTL match, and the value is compared next. */
     enum { UNSET = 0, IS_THERE, LOOKS_SAME, IS_DONE } state;
 };
 
@@ -34,7 +40,7 @@ struct load_batch {
 
 enum try_result { TRY_DONE = 1, TRY_AGAIN, TRY_FAILED };
 
-/* ---- telling ---- */
+/* ---- reporting and counting ---- */
 
 const char *load_key_text(struct bytes key, char text[LOAD_KEY_TEXT])
 {
@@ -80,9 +86,10 @@ static void conflict(struct load *l, struct bytes key)
             l->named == NAMED_MAX ? " (further conflicts are only counted)" : "");
 }
 
-/* ---- when it does not work ---- */
+/* ---- errors and retries ---- */
 
-/* Waits a little and connects again if need be; false: nothing has gone on for too long. */
+/* Pauses before a retry, and reconnects if necessary. Prints an error and returns false
+ * if there was no progress for LOAD_TRY_MS. */
 static bool wait_before_retry(struct load *l)
 {
     do {
@@ -154,7 +161,8 @@ static bool restores_at(const struct load *l, const struct key_info *info)
     return info->part.before > 0 || (info->part.all > 0 && !l->overwrite);
 }
 
-/* Up to where the value comes, and from there on. */
+/* Appends the part of a SET or RESTORE command that precedes the value. put_set_end()
+ * appends the part after the value. */
 static void put_set_begin(const struct load *l, struct buf *out, struct bytes key,
                           const struct key_info *info)
 {
@@ -189,7 +197,8 @@ static void put_set_end(const struct load *l, struct buf *out,
     if (sets_new_only(l)) put_arg(out, BYTES_OF("NX"));
 }
 
-/* A key that is there is no error: it is compared. */
+/* Returns whether a reply to SET NX or RESTORE says that the key exists. The caller then
+ * compares the key with the backup. */
 static bool says_there(const struct value *reply)
 {
     return reply->kind == VALUE_NULL || is_code(reply, "BUSYKEY");
@@ -200,13 +209,14 @@ static bool is_integer(const struct value *v, int64_t n)
     return v->kind == VALUE_INTEGER && v->integer == n;
 }
 
-/* As Redis does, in its millisecond a key still lives. */
+/* Returns whether a key with this expiry time (0 for none) is still live by the server's
+ * clock. */
 static bool still_lives(const struct load *l, int64_t deadline_ms)
 {
     return deadline_ms == 0 || deadline_ms > l->clock_offset_ms + (int64_t)clock_ms();
 }
 
-/* The answer of PEXPIRETIME for a key with this deadline. */
+/* Returns the reply that PEXPIRETIME gives for a key with this expiry time. */
 static int64_t told_deadline(int64_t deadline_ms)
 {
     return deadline_ms == 0 ? -1 : deadline_ms;
@@ -214,7 +224,7 @@ static int64_t told_deadline(int64_t deadline_ms)
 
 enum { NO_KEY = -2 };
 
-/* ---- a batch ---- */
+/* ---- batches of small keys ---- */
 
 static struct bytes key_of(const struct load_batch *b, const struct item *item)
 {
@@ -246,7 +256,8 @@ static bool send_commands(struct load *l)
     return client_send(&l->link->client, buf_bytes(&l->batch->commands));
 }
 
-/* Sets those that are not set yet; one that is there is left to be compared. */
+/* Writes the batch's UNSET keys in one pipeline. A key that already exists is marked
+ * IS_THERE, to be compared later. */
 static enum try_result batch_set(struct load *l)
 {
     struct load_batch *b = l->batch;
@@ -280,7 +291,8 @@ static enum try_result batch_set(struct load *l)
     return result;
 }
 
-/* Of one that is there: length and deadline, before its value is asked for. */
+/* Reads the STRLEN and PEXPIRETIME replies for an existing key and compares them with the
+ * backup. The value is fetched later, and only if both match. */
 static enum try_result compare_metadata(struct load *l, struct item *item)
 {
     const struct bytes key = key_of(l->batch, item);
@@ -293,7 +305,7 @@ static enum try_result compare_metadata(struct load *l, struct item *item)
                           : is_integer(reply, (int64_t)item->value_len);
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     if (passing || is_transient_error(reply)) return TRY_AGAIN;
-    if (is_integer(reply, NO_KEY)) { /* gone again since */
+    if (is_integer(reply, NO_KEY)) { /* The key does not exist, or no longer exists. */
         item->state = still_lives(l, item->info.deadline_ms) ? UNSET : IS_DONE;
         if (item->state == IS_DONE) count(l, &l->tally->expired, 1);
         return item->state == IS_DONE ? TRY_DONE : TRY_AGAIN;
@@ -307,7 +319,9 @@ static enum try_result compare_metadata(struct load *l, struct item *item)
     return TRY_DONE;
 }
 
-/* A hash that was restored into MODE multi, or before an upgrade, has lost its field order. */
+/* Returns whether an existing value equals the backup's. Hashes are compared regardless
+ * of field order, because a hash restored into MODE multi, or before an upgrade, has lost
+ * its order. */
 static bool is_same_value(const struct load *l, const struct item *item,
                           struct bytes found)
 {
@@ -325,7 +339,7 @@ static enum try_result compare_value(struct load *l, struct item *item)
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     item->state = IS_THERE;
     if (is_transient_error(reply)) return TRY_AGAIN;
-    if (reply->kind == VALUE_NULL) { /* gone, and may be set now */
+    if (reply->kind == VALUE_NULL) { /* The key has disappeared, so it can be set now. */
         item->state = UNSET;
         return TRY_AGAIN;
     }
@@ -364,8 +378,9 @@ static enum try_result batch_ask(struct load *l, int state, const char *const *l
     return result;
 }
 
-/* A key that LOOKS_SAME, and was not compared because the connection was lost, IS_THERE
- * still. */
+/* Compares the batch's existing keys with the backup: first the length and TTL, then the
+ * value. Keys whose value was not compared because the connection failed return to
+ * IS_THERE. */
 static enum try_result batch_compare(struct load *l)
 {
     static const char *const looks[] = {"STRLEN", "PEXPIRETIME"}, *const gets[] = {"GET"};
@@ -403,14 +418,16 @@ static bool batch_run(struct load *l)
     return true;
 }
 
-/* ---- a large value ---- */
+/* ---- large values ---- */
 
 struct large {
     struct shard_reader *source;
-    struct shard_file_position pieces; /* where its pieces begin */
+    struct shard_file_position pieces; /* File position of the value's first piece. */
     struct bytes key;
-    struct bytes whole; /* a short part of a collection, which has no pieces */
-    uint8_t kind;       /* of such a part, once it was sent: enum dump_kind */
+    /* The data of a small collection part, which is stored inline instead of in
+     * pieces. */
+    struct bytes whole;
+    uint8_t kind; /* The part's enum dump_kind, known once the part was sent. */
     uint64_t length;
     struct key_info info;
 };
@@ -421,12 +438,14 @@ static bool next_piece(struct load *l, struct large *v, struct bytes *out)
     bool end;
 
     if (!shard_reader_next(v->source, &record, &end)) return fail(l, l->dir->error);
-    check(!end && record.kind == BACKUP_PIECE); /* it was checked before */
+    /* The file was verified before loading. */
+    check(!end && record.kind == BACKUP_PIECE);
     *out = record.value;
     return true;
 }
 
-/* *sent false: the connection broke on the way. */
+/* Streams a large value from the file to the server in one command. Returns false if the
+ * file cannot be read. Sets *sent to false if the connection failed while sending. */
 static bool send_large(struct load *l, struct large *v, bool *sent)
 {
     struct client *c = &l->link->client;
@@ -452,7 +471,8 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     return true;
 }
 
-/* Of a key that is there: is it the same?  Leaves the source behind the value. */
+/* Compares an existing string with the backup, using one GETRANGE per piece, and clears
+ * *same on a difference. Leaves the file reader positioned after the value. */
 static enum try_result compare_pieces(struct load *l, struct large *v, bool *same)
 {
     struct client *c = &l->link->client;
@@ -486,7 +506,9 @@ static enum try_result compare_pieces(struct load *l, struct large *v, bool *sam
     return result;
 }
 
-/* A collection is counted with its first part, and anew if a later one tells otherwise. */
+/* Updates the tally after one part of a large collection was restored. The collection is
+ * counted at its first part, and moves to another counter if a later part has a different
+ * result. */
 static void count_part(struct load *l, const struct large *v, const struct value *reply)
 {
     const int64_t deadline_ms = v->info.deadline_ms;
@@ -564,7 +586,8 @@ static enum try_result set_large(struct load *l, struct large *v)
         return TRY_FAILED;
     }
     if (!send_large(l, v, &sent)) return TRY_FAILED;
-    /* If it was not sent whole, the server may have said why. */
+    /* Read the reply even if sending failed, because the server may have sent an error
+     * before it closed the connection. */
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     if (sent && is_part && (says_there(reply) || reply->kind != VALUE_ERROR)) {
         count_part(l, v, reply);
@@ -616,13 +639,13 @@ static bool skip_large(struct load *l, struct shard_reader *source, uint64_t len
     return true;
 }
 
-/* ---- values that were written side by side ---- */
+/* ---- sibling values: concurrent writes kept by MODE multi ---- */
 
 struct siblings {
     struct bytes key;
     int64_t deadline_ms;
     uint64_t n;
-    size_t *ends; /* of each value in `text`, behind the key */
+    size_t *ends; /* End offset of each value in `text`, which starts with the key. */
     struct buf text;
 };
 
@@ -642,7 +665,8 @@ static bool siblings_read(struct load *l, struct shard_reader *source, struct si
 
     for (uint64_t i = 0; i < b->n; i++) {
         if (!shard_reader_next(source, &record, &end)) return fail(l, l->dir->error);
-        check(!end && record.kind == BACKUP_KEY); /* it was checked before */
+        /* The file was verified before loading. */
+        check(!end && record.kind == BACKUP_KEY);
         if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
         b->key.len = record.key.len;
         b->deadline_ms = record.deadline_ms;
@@ -665,7 +689,8 @@ static bool has_value(const struct value *there, struct bytes value)
     return false;
 }
 
-/* How many of its first values are there; -1: one is there that the copy has not. */
+/* Returns how many of the backup's leading siblings are in `there`, the key's current
+ * values. Returns -1 if the key has a value that the backup lacks. */
 static int64_t siblings_present(const struct siblings *b, const struct value *there)
 {
     uint64_t first = 0;
@@ -678,7 +703,9 @@ static int64_t siblings_present(const struct siblings *b, const struct value *th
     return known < there->n ? -1 : (int64_t)first;
 }
 
-/* Clients may write no more than a hundred side by side, and several servers had taken more. */
+/* Handles an error from writing siblings. Clients may create at most 100 siblings, but a
+ * key can have more after several servers' writes were merged. Exceeding the limit (ERR)
+ * counts as a conflict and does not stop the restore. */
 static enum try_result siblings_refused(struct load *l, const struct value *reply,
                                         const struct siblings *b)
 {
@@ -694,7 +721,8 @@ static enum try_result siblings_refused(struct load *l, const struct value *repl
     return TRY_DONE;
 }
 
-/* All from `first` on, so that the latest is the latest again. */
+/* Writes the siblings from index `first` onwards, then sets the TTL. The original order
+ * is kept, so that the same value is the latest again. */
 static enum try_result siblings_add(struct load *l, const struct siblings *b,
                                     uint64_t first)
 {
@@ -709,7 +737,8 @@ static enum try_result siblings_add(struct load *l, const struct siblings *b,
         buf_putf(text, "*%d\r\n", replaces ? 3 : 4);
         put_arg(text, replaces ? BYTES_OF("SET") : BYTES_OF("VSET"));
         put_arg(text, b->key);
-        if (!replaces) put_arg(text, (struct bytes){NULL, 0}); /* it replaces nothing */
+        /* An empty VSET context replaces no existing sibling. */
+        if (!replaces) put_arg(text, (struct bytes){NULL, 0});
         put_arg(text, sibling_value(b, i));
     }
     buf_putf(text, b->deadline_ms != 0 ? "*3\r\n" : "*2\r\n");
@@ -727,7 +756,7 @@ static enum try_result siblings_add(struct load *l, const struct siblings *b,
     return result;
 }
 
-/* Into a keyspace of another mode. */
+/* Restores only the latest sibling, for a target keyspace that does not keep siblings. */
 static enum try_result siblings_set_latest(struct load *l, const struct siblings *b)
 {
     const struct backup_record latest = {.type = ITEM_STRING,
@@ -796,7 +825,7 @@ static bool load_siblings(struct load *l, struct shard_reader *source, uint64_t 
     return result == TRY_DONE;
 }
 
-/* ---- a shard ---- */
+/* ---- loading a shard ---- */
 
 static bool load_key(struct load *l, struct shard_reader *source,
                      const struct backup_record *r)
@@ -844,7 +873,7 @@ bool load_shard(struct load *l, const struct manifest_shard *shard)
     return good && batch_run(l);
 }
 
-/* ---- life ---- */
+/* ---- setup and cleanup ---- */
 
 bool load_begin(struct load *l)
 {

@@ -1,16 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* load - sets the keys of a copy in a running cluster, by SET; by VSET where several values were
- * written side by side; collections by RESTORE, large ones in parts that the server compares.
+/* Loads the keys of a backup into a running cluster with ordinary commands. Strings use
+ * SET. Sibling values (concurrent writes that a MODE multi keyspace kept) use VSET.
+ * Collections use RESTORE; a large collection is sent in parts, which the server compares
+ * with any existing data.
  *
- * Without `overwrite` a key is set with NX only, and one that is there already is compared.  So
- * a SET whose outcome is not known is simply sent again, a load that was interrupted may be
- * repeated, and no key of anybody else is lost.  A `strict` keyspace refuses NX, for it could not
- * hold it: there each key is looked for first.  Small values go in batches, a large one piece
- * by piece as it lies in its file, so that memory is bounded.
+ * Without `overwrite`, each key is set with NX, and an existing key is compared with the
+ * backup. Loading is therefore idempotent: a command with an unknown result can be
+ * resent, an interrupted restore can be repeated, and no existing key is overwritten. A
+ * STRICT keyspace refuses NX because it cannot guarantee the condition, so there each key
+ * is looked up first.
  *
- * Errors   false, and told on stderr: after LOAD_TRY_MS without any progress, or at once when
- *          a server refuses for good
- */
+ * Small values are sent in pipelined batches. A large value is streamed from its file
+ * piece by piece, which limits memory use.
+ *
+ * Functions print an error and return false after LOAD_TRY_MS without progress, or
+ * immediately after a permanent error. */
 #pragma once
 
 #include "cli/backup/backup_dir.h"
@@ -19,12 +23,14 @@
 
 enum { LOAD_TRY_MS = 60000, LOAD_KEY_SHOWN = 80, LOAD_KEY_TEXT = LOAD_KEY_SHOWN * 4 + 4 };
 
-struct load_tally { /* of a keyspace's keys */
+/* Key counts for the restore of one keyspace. */
+struct load_tally {
     uint64_t set;
-    uint64_t there;     /* already, and as in the copy */
-    uint64_t expired;   /* left out */
-    uint64_t conflicts; /* there with another value or deadline, and left so */
-    uint64_t plain;     /* of set and there: without a deadline */
+    uint64_t there;   /* Keys that already existed and match the backup. */
+    uint64_t expired; /* Keys skipped because they have expired. */
+    /* Existing keys with a different value or TTL, which were left unchanged. */
+    uint64_t conflicts;
+    uint64_t plain; /* Keys counted in `set` or `there` that have no TTL. */
 };
 
 struct load_batch;
@@ -34,21 +40,29 @@ struct load {
     struct backup_dir *dir;
     struct progress *progress;
     bool overwrite;
-    struct load_tally *tally;    /* of the keyspace that is loaded */
-    bool strict;                 /* likewise */
-    int64_t clock_offset_ms;     /* the server's clock less our monotonic one */
-    uint64_t moved_ms;           /* when something was achieved last */
-    uint32_t named;              /* conflicts that were told one by one */
-    struct backup_key_part part; /* that the next KEY is; zeros: it is whole */
-    uint64_t *
-        counted; /* in `tally`, the collection whose parts come; NULL: they are left out */
-    bool told_latest; /* a keyspace has room for one value of several */
+    struct load_tally *tally; /* Counts for the keyspace being loaded. */
+    bool strict;              /* The keyspace being loaded has STRICT yes. */
+    int64_t clock_offset_ms;  /* Server's wall clock minus our monotonic clock. */
+    uint64_t moved_ms;        /* Time of the last progress. */
+    uint32_t named; /* Number of conflicts so far; only the first few are printed. */
+    /* Which part of a collection the next key record holds. All zero for a whole key. */
+    struct backup_key_part part;
+    /* The counter in `tally` that includes the collection whose parts are being loaded.
+     * NULL if the remaining parts are to be skipped. */
+    uint64_t *counted;
+    bool told_latest; /* The warning about dropped sibling values has been printed. */
     struct load_batch *batch;
 };
 
+/* Reads the server's clock and allocates the batch. The caller must first set `link`,
+ * `mem`, `dir`, `progress` and `overwrite`. Returns false on failure. */
 MUST_USE bool load_begin(struct load *l);
+/* Frees the batch. */
 void load_end(struct load *l);
+/* Loads all keys in the file of `shard`, and counts them in l->tally. Returns false on
+ * failure. */
 MUST_USE bool load_shard(struct load *l, const struct manifest_shard *shard);
 
-/* Printable, and cut when it is long. */
+/* Formats a key for display and returns `text`. Escapes unprintable bytes and truncates
+ * the key after LOAD_KEY_SHOWN bytes. */
 const char *load_key_text(struct bytes key, char text[LOAD_KEY_TEXT]);

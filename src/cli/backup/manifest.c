@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds, prints and parses backup manifests; manifest.h defines the format. */
 #include "cli/backup/manifest.h"
 
 #include "base/hash.h"
@@ -7,7 +8,7 @@
 
 enum { WORDS_MAX = 64 };
 
-/* ---- life ---- */
+/* ---- building a manifest ---- */
 
 struct manifest manifest_new(struct mem *mem)
 {
@@ -129,7 +130,8 @@ struct line {
     uint32_t n;
 };
 
-/* The bytes up to `mark`, which must come; *in moves behind it. */
+/* Sets *out to the bytes before the next `mark`, and advances *in past the mark. Returns
+ * false if there is no mark. */
 static bool take_until(struct bytes *in, char mark, struct bytes *out)
 {
     const uint8_t *end = in->len > 0 ? memchr(in->at, mark, in->len) : NULL;
@@ -141,7 +143,8 @@ static bool take_until(struct bytes *in, char mark, struct bytes *out)
     return true;
 }
 
-/* Words with one blank between two. */
+/* Splits a line at single spaces. Returns false if a word is empty or there are too many
+ * words. */
 static bool split(struct bytes text, struct line *out)
 {
     out->n = 0;
@@ -168,7 +171,8 @@ static bool number(struct bytes text, uint64_t *out)
     return true;
 }
 
-/* "name <number>" at word i. */
+/* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the
+ * number exceeds `most`. */
 static bool field(const struct line *l, uint32_t i, const char *name, uint64_t most,
                   uint64_t *out)
 {
@@ -277,7 +281,8 @@ static bool shard_line(const struct line *l, struct manifest *m)
 static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
 {
     if (n == 0) return head_line(l, m);
-    if (m->functions.len > 0) return false; /* they come last */
+    /* Only the end line may follow the functions line. */
+    if (m->functions.len > 0) return false;
     if (is_word(l, 0, "functions"))
         return l->n == 2 && hex_get(l->words[1], &m->functions);
     if (is_word(l, 0, "keyspace")) return keyspace_line(l, m);
@@ -290,7 +295,8 @@ static bool lines_read(struct bytes text, struct manifest *m)
     struct bytes rest = text, at;
     uint64_t sum;
 
-    if (!take_until(&rest, '\n', &at)) return false; /* read already */
+    /* Skip the first line, which manifest_parse() has already checked. */
+    if (!take_until(&rest, '\n', &at)) return false;
     for (uint32_t n = 0;; n++) {
         const size_t before = (size_t)(rest.at - begin);
         struct line l;

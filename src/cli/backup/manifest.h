@@ -1,23 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* manifest - what a backup holds, as text: the last of its files to be written, so that a
- * directory without it is none.
+/* The manifest is the text file that lists the contents of a backup. It is written last,
+ * so a directory without a manifest is not a complete backup.
  *
- *   sennit-backup 1                               2, if it has functions
+ *   sennit-backup 1                          format 2 if there is a functions line
  *   cluster <16 hex digits> version <text> time <ms>
- *   keyspace <name> <OPTION value>...             one line each, as KEYSPACE CREATE takes it, but
- *                                                 for SCRIPT, which is hexadecimal
- *   shard <n> keyspace <name> slots <a>-<b> epoch <n> term <n> index <n> time <ms> keys <n>
- *         bytes <n> size <n> xxh3 <16 hex digits>  one line each, of the file shard-<n>.copy
- *   functions <hex digits>                        of FUNCTION DUMP, if there are libraries
- *   end xxh3 <16 hex digits>                      of all bytes before this line
+ *   keyspace <name> <OPTION value>...        one line per keyspace
+ *   shard <n> keyspace <name> slots <a>-<b> epoch <n> term <n> index <n> time <ms>
+ *         keys <n> bytes <n> size <n> xxh3 <16 hex digits>       one line per shard
+ *   functions <hex digits>                   FUNCTION DUMP, if there are libraries
+ *   end xxh3 <16 hex digits>                 checksum of all preceding lines
  *
- * (epoch, term) and index are the position in the shard's log that its file is as of; bytes
- * are those of its values, size is the file's; its xxh3 is the checksum that the file ends
- * with (data/backup_format.h).
+ * The keyspace options are those of KEYSPACE CREATE, except that SCRIPT is hex-encoded.
  *
- * Errors   manifest_parse() says by name what it refuses, and *out is empty then
- * Owner    manifest_free()
- */
+ * A shard line describes the file shard-<n>.copy. Epoch, term and index give the log
+ * position of the snapshot. `bytes` is the total size of the values, and `size` is the
+ * file size. `xxh3` is the checksum in the file's trailer (data/backup_format.h). */
 #pragma once
 
 #include "base/buf.h"
@@ -34,15 +31,16 @@ enum {
 
 struct manifest_keyspace_entry {
     char name[MANIFEST_NAME_MAX + 1];
-    char *policy; /* words, one blank between two; the manifest's own */
+    /* The keyspace options, separated by single spaces. Owned by the manifest. */
+    char *policy;
 };
 
 struct manifest_shard {
-    uint32_t shard, keyspace; /* an index into the manifest's keyspaces */
+    uint32_t shard, keyspace; /* Shard id, and index into the manifest's `keyspaces`. */
     uint32_t slot_first, slot_last;
     struct term term;
     struct log_index index;
-    int64_t time_ms; /* of the server that gave it */
+    int64_t time_ms; /* Snapshot time, by the source server's clock. */
     uint64_t keys, bytes, size, checksum;
 };
 
@@ -53,28 +51,38 @@ struct manifest {
     int64_t time_ms;
     struct manifest_keyspace_entry *keyspaces;
     struct manifest_shard *shards;
-    struct buf functions; /* empty: there are none */
+    struct buf functions; /* The FUNCTION DUMP payload, or empty. */
     uint32_t n_keyspaces, n_shards, keyspaces_cap, shards_cap;
 };
 
+/* Returns an empty manifest that allocates from `mem`. */
 struct manifest manifest_new(struct mem *mem);
+/* Frees the manifest's contents and resets it to empty. */
 void manifest_free(struct manifest *m);
+/* Appends a keyspace and returns the new entry. `name` may have at most MANIFEST_NAME_MAX
+ * bytes. */
 struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m,
                                                       struct bytes name,
                                                       struct bytes policy);
+/* Replaces the policy of keyspace `k` with a copy of `policy`. */
 void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k,
-                         struct bytes policy); /* in place of the one it has */
+                         struct bytes policy);
+/* Appends a zeroed shard entry and returns it. */
 struct manifest_shard *manifest_add_shard(struct manifest *m);
-/* Its index; n_keyspaces: there is none of that name. */
+/* Returns the index of keyspace `name`, or m->n_keyspaces if there is no such
+ * keyspace. */
 uint32_t manifest_keyspace(const struct manifest *m, struct bytes name);
 
+/* Appends the manifest's text, including the final checksum, to `out`. */
 void manifest_print(const struct manifest *m, struct buf *out);
 
 enum manifest_result {
     MANIFEST_OK = 1,
-    MANIFEST_FOREIGN, /* no manifest */
-    MANIFEST_NEWER,   /* of a format that this version does not know */
-    MANIFEST_BROKEN,  /* cut, or changed since it was written */
+    MANIFEST_FOREIGN, /* The text is not a manifest. */
+    MANIFEST_NEWER,   /* The format is newer than this version supports. */
+    MANIFEST_BROKEN,  /* The text is truncated or corrupt. */
 };
+/* Parses and verifies a manifest. On failure, *out is empty. On success, free *out with
+ * manifest_free(). */
 MUST_USE enum manifest_result manifest_parse(struct mem *mem, struct bytes text,
                                              struct manifest *out);

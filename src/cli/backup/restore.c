@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sennit restore: brings a copy into a running cluster, by ordinary commands.
+/* `sennit restore`: loads a backup into a running cluster with ordinary commands.
  *
- *   check the whole copy, and where its keys would go ─► make its keyspaces ─► set its keys
- *   (cli/backup/load.h) ─► count what is there
+ *   1. Verify the backup, and check that each key will land in its original keyspace.
+ *   2. Restore the function libraries, and create the keyspaces.
+ *   3. Set the keys (load.h).
+ *   4. Check the key counts.
  *
- * Nothing is changed before the copy was found whole.  The cluster's own logs number what is
- * restored: no position of the old cluster lives on in it. */
+ * Nothing is changed until step 1 has succeeded. The restored keys are new writes in the
+ * target cluster's logs; the log positions of the source cluster are not carried over. */
 #include <stdio.h>
 #include <string.h>
 
@@ -46,7 +48,7 @@ static const char help[] =
 struct options {
     struct target target;
     const char *dir;
-    struct words keyspaces; /* none: all */
+    struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
     bool resume, overwrite, yes, json;
 };
 
@@ -56,8 +58,8 @@ struct run {
     struct link link;
     struct backup_dir dir;
     struct manifest manifest;
-    struct manifest before;     /* what the cluster held */
-    struct load_tally *tallies; /* by the copy's keyspaces */
+    struct manifest before;     /* The cluster's layout before the restore. */
+    struct load_tally *tallies; /* One tally per keyspace of the backup. */
     struct load load;
     struct progress progress;
 };
@@ -77,7 +79,8 @@ static bool is_wanted(const struct run *r, uint32_t keyspace)
            words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
 
-/* A keyspace of the copy, in what a cluster holds; its n_keyspaces: it is not there. */
+/* Returns the index of backup keyspace `k` in the cluster layout `now`, or
+ * now->n_keyspaces if the cluster lacks that keyspace. */
 static uint32_t place_in(const struct manifest *now,
                          const struct manifest_keyspace_entry *k)
 {
@@ -95,7 +98,7 @@ static uint64_t keys_in(const struct manifest *now,
     return keys;
 }
 
-/* ---- before anything is changed ---- */
+/* ---- checking the options ---- */
 
 static bool may_begin(struct run *r)
 {
@@ -119,9 +122,10 @@ static bool may_begin(struct run *r)
     return true;
 }
 
-/* ---- can it be finished at all? ---- */
+/* ---- checking that the restore can succeed ---- */
 
-/* Behind an option such as " ACK "; 0: there is none. */
+/* Returns the number that follows `option` (such as " ACK ") in a policy, or 0 if there
+ * is no number. */
 static unsigned number_of(const char *policy, const char *option)
 {
     const char *at = strstr(policy, option);
@@ -130,7 +134,8 @@ static unsigned number_of(const char *policy, const char *option)
     return at != NULL && sscanf(at + strlen(option), "%u", &n) == 1 ? n : 0;
 }
 
-/* It has all keys of a database, and its name is no prefix. */
+/* Returns whether a keyspace other than `default` has the DATABASE option. Such a
+ * keyspace holds a whole database, and its name is not a key prefix. */
 static bool is_numbered(const struct manifest_keyspace_entry *k)
 {
     return strstr(k->policy, " DATABASE ") != NULL && strcmp(k->name, "default") != 0;
@@ -141,7 +146,8 @@ static bool has_prefix(const struct manifest_keyspace_entry *k)
     return !is_numbered(k) && strcmp(k->name, "default") != 0;
 }
 
-/* Where its keys are set: those with a prefix go where the cluster has default. */
+/* Returns the database to SELECT for the keys of `k`. Keyspaces with a prefix are in the
+ * same database as the cluster's `default` keyspace. */
 static unsigned database_of(const struct run *r, const struct manifest_keyspace_entry *k)
 {
     const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
@@ -150,7 +156,8 @@ static unsigned database_of(const struct run *r, const struct manifest_keyspace_
     return number_of(k->policy, " DATABASE ");
 }
 
-/* Clients are to find the keys in the database that they were in. */
+/* Returns whether the keys of `k` can be restored into their original database, where
+ * clients expect them. Otherwise prints the clash with an existing keyspace. */
 static bool gets_its_database(const struct run *r,
                               const struct manifest_keyspace_entry *k)
 {
@@ -169,7 +176,8 @@ static bool gets_its_database(const struct run *r,
     return true;
 }
 
-/* Of a keyspace that is there the policy stays, but for default's. */
+/* Returns the policy that keyspace `k` will have after the restore. An existing keyspace
+ * keeps its own policy, except for `default`. */
 static const char *policy_in_force(const struct run *r,
                                    const struct manifest_keyspace_entry *k)
 {
@@ -180,7 +188,8 @@ static const char *policy_in_force(const struct run *r,
                : r->before.keyspaces[at].policy;
 }
 
-/* A keyspace that is there and refuses writes, for longer than an election takes. */
+/* Returns false and prints the reason if keyspace `k` exists and stays unwritable for
+ * SETTLE_MS, which is longer than an election takes. */
 static bool takes_writes(struct run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", k->name};
@@ -190,7 +199,8 @@ static bool takes_writes(struct run *r, const struct manifest_keyspace_entry *k)
     for (;; sleep_ms(PAUSE_MS)) {
         const struct value *reply = link_ask(&r->link, 3, args);
         if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
-            return r->link.open || link_reconnect(&r->link); /* an older server */
+            /* Older servers have no KEYSPACE HEALTH. */
+            return r->link.open || link_reconnect(&r->link);
         const struct value *health = value_at(reply, 0);
         const struct value *writable = value_of(health, "writable");
         if (writable == NULL || writable->integer != 0) return true;
@@ -226,8 +236,9 @@ static bool can_be_finished(struct run *r)
     return true;
 }
 
-/* The name before the first ':', if it is that of a keyspace that the cluster has or will
- * have; else "default". */
+/* Returns the name of the keyspace that `key` will belong to after the restore. This is
+ * the text before the first ':' if such a keyspace exists or will be created, and
+ * otherwise "default". */
 static struct bytes keyspace_of(const struct run *r, struct bytes key)
 {
     const size_t tagged = key.len > 0 && key.at[0] == '{';
@@ -285,7 +296,7 @@ static bool check_shard(struct run *r, const struct manifest_shard *shard)
 
 /* ---- keyspaces ---- */
 
-/* Of hexadecimal digits, in place. */
+/* Decodes a hex string in place. */
 static void plain_text(struct mem *mem, char *digits)
 {
     struct buf text = buf_new(mem);
@@ -297,7 +308,8 @@ static void plain_text(struct mem *mem, char *digits)
     buf_free(&text);
 }
 
-/* KEYSPACE CREATE|ALTER name policy... */
+/* Builds the arguments of KEYSPACE CREATE or ALTER, and returns their number. Splits
+ * `policy` in place. ALTER omits SHARDS and DATABASE. */
 static int keyspace_words(struct mem *mem, const char *verb, const char *name,
                           char *policy, const char *args[LINK_WORDS_MAX])
 {
@@ -321,7 +333,8 @@ static int keyspace_words(struct mem *mem, const char *verb, const char *name,
     return n;
 }
 
-/* A CREATE whose outcome was not known may have made it after all. */
+/* Returns whether keyspace `k` exists. A KEYSPACE CREATE with an unknown result may have
+ * succeeded, which makes the retry fail. Preserves link.error. */
 static bool was_made(struct run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "INFO", k->name};
@@ -367,14 +380,15 @@ static bool make_keyspace(struct run *r, const struct manifest_keyspace_entry *k
 
     if (at == r->before.n_keyspaces) return keyspace_command(r, "CREATE", k);
     if (strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return true;
-    if (strcmp(k->name, "default") == 0) /* nobody could have made it beforehand */
-        return keyspace_command(r, "ALTER", k);
+    /* `default` always exists, so its policy cannot be the user's choice for this
+     * restore. Apply the backup's policy. */
+    if (strcmp(k->name, "default") == 0) return keyspace_command(r, "ALTER", k);
     fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n",
             k->name, r->before.keyspaces[at].policy);
     return true;
 }
 
-/* ---- all of it ---- */
+/* ---- loading and counting the keys ---- */
 
 static bool load_one(struct run *r, const struct manifest_shard *shard)
 {
@@ -403,8 +417,9 @@ static bool each_shard(struct run *r, const char *what,
     return true;
 }
 
-/* The count is checked as far as it is certain: keys with a deadline may be gone again,
- * and where keys were before, there may be more. */
+/* Returns whether a keyspace's key count is plausible after the restore. Keys with a TTL
+ * may have expired since. With --continue or --overwrite, the keyspace may also have
+ * other keys. */
 static bool counts_fit(const struct run *r, const struct manifest *now, uint32_t keyspace)
 {
     const struct load_tally *t = &r->tallies[keyspace];
@@ -556,7 +571,7 @@ static int restore(struct run *r)
         (unsigned long long)conflicts);
 }
 
-/* ---- words ---- */
+/* ---- the command line ---- */
 
 static int read_options(struct options *w, int n, const char *const *args)
 {

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sennit bench: load, and what came of it.
+/* `sennit bench`: runs the benchmark phases and prints the report.
  *
- *   for each keyspace:  KEYSPACE INFO ─► fill ─► warm up ─► measure       then one report
+ *   for each keyspace:  KEYSPACE INFO ─► fill ─► warm up ─► measure;  then one report
  *
- * This thread only watches: it tells how it goes, and passes on a Ctrl-C. */
+ * Worker threads generate the load. The main thread only prints progress and passes
+ * Ctrl-C on to the workers. */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,8 +19,10 @@
 
 enum {
     FDS_RESERVED = 32,
-    LOOK_MS = 20, /* a load takes its own time, so its end may be seen a little later */
-    FILL_PIPELINE = 16, /* 64 were no faster, neither with Redis nor a cluster */
+    /* Polling interval of the main thread. Workers measure their own time, so this does
+     * not affect the results. */
+    LOOK_MS = 20,
+    FILL_PIPELINE = 16, /* A depth of 64 was no faster, with either Redis or sennit. */
     FILL_BATCH_BYTES = 65536,
 };
 static const uint64_t second_ns = 1000000000, begin_in_ns = 1000000;
@@ -31,11 +34,11 @@ struct bench {
     struct worker **workers;
     struct measurement *all;
     uint32_t n_done;
-    sigset_t signals; /* those that end it early */
+    sigset_t signals; /* Signals that stop the benchmark early. */
     bool was_stopped;
 };
 
-/* ---- before ---- */
+/* ---- preparation ---- */
 
 static int raise_descriptors(const struct plan *p)
 {
@@ -45,7 +48,8 @@ static int raise_descriptors(const struct plan *p)
     if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= needed) return 0;
     const rlim_t before = limit.rlim_cur;
     limit.rlim_cur = needed;
-    if (limit.rlim_max < needed) limit.rlim_max = needed; /* root may */
+    /* Only root may raise the hard limit. */
+    if (limit.rlim_max < needed) limit.rlim_max = needed;
     if (setrlimit(RLIMIT_NOFILE, &limit) == 0) return 0;
     return problem("%u clients need %llu open files, but this process may open at most "
                    "%llu; raise `ulimit -n`, or use fewer --clients",
@@ -63,8 +67,9 @@ static void make_greeting(struct bench *b)
                  password->len, (int)password->len, (const char *)password->at);
 }
 
-/* A server is there and lets us in: an error is told better now than for thousands of
- * connections.  They go to the address at which it was found. */
+/* Checks that a server is reachable and accepts the password, so that a failure is
+ * reported once instead of for every connection. Stores the resolved address in *out for
+ * the workers. Returns an exit code. */
 static int find_place(const struct endpoint *server, const struct secret *password,
                       struct place *out)
 {
@@ -98,7 +103,8 @@ static int prepare(struct bench *b)
     return code;
 }
 
-/* The policy of the keyspace, where the server has keyspaces. */
+/* Fetches the keyspace's policy for the report, and returns an exit code. An ERR reply is
+ * ignored, because Redis has no KEYSPACE command. */
 static int ask_policy(const struct plan *p, struct measurement *m)
 {
     const char *const args[] = {"KEYSPACE", "INFO",
@@ -121,14 +127,15 @@ static int ask_policy(const struct plan *p, struct measurement *m)
     return code;
 }
 
-/* ---- one load ---- */
+/* ---- running one phase ---- */
 
-struct sample { /* what was seen of a load at the last look */
+/* The cumulative latency histogram at one moment, for the progress line. */
+struct sample {
     struct histogram latency;
     uint64_t at_ns;
 };
 
-/* On a terminal, how the last second went. */
+/* Prints the rate and latency since the sample `before`, then updates that sample. */
 static void print_progress(const struct bench *b, const char *what,
                            const struct task *task, struct sample *before)
 {
@@ -175,8 +182,8 @@ static void watch_task(struct bench *b, const char *what, struct task *task)
     if (shown) fputs("\r\033[K", stderr);
 }
 
-/* A Ctrl-C before the first load ends the process as usual; from then on there is
- * something to be told first. */
+/* Blocks SIGINT and SIGTERM, so that watch_task() can receive them and the partial
+ * results get printed. Before the first phase, Ctrl-C ends the process as usual. */
 static void hold_signals(sigset_t *signals)
 {
     sigemptyset(signals);
@@ -250,7 +257,7 @@ static void measure(struct bench *b, struct measurement *m)
     m->was_stopped = b->was_stopped;
 }
 
-/* ---- all of them ---- */
+/* ---- running all keyspaces ---- */
 
 static int open_all(struct bench *b)
 {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Counts benchmark errors by error code. */
 #include "cli/bench/faults.h"
 
 static void copy_text(char *out, size_t room, struct bytes text)

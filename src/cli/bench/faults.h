@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* faults - errors by kind, with the first text of each. */
+/* Counts the errors of a benchmark by error code, and keeps the first message for each
+ * code. */
 #pragma once
 
 #include "base/bytes.h"
@@ -7,16 +8,19 @@
 enum { FAULTS_MAX = 16, FAULT_CODE_MAX = 24, FAULT_TEXT_MAX = 160 };
 
 struct fault {
-    char code[FAULT_CODE_MAX]; /* "NOLEADER" */
-    char text[FAULT_TEXT_MAX]; /* whole, with the code */
+    char code[FAULT_CODE_MAX]; /* The error code, such as "NOLEADER". */
+    char text[FAULT_TEXT_MAX]; /* The first message, including the code. */
     uint64_t count;
 };
 
-struct faults {                   /* zeroed: none */
-    struct fault all[FAULTS_MAX]; /* the last one is for all further kinds */
+/* A set of error counters. A zeroed struct is empty. */
+struct faults {
+    struct fault all[FAULTS_MAX]; /* The last entry counts all further codes. */
     uint32_t n;
 };
 
-/* The kind is the first word of the text, as servers write it. */
+/* Adds `count` errors with the message `text`. The first word of the message is the error
+ * code. */
 void faults_add(struct faults *f, struct bytes text, uint64_t count);
+/* Adds all counts of `from` to `into`. */
 void faults_merge(struct faults *into, const struct faults *from);

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the log-linear latency histogram of histogram.h. */
 #include "cli/bench/histogram.h"
 
 enum { PARTS_IN_POWER = 1 << HISTOGRAM_PART_BITS };
 
-/* One thread adds, so no number needs to be locked against another's adding. */
+/* Only one thread writes to a histogram, so relaxed loads and stores are enough and no
+ * atomic increment is needed. */
 static uint64_t load_relaxed(const _Atomic uint64_t *v)
 {
     return atomic_load_explicit(v, memory_order_relaxed);
@@ -14,8 +16,9 @@ static void store_relaxed(_Atomic uint64_t *v, uint64_t to)
     atomic_store_explicit(v, to, memory_order_relaxed);
 }
 
-/* The leading bit and the HISTOGRAM_PART_BITS behind it say which part it is.  The first
- * two powers need no shift: there each part is one ns. */
+/* Returns the index of the bucket for `ns`, which is determined by the highest set bit
+ * and the next HISTOGRAM_PART_BITS bits. Below 128 ns the shift is 0, and each bucket is
+ * 1 ns wide. */
 static uint32_t part_of(uint64_t ns)
 {
     if (ns >= HISTOGRAM_TOP) return HISTOGRAM_PARTS - 1;
@@ -98,5 +101,5 @@ uint64_t histogram_quantile(const struct histogram *h, double share)
         if (seen == 0 || (double)seen < wanted) continue;
         return middle_of(i) < max ? middle_of(i) : max;
     }
-    return max; /* the last part has no upper end */
+    return max; /* The last bucket has no upper limit. */
 }

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* histogram - how often each time was seen, to within 1 % and in a fixed size.
+/* A fixed-size latency histogram with a relative error below 1 %. Values are in
+ * nanoseconds.
  *
- * Every power of two is cut into 64 equal parts.  Each part is told by its middle, so at
- * most 1/128 off; below 128 ns all is exact.
+ * Each power of two is divided into 64 equal buckets, called parts. A part is represented
+ * by its midpoint, so the error is at most 1/128. Values below 128 ns are exact. Values
+ * of HISTOGRAM_TOP (18 minutes) or more go into the last part.
  *
- * Units    ns; times of HISTOGRAM_TOP (18 minutes) or more are in the last part
- * Threads  one adds; others may look meanwhile, and see what was true a moment ago
- */
+ * Only one thread may add values. Other threads may read concurrently, and may see
+ * slightly stale counts. */
 #pragma once
 
 #include <stdatomic.h>
@@ -20,19 +21,26 @@ enum {
 };
 #define HISTOGRAM_TOP (UINT64_C(1) << HISTOGRAM_TOP_BITS)
 
-struct histogram { /* zeroed: empty */
+/* A zeroed struct is an empty histogram. */
+struct histogram {
     _Atomic uint64_t parts[HISTOGRAM_PARTS];
-    _Atomic uint64_t sum_ns, max_ns; /* exact */
+    _Atomic uint64_t sum_ns, max_ns; /* Exact sum and maximum of the values. */
 };
 
+/* Records one latency. */
 void histogram_add(struct histogram *h, uint64_t ns);
+/* Adds all values of `from` to `into`. */
 void histogram_merge(struct histogram *into, const struct histogram *from);
-/* Leaves what came since `earlier`, which was a state of the same one; the maximum
- * stays. */
+/* Subtracts `earlier`, an older copy of the same histogram, which leaves the values added
+ * since that copy. The maximum is not changed. */
 void histogram_subtract(struct histogram *from, const struct histogram *earlier);
 
+/* Returns the number of recorded values. */
 uint64_t histogram_count(const struct histogram *h);
+/* Returns the number of values in the parts whose midpoint is below `ns`. */
 uint64_t histogram_count_below(const struct histogram *h, uint64_t ns);
-double histogram_mean(const struct histogram *h); /* 0 when empty */
-/* The time within which this share of all was done: 0.99 for p99.  0 when empty. */
+/* Returns the mean, or 0 if the histogram is empty. */
+double histogram_mean(const struct histogram *h);
+/* Returns the latency at quantile `share` (0.99 for p99), or 0 if the histogram is
+ * empty. */
 uint64_t histogram_quantile(const struct histogram *h, double share);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the uniform, sequential and Zipf key distributions. */
 #include "cli/bench/keys.h"
 
 #include <math.h>
@@ -48,15 +49,17 @@ const char *distribution_text(const struct distribution *d,
     return text;
 }
 
-/* ---- zipf ----
+/* ---- Zipf sampling by rejection-inversion ----
  *
- * Rank k = 1 .. n is to be drawn with a chance in proportion to k^-theta.  Over the
- * curve x^-theta lies the area A(x) = integral of t^-theta from 1 to x, which has a
- * plain inverse.  So a point of the area from 1/2 before rank 1 to 1/2 behind rank n is
- * drawn, and the rank nearest to it taken, unless the point lies in the part by which
- * the area around a rank is larger than k^-theta: then again.  The area around rank 1 is
- * made as large as its chance, so that few draws are repeated.  `near` says how close to
- * a rank a point needs no second look. */
+ * Rank k in 1..n must be drawn with a probability proportional to k^-theta. Let A(x) be
+ * the integral of t^-theta from 1 to x, which has a closed-form inverse. The sampler
+ * draws a uniform value between A(1/2) and A(n + 1/2), inverts it, and rounds to the
+ * nearest rank.
+ *
+ * The area around rank k is slightly larger than k^-theta, so a value in the excess is
+ * rejected and drawn again. The area of rank 1 is trimmed to its exact weight, which
+ * makes rejections rare. A point at most `near` below its rank is accepted without the
+ * exact test. */
 
 static double area(double x, double theta)
 {

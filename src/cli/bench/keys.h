@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* keys - which of n keys is asked for next.
+/* Chooses which of n keys the next benchmark request uses.
  *
- *   uniform      each as often as any other
- *   zipf:THETA   key k is asked for 1 / (k + 1)^THETA as often as key 0
- *   sequential   in turn
+ *   uniform      every key is equally likely
+ *   zipf:THETA   key k is 1 / (k + 1)^THETA times as likely as key 0
+ *   sequential   keys are used in order, wrapping around
  *
- * Source   [ZIPF96]: a draw takes the same time however many keys there are, and no table
- */
+ * The Zipf sampler uses rejection-inversion [ZIPF96], which needs no table and takes
+ * constant time for any n. */
 #pragma once
 
 #include "base/bytes.h"
@@ -16,20 +16,25 @@ enum keys_order { KEYS_UNIFORM = 1, KEYS_ZIPF, KEYS_SEQUENTIAL };
 
 struct distribution {
     enum keys_order order;
-    double theta; /* ZIPF: above 0, at most DISTRIBUTION_THETA_MAX */
+    double theta; /* Zipf exponent: above 0 and at most DISTRIBUTION_THETA_MAX. */
 };
 enum { DISTRIBUTION_THETA_MAX = 10, DISTRIBUTION_TEXT_MAX = 24 };
 
-/* "uniform", "zipf", "zipf:0.8", "sequential". */
+/* Parses "uniform", "sequential", "zipf" or "zipf:THETA". Returns false if the text is
+ * invalid. */
 MUST_USE bool distribution_parse(struct bytes text, struct distribution *out);
+/* Formats a distribution as distribution_parse() accepts it, and returns `text`. */
 const char *distribution_text(const struct distribution *d,
                               char text[DISTRIBUTION_TEXT_MAX]);
 
 struct keys {
     struct distribution how;
-    uint64_t n, next;                   /* next: of SEQUENTIAL */
-    double area_first, area_last, near; /* of ZIPF, see keys.c */
+    uint64_t n, next; /* Number of keys, and the next sequential key. */
+    /* Precomputed constants of the Zipf sampler; see keys.c. */
+    double area_first, area_last, near;
 };
 
+/* Returns a generator for n keys. A sequential generator starts at `first`. */
 struct keys keys_begin(struct distribution how, uint64_t n, uint64_t first);
-uint64_t keys_next(struct keys *k, struct prng *prng); /* from 0 to n - 1 */
+/* Returns the next key number, from 0 to n - 1. */
+uint64_t keys_next(struct keys *k, struct prng *prng);

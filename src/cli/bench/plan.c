@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses and validates the options of `sennit bench`, and holds its help text. */
 #include "cli/bench/plan.h"
 
 #include <stdio.h>
@@ -54,19 +55,20 @@ const char plan_help[] =
 enum {
     THREADS_MAX = 128,
     PIPELINE_MAX = 10000,
-    VALUE_MAX = 512 << 20, /* what servers take */
+    VALUE_MAX = 512 << 20, /* The largest value that servers accept. */
 };
 static const uint64_t rate_max = 100000000, requests_max = UINT64_C(1) << 53,
                       keys_max = 1000000000000, length_max_ns = 365 * 86400000000000,
                       unsent_max = UINT64_C(2) << 30;
 
-struct raw_options { /* the options that have a value, as they were written */
+/* The unparsed text of each option that takes a value. */
+struct raw_options {
     const char *mix, *commands, *keys, *distribution, *value, *clients, *threads,
         *pipeline, *rate, *seconds, *requests, *warmup, *color, *password_file;
     struct words keyspaces, servers;
 };
 
-/* ---- one value ---- */
+/* ---- single values ---- */
 
 static int read_number(const char *name, const char *text, uint64_t max, uint64_t *out)
 {
@@ -120,7 +122,8 @@ static int read_value(const char *text, struct traffic *t)
 
 /* ---- lists ---- */
 
-/* Calls `take` for each word of lists such as "a,b" and "c". */
+/* Calls `take` for each item of each comma-separated list. Stops at the first nonzero
+ * result and returns that result. */
 static int each_word(struct plan *p, const struct words *lists,
                      int (*take)(struct plan *p, struct bytes word))
 {
@@ -158,7 +161,7 @@ static int take_keyspace(struct plan *p, struct bytes word)
     return 0;
 }
 
-/* ---- all of it ---- */
+/* ---- the whole plan ---- */
 
 static int read_traffic(struct traffic *t, const struct raw_options *w)
 {
@@ -214,8 +217,8 @@ static int check_together(struct plan *p, const struct raw_options *w)
                            p->threads);
     if (p->histogram && p->json)
         return usage_error("bench: --histogram cannot be combined with --json");
-    /* Requests that a server does not take yet are kept, in the worst case for every
-     * connection. */
+    /* Limit memory use. Bytes that a socket does not accept are buffered, in the worst
+     * case a full pipeline for every connection. */
     if (traffic_request_max(&p->traffic) * p->pipeline * p->clients > unsent_max)
         return usage_error("bench: value size x --pipeline x --clients must be at most "
                            "%llu GB; reduce one of them",

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* plan - what `sennit bench` is asked to do. */
+/* The plan of a benchmark: the parsed and validated options of `sennit bench`. */
 #pragma once
 
 #include "cli/bench/requests.h"
@@ -12,15 +12,15 @@ struct plan {
     uint32_t n_servers;
     struct secret password;
     char keyspaces[PLAN_KEYSPACES_MAX][CONFIG_NAME_MAX + 1];
-    uint32_t n_keyspaces; /* 0: none was named, and keys have no prefix */
+    uint32_t n_keyspaces; /* Number of --keyspace names. With 0, keys have no prefix. */
     uint32_t threads, clients, pipeline;
-    uint64_t rate;                /* requests a second; 0: as many as go */
-    uint64_t requests, length_ns; /* one of them is 0 */
+    uint64_t rate;                /* Target requests per second, or 0 for unlimited. */
+    uint64_t requests, length_ns; /* Request count or duration; the unused limit is 0. */
     uint64_t warmup_ns;
-    struct traffic traffic; /* without a prefix */
+    struct traffic traffic; /* The request pattern, without a keyspace prefix. */
     bool open_loop, fill, histogram, json, coloured;
 };
 
-/* 0, or 2: it is wrong, which has been told. */
+/* Parses the command line into *p. Returns 0, or 2 after printing a usage error. */
 int plan_read(struct plan *p, int n, const char *const *args);
 extern const char plan_help[];

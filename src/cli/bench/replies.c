@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the streaming reply scanner of replies.h. */
 #include "cli/bench/replies.h"
 
 #include "base/text.h"
 
-/* The next line without its end.  False: the piece is used up before. */
+/* Sets *line to the next line, without CRLF. If the input ends first, saves the partial
+ * line and returns false. */
 static bool take_line(struct replies *r, struct cursor *in, struct bytes *line)
 {
     const size_t left = cursor_left(in);
@@ -11,7 +13,7 @@ static bool take_line(struct replies *r, struct cursor *in, struct bytes *line)
     const struct bytes found = {in->at, end != NULL ? (size_t)(end - in->at) : left};
 
     in->at += found.len + (end != NULL);
-    if (end != NULL && r->len == 0) { /* nearly always: whole, and read in place */
+    if (end != NULL && r->len == 0) { /* Common case: the whole line is in this input. */
         *line = found;
     } else {
         const size_t room = REPLY_LINE_MAX - r->len;
@@ -26,7 +28,7 @@ static bool take_line(struct replies *r, struct cursor *in, struct bytes *line)
     return true;
 }
 
-/* REPLY_MORE: its bytes follow. */
+/* Parses the length of a bulk string. Returns REPLY_MORE if the string's bytes follow. */
 static enum reply begin_bulk(struct replies *r, struct bytes length)
 {
     int64_t n;
@@ -37,7 +39,8 @@ static enum reply begin_bulk(struct replies *r, struct bytes length)
     return REPLY_MORE;
 }
 
-/* Its values count as those behind it do. */
+/* Parses the length of an array, and adds the elements to the number of values still
+ * expected. No stack is needed for nested arrays. */
 static enum reply begin_array(struct replies *r, struct bytes length)
 {
     int64_t n;

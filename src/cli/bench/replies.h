@@ -1,36 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* replies - finds where the replies of a stream end, and keeps nothing of them.
+/* A streaming RESP2 scanner that finds where each reply ends, without storing the reply.
  *
- * The received bytes are given in pieces, cut anywhere.  Of what a piece leaves open only
- * the beginning of a line is kept, so a connection needs little memory, however long its
- * replies.
- *
- * Limits   RESP2
- */
+ * Input may be split at any byte. Between calls the scanner keeps only the start of an
+ * incomplete line, so its memory use does not depend on the size of the replies. */
 #pragma once
 
 #include "base/bytes.h"
 
+/* The result of scanning. A reply with several values gets the worst result among them,
+ * in the order GOOD, NIL, ERROR. */
 enum reply {
-    REPLY_MORE = 0, /* the piece is used up */
-    REPLY_GOOD,     /* of several values the worst counts, in this order */
+    REPLY_MORE = 0, /* More input is needed. */
+    REPLY_GOOD,
     REPLY_NIL,
-    REPLY_ERROR,  /* its text is in `error` until the next call */
-    REPLY_BROKEN, /* no such reply: nothing more can be read of this stream */
+    REPLY_ERROR,  /* The message is in `error` until the next call. */
+    REPLY_BROKEN, /* Invalid RESP2; the stream cannot be read further. */
 };
 
-enum { REPLY_LINE_MAX = 160 }; /* of a longer error the beginning is kept */
+enum { REPLY_LINE_MAX = 160 }; /* Longer error messages are truncated. */
 
-struct replies {   /* zeroed: at the beginning of a stream */
-    uint32_t each; /* replies that are taken for one; 0: one */
-    uint64_t due;  /* values of the present one that are still to come */
+/* The scanner's state. Zero the struct at the start of a stream. */
+struct replies {
+    uint32_t each; /* Number of consecutive replies that count as one reply; 0 means 1. */
+    uint64_t due;  /* Values still missing from the current reply. */
     enum reply worst;
-    uint64_t skip; /* bytes of a bulk string that are still to come, and its end */
-    uint32_t len;  /* of `line`: the beginning of one that was cut */
+    uint64_t skip; /* Bytes left in the current bulk string, including CRLF. */
+    uint32_t len;  /* Bytes of an incomplete line that are saved in `line`. */
     uint8_t line[REPLY_LINE_MAX];
     uint8_t why[REPLY_LINE_MAX];
-    struct bytes error; /* the first one, in `why` */
+    struct bytes error; /* The reply's first error message, stored in `why`. */
 };
 
-/* The next reply that ends in `in`, which moves behind it. */
+/* Consumes input up to the end of the next reply, and returns that reply's result.
+ * Returns REPLY_MORE if `in` ends first. */
 enum reply replies_next(struct replies *r, struct cursor *in);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Formats the results of `sennit bench`, and warns when they may be misleading. */
 #include "cli/bench/report.h"
 
 #include <stdarg.h>
@@ -9,9 +10,10 @@
 #include "cli/units.h"
 
 static const double ns_per_s = 1e9, ns_per_ms = 1e6, ns_per_us = 1e3;
-/* Behind by less than this share of the time, or by less than this, is no trouble. */
+/* A run with --rate has kept up if its final delay is below 1 % of the duration, or below
+ * 50 ms. */
 static const double late_share = 0.01, late_min_ns = 50e6;
-/* So busy, the program itself may be what is measured. */
+/* Above this CPU utilization, the benchmark itself may be the bottleneck. */
 static const double busy_share = 0.9;
 
 double outcome_rate(const struct outcome *o)
@@ -28,7 +30,7 @@ bool outcome_kept_up(const struct outcome *o)
     return late < late_min_ns || late < (double)o->took_ns * late_share;
 }
 
-/* Processor time of this program, as a share of what its threads could have taken. */
+/* Returns the average CPU utilization of the worker threads, from 0 to 1. */
 static double busy(const struct plan *p, const struct outcome *o)
 {
     return o->took_ns == 0 ? 0 : (double)o->cpu_ns / (double)o->took_ns / p->threads;
@@ -50,7 +52,7 @@ static uint64_t quantile_ns(const struct outcome *o, uint32_t i)
                                   : atomic_load(&o->latency.max_ns);
 }
 
-/* ---- for people ---- */
+/* ---- text output ---- */
 
 enum { POLICY_COLUMNS = 4, COLUMNS = 1 + POLICY_COLUMNS + 3 + QUANTILES };
 static const char *const policy_keys[POLICY_COLUMNS] = {"mode", "ack", "durability",
@@ -118,7 +120,8 @@ static void print_head(const struct plan *p)
     fputs("\n\n", stdout);
 }
 
-struct notes { /* below the table, of one measurement */
+/* State for printing the remarks on one measurement below the table. */
+struct notes {
     const struct plan *plan;
     const struct measurement *of;
     uint32_t n;
@@ -190,7 +193,8 @@ static void print_notes(const struct plan *p, const struct measurement *m)
         note(&notes, TONE_WARN, "stopped early, after %.1f s", seconds);
 }
 
-/* Rows from one round number to the next, six for each power of ten. */
+/* Prints the latency histogram, with six rows per power of ten and round numbers as
+ * limits. */
 static void print_histogram(const struct measurement *m)
 {
     static const double steps[] = {1, 1.5, 2, 3, 5, 7};
@@ -231,7 +235,7 @@ void report_text(const struct plan *p, const struct measurement *all, uint32_t n
         print_histogram(&all[i]);
 }
 
-/* ---- for programs ---- */
+/* ---- JSON output ---- */
 
 static void json_number(const char *name, uint64_t v)
 {

@@ -1,22 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report - what was measured, for people and for programs. */
+/* Prints benchmark results as a table or as JSON. */
 #pragma once
 
 #include "cli/bench/plan.h"
 #include "cli/bench/worker.h"
 
+/* The results for one keyspace. */
 struct measurement {
-    const char *keyspace; /* NULL: none was named, and the server knows of none */
+    /* Keyspace name, or NULL if none was given and the server has no keyspaces. */
+    const char *keyspace;
     struct owned_reply
-        policy; /* as KEYSPACE INFO tells it; nothing where there is none */
+        policy; /* The KEYSPACE INFO reply. Empty for servers such as Redis. */
     bool was_filled, was_stopped;
     struct outcome fill, load;
 };
 
+/* Prints n measurements as a table, followed by warnings and any histograms. */
 void report_text(const struct plan *p, const struct measurement *all, uint32_t n);
+/* Prints n measurements as a JSON array. */
 void report_json(const struct plan *p, const struct measurement *all, uint32_t n);
 
-/* Per second, of the time that it took. */
+/* Returns the number of successful requests per second. */
 double outcome_rate(const struct outcome *o);
-/* False: with a rate, it had fallen behind when it ended. */
+/* Returns false if a run with --rate ended significantly behind its schedule. */
 bool outcome_kept_up(const struct outcome *o);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses --mix and --commands, and encodes benchmark requests as RESP. */
 #include "cli/bench/requests.h"
 
 #include <stdio.h>
@@ -8,7 +9,8 @@
 
 enum {
     KEY_DIGITS = 12,
-    WORD_ROOM = TRAFFIC_PREFIX_MAX + 64, /* beside its own text, a command's head too */
+    /* Maximum bytes that encoding adds to a word, including a command's array header. */
+    WORD_ROOM = TRAFFIC_PREFIX_MAX + 64,
 };
 
 static const struct operation {
@@ -73,12 +75,13 @@ const char *mix_text(const struct mix *m, char text[MIX_TEXT_MAX])
     return text;
 }
 
-/* ---- commands of the user's ---- */
+/* ---- parsing --commands ---- */
 
 static const char key_word[] = "__key__";
 static const struct bytes data_word = {(const uint8_t *)"__data__", 8};
 
-/* The word at `*at`, which moves behind it; empty at the end of a command. */
+/* Returns the next word and advances *at past it. The word is empty at the end of a
+ * command. */
 static struct bytes take_word(const char **at)
 {
     const char *begin = *at + strspn(*at, " ");
@@ -118,7 +121,7 @@ static size_t commands_max(const struct traffic *t)
     return max;
 }
 
-/* ---- their text ---- */
+/* ---- encoding requests ---- */
 
 const char *traffic_text(const struct traffic *t, char text[MIX_TEXT_MAX])
 {
@@ -132,8 +135,8 @@ size_t traffic_request_max(const struct traffic *t)
            t->value_max;
 }
 
-/* Letters in no order: people do not store values that a server or a file system could
- * compress so well. */
+/* Allocates a value of random letters. Repeated bytes would compress unrealistically well
+ * in a server or file system. */
 static uint8_t *make_value(uint64_t len, struct prng *prng)
 {
     uint8_t *value = malloc(len + 1);
@@ -171,7 +174,8 @@ static uint32_t next_operation(struct requests *r)
 
     while (m->parts[i] == 0)
         i++;
-    if (m->parts[i] == m->sum) return i; /* of one kind: nothing to be drawn */
+    /* A mix of one operation needs no random number. */
+    if (m->parts[i] == m->sum) return i;
     for (uint64_t at = prng_below(&r->prng, m->sum); at >= m->parts[i]; i++)
         at -= m->parts[i];
     return i;
@@ -216,7 +220,7 @@ static uint8_t *put_value(struct requests *r, uint8_t *out)
     return put_line_end(put_bytes(out, (struct bytes){r->value, len}));
 }
 
-/* A number leaves the course of keys as it is. */
+/* Writes `number` as a bulk string, and returns the end of the output. */
 static uint8_t *put_integer(int64_t number, uint8_t *out)
 {
     char text[I64_TEXT_MAX];

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* requests - what is asked for, as bytes that can be sent.
+/* Generates RESP-encoded benchmark requests. Describe the load in a struct traffic, call
+ * requests_begin(), then call requests_put() once per request.
  *
- *   struct traffic, the wish ─► requests_begin() ─► requests_put(), again and again
+ * Keys are named as in redis-benchmark ("key:000000000042"), after an optional
+ * "keyspace:" prefix. INCR uses separate keys ("num:..."), because the other keys hold
+ * text.
  *
- * Keys are named as redis-benchmark names them, "key:000000000042", behind the
- * keyspace's name and a ':' if there is one.  INCR has keys of its own, "num:...", since
- * a text is no number.
+ * Instead of a mix of operations, the user may give commands that are sent together as
+ * one request, such as "MULTI; SET {a}__key__ __data__; EXEC". The placeholders are:
  *
- * In place of the mix there may be commands of the user's own, sent together as one
- * request: "MULTI; SET {a}__key__ __data__; EXEC".  A word with __key__ is a key, for
- * which one is drawn, and lies in the keyspace; the word __data__ is a value, and
- * __number__ any number below that of the keys; __ninth__ is the last such one and nine.
- */
+ *   __key__             the next key; the word that contains it gets the prefix
+ *   __data__            a value
+ *   __number__          a random number below the number of keys
+ *   __number_plus_9__   the last __number__ plus 9 (old name: __ninth__) */
 #pragma once
 
 #include "cli/bench/keys.h"
@@ -23,47 +24,55 @@ enum {
     MIX_PART_MAX = 1000000
 };
 
-struct mix { /* parts[i] of `sum` requests are of the i-th operation */
+/* The weights of the operations. Operation i has probability parts[i] / sum. */
+struct mix {
     uint32_t parts[OPERATIONS], sum;
 };
 
-/* "set", "get=95,set=5"; what has no number counts 1. */
+/* Parses a mix such as "set" or "get=95,set=5". The default weight is 1. Returns false if
+ * the text is invalid. */
 MUST_USE bool mix_parse(struct bytes text, struct mix *out);
+/* Formats a mix as mix_parse() accepts it, and returns `text`. */
 const char *mix_text(const struct mix *m, char text[MIX_TEXT_MAX]);
-extern const char mix_names[]; /* all operations, for people */
+extern const char mix_names[]; /* The operation names, for error messages. */
 
-/* How many commands there are between the semicolons; 0: one of them is empty. */
+/* Returns the number of semicolon-separated commands, or 0 if any command is empty. */
 uint32_t commands_count(const char *commands);
 
 struct traffic {
     struct mix mix;
-    const char *commands; /* NULL: the mix */
+    const char *commands; /* The --commands text, or NULL to use `mix`. */
     struct distribution distribution;
     uint64_t keys;
-    uint64_t value_min, value_max;   /* bytes */
-    char prefix[TRAFFIC_PREFIX_MAX]; /* "bank:"; empty: none */
+    uint64_t value_min, value_max;   /* Range of value sizes in bytes. */
+    char prefix[TRAFFIC_PREFIX_MAX]; /* Key prefix such as "bank:", or empty. */
 };
 
-/* The mix, or the commands. */
+/* Returns the commands or the mix as text, for the report. */
 const char *traffic_text(const struct traffic *t, char text[MIX_TEXT_MAX]);
-size_t traffic_request_max(const struct traffic *t); /* bytes of its longest request */
+/* Returns an upper limit on the size of one request in bytes. */
+size_t traffic_request_max(const struct traffic *t);
 
 struct requests {
     const struct traffic *traffic;
-    uint32_t replies; /* to each request */
+    uint32_t replies; /* Number of replies per request. */
     struct prng prng;
     struct keys keys;
-    int64_t drawn;  /* __number__ */
-    uint8_t *value; /* value_max bytes of text */
+    int64_t drawn;  /* The last value of __number__. */
+    uint8_t *value; /* value_max random letters, used for all values. */
     struct {
-        uint8_t text[TRAFFIC_PREFIX_MAX + 48]; /* up to the number of the key */
+        /* Pre-encoded start of the request, up to the key's digits. */
+        uint8_t text[TRAFFIC_PREFIX_MAX + 48];
         size_t len;
     } heads[OPERATIONS];
 };
 
-/* `seed` makes the course; `first` is where a sequential one begins. */
+/* Initializes a generator. `seed` seeds the random choices, and `first` is the first key
+ * of a sequential distribution. `t` must outlive the generator. */
 void requests_begin(struct requests *r, const struct traffic *t, uint64_t seed,
                     uint64_t first);
-/* Writes the next one, at most traffic_request_max() bytes; the end of it. */
+/* Writes the next request to `out`, which needs traffic_request_max() bytes. Returns the
+ * end of the request. */
 uint8_t *requests_put(struct requests *r, uint8_t *out);
+/* Frees the generator's value buffer. */
 void requests_end(struct requests *r);

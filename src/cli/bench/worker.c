@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The event loop of a benchmark thread. worker.h describes scheduling and how latency is
+ * measured. */
 #include "cli/bench/worker.h"
 
 #include <errno.h>
@@ -18,27 +20,35 @@
 enum {
     IN_BYTES = 65536,
     EVENTS = 256,
-    OPENING_MAX = 64, /* at once: a server's queue of new connections is short */
+    /* Maximum concurrent connection attempts, because a server's listen backlog is
+     * short. */
+    OPENING_MAX = 64,
     NAP_MS = 100,
-    RETRY_MS = 100,            /* after one could not be opened */
-    SILENCE_MS = 15000,        /* nothing moves for so long, then it ends */
-    SILENCE_STOPPED_MS = 1000, /* the same, when it was told to stop */
+    RETRY_MS = 100,            /* Delay after a failed connection attempt. */
+    SILENCE_MS = 15000,        /* Give up after this long without any traffic. */
+    SILENCE_STOPPED_MS = 1000, /* The same limit after Ctrl-C. */
 };
 static const uint64_t second_ns = 1000000000, ms_ns = 1000000;
 
-/*   closed ─► opening ─► free ◄─► busy        and closed again when it breaks
+/* One connection to a server. Its states are:
  *
- * The greeting is its first batch. */
+ *   closed ─► opening ─► idle ◄─► busy
+ *
+ * A failure in any state closes the connection. While opening, the connection waits for
+ * the reply to the greeting (AUTH or PING). */
 struct conn {
-    int fd; /* -1: closed */
+    int fd; /* The socket, or -1 if closed. */
     uint32_t place;
-    bool is_open;   /* the greeting was answered */
-    bool is_queued; /* stands in `queue`; perhaps still, though it is not free any more */
-    uint32_t asked, answered; /* requests of the batch */
-    uint64_t oldest;   /* In an open loop, the number of its oldest open request. */
-    uint64_t begun_ns; /* when the first of them was sent, or was due */
+    bool is_open; /* The server has accepted the greeting. */
+    /* The connection is in the worker's `queue`, though it may no longer be idle. */
+    bool is_queued;
+    /* Requests sent and replies received in the current batch. */
+    uint32_t asked, answered;
+    /* In an open loop, the number of the oldest request without a reply. */
+    uint64_t oldest;
+    uint64_t begun_ns; /* When the batch's first request was sent or scheduled. */
     struct replies replies;
-    uint8_t *rest; /* of the batch: what the socket did not take yet */
+    uint8_t *rest; /* Bytes of the batch that the socket has not accepted yet. */
     size_t rest_len, rest_sent;
 };
 
@@ -48,21 +58,21 @@ struct worker {
     struct bytes greeting;
     int epoll;
     struct conn *conns;
-    uint32_t n_open, n_opening, n_busy; /* busy ones are open, too */
-    struct conn **queue;                /* a ring: free ones, the longest free first */
+    uint32_t n_open, n_opening, n_busy; /* Connection counts. n_open includes n_busy. */
+    struct conn **queue; /* Ring buffer of idle connections, the longest idle first. */
     uint32_t queue_first, n_queued;
-    uint64_t moved_ns; /* when something was sent or answered */
-    char why
-        [WORKER_ERROR_MAX]; /* one could not be opened; empty again when that was seen */
+    uint64_t moved_ns; /* Time of the last send or receive. */
+    /* Why the last connection attempt failed. Cleared once the failure is handled. */
+    char why[WORKER_ERROR_MAX];
     uint64_t retry_at_ns;
     uint8_t *in, *out;
 
     pthread_t thread;
-    struct task *task; /* NULL: none, and nothing is asked */
+    struct task *task; /* The current task, or NULL between tasks. */
     struct requests requests;
-    uint64_t sent, to_send; /* requests */
+    uint64_t sent, to_send; /* Requests sent so far, and this worker's quota. */
     uint64_t until_ns, first_due_ns;
-    double step_ns; /* from one that is due to the next; 0: no rate */
+    double step_ns; /* Interval between scheduled requests, or 0 without a rate. */
     struct outcome outcome;
 };
 
@@ -170,7 +180,7 @@ static void open_closed(struct worker *w)
         if (w->conns[i].fd < 0) conn_open(w, &w->conns[i]);
 }
 
-/* ---- asking ---- */
+/* ---- sending requests ---- */
 
 static uint64_t due_ns(const struct worker *w, uint64_t request)
 {
@@ -183,7 +193,7 @@ static bool is_over(const struct worker *w, uint64_t now)
            atomic_load_explicit(&w->task->stop, memory_order_relaxed);
 }
 
-/* How many requests the next batch has now. */
+/* Returns how many requests a connection may send now, which is 0 if none is due. */
 static uint32_t batch_size(const struct worker *w, uint64_t now)
 {
     if (is_over(w, now)) return 0;
@@ -191,7 +201,8 @@ static uint32_t batch_size(const struct worker *w, uint64_t now)
     if (w->step_ns > 0) {
         if (now < due_ns(w, w->sent)) return 0;
         const uint64_t due = (uint64_t)((double)(now - w->first_due_ns) / w->step_ns) + 1;
-        if (due <= w->sent) return 1; /* the two roundings differ by one */
+        /* due_ns() and the division may round differently. */
+        if (due <= w->sent) return 1;
         if (due - w->sent < n) n = due - w->sent;
     }
     return n < w->task->pipeline ? (uint32_t)n : w->task->pipeline;
@@ -217,7 +228,8 @@ static void send_batch(struct worker *w, struct conn *c, uint32_t n, uint64_t no
     conn_send(w, c, (struct bytes){w->out, (size_t)(end - w->out)});
 }
 
-/* It has no batch: the next one, or into the queue of those that wait for one. */
+/* Sends the next batch on an idle connection, or queues the connection if no request is
+ * due. */
 static void next_batch(struct worker *w, struct conn *c, uint64_t now)
 {
     const uint32_t n = batch_size(w, now);
@@ -281,7 +293,7 @@ static void send_due_requests(struct worker *w, uint64_t now)
     }
 }
 
-/* ---- answers ---- */
+/* ---- receiving replies ---- */
 
 static void take_reply(struct worker *w, struct conn *c, enum reply reply, uint64_t now)
 {
@@ -301,7 +313,8 @@ static void take_reply(struct worker *w, struct conn *c, enum reply reply, uint6
     histogram_add(&w->outcome.latency, now > begun ? now - begun : 0);
 }
 
-/* False: it is closed. */
+/* Handles the reply to AUTH or PING. After an error reply, closes the connection and
+ * returns false. */
 static bool take_greeting(struct worker *w, struct conn *c, enum reply reply)
 {
     if (reply == REPLY_ERROR) {
@@ -346,8 +359,8 @@ static void on_readable(struct worker *w, struct conn *c)
 
 /* ---- the loop ---- */
 
-/* With a rate the next request may be due in a part of the ms that epoll_wait() counts
- * in. */
+/* Sleeps until the next request is due or a socket is ready. Uses ppoll(), because the
+ * millisecond timeout of epoll_wait() is too coarse for a fixed rate. */
 static void nap(const struct worker *w, uint64_t now)
 {
     uint64_t until = now + NAP_MS * ms_ns;
@@ -394,7 +407,8 @@ bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX])
     return w->n_open == w->share.n;
 }
 
-/* Of n things for all clients, those of the first `clients`; without overflow. */
+/* Returns n * clients / (total clients) without overflow, which is the share of n that
+ * belongs to the first `clients` connections. */
 static uint64_t part_of(const struct worker *w, uint64_t n, uint32_t clients)
 {
     return n / w->share.of * clients + n % w->share.of * clients / w->share.of;
@@ -416,7 +430,8 @@ void worker_take(struct worker *w, struct task *task)
     check(w->out != NULL);
 }
 
-/* All workers begin at the same moment, and with a rate their requests alternate. */
+/* Computes this worker's schedule and sleeps until the common start time. With a rate,
+ * the workers' schedules are staggered so that their requests interleave. */
 static void await_begin(struct worker *w)
 {
     const struct task *task = w->task;
@@ -433,7 +448,7 @@ static void await_begin(struct worker *w)
         w->step_ns = all_step_ns * s->of / s->n;
         w->first_due_ns += (uint64_t)(all_step_ns * s->first / s->n);
     }
-    prctl(PR_SET_TIMERSLACK, 1); /* else the kernel lets naps be 50 us longer */
+    prctl(PR_SET_TIMERSLACK, 1); /* The default slack would extend each sleep by 50 us. */
     clock_nanosleep(CLOCK_BOOTTIME, TIMER_ABSTIME, &begin, NULL);
 }
 
@@ -446,7 +461,7 @@ static void end_task(struct worker *w, uint64_t now)
     for (uint32_t i = 0; i < w->share.n; i++)
         if (w->conns[i].asked > w->conns[i].answered)
             conn_close(w, &w->conns[i], "timed out waiting for a reply");
-    /* The time in which nobody answered any more is no part of it. */
+    /* Exclude from the duration any final period in which no reply arrived. */
     const uint64_t end = w->until_ns <= now && w->until_ns > w->moved_ns ? w->until_ns
                                                                          : w->moved_ns;
     w->outcome.took_ns = end - w->task->begin_ns;
@@ -454,11 +469,13 @@ static void end_task(struct worker *w, uint64_t now)
     free(w->out);
     w->step_ns = 0;
     w->task = NULL;
-    for (uint32_t i = 0; i < w->share.n; i++) /* An open loop does not keep the queue. */
+    /* Refill the queue of idle connections, which an open loop does not maintain. */
+    for (uint32_t i = 0; i < w->share.n; i++)
         if (w->conns[i].is_open) next_batch(w, &w->conns[i], now);
 }
 
-/* Neither sends nor receives, though it should. */
+/* Returns whether the worker has waited too long for a reply or for any open
+ * connection. */
 static bool is_silent(const struct worker *w, uint64_t now)
 {
     const uint64_t limit_ms = atomic_load(&w->task->stop) ? SILENCE_STOPPED_MS
@@ -476,7 +493,7 @@ static uint64_t cpu_ns(void)
     return (uint64_t)t.tv_sec * second_ns + (uint64_t)t.tv_nsec;
 }
 
-/* At once, unless that has just failed. */
+/* Reopens closed connections immediately, or RETRY_MS after a failed attempt. */
 static void reopen(struct worker *w, uint64_t now)
 {
     if (w->n_open + w->n_opening == w->share.n) return;
@@ -523,7 +540,7 @@ void worker_join(struct worker *w)
     pthread_join(w->thread, NULL);
 }
 
-/* ---- life ---- */
+/* ---- setup and cleanup ---- */
 
 struct worker *worker_begin(struct share share, const struct place *places,
                             uint32_t n_places, struct bytes greeting)

@@ -1,29 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* worker - a thread with its share of the connections.
+/* A worker is one benchmark thread with its share of the connections.
  *
  *   worker_begin()
- *   worker_open() ─► worker_take() ─► worker_run() ─► worker_join()     for each task:
- *   worker_end()                                         to fill, to warm up, to measure
+ *   worker_open() ─► worker_take() ─► worker_run() ─► worker_join()    once per task
+ *   worker_end()
  *
- * A connection sends up to `pipeline` requests in one write, and the next ones when all
- * of them are answered.
+ * A task is one phase: fill, warm-up or measurement. A connection sends a batch of up to
+ * `pipeline` requests in one write, and sends the next batch when all replies have
+ * arrived.
  *
- * Without a rate it does so at once, and latency counts from that write.  With a rate
- * requests are due at even distances, whatever the answers do.  Free connections send
- * them in turn, and latency counts from when each was due.  So a server that pauses is
- * charged for all requests that it held up, not only for those that it had [TENE].
+ * Without a rate, the next batch is sent immediately, and latency is measured from the
+ * write. With a rate, requests are scheduled at even intervals regardless of replies.
+ * Idle connections send them in rotation, and latency is measured from the scheduled
+ * time. This avoids coordinated omission: a server pause counts against every request
+ * that the pause delayed [TENE].
  *
  * In an open loop, the connections take turns, and each sends its request when it is due,
- * even if earlier ones have no reply yet.  A client library does the same when many threads
- * share one connection.
+ * even if earlier requests have no reply yet. A client library does the same when many
+ * threads share one connection.
  *
- * A connection that breaks is opened again, to the same server.  Its open requests count
- * as errors of the kind LOST, and are not repeated.  So each request that was sent is
- * answered, or is an error.
+ * A broken connection is reopened to the same server. Its pending requests count as LOST
+ * errors and are not resent. So every request sent ends as a reply or as an error.
  *
- * Errors   false, with a text in `error`, from worker_open(); later ones are counted
- * Threads  while it runs, others may look at `latency` and `errors` of its outcome only
- */
+ * While a worker runs, other threads may read only `latency` and `errors` of its
+ * outcome. */
 #pragma once
 
 #include <sys/socket.h>
@@ -35,53 +35,67 @@
 
 enum { WORKER_ERROR_MAX = 400 };
 
-struct place { /* a server, resolved */
+/* The resolved address of a server. */
+struct place {
     struct sockaddr_storage address;
     socklen_t len;
-    char name[300]; /* for people */
+    char name[300]; /* HOST:PORT, for messages. */
 };
 
-/* The task of all workers. */
+/* One benchmark phase, shared by all workers. */
 struct task {
     struct traffic traffic;
     uint32_t pipeline;
-    uint64_t rate;      /* requests a second of all workers together; 0: as many as go */
-    bool open_loop;     /* Connections do not wait for replies.  It needs a rate. */
-    uint64_t requests;  /* of all workers together; 0: until the time is up */
-    uint64_t length_ns; /* 0: until the requests are done */
-    uint64_t begin_ns; /* set when all workers have taken it, before the first one runs */
-    atomic_bool stop;  /* end early */
-    atomic_uint n_ended; /* workers that are done */
+    uint64_t rate;      /* Total requests per second, or 0 for unlimited. */
+    bool open_loop;     /* Send without waiting for replies. Requires a rate. */
+    uint64_t requests;  /* Total number of requests, or 0 for no limit. */
+    uint64_t length_ns; /* Duration, or 0 for no limit. */
+    /* Common start time. Set after every worker_take() and before the first
+     * worker_run(). */
+    uint64_t begin_ns;
+    atomic_bool stop;    /* Set by the main thread to stop early. */
+    atomic_uint n_ended; /* Number of workers that have finished. */
 };
 
-/* The outcome of one worker, or merged of all. */
+/* The results of one worker, or the merged results of all workers. */
 struct outcome {
-    struct histogram latency; /* of the requests that were answered without an error */
-    _Atomic uint64_t errors;  /* sum of the faults */
+    struct histogram latency; /* Latencies of the successful requests. */
+    _Atomic uint64_t errors;  /* Total of all counts in `faults`. */
     struct faults faults;
-    uint64_t misses;           /* answers that say that there is no such key */
-    uint64_t connections_lost; /* and opened again, or tried to */
-    uint64_t took_ns, cpu_ns;  /* until the last answer; merged: the longest, the sum */
-    uint64_t
-        late_ns;  /* with a rate: how far behind it was at the end; merged: the most */
-    bool gave_up; /* the servers were silent for so long that it ended */
+    uint64_t misses;           /* Number of nil replies. */
+    uint64_t connections_lost; /* Number of times that a connection broke. */
+    /* Elapsed time until the last reply, and CPU time. Merging takes the maximum of
+     * took_ns and the sum of cpu_ns. */
+    uint64_t took_ns, cpu_ns;
+    /* With a rate, how far the worker was behind its schedule at the end. Merging takes
+     * the maximum. */
+    uint64_t late_ns;
+    bool gave_up; /* The task ended because the servers stopped replying. */
 };
+/* Adds the results of `from` to `into`. */
 void outcome_merge(struct outcome *into, const struct outcome *from);
 
-/* The share of one of several workers: clients first .. first + n - 1 of `of`. */
+/* A worker's share of the connections: numbers first to first + n - 1, out of `of` in
+ * total. */
 struct share {
     uint32_t first, n, of;
 };
 
-struct worker; /* whole in worker.c */
+struct worker; /* Defined in worker.c. */
 
-/* All arguments are borrowed for its life.  `greeting` is a request that a server answers
- * without an error when it lets somebody in: AUTH or PING. */
+/* Creates a worker. `places` and `greeting` must outlive the worker. `greeting` is the
+ * encoded AUTH or PING that each new connection sends first. */
 struct worker *worker_begin(struct share share, const struct place *places,
                             uint32_t n_places, struct bytes greeting);
+/* Opens all of the worker's connections. On failure, returns false and sets `error`. */
 MUST_USE bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX]);
+/* Assigns the next task to the worker and resets the worker's results. */
 void worker_take(struct worker *w, struct task *task);
-void worker_run(struct worker *w); /* on a thread of its own; returns at once */
+/* Starts the task on a new thread and returns immediately. */
+void worker_run(struct worker *w);
+/* Waits for the worker's thread to finish. */
 void worker_join(struct worker *w);
+/* Returns the results of the current or last task. */
 const struct outcome *worker_outcome(const struct worker *w);
+/* Closes the connections and frees the worker. */
 void worker_end(struct worker *w);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Queries a cluster for `sennit status`, and derives the health summary and the list of
+ * problems (notes) from the replies. */
 #include "cli/status/cluster_snapshot.h"
 
 #include <stdarg.h>
@@ -11,7 +13,7 @@
 
 enum { INFO_TIMEOUT_MS = 1000, INFOS_TIMEOUT_MS = 2000, NAMES_SHOWN = 6 };
 
-/* ---- texts ---- */
+/* ---- reading fields of replies ---- */
 
 static struct bytes take_until(struct bytes *b, char mark)
 {
@@ -36,7 +38,8 @@ int64_t row_number(const struct value *row, const char *name)
     return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
 }
 
-/* Of lines such as INFO's. */
+/* Returns the number in the "field:value" line of an INFO-style text, or 0 if there is no
+ * such line. */
 static uint64_t number_in(struct bytes text, const char *field)
 {
     int64_t v;
@@ -61,7 +64,7 @@ uint64_t snapshot_feature_level(const struct cluster_snapshot *snap)
     return number_in(value_text(snap->cluster.reply), "cluster_feature_level");
 }
 
-/* ---- asking ---- */
+/* ---- querying the connected server ---- */
 
 static bool keep(struct link *link, int n, const char *const *args,
                  struct owned_reply *out)
@@ -96,18 +99,19 @@ static bool take_keyspaces(struct cluster_snapshot *snap, struct link *link)
 
         snprintf(text, sizeof text, "%.*s", (int)name.len, (const char *)name.at);
         const char *const args[] = {"KEYSPACE", "INFO", text};
-        if (keep(link, 3, args, &snap->infos[snap->n_keyspaces]))
-            snap->n_keyspaces++;
+        if (keep(link, 3, args, &snap->infos[snap->n_keyspaces])) snap->n_keyspaces++;
+        /* NOKEYSPACE is harmless: the keyspace was dropped after KEYSPACE LIST. */
         else if (!link->open || strstr(link->error, "NOKEYSPACE") == NULL)
-            return false; /* else it was dropped meanwhile */
+            return false;
     }
     return true;
 }
 
 /* ---- servers ---- */
 
-/* A line of CLUSTER NODES begins with the id, whose first 8 digits are the number that SERVER LIST
- * has; flags are the third word. */
+/* Copies the server's node id and flags from CLUSTER NODES. Each line starts with the
+ * node id, whose first 8 hex digits are the id from SERVER LIST. The flags are the third
+ * word. */
 static void read_node(const struct cluster_snapshot *snap, struct snapshot_server *s)
 {
     struct bytes text = value_text(snap->nodes.reply);
@@ -124,7 +128,9 @@ static void read_node(const struct cluster_snapshot *snap, struct snapshot_serve
     }
 }
 
-/* Servers that can't be dialled are not waited for one after the other. */
+/* Sends a command directly to server `s`. Returns the reply, which is empty on any
+ * failure. The callers share the deadline `until_ms` among all servers, so that the
+ * timeouts of unreachable servers do not add up. */
 static struct owned_reply ask_server(const struct snapshot_server *s,
                                      const struct link *link, uint64_t until_ms, int n,
                                      const char *const *args)
@@ -175,8 +181,11 @@ struct snapshot_server *snapshot_server_named(const struct cluster_snapshot *sna
     return NULL;
 }
 
-/* Each server has a replica of the meta shard: a server that says nothing of that is
- * silent, also while its connection stands. */
+/* Counts the shards that each server leads, and detects hung servers. Every server has a
+ * replica of the meta shard, so a server that did not report on that replica counts as
+ * disconnected, even if its peer connection is open.
+ *
+ * The comparison depends on the text that silence_of() in admin/report.c returns. */
 static void see_shards(struct cluster_snapshot *snap)
 {
     static const struct bytes silent = {(const uint8_t *)"did not answer", 14};
@@ -197,7 +206,7 @@ static void see_shards(struct cluster_snapshot *snap)
         snap->n_connected += snap->servers[i].connected;
 }
 
-/* ---- keyspaces that every server writes ---- */
+/* ---- MODE multi replication backlog ---- */
 
 static void take_sites(struct cluster_snapshot *snap, const struct link *link)
 {
@@ -214,7 +223,7 @@ static void take_sites(struct cluster_snapshot *snap, const struct link *link)
     }
 }
 
-/* ---- what needs attention ---- */
+/* ---- finding problems ---- */
 
 PRINTF_LIKE(3, 4)
 static void note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
@@ -266,7 +275,8 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
              discarded);
 }
 
-/* Both ends list a broken link.  It is noted for the one that comes first. */
+/* Adds a note for each broken link of server `s`. Both ends report a broken link, so only
+ * the server that is listed first gets the note. */
 static void note_links(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
     const struct value *links = value_of(s->row, "broken-links");
@@ -296,13 +306,15 @@ static const struct value *info_of(const struct cluster_snapshot *snap,
     return NULL;
 }
 
-/* A replica whose server is not reachable has been told with it. */
+/* Adds a note if a replica reports a problem or lags. Replicas on unreachable servers are
+ * skipped, because note_server() reports those servers. */
 static void note_replica(struct cluster_snapshot *snap, const struct value *row)
 {
     const struct bytes name = row_text(row, "name"), problem = row_text(row, "trouble");
     const struct bytes keyspace = row_text(row, "keyspace");
     const int64_t lag = row_number(row, "lag"), shard = row_number(row, "shard");
-    /* The word of a leader or a site is told with its keyspace. */
+    /* KEYSPACE HEALTH already includes the problems of leaders and of MODE multi and
+     * paxos replicas. */
     const bool is_told = snap->health.reply != NULL && row_is_authoritative(row);
     char text[UNIT_TEXT_MAX];
 
@@ -320,7 +332,8 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
              (int)name.len, (const char *)name.at, count_text((uint64_t)lag, text));
 }
 
-/* The rules that the keyspace asks for, and those that the shard follows meanwhile. */
+/* Adds a note if a shard's ACK or DURABILITY still differs from its keyspace's policy,
+ * which happens during KEYSPACE ALTER. */
 static void note_pending_policy(struct cluster_snapshot *snap, const struct value *row)
 {
     const struct bytes keyspace = row_text(row, "keyspace"), ack = row_text(row, "ack"),
@@ -330,7 +343,8 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
     const struct bytes ack_asked = primary ? row_text(info, "ack") : BYTES_OF("majority"),
                        asked = primary ? row_text(info, "durability") : BYTES_OF("fsync");
 
-    if (value_of(row, "ack") == NULL) return; /* nobody leads, and there are none */
+    /* A shard without a leader reports no policy. */
+    if (value_of(row, "ack") == NULL) return;
     if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
         return;
     if (ack.len == 0)
@@ -347,7 +361,8 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
              (const char *)ack_asked.at, (int)asked.len, (const char *)asked.at);
 }
 
-/* The rows of a shard come one after the other. */
+/* Counts the shards and adds the notes for each shard. The SHARD LIST rows of a shard are
+ * consecutive. */
 static void note_shards(struct cluster_snapshot *snap)
 {
     const uint32_t n = n_rows(&snap->shards);
@@ -381,9 +396,10 @@ static void note_tombstones(struct cluster_snapshot *snap, struct bytes keyspace
          (const char *)who.at);
 }
 
-/* ---- how it is, in a sentence ---- */
+/* ---- the health summary ---- */
 
-/* Rows follow each other, from the first to before the end. */
+/* Returns the first KEYSPACE HEALTH row. Iterate with `row += row->span` until
+ * health_end(). */
 static const struct value *health_first(const struct cluster_snapshot *snap)
 {
     return snap->health.reply == NULL ? NULL : snap->health.reply + 1;
@@ -411,7 +427,8 @@ bool snapshot_has_majority(const struct cluster_snapshot *snap)
     return meta == NULL || row_number(meta, "writable") == 1;
 }
 
-/* All of its servers are there: if it can't bear a loss, somebody wants it so. */
+/* Returns whether a writable keyspace would tolerate no failure even with all its servers
+ * running. That follows from its configuration, so it is not reported as a problem. */
 static bool is_by_choice(const struct value *row)
 {
     return row_number(row, "writable") == 1 && row_number(row, "failures_most") == 0;
@@ -430,7 +447,8 @@ static bool is_same(const struct value *a, const struct value *b)
            row_number(a, "writable") == row_number(b, "writable");
 }
 
-/* Keyspaces that suffer from the same: "; the same holds for a, b". */
+/* Appends to `text` the names of the later keyspaces that have the same problem as
+ * `first`, as in "; this also applies to a, b". */
 static void add_others(const struct cluster_snapshot *snap, const struct value *first,
                        char text[NOTE_TEXT_MAX])
 {
@@ -468,7 +486,8 @@ static void text_of(const struct value *row, const char *name, char out[NOTE_TEX
     snprintf(out, NOTE_TEXT_MAX, "%.*s", (int)text.len, (const char *)text.at);
 }
 
-/* The rows come with the worst first, and that is the summary. */
+/* Sets the exit code and summary from the first KEYSPACE HEALTH row, which is the worst.
+ * Also adds one note per distinct problem. */
 static void summarize_health(struct cluster_snapshot *snap)
 {
     const struct value *worst = health_first(snap);
@@ -499,7 +518,8 @@ static void summarize_health(struct cluster_snapshot *snap)
     }
 }
 
-/* A server of 0.1.0 does not judge: then a shard without a leader is all that is known. */
+/* Sets the exit code and summary when the queried server runs version 0.1.0, which has no
+ * KEYSPACE HEALTH. Only missing leaders and unreachable servers can be detected then. */
 static void summarize_by_leaders(struct cluster_snapshot *snap)
 {
     const uint32_t n = n_rows(&snap->shards);
@@ -535,9 +555,10 @@ static void summarize_by_leaders(struct cluster_snapshot *snap)
              "servers may fail");
 }
 
-/* ---- all of it ---- */
+/* ---- taking a snapshot ---- */
 
-/* Without an answer: the server is of a version that has no such command. */
+/* Fetches KEYSPACE HEALTH and returns false on failure. An "unknown subcommand" error
+ * from an old server is not a failure; snap->health then stays empty. */
 static bool take_health(struct cluster_snapshot *snap, struct link *link)
 {
     if (keep_pair(link, "KEYSPACE", "HEALTH", &snap->health)) return true;

@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* look - what one look at a cluster gives, and what of it needs attention.
+/* A cluster snapshot holds the state of a cluster at one moment, and the problems found
+ * in that state. `sennit status` prints it. (It is unrelated to Raft snapshots.)
  *
- *   SERVER LIST, SHARD LIST, KEYSPACE HEALTH, KEYSPACE INFO ... of one server, which asks the others;
- *   and INFO of each server, for its load
+ * One server, the queried server, replies to SERVER LIST, SHARD LIST, KEYSPACE HEALTH and
+ * KEYSPACE INFO, for which it collects reports from its peers. The CLI also sends INFO
+ * directly to each server, for load figures.
  *
- * The servers say whether a keyspace can be written, and which of them are there.  A
- * server that can't be dialled from here makes no difference to that: only its load is
- * missing.
+ * The servers decide which keyspaces are writable and which servers are reachable. If
+ * only the CLI cannot reach a server, the snapshot merely lacks that server's load
+ * figures.
  *
- * Errors   look_take() says false when the one server can't tell; the link has the text
- * Owner    all texts point into the look
- */
+ * All texts point into replies that the snapshot owns. */
 #pragma once
 
 #include "cli/grid.h"
@@ -19,59 +19,75 @@
 
 enum { NOTE_TEXT_MAX = 1200 };
 
-enum status_code { /* what `sennit status` ends with; admin/health.h has the same levels */
-                   STATUS_HEALTHY = 0, /* all can be written, and bears a loss */
-                   STATUS_AT_RISK = 1, /* all can be written */
-                   STATUS_UNAVAILABLE =
-                       3, /* something can't be written, or no server tells */
+/* The exit codes of `sennit status`. They equal the health levels in admin/health.h. */
+enum status_code {
+    /* Every keyspace is writable and tolerates a server failure. */
+    STATUS_HEALTHY = 0,
+    /* Every keyspace is writable, but some tolerate no server failure. */
+    STATUS_AT_RISK = 1,
+    STATUS_UNAVAILABLE = 3, /* A keyspace is not writable, or no server replies. */
 };
 
 struct snapshot_server {
-    struct bytes id, flags;     /* as CLUSTER NODES has them */
-    struct bytes name, address; /* for clients */
-    const struct value *row;    /* of SERVER LIST */
-    bool connected;             /* as the asked server sees it */
-    uint32_t leads;             /* shards, now */
-    struct owned_reply
-        info; /* without a reply: its client address can't be dialled from here */
-    struct owned_reply
-        own; /* SHARD LIST of one that the others don't hear: it alone knows what it has */
+    struct bytes id, flags;     /* Node id and flags from CLUSTER NODES. */
+    struct bytes name, address; /* Server name and client address. */
+    const struct value *row;    /* The server's row in SERVER LIST. */
+    bool connected;             /* Whether the queried server can reach this server. */
+    uint32_t leads;             /* Number of data shards that the server leads. */
+    /* The server's INFO reply. Empty if the CLI cannot reach the client address. */
+    struct owned_reply info;
+    /* The server's own SHARD LIST reply. Fetched only from a partitioned server, whose
+     * MODE multi backlog no other server knows. */
+    struct owned_reply own;
 };
 
-struct snapshot_note { /* something that needs attention */
+/* A problem to show to the operator. */
+struct snapshot_note {
     enum grid_tone tone;
     char text[NOTE_TEXT_MAX];
 };
 
 struct cluster_snapshot {
-    struct owned_reply nodes, cluster, members, shards, names, health,
-        *infos; /* infos: of n_keyspaces */
+    /* The replies to CLUSTER NODES, CLUSTER INFO, SERVER LIST, SHARD LIST, KEYSPACE LIST
+     * and KEYSPACE HEALTH, and an array of n_keyspaces KEYSPACE INFO replies. */
+    struct owned_reply nodes, cluster, members, shards, names, health, *infos;
     struct sites sites;
     struct snapshot_server *servers;
     uint32_t n_servers, n_connected, n_keyspaces, n_shards;
     enum status_code code;
-    char summary[NOTE_TEXT_MAX],
-        help[NOTE_TEXT_MAX];     /* how it is in one sentence; what to do */
-    enum grid_tone tone;         /* of the summary */
-    struct snapshot_note *notes; /* the worst first */
+    /* A one-sentence health summary, and advice on what to do. */
+    char summary[NOTE_TEXT_MAX], help[NOTE_TEXT_MAX];
+    enum grid_tone tone;         /* Colour of the summary. */
+    struct snapshot_note *notes; /* Problems, the most severe first. */
     uint32_t n_notes;
     uint64_t at_ms, took_ms;
 };
 
+/* Queries the cluster and fills *snap. Returns false, with the reason in link->error, if
+ * a query to the connected server fails. */
 MUST_USE bool snapshot_take(struct cluster_snapshot *snap, struct link *link);
+/* Frees the snapshot and resets it to empty. */
 void snapshot_free(struct cluster_snapshot *snap);
-/* False: the server that was asked has no majority, so another one may know more. */
+/* Returns whether the queried server can reach a majority of the meta shard. If not,
+ * another server may have a better view of the cluster. */
 bool snapshot_has_majority(const struct cluster_snapshot *snap);
+/* Returns the KEYSPACE HEALTH row of `keyspace`, or NULL if there is none. */
 const struct value *snapshot_health(const struct cluster_snapshot *snap,
-                                    struct bytes keyspace); /* or NULL */
+                                    struct bytes keyspace);
 
+/* Returns the server called `name`, or NULL if there is none. */
 struct snapshot_server *snapshot_server_named(const struct cluster_snapshot *snap,
-                                              struct bytes name); /* or NULL */
-uint64_t snapshot_feature_level(
-    const struct cluster_snapshot *snap); /* the cluster's feature level; 0: not told */
-/* A field of a server's INFO as a number, 0 if it is not told. */
+                                              struct bytes name);
+/* Returns the cluster's feature level, or 0 if the server did not report a level. */
+uint64_t snapshot_feature_level(const struct cluster_snapshot *snap);
+/* Returns a numeric field of the server's INFO reply, or 0 if the field is missing. */
 uint64_t snapshot_info_number(const struct snapshot_server *s, const char *field);
-struct bytes row_text(const struct value *row, const char *name); /* row may be NULL */
-int64_t row_number(const struct value *row, const char *name);    /* -1: not told */
-/* A follower this many positions behind is told, and so is what waits for so long to be forgotten. */
+/* Returns the text of field `name` in a reply row. The text is empty if the field is
+ * missing or `row` is NULL. */
+struct bytes row_text(const struct value *row, const char *name);
+/* Returns the integer field `name` of a reply row, or -1 if the field is missing or `row`
+ * is NULL. */
+int64_t row_number(const struct value *row, const char *name);
+/* Warning thresholds: a replica's lag in log entries, and the age of the oldest tombstone
+ * that awaits removal. */
 enum { LAG_WARN = 1000, TOMBSTONE_WARN_MS = 60000 };

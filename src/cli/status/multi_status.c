@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Computes and prints the replication backlogs, tombstone counts and conflicts of MODE
+ * multi keyspaces. */
 #include "cli/status/multi_status.h"
 
 #include <stdlib.h>
@@ -23,7 +25,7 @@ static int64_t larger(int64_t a, int64_t b)
     return a > b ? a : b;
 }
 
-/* ---- pairs ---- */
+/* ---- backlog between pairs of servers ---- */
 
 static struct site_pair *pair_of(struct sites *s, struct bytes from, struct bytes to)
 {
@@ -123,9 +125,10 @@ void sites_json(const struct sites *s, FILE *out)
     fputc(']', out);
 }
 
-/* ---- sums of a keyspace ---- */
+/* ---- totals of a keyspace ---- */
 
-/* Every site of a shard meets the same conflicts, and keeps the same: the one that tells most counts. */
+/* All replicas of a shard see the same conflicts and keep the same tombstones. So each
+ * shard contributes the maximum over its replicas, not the sum. */
 struct site_sums sites_sum(const struct value *shards, struct bytes keyspace)
 {
     const uint32_t n = shards->kind == VALUE_ARRAY ? shards->n : 0;
@@ -154,19 +157,21 @@ struct site_sums sites_sum(const struct value *shards, struct bytes keyspace)
 
 /* ---- conflicts ---- */
 
-/* A key or a value, of whichever bytes, as far as a line has room for it. */
+/* Appends a key or value for display. Truncates the text to VALUE_SHOWN bytes and
+ * replaces control characters with '?'. */
 static void put_shown(struct buf *out, struct bytes text)
 {
     size_t len = text.len < VALUE_SHOWN ? text.len : VALUE_SHOWN;
 
     while (len < text.len && len > 0 && (text.at[len] & 0xc0) == 0x80)
-        len--; /* within a character */
+        len--; /* Do not cut inside a UTF-8 character. */
     for (size_t i = 0; i < len; i++)
         buf_put_u8(out, text.at[i] < 0x20 || text.at[i] == 0x7f ? '?' : text.at[i]);
     if (len < text.len) buf_put(out, "...", 3);
 }
 
-/* An array of server and value. */
+/* Appends one conflicting version, which is a [server, value] array, as "value
+ * (server)". */
 static void put_version(struct buf *out, const struct value *version)
 {
     if (version == NULL || version->kind != VALUE_ARRAY || version->n != 2) return;

@@ -1,21 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sites - how it goes between the servers of keyspaces that each of them writes (MODE multi).
+/* Summarizes MODE multi replication for `sennit status` and `sennit keyspace`. A site is
+ * one server's replica of a MODE multi shard.
  *
- *   SHARD LIST ─┬─► pairs: what one server has that another lacks, over all shards of both
- *               └─► sums of a keyspace: conflicts, and what can't be forgotten yet
+ * Two summaries are computed from SHARD LIST. The first gives the backlog between each
+ * pair of servers, summed over all shards. The second gives a keyspace's numbers of
+ * conflicts and of tombstones that await removal.
  *
- * Owner    texts point into the reply
- */
+ * All texts point into the reply, which must outlive the summaries. */
 #pragma once
 
 #include "cli/client.h"
 #include "cli/grid.h"
 
-enum { SITE_LATE_MS = 10000 }; /* a server that lacks something for so long is told */
+/* Replication lag of at least this many milliseconds is shown as a problem. */
+enum { SITE_LATE_MS = 10000 };
 
 struct site_pair {
     struct bytes from, to;
-    int64_t writes; /* of `from` that `to` lacks; -1: not known */
+    int64_t writes; /* Writes that `from` has and `to` lacks, or -1 if unknown. */
+    /* The largest lag of any shard, and the total bytes sent. */
     int64_t behind_ms, bytes;
 };
 
@@ -24,19 +27,26 @@ struct sites {
     uint32_t n;
 };
 
-/* By the word of each server, or of the one that is named. */
+/* Adds the backlogs in a SHARD LIST reply to *s. If `only` is not empty, only the rows of
+ * that server are used. */
 void sites_take(struct sites *s, const struct value *shards, struct bytes only);
+/* Frees the list of pairs. */
 void sites_free(struct sites *s);
-/* All pairs, or if they are many those that have something to send. */
+/* Prints the backlog table. If there are many pairs and `all` is false, pairs without a
+ * backlog are omitted. Returns false if columns were omitted. */
 bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured);
+/* Prints the pairs as a JSON array. */
 void sites_json(const struct sites *s, FILE *out);
 
 struct site_sums {
     int64_t conflicts, conflicts_minute, tombstones, tombstone_age_ms;
-    struct bytes waits_for; /* a server that has to tell what it has; empty: none */
+    /* The server whose report tombstone removal is waiting for, or empty. */
+    struct bytes waits_for;
 };
+/* Returns the conflict and tombstone totals of `keyspace` from a SHARD LIST reply. */
 struct site_sums sites_sum(const struct value *shards, struct bytes keyspace);
 
-/* The reply of CONFLICTS. */
+/* Prints the reply to CONFLICTS as a table. */
 void conflicts_print(const struct value *conflicts, FILE *out, bool coloured);
+/* Prints the reply to CONFLICTS as a JSON array. */
 void conflicts_json(const struct value *conflicts, FILE *out);

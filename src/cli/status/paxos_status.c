@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sums and prints the statistics of MODE paxos acceptors. */
 #include "cli/status/paxos_status.h"
 
 #include <stdlib.h>

@@ -1,4 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* `sennit status`: prints a cluster snapshot (cluster_snapshot.h) as text or JSON, once
+ * or repeatedly.
+ *
+ * A healthy cluster gets the compact screen, which has only the summary, the servers and
+ * the keyspaces. With --all, or if there is any problem, the screen also has the shards
+ * and the MODE multi and MODE paxos tables. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -15,10 +21,12 @@
 
 enum {
     WATCH_MS = 1000,
-    WATCH_TIMEOUT_MS = 3000, /* SHARD LIST may wait a second for who is silent */
-    ELSEWHERE_MS = 1000,     /* another server is looked for, and none may be there */
-    COMPACT_COLUMNS = 100,   /* Width of the compact screen, even in a pipe. */
-    ROWS_SHOWN = 48,         /* of shards that are well: more are for --all */
+    /* Allows for SHARD LIST, which may wait one second for an unreachable server. */
+    WATCH_TIMEOUT_MS = 3000,
+    ELSEWHERE_MS = 1000,   /* Timeout for each fallback server, which may well be down. */
+    COMPACT_COLUMNS = 100, /* Width of the compact screen, even in a pipe. */
+    /* Above this many replicas, healthy replicas are listed only with --all. */
+    ROWS_SHOWN = 48,
 };
 
 static const char help[] =
@@ -51,9 +59,10 @@ struct options {
     unsigned pause_ms;
 };
 
-/* ---- for people ---- */
+/* ---- servers ---- */
 
-/* How fast a count of a server grows; "": not known yet. */
+/* Returns the rate per second of an INFO counter between two snapshots, as text. The text
+ * is empty if the rate is not known yet. */
 static struct bytes rate_of(const struct cluster_snapshot *snap,
                             const struct cluster_snapshot *before,
                             const struct snapshot_server *s, const char *field,
@@ -77,7 +86,8 @@ static struct bytes state_of(const struct snapshot_server *s)
     return s->info.reply != NULL ? BYTES_OF("partitioned") : BYTES_OF("unreachable");
 }
 
-/* None is no number: a column of them is left out. */
+/* Adds a cell with an INFO counter. Zero becomes an empty cell, so that a column of zeros
+ * is omitted. */
 static void put_count(struct grid *g, const struct snapshot_server *s, const char *field,
                       enum grid_tone tone)
 {
@@ -123,7 +133,8 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
     put_count(g, s, "rollback_files", TONE_WARN);
 }
 
-/* Their load alone is missing: what they hold and lead is known from the others. */
+/* Lists the servers that are connected to the cluster but that the CLI cannot reach. Only
+ * their load figures are missing, because the queried server reports their replicas. */
 static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
                               uint32_t width)
 {
@@ -187,7 +198,7 @@ static void put_health(struct grid *g, const struct value *health)
     const bool reads = row_number(health, "readable") == 1,
                writes = row_number(health, "writable") == 1;
 
-    if (health == NULL) { /* the server is too old to tell */
+    if (health == NULL) { /* Old servers have no KEYSPACE HEALTH. */
         for (int i = 0; i < 3; i++)
             grid_put(g, BYTES_OF(""), TONE_PLAIN);
         return;
@@ -199,7 +210,8 @@ static void put_health(struct grid *g, const struct value *health)
              left == 0 && most > 0 ? TONE_WARN : TONE_PLAIN);
 }
 
-/* Writes can meet where every server writes. */
+/* Adds the conflict policy and the conflict rate. Both cells are empty unless the
+ * keyspace is MODE multi. */
 static void put_conflicts(struct grid *g, const struct cluster_snapshot *snap,
                           const struct value *info)
 {
@@ -298,7 +310,8 @@ static void put_number(struct grid *g, const struct value *row, const char *name
     grid_put(g, v >= from ? row_text(row, name) : BYTES_OF(""), tone);
 }
 
-/* That a server does not answer is told once, not with each of its replicas. */
+/* Returns the problem text of a replica. The text is empty if the replica's server is
+ * unreachable, because that is reported once per server. */
 static struct bytes problem_of(const struct cluster_snapshot *snap,
                                const struct value *row)
 {
@@ -389,7 +402,8 @@ static void print_notes(FILE *out, const struct cluster_snapshot *snap,
     for (uint32_t i = 0; i < snap->n_notes; i++) {
         char text[NOTE_TEXT_MAX + 8];
         if (strcmp(snap->notes[i].text, snap->summary) == 0)
-            continue; /* it stands above */
+            /* Do not repeat the summary line. */
+            continue;
         snprintf(text, sizeof text, "  ! %s", snap->notes[i].text);
         print_toned(out, opts, snap->notes[i].tone, 4, text);
         shown++;
@@ -402,7 +416,7 @@ static const char *plural(uint32_t n)
     return n == 1 ? "" : "s";
 }
 
-/* One sentence, and what to do: for who has just been woken. */
+/* Prints the one-sentence health summary, followed by advice if there is any. */
 static void print_summary(FILE *out, const struct options *opts,
                           const struct cluster_snapshot *snap)
 {
@@ -476,9 +490,10 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     if (!whole) fputs("\n  --all shows more columns\n", out);
 }
 
-/* ---- for programs ---- */
+/* ---- JSON output ---- */
 
-/* `links` is NULL if the queried server is too old to report them. */
+/* Prints the "broken_links" field. `links` is NULL if the queried server is too old to
+ * report broken links. */
 static void json_broken_links(FILE *out, const struct value *links)
 {
     fputs("\"broken_links\":", out);
@@ -489,6 +504,8 @@ static void json_broken_links(FILE *out, const struct value *links)
     fputc(',', out);
 }
 
+/* Prints one server as a JSON object. "to_go" and "dialled" are the old names of
+ * "shards_remaining" and "client_reachable", and are kept for existing scripts. */
 static void json_server(FILE *out, const struct snapshot_server *s)
 {
     fputc('{', out);
@@ -521,7 +538,7 @@ static void json_server(FILE *out, const struct snapshot_server *s)
 
 static void json_health(FILE *out, const struct value *health)
 {
-    if (health == NULL) /* the server is too old to tell */
+    if (health == NULL) /* Old servers have no KEYSPACE HEALTH. */
         fputs("null", out);
     else
         json_map(out, health);
@@ -564,7 +581,7 @@ static void print_json(FILE *out, const struct cluster_snapshot *snap)
     fputs("}\n", out);
 }
 
-/* ---- once, or again and again ---- */
+/* ---- running once or with --watch ---- */
 
 static void print_snapshot(FILE *out, const struct options *opts, const struct link *link,
                            const struct cluster_snapshot *snap,
@@ -576,8 +593,9 @@ static void print_snapshot(FILE *out, const struct options *opts, const struct l
         print_screen(out, opts, link, snap, before);
 }
 
-/* The server that is asked may be cut off, and the others go on without it: then the
- * first of them that has a majority tells how the cluster is. */
+/* Replaces *snap with the snapshot of the first other server that has a majority, if
+ * there is such a server. The queried server may be partitioned while the rest of the
+ * cluster works. */
 static void query_other_servers(struct link *link, struct cluster_snapshot *snap)
 {
     const uint32_t asked = link->at;
@@ -639,7 +657,8 @@ static void print_no_reply(FILE *out, const struct options *opts, const struct l
             link->n_servers - 1, plural(link->n_servers - 1));
 }
 
-/* Of this server or, when it does not tell, of the next one that does. */
+/* Takes a snapshot through the current server, or through each other known server until
+ * one replies. Returns false if no server replies. */
 static bool query_any_server(struct link *link, struct cluster_snapshot *snap)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
@@ -658,7 +677,8 @@ static int run_watch(const struct options *opts, struct link *link)
     struct cluster_snapshot before = {.n_servers = 0}, now;
     struct watch watch;
 
-    /* The first time it must be there: a wrong address is told, and not watched. */
+    /* The first connection must succeed, so that a wrong address is reported instead of
+     * retried forever. */
     if (!link_open(link, &opts->target, WATCH_TIMEOUT_MS))
         return report_no_reply(opts, link);
     watch_begin(&watch, !opts->json && isatty(STDOUT_FILENO) != 0);
@@ -696,7 +716,7 @@ static int read_pause(struct options *opts, const struct words *words)
 
 int command_status(int n, const char *const *args)
 {
-    static struct link link; /* large */
+    static struct link link; /* Static because it is too large for the stack. */
     struct options opts = {.target = target_default(), .pause_ms = WATCH_MS};
     const char *color = NULL;
     const struct option options[] = {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Draws the frames of `sennit status --watch` with ANSI escape sequences. */
 #include "cli/status/watch.h"
 
 #include <signal.h>
@@ -10,7 +11,8 @@
 #include "base/check.h"
 #include "cli/link.h"
 
-/* No cursor and no wrapping of long lines while it lasts. */
+/* Escape sequences. The first hides the cursor, disables line wrapping and clears the
+ * screen. The second restores wrapping and the cursor. */
 static const char begin_text[] = "\033[?25l\033[?7l\033[H\033[2J";
 static const char end_text[] = "\033[?7h\033[?25h\n";
 static bool drawn_in_place;
@@ -59,7 +61,8 @@ static unsigned window_rows(void)
                                                                            : 24;
 }
 
-/* Each line wipes what stood behind it, and the last one what stood below. */
+/* Draws the frame over the previous frame. Erases the rest of each line, and everything
+ * below the last line. */
 static void draw(const struct watch *w)
 {
     const char *at = w->text, *end = w->text + w->len;
@@ -81,7 +84,7 @@ static void draw(const struct watch *w)
 void watch_show(struct watch *w, unsigned pause_ms)
 {
     fclose(w->out);
-    hold_signals(true); /* no frame is torn */
+    hold_signals(true); /* Do not exit in the middle of a frame. */
     if (w->in_place)
         draw(w);
     else
@@ -89,6 +92,6 @@ void watch_show(struct watch *w, unsigned pause_ms)
     fflush(stdout);
     hold_signals(false);
     free(w->text);
-    if (ferror(stdout)) exit(1); /* who read it has gone */
+    if (ferror(stdout)) exit(1); /* The reader has closed the pipe. */
     sleep_ms(pause_ms);
 }

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* watch - a screen that is drawn again and again in place, and put right at the end.
+/* Redraws the screen for `sennit status --watch`.
  *
- * On a terminal a frame takes the place of the one before, cut to the window; elsewhere frames
- * come one after the other.  Ctrl-C and SIGTERM end the process with 0 between two frames. */
+ * On a terminal, each frame replaces the previous frame and is cut to the window size. In
+ * a pipe or file, frames are appended. Ctrl-C or SIGTERM restores the terminal and exits
+ * with code 0, but never in the middle of a frame. */
 #pragma once
 
 #include <stdbool.h>
@@ -10,11 +11,14 @@
 
 struct watch {
     bool in_place;
-    char *text; /* the frame being made */
+    char *text; /* Buffer for the frame being built. */
     size_t len;
     FILE *out;
 };
 
+/* Installs the signal handlers, and clears the screen if `in_place` is set. */
 void watch_begin(struct watch *w, bool in_place);
-FILE *watch_frame(struct watch *w);                  /* to be written to */
-void watch_show(struct watch *w, unsigned pause_ms); /* draws it, and waits */
+/* Starts a frame and returns the stream to write the frame to. */
+FILE *watch_frame(struct watch *w);
+/* Draws the frame, then sleeps for `pause_ms`. */
+void watch_show(struct watch *w, unsigned pause_ms);

@@ -45,7 +45,9 @@ struct grid {
     uint32_t n_columns, n_cells, cells_cap;
     /* Number of leading columns that identify a row. The default is 1. */
     uint32_t n_names;
-    uint32_t width; /* Terminal width, or 0 if stdout is not a terminal. */
+    /* Extra columns are also omitted to fit this width, even in a pipe. 0 means no
+     * limit. */
+    uint32_t width;
     /* Extra columns are omitted to fit this width too, even in a pipe. 0 means no limit. */
     uint32_t extras_width;
     /* Never omit GRID_EXTRA columns. */

@@ -88,7 +88,7 @@ static bool ask(bool strict_timeout)
     c.strict_timeout = strict_timeout;
     const bool answered = client_call(&c, 1, slow, &reply);
     if (answered) assert_int_equal(reply->kind, VALUE_SIMPLE);
-    if (!answered) assert_string_equal(c.error, "no answer in time");
+    if (!answered) assert_string_equal(c.error, "timed out waiting for a reply");
     client_close(&c);
     return answered;
 }

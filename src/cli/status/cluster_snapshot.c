@@ -185,7 +185,8 @@ struct snapshot_server *snapshot_server_named(const struct cluster_snapshot *sna
  * replica of the meta shard, so a server that did not report on that replica counts as
  * disconnected, even if its peer connection is open.
  *
- * The comparison depends on the text that silence_of() in admin/report.c returns. */
+ * The comparison depends on the text that missing_row_reason() in admin/report.c
+ * returns. */
 static void see_shards(struct cluster_snapshot *snap)
 {
     static const struct bytes silent = {(const uint8_t *)"did not answer", 14};

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Validates, searches and edits single B+tree pages. page.h describes the format. */
 #include "tree/page.h"
 
 enum { ENTRY_USUAL_BYTES = 48 };
@@ -118,7 +119,8 @@ static struct bytes behind(struct bytes b, size_t len)
     return (struct bytes){len > 0 ? b.at + len : b.at, b.len - len};
 }
 
-/* Suffixes differ within a few bytes, which is sooner than memcmp() is called. */
+/* Compares two byte strings. Suffixes usually differ within a few bytes, so this loop is
+ * faster than a call to memcmp(). */
 static inline int compare(struct bytes a, struct bytes b)
 {
     const size_t len = shared(a, b);
@@ -126,7 +128,8 @@ static inline int compare(struct bytes a, struct bytes b)
     return (len < a.len ? a.at[len] : -1) - (len < b.len ? b.at[len] : -1);
 }
 
-/* The first `len` of eight bytes, as a number that orders as they do. */
+/* Loads 8 bytes and keeps the first `len` as a big-endian number, so that numbers compare
+ * as the bytes do. */
 static inline uint64_t head_at(const uint8_t *at, size_t len)
 {
     static const uint64_t kept[] = {0,
@@ -142,7 +145,9 @@ static inline uint64_t head_at(const uint8_t *at, size_t len)
     return load_u64be(at) & kept[len < sizeof(uint64_t) ? len : sizeof(uint64_t)];
 }
 
-/* Eight bytes can be read behind the prefix and each suffix of a page with three entries, whose ends take as many. */
+/* Returns true if head_at() is safe on this page's prefix and suffixes and the end
+ * offsets are u16. With three entries, the offsets and the count provide 8 readable bytes
+ * after the last entry. */
 static inline bool has_heads(const struct page *p)
 {
     return p->n >= 3 && p->size <= UINT16_MAX;
@@ -158,9 +163,9 @@ static inline bool has_prefix(const struct page *p, struct bytes key)
 }
 
 struct sought {
-    struct bytes rest; /* of the key, behind the page's prefix */
-    uint64_t head;     /* its first eight bytes, filled up with zeros */
-    bool too;          /* an equal key counts as one before it */
+    struct bytes rest; /* The key without the page's prefix. */
+    uint64_t head;     /* The first 8 bytes of `rest`, padded with zeros. */
+    bool too;          /* Treat an equal entry as being before the key. */
 };
 
 static inline struct sought sought_of(struct bytes key, size_t prefix_len, bool too)
@@ -185,7 +190,8 @@ static NOT_INLINED uint32_t is_before_by_rest(struct bytes suffix, struct bytes 
     return bytes_compare(suffix, rest) < (int)too;
 }
 
-/* 1 or 0, of the entry that begins here.  Eight bytes decide as a rule, and no branch has to be guessed for them. */
+/* Returns 1 if the entry at `at` is before the search key, else 0. The first 8 bytes
+ * usually decide, and comparing them needs no unpredictable branch. */
 static inline uint32_t is_before(const uint8_t *at, const struct sought *s)
 {
     const size_t len = (size_t)load_varint(&at) / 2;
@@ -214,7 +220,8 @@ static NOT_INLINED uint32_t search_slowly(const struct page *p, struct bytes key
     return at;
 }
 
-/* The number of entries before the key; `too`: with the one that has it. */
+/* Returns the number of entries before `key`. If `too` is true, an entry equal to the key
+ * is counted as well. */
 static inline uint32_t search(const struct page *p, struct bytes key, bool too,
                               uint32_t guess)
 {
@@ -298,7 +305,7 @@ uint64_t page_count(const struct page *p, uint32_t upto)
     return count;
 }
 
-/* From the nearer end: queues ask for nothing but ends. */
+/* Count from the nearer end of the page, because queues access only their ends. */
 uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank)
 {
     uint64_t before = 0;
@@ -326,7 +333,8 @@ struct writer {
 
 static const struct bytes nothing = {NULL, 0};
 
-/* The prefix is in two parts, as are suffixes below. */
+/* Starts a page on the same level as `like`. The new page's prefix is `prefix` followed
+ * by `more`. */
 static void begin(struct writer *w, struct buf *out, const struct page *like,
                   struct bytes prefix, struct bytes more)
 {
@@ -353,10 +361,13 @@ static void put_entry(struct writer *w, struct bytes suffix, struct bytes more,
     w->ends[w->n++] = (uint32_t)(w->out->len - w->body);
 }
 
-/* Entries from one place to another, behind a prefix that may have another length. */
+/* Copies the entries [from, to) of `source`, and adjusts their suffixes if the new page's
+ * prefix has a different length. */
 static void copy(struct writer *w, const struct page *source, uint32_t from, uint32_t to)
 {
-    const struct page page = *source, *p = &page; /* no store below can change this one */
+    /* A local copy tells the compiler that the writes below cannot change these
+     * fields. */
+    const struct page page = *source, *p = &page;
 
     if (w->prefix_len == p->prefix.len) {
         const uint32_t start = start_of(p, from);
@@ -393,8 +404,9 @@ static void finish(const struct writer *w)
     buf_put_u16(w->out, (uint16_t)n);
 }
 
-/* Most edits keep the prefix, and then whole runs of bytes move.  The entries from `at` to `end` give way to one of
- * `len` bytes, or to none; returns where it is to be written. */
+/* The fast path for edits that keep the prefix, which can copy whole byte ranges.
+ * Replaces the entries [at, end) with space for one entry of `len` bytes, or with nothing
+ * if `len` is 0. Returns where to write the new entry. */
 static uint8_t *splice(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
                        size_t len)
 {
@@ -422,7 +434,8 @@ static uint8_t *splice(struct buf *out, const struct page *p, uint32_t at, uint3
     return entry;
 }
 
-/* False: the page is or becomes one of the few with long ends. */
+/* Replaces the entries [at, end) with `e`. Returns false and does nothing if the page
+ * might need u32 end offsets. */
 static bool splice_entry(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
                          const struct entry *e)
 {
@@ -492,7 +505,8 @@ void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end)
     finish(&w);
 }
 
-/* All keys share what the first and the last one do. */
+/* The keys are sorted, so the common prefix of the first and last key is common to
+ * all. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to)
 {
     const struct bytes first = entry_at(p, from).suffix;

@@ -1,19 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* page - some entries of a tree in the order of their keys, as they are stored.
+/* One page of the counted B+tree (tree.h): a sorted sequence of entries in their stored
+ * form.
  *
- *   page   u8 level, blob prefix, the entries, of each where it ends among them, u16 how many there are
- *   entry  varint 2 * length of the suffix + apart, suffix, value
- *   The ends are u16, in a page of more than 65535 bytes u32.  Integers little-endian.
+ *    page   u8 level, blob prefix, entries, end offset of each entry, u16 entry count
+ *    entry  varint (2 * suffix length + apart), suffix, value
  *
- *   An entry's key is prefix and suffix.  On level 0 entries are elements.  Above, each is a page below: no key
- *   there comes before its own, but for the first entry, under which all lies that is before the second.  Its
- *   value is varint number of the page, and the elements in it and below: u16 on level 1, else u64.
+ * Integers are little-endian. The end offsets count from the first entry. They are u16,
+ * or u32 in a page of more than 65535 bytes. An entry's key is the page's prefix followed
+ * by the entry's suffix. A "position" is the index of an entry, counted from 0.
  *
- * The functions that edit write another page.  Places in it count entries, from 0.
+ * In a leaf (level 0) the entries are the tree's elements. In an interior page each entry
+ * describes a child page. Its value is the child's page number (varint) and the number of
+ * elements in the child's subtree (u16 on level 1, u64 above). The entry's key is a lower
+ * bound for the keys in the child, except that the first child holds all keys before the
+ * second entry's key.
  *
- * Errors   page_is_sound() refuses what is none; the others rest on that
- * Owner    what is found is borrowed from the page
- */
+ * The editing functions build a new page and leave their input unchanged. Results point
+ * into the page's bytes. Untrusted bytes must pass page_is_sound(); all other functions
+ * assume a valid page. */
 #pragma once
 
 #include "base/buf.h"
@@ -22,24 +26,28 @@ enum { PAGE_ENTRIES_MAX = 1024, PAGE_NO_GUESS = UINT16_MAX };
 
 struct page {
     uint8_t level;
-    uint32_t n, size; /* entries; bytes in all */
+    uint32_t n, size; /* Number of entries, and total size in bytes. */
     struct bytes prefix;
     const uint8_t *body, *ends;
 };
 
 struct entry {
     struct bytes suffix, value;
-    bool apart;       /* the value is where a larger one lies (tree.c) */
-    uint32_t at, end; /* its place, and the next one's */
+    /* The value is a reference to a large value that is stored outside the page. */
+    bool apart;
+    uint32_t at, end; /* Position of this entry, and of the next entry. */
 };
 
+/* Returns true if `in` is a well-formed page. */
 MUST_USE bool page_is_sound(struct bytes in);
 
+/* Returns the width of an entry's end offset in a page of `size` bytes. */
 static inline size_t page_end_bytes(size_t size)
 {
     return size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
 }
 
+/* Decodes the header of a valid page. The result points into `in`. */
 static inline struct page page_open(struct bytes in)
 {
     check(in.len > sizeof(uint16_t));
@@ -52,48 +60,70 @@ static inline struct page page_open(struct bytes in)
     return (struct page){in.at[0], n, (uint32_t)in.len, {at, len}, at + len, ends};
 }
 
-static inline struct bytes page_bytes(const struct page *p) /* that it was opened from */
+/* Returns the bytes that the page was opened from. */
+static inline struct bytes page_bytes(const struct page *p)
 {
     const uint8_t *end = p->ends + p->n * page_end_bytes(p->size) + sizeof(uint16_t);
 
     return (struct bytes){end - p->size, p->size};
 }
 
-/* False: the place is the page's end; its beginning. */
+/* Gets the entry at position `at`. Returns false at the end of the page. */
 bool page_entry(const struct page *p, uint32_t at, struct entry *out);
+/* Gets the entry before position `end`. Returns false at the start of the page. */
 bool page_entry_before(const struct page *p, uint32_t end, struct entry *out);
-/* The place of the first entry that does not come before `key`.  `guess` is tried first, and may be any number. */
+/* Returns the position of the first entry whose key is >= `key`. The position `guess` is
+ * tried first; a wrong guess does not affect the result. */
 uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess);
-uint32_t page_middle(const struct page *p); /* by bytes; of two entries or more */
+/* Returns the position that splits the page's bytes in half. The page must have at least
+ * two entries. */
+uint32_t page_middle(const struct page *p);
+/* Returns true if the entry's full key equals `key`. */
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
+/* Appends the entry's full key (prefix and suffix) to `out`. */
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
-uint64_t page_count(const struct page *p, uint32_t upto); /* elements before this place */
+/* Returns the number of elements in or below the entries before position `upto`. */
+uint64_t page_count(const struct page *p, uint32_t upto);
 
-/* ---- of a level above 0 ---- */
+/* ---- interior pages ---- */
+/* A child page: its page number and the number of elements in its subtree. */
 struct below {
     uint64_t number, count;
 };
 enum { BELOW_BYTES_MAX = VARINT_MAX + 8 };
+/* Returns the page number of the child at position `at`. */
 uint64_t page_below_number(const struct page *p, uint32_t at);
+/* Returns the number of elements in the subtree of the child at position `at`. */
 uint64_t page_below_count(const struct page *p, uint32_t at);
+/* Encodes a child into `room` as an entry value for page `p`, and returns that value. */
 struct bytes page_below_value(const struct page *p, struct below below,
                               uint8_t room[BELOW_BYTES_MAX]);
-struct bytes page_count_at(const struct page *p, uint32_t at); /* where that count lies */
+/* Returns the bytes that store the element count of the child at position `at`. */
+struct bytes page_count_at(const struct page *p, uint32_t at);
+/* Returns the position of the child whose key range contains `key`. `guess` is tried
+ * first. */
 uint32_t page_find_below(const struct page *p, struct bytes key, uint32_t guess);
-/* The entry under which a rank lies, of `count` in all; *rank becomes the one in there. */
+/* Returns the position of the child that contains the element of rank *rank, and makes
+ * *rank relative to that child. `count` is the number of elements in the page's
+ * subtree. */
 uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank);
 
-/* ---- editing, into `out`, which is emptied first ---- */
+/* ---- editing: each function replaces the content of `out` with a new page ---- */
+/* Builds an empty page. */
 void page_new(struct buf *out, uint8_t level);
-/* With another entry in the place of those from `at` to `end`, or of none. */
+/* Builds a copy of `p` in which one new entry replaces the positions [at, end). If `at`
+ * equals `end`, the entry is inserted. */
 void page_put(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes key, struct bytes value, bool apart);
-/* The same, where the key is that of the entry at `at`. */
+/* Like page_put(), but the new entry keeps the key of the entry at position `at`. */
 void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes value, bool apart);
+/* Builds a copy of `p` without the positions [at, end). */
 void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
+/* Builds a page from the positions [from, to) of `p`. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to);
-/* One behind the other.  The second's first entry gets this key: for above level 0 its own may be too
- * high. */
+/* Builds a page from the entries of `a` followed by those of `b`. The first entry of `b`
+ * gets the key `first`, because in an interior page that entry's own key need not be a
+ * lower bound. */
 void page_join(struct buf *out, const struct page *a, const struct page *b,
                struct bytes first);

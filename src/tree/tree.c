@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Lookup, modification and iteration for the counted B+tree. See tree.h. */
 #include "tree/tree.h"
 
-/* ---- as it is stored ---- */
+/* ---- the stored form ---- */
 
 void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
                struct mem *mem)
 {
-    static const uint8_t empty[6] = {0}; /* no elements, in a page of none */
+    static const uint8_t empty[6] = {0}; /* The stored form of an empty tree. */
 
     if (stored.len == 0) stored = (struct bytes){empty, sizeof empty};
     const uint8_t *at = stored.at, *end = at + stored.len;
@@ -50,7 +51,7 @@ bool tree_is_whole(const struct tree *t)
     return page_open(t->root).level == 0;
 }
 
-/* Two numbers as the value of an entry. */
+/* Maximum size of two varints, which form the reference to a large value. */
 enum { PAIR_MAX = 2 * VARINT_MAX };
 static struct bytes pair(uint8_t room[PAIR_MAX], uint64_t a, uint64_t b)
 {
@@ -98,7 +99,7 @@ static struct element element_of(const struct tree *t, const struct entry *e)
 
 /* ---- finding ---- */
 
-/* From a step whose `below` is chosen to the next one. */
+/* Loads the child that s->below selects into the next step, s[1]. */
 static inline void step_down(const struct tree *t, struct tree_step *s)
 {
     s[1].number = page_below_number(&s->page, s->below);
@@ -145,7 +146,7 @@ uint64_t tree_prefetch(const struct tree *t, struct bytes key)
     return 0;
 }
 
-/* To the place of a key, there or not.  Returns the page with the elements. */
+/* Positions `w` at `key`, or where the key would be inserted. Returns the leaf. */
 static const struct page *descend(struct tree_walk *w, const struct tree *t,
                                   struct bytes key)
 {
@@ -178,8 +179,9 @@ static void count_work(const struct tree *t)
     if (UNLIKELY(t->work != NULL)) *t->work += TREE_WORK;
 }
 
-/* Any page of the tree knows all about the keys from its first to its last: so it does no harm if the one that was
- * expected is the wrong one by now.  False: it is. */
+/* Tries the leaf that tree_prefetch() predicted for `key`. Returns true only if the key's
+ * position is strictly inside that leaf. A leaf holds all keys between its first and last
+ * key, so an outdated prediction cannot give a wrong result. */
 static bool expected_page(const struct tree *t, struct bytes key, struct page *leaf,
                           uint32_t *at)
 {
@@ -208,7 +210,7 @@ bool tree_find(const struct tree *t, struct bytes key, struct element *out)
     return true;
 }
 
-/* Returns the number of elements before the place of the walk. */
+/* Returns the number of elements before the iterator's position. */
 static uint64_t rank_of(const struct tree_walk *w)
 {
     uint64_t rank = w->at;
@@ -228,13 +230,14 @@ uint64_t tree_rank(const struct tree *t, struct bytes key)
 
 /* ---- changing ---- */
 
-/* A change goes up from the page with the elements: `page` is what the one at `depth` becomes. */
+/* The state of a change that propagates from a leaf towards the root. `page` holds the
+ * new content of the page on the current level. */
 struct change {
     struct tree *t;
     struct tree_walk path;
     struct buf page, next, part;
-    int64_t more; /* elements */
-    uint32_t at;  /* where the page was changed */
+    int64_t more; /* Change in the number of elements. */
+    uint32_t at;  /* Position of the change within `page`. */
 };
 
 static void put_page(struct change *c, uint64_t number, const struct buf *content)
@@ -258,7 +261,8 @@ static void set_below(struct change *c, const struct page *up, uint32_t at, uint
     page_set(&c->next, up, at, end, page_below_value(up, below, room), false);
 }
 
-/* In each half of a page, however long the keys are: else each change could bring a new level. */
+/* Returns the minimum number of entries in each half of a split page. Interior pages need
+ * two, however long the keys are, or every change could add a level. */
 static uint32_t entries_least(const struct page *p)
 {
     return p->level == 0 ? 1 : 2;
@@ -269,7 +273,9 @@ static size_t page_max(const struct page *p)
     return p->n >= TREE_FINE_ENTRIES ? TREE_FINE_MAX : TREE_PAGE_MAX;
 }
 
-/* Into halves; but one that grows at an end leaves behind full pages. */
+/* Returns the position at which to split a page. This is normally the middle. A page that
+ * was changed at one end is split at that end, so that sequential inserts leave full
+ * pages. */
 static uint32_t middle(const struct page *p, uint32_t changed)
 {
     const uint32_t least = entries_least(p);
@@ -283,7 +289,9 @@ static bool is_too_long(const struct page *p, size_t most)
     return p->size > most && p->n >= 2 * entries_least(p);
 }
 
-/* The shortest key that is behind all before the place, and not behind what is there. */
+/* Appends the separator key for a split at position `at`. For a leaf, this is the
+ * shortest key that is greater than the previous entry's key and not greater than the key
+ * at `at`. */
 static void put_border(const struct page *p, uint32_t at, struct buf *out)
 {
     struct entry before, e;
@@ -296,7 +304,8 @@ static void put_border(const struct page *p, uint32_t at, struct buf *out)
     buf_put(out, e.suffix.at, p->level == 0 ? len + 1 : e.suffix.len);
 }
 
-/* c->page into two, of which the second is new; then it is what stands above them. */
+/* Splits c->page and stores both halves, the second under a new page number. Afterwards
+ * c->page holds the updated parent. */
 static void split(struct change *c, uint64_t number, const struct page *up,
                   uint32_t below)
 {
@@ -314,7 +323,8 @@ static void split(struct change *c, uint64_t number, const struct page *up,
 
     put_border(&whole, at, &border);
     const struct bytes key = buf_bytes(&border);
-    /* The key of a first entry is never asked for, but has to come before the border. */
+    /* Searches ignore the key of the parent's first entry, but that key must still sort
+     * before the separator. */
     if (below == 0)
         page_put(&c->next, up, 0, up->n > 0, (struct bytes){key.at, key.len - 1},
                  page_below_value(up, first, room), false);
@@ -328,7 +338,8 @@ static void split(struct change *c, uint64_t number, const struct page *up,
     buf_free(&border);
 }
 
-/* With a page beside it, if both have little; then c->page is what stands above. */
+/* Merges c->page with a sibling if both are small. Returns true if they were merged;
+ * c->page then holds the updated parent. */
 static bool join(struct change *c, uint64_t number, const struct page *up, uint32_t below)
 {
     enum { JOINED_MAX = TREE_FINE_MAX / 4 * 3 };
@@ -351,7 +362,8 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
     c->next.len = 0;
     page_put_key(naming, &e, &c->next);
     page_join(&c->part, behind ? &ours : &theirs, second, buf_bytes(&c->next));
-    if (c->part.len > TREE_FINE_MAX) return false; /* they share too little */
+    /* The shorter common prefix made the merged page too large. */
+    if (c->part.len > TREE_FINE_MAX) return false;
     put_page(c, number, &c->part);
     c->t->pages->drop(c->t->pages->ctx, other);
     set_below(c, up, left, left + 2, (struct below){number, count});
@@ -359,7 +371,8 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
     return true;
 }
 
-/* The page below a root comes into it when it has room there. */
+/* Makes c->page the root. A root with one child is replaced by that child if the child is
+ * a leaf or small enough. A root that is too large is split. */
 static void write_root(struct change *c)
 {
     struct tree *t = c->t;
@@ -387,7 +400,8 @@ static void write_root(struct change *c)
     t->root = buf_bytes(&t->own);
 }
 
-/* Whether the page above gets other entries; `page` is what it becomes then. */
+/* Stores c->page as page `number`, or drops, splits or merges that page. Returns true if
+ * the parent's entries changed; c->page then holds the updated parent. */
 static bool write_page(struct change *c, uint64_t number, const struct page *up,
                        uint32_t below)
 {
@@ -409,7 +423,8 @@ static bool write_page(struct change *c, uint64_t number, const struct page *up,
     return false;
 }
 
-/* Some bytes of the page at this depth become as many others. */
+/* Overwrites the bytes `old`, within the path's page at `depth`, with the same number of
+ * bytes from `with`. */
 static inline void patch(struct change *c, uint32_t depth, struct bytes old,
                          const uint8_t *with)
 {
@@ -431,7 +446,7 @@ static inline void patch(struct change *c, uint32_t depth, struct bytes old,
         put_page(c, number, copy);
 }
 
-/* The pages above this depth count what has come or gone. */
+/* Updates the element counts in all ancestors of the page at `depth`. */
 static void count_above(struct change *c, uint32_t depth)
 {
     uint8_t count[sizeof(uint64_t)];
@@ -467,7 +482,8 @@ static void change_end(struct change *c)
     while (d > 0 && write_page(c, step[d].number, &step[d - 1].page, step[d - 1].below))
         d--;
     if (d > 0) count_above(c, d);
-    if (d > 0 && step->page.n == 1) { /* what is below may have room in the root by now */
+    /* The root's only child may now be small enough to become the root. */
+    if (d > 0 && step->page.n == 1) {
         c->page.len = 0;
         buf_put(&c->page, c->t->root.at, c->t->root.len);
     }
@@ -499,7 +515,9 @@ bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint6
         page_put(&c.page, leaf, c.at, c.at, key, value, apart);
     c.more = !found;
     if (!found && t->pages->finger != NULL)
-        t->pages->finger->last.at[0]++; /* keys may rise */
+        /* If keys are inserted in ascending order, the next key goes one position
+         * further. */
+        t->pages->finger->last.at[0]++;
     change_end(&c);
     return found;
 }
@@ -509,7 +527,9 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
     return tree_put_ranked(t, key, value, NULL);
 }
 
-/* From the place at hand on, as far as this page goes; *rest: it has elements behind that. */
+/* Removes at most `most` elements before the key `to` from this leaf, starting at c->at,
+ * and returns their number. Sets *rest if the leaf has elements after the removed
+ * range. */
 static uint64_t cut_here(struct change *c, const struct page *leaf, struct bytes to,
                          uint64_t most, bool *rest)
 {
@@ -547,7 +567,8 @@ bool tree_remove(struct tree *t, struct bytes key)
     return true;
 }
 
-/* The first element that is not before this key: its key instead. */
+/* Replaces *key with the first existing key that is >= *key. Returns false if there is
+ * none. */
 static bool go_on(const struct tree *t, struct buf *key)
 {
     struct tree_walk w;
@@ -578,7 +599,7 @@ uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t m
     return gone;
 }
 
-/* ---- walking ---- */
+/* ---- iteration ---- */
 
 void tree_seek(struct tree_walk *w, const struct tree *t, struct bytes key)
 {
@@ -607,7 +628,8 @@ void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank)
     way->at[0] = (uint16_t)rank;
 }
 
-/* To the page with elements beside this one; false: there is none. */
+/* Moves the iterator to the next leaf (if `forth`) or the previous leaf. Returns false if
+ * there is none. */
 static bool go_beside(struct tree_walk *w, bool forth)
 {
     struct tree_step *leaf = &w->step[w->depth], *s = leaf;

@@ -1,122 +1,158 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* tree - an ordered map from bytes to bytes that can count: all collections are made of it.
+/* A counted B+tree: an ordered map from byte strings to byte strings that also finds
+ * elements by rank (their index in key order). All collection types are stored in such
+ * trees.
  *
- *     tree_open(&t, value, &pages, mem)                   as it is stored
- *     tree_put(&t, key, value);
- *     tree_seek_rank(&walk, &t, 1000); tree_next(&walk, &element)
- *     tree_encode(&t, &out); tree_close(&t);              as it is to be stored
+ *      tree_open(&t, value, &pages, mem);         open the stored form
+ *      tree_put(&t, key, value);
+ *      tree_seek_rank(&walk, &t, 1000);
+ *      tree_next(&walk, &element);
+ *      tree_encode(&t, &out);                     produce the new stored form
+ *      tree_close(&t);
  *
- * A small tree is whole in what its owner stores of it, the root.  A larger one is a B+ tree: the owner keeps
- * its pages by their numbers, and each page above the elements tells how many lie below.  An element, a
- * place and a rank are found in O(log n); a change writes one page for each level, and so do thousands that are
- * cut away together, but for the pages that go.  A large value lies apart, under a number of its own.
+ * The stored form contains the root page, which is all of a small tree. The tree's owner
+ * stores the other pages by number (struct tree_pages). Interior pages count the elements
+ * below each child, so lookups by key and by rank take O(log n). A change writes one page
+ * per level. Removing a range of thousands of elements costs the same, apart from the
+ * pages that are dropped. A large value is stored "apart": outside the leaf, under its
+ * own page number.
  *
- * The pages that come of some changes follow from these alone, so replicas have the same ones.
+ * The pages depend only on the sequence of changes, so all replicas have identical pages.
  *
- *   varint elements, varint the last number given to a page, then the root as a page (page.h)
- *   The value of an element that lies apart: varint number, varint length
+ *    stored form  varint element count, varint last page number, root page (page.h)
+ *    large value  in the leaf: varint page number, varint length
  *
- * Owner    bytes that a tree gives are its pages': good until the next change.  A page that `find` of struct
- *          tree_pages gives has to stay until that page is put, or the call on the tree ends
- */
+ * Returned bytes point into the tree's pages and are valid until the next change. A page
+ * returned by tree_pages.find must stay valid until that page is replaced or the call on
+ * the tree ends. */
 #pragma once
 
 #include "tree/page.h"
 
 enum {
-    TREE_PAGE_MAX = 1900, /* bytes; a page with just one element may be larger */
-    TREE_FINE_MAX =
-        1024, /* of one below the root with TREE_FINE_ENTRIES or more: each change copies it */
+    /* Maximum page size in bytes. A page with too few entries to split may be larger. */
+    TREE_PAGE_MAX = 1900,
+    /* Lower size limit for a non-root page with at least TREE_FINE_ENTRIES entries. Every
+     * change copies a page, so small pages are cheaper. */
+    TREE_FINE_MAX = 1024,
     TREE_FINE_ENTRIES = 16,
-    TREE_ROOT_MAX = 640,   /* of one that has pages: it is written with each change */
-    TREE_APART_MIN = 1024, /* of a value */
-    TREE_WORK = 64,        /* bytes that take as long to copy */
-    TREE_LEVELS_MAX = 40,  /* with the longest keys a page has two below it */
+    /* Maximum size of a root that has children. The root is rewritten by every change. */
+    TREE_ROOT_MAX = 640,
+    /* Values of at least this many bytes are stored outside the leaf. */
+    TREE_APART_MIN = 1024,
+    /* The cost of visiting one element, expressed as bytes that take as long to copy. */
+    TREE_WORK = 64,
+    /* Maximum depth. With the longest keys, a page may have only two children. */
+    TREE_LEVELS_MAX = 40,
 };
 
-/* Where searches on each level have ended, in any tree: the next one looks there first.  A command finds an element and
- * then changes it, and queues ask for their ends again and again.  It changes no result. */
+/* A search hint that trees can share. `last` has the position on each level at which the
+ * latest search ended, and the next search tries those positions first. This pays off
+ * because a command finds an element and then changes it, and queues keep accessing their
+ * ends. `expected` has the paths found by tree_prefetch(). Hints never affect results. */
 struct tree_finger {
     struct tree_way {
-        uint64_t head;   /* the key's first bytes */
-        uint64_t number; /* of an expected one: its page, perhaps of another tree */
+        uint64_t head; /* The first 8 bytes of the key. */
+        /* In `expected`: the key's leaf page number, which may refer to another tree. */
+        uint64_t number;
         uint16_t at[4];
     } last, expected[64];
 };
 
 struct tree_pages {
-    /* Of a large value `at` may be NULL, and the caller reads it by its number. */
+    /* Returns a page or a large value. For a large value, `at` may be NULL; the caller
+     * must then read the value by its number. */
     struct bytes (*find)(void *ctx, uint64_t number);
-    /* `apart`: it is a large value, and no page. */
+    /* Stores a page, or a large value if `apart` is true. */
     void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
     void (*drop)(void *ctx, uint64_t number);
     void *ctx;
-    /* As put() of `page`, which find() has given; returns where it lies then, to be changed there.  An owner that
-     * has such a copy already need not make another.  NULL: put() is called. */
+    /* Stores `page`, which find() returned, and returns a pointer through which the tree
+     * can modify the stored copy. An owner that already has a writable copy need not make
+     * another. If this callback is NULL, the tree uses put(). */
     uint8_t *(*own)(void *ctx, uint64_t number, struct bytes page);
-    struct tree_finger *finger; /* or NULL */
-    /* As find(), of any number; empty: that is no page now, or none at hand.  May be NULL. */
+    struct tree_finger *finger; /* Search hints, or NULL. */
+    /* Like find(), but accepts any number. Returns empty bytes if the number is not a
+     * page or the page is not in memory. This callback may be NULL. */
     struct bytes (*peek)(void *ctx, uint64_t number);
 };
 
 struct tree {
     const struct tree_pages *pages;
-    uint64_t count; /* elements */
-    uint64_t last;  /* number given to a page; 0: it never had any */
+    uint64_t count; /* Number of elements. */
+    uint64_t last;  /* Highest page number assigned so far, or 0. */
     struct bytes root;
-    struct buf own; /* where the root lies once it was changed */
-    /* Its owner may set it: grows by TREE_WORK for each element that is sought or walked over. */
+    struct buf own; /* Holds the root page after the first change. */
+    /* Optional cost counter, set by the owner. It grows by TREE_WORK for each element
+     * that is looked up or iterated over. */
     uint64_t *work;
 };
 
 struct element {
     struct bytes key, value;
-    uint64_t apart; /* the number under which the value lies; 0: among the elements */
+    /* Page number of a large value, or 0 if the value is stored in the leaf. */
+    uint64_t apart;
 };
 
-/* `stored` is sound; empty: a new tree. */
+/* Opens a tree from its stored form, which must be valid. Empty bytes open a new, empty
+ * tree. */
 void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
                struct mem *mem);
+/* Appends the tree's stored form to `out`. */
 void tree_encode(const struct tree *t, struct buf *out);
+/* Frees the tree's copy of its root. */
 void tree_close(struct tree *t);
-bool tree_is_whole(const struct tree *t); /* it has no page but the root */
-/* Whether the stored form of a tree, or of one of its pages, can be read without harm. */
+/* Returns true if the root is the tree's only page. */
+bool tree_is_whole(const struct tree *t);
+/* Returns true if `stored` is a well-formed stored form. Only the root page is
+ * checked. */
 MUST_USE bool tree_is_sound(struct bytes stored);
 
-/* `key` of what is found stays empty. */
+/* Looks up `key` and returns true if it exists. Leaves out->key empty. */
 bool tree_find(const struct tree *t, struct bytes key, struct element *out);
-/* The key will be sought soon; its first eight bytes will do.  Returns the number of its page, which is not read;
- * 0: the root. */
+/* Prepares for a lookup of `key`, of which the first 8 bytes suffice. Returns the number
+ * of the key's leaf without reading that leaf, or 0 if the root is the leaf. */
 uint64_t tree_prefetch(const struct tree *t, struct bytes key);
-uint64_t tree_rank(const struct tree *t, struct bytes key); /* elements before it */
+/* Returns the number of elements whose keys are less than `key`. */
+uint64_t tree_rank(const struct tree *t, struct bytes key);
 
-/* False: there was no such element before. */
+/* Inserts or replaces an element. Returns true if the key already existed. */
 bool tree_put(struct tree *t, struct bytes key, struct bytes value);
 /* Does the same as tree_put().  If the element is new, *rank is set to its rank. */
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value,
                      uint64_t *rank);
+/* Removes an element. Returns true if the key existed. */
 bool tree_remove(struct tree *t, struct bytes key);
-/* Those from one key to another, at most so many; an empty `to` is the end.  How many there were. */
+/* Removes at most `most` elements with keys in [from, to), and returns how many were
+ * removed. An empty `to` means the end of the tree. */
 uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t most);
 
-/* ---- walking ---- */
+/* ---- iteration ---- */
 
-/* A place between two elements, from which one can go either way.  Good until the tree is changed. */
+/* A bidirectional iterator, positioned between two elements. Any change to the tree
+ * invalidates it. */
 struct tree_walk {
     const struct tree *tree;
     struct tree_step {
         struct page page;
-        uint64_t number; /* 0: the root */
-        uint32_t below;  /* of a level above 0: the one that was taken */
+        uint64_t number; /* Page number, or 0 for the root. */
+        /* In an interior page: the position of the child that the path follows. */
+        uint32_t below;
     } step[TREE_LEVELS_MAX];
-    uint32_t depth; /* of the page with elements */
-    uint32_t at;    /* in it */
-    struct buf key; /* of the element given last */
+    uint32_t depth; /* Index of the leaf in `step`. */
+    uint32_t at;    /* Position within the leaf. */
+    struct buf key; /* Key of the element that was returned last. */
 };
 
-void tree_seek(struct tree_walk *w, const struct tree *t,
-               struct bytes key); /* before this one, there or not */
+/* Starts an iteration before the first element whose key is >= `key`. */
+void tree_seek(struct tree_walk *w, const struct tree *t, struct bytes key);
+/* Starts an iteration before the element of the given rank, or at the end if the rank is
+ * too high. */
 void tree_seek_rank(struct tree_walk *w, const struct tree *t, uint64_t rank);
+/* Gets the next element and moves forward. Returns false at the end of the tree. */
 bool tree_next(struct tree_walk *w, struct element *out);
+/* Gets the previous element and moves backward. Returns false at the start of the
+ * tree. */
 bool tree_before(struct tree_walk *w, struct element *out);
+/* Frees the iterator's key buffer. */
 void tree_walk_end(struct tree_walk *w);

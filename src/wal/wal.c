@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The main file of the write-ahead log (see wal.h). It appends records, writes and syncs
+ * batches, and dispatches completed file operations. */
 #include "wal/wal.h"
 
 #include <stdio.h>
@@ -59,7 +61,7 @@ void wal_free(struct wal *wal)
 
 /* ---- ops ---- */
 
-/* The caller fills in the op before it gives the next one. */
+/* The returned pointer is valid only until the next op is issued. */
 struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg)
 {
     check(!wal->failed); /* W8 */
@@ -70,7 +72,8 @@ struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg)
     return &flying->op;
 }
 
-/* Ops given in this call are the tail of `flying`, for ids rise. */
+/* Copies the ops issued during this call into `ops`. Op ids increase, so these ops are at
+ * the end of `flying`. */
 static void ops_collect(struct wal *wal, uint64_t id_from)
 {
     size_t i = wal->n_flying;
@@ -111,7 +114,8 @@ void wal_fail(struct wal *wal, const struct wal_op *op, int error)
              file_error_remedy(error));
 }
 
-/* Something of the log that is not durable could not be written or synced. */
+/* Records that a write or sync failed for lack of a resource. The data that is not
+ * durable will be rewritten after wal_retry(). */
 static void lack(struct wal *wal, int error)
 {
     wal->full = wal->tight = error;
@@ -137,7 +141,8 @@ static struct wal_part *part_of(struct wal *wal, const struct wal_segment *segme
     return part;
 }
 
-/* A body that stays in its block, as parts of their own. */
+/* Adds a record body that is in a block to the batch without copying it. The body is
+ * split into parts of at most WAL_SYNC_BYTES. */
 static void block_put(struct wal *wal, struct wal_segment *segment,
                       const struct wal_record *record)
 {
@@ -209,7 +214,8 @@ static uint64_t opening_size(const struct wal *wal)
     return size;
 }
 
-/* A segment opens with what is known of every group, so that older ones can go. */
+/* Starts a segment with the latest STATE and BASE record of every group, so that older
+ * segments can be dropped. */
 static void opening_put(struct wal *wal, struct wal_segment *segment)
 {
     uint64_t at = 0, key;
@@ -320,9 +326,10 @@ bool wal_room(const struct wal *wal)
            wal->gather.bytes.len < wal->config.batch_bytes_max;
 }
 
-/* ---- the batch on its way ---- */
+/* ---- the batch in flight ---- */
 
-/* A batch begins a segment while the one before holds what was only written. */
+/* If `part` starts a new segment while the previous segment has unsynced data, issues a
+ * sync of the previous segment and returns true. */
 static bool segment_sync_give(struct wal *wal, const struct wal_part *part)
 {
     const struct wal_segment *before = wal_segment_find(wal, part->seq - 1);
@@ -352,9 +359,10 @@ static uint32_t part_give(struct wal *wal, const struct wal_part *part)
     return segment->file;
 }
 
-/* Writes, usually one, and one sync.  Later ops wait for them to succeed: so a later
- * segment is proof that all of the earlier one was durable, and a record that its
- * segment's head was. */
+/* Issues the writes of the batch in flight, up to and including the next required sync.
+ * Later parts wait until these ops succeed. Recovery relies on this order: a segment
+ * proves that the previous segment was durable, and a record proves that its segment's
+ * header was durable. */
 static void parts_give(struct wal *wal)
 {
     const struct wal_batch *batch = &wal->flight;
@@ -376,9 +384,10 @@ static void parts_give(struct wal *wal)
     op->file = file;
 }
 
-/* ---- what is not synced with its batch ---- */
+/* ---- background sync of lazy records ---- */
 
-/* So that no sync carries much; least the one that the next segment will wait for. */
+/* Returns how many unsynced bytes start a background sync. The threshold is lower near
+ * the end of a segment, because the next segment must wait for the last sync. */
 static uint64_t beside_bytes(const struct wal *wal)
 {
     const struct wal_segment *last = &wal->segments[wal->n_segments - 1];
@@ -387,10 +396,12 @@ static uint64_t beside_bytes(const struct wal *wal)
     return room < WAL_BESIDE_BYTES ? WAL_BESIDE_BYTES / 8 : WAL_BESIDE_BYTES;
 }
 
-/* When it is to be synced by itself; 0: no need, or it is under way. */
+/* Returns when the next background sync is due, or 0 if none is needed or a sync is
+ * already running. */
 static struct instant beside_due(const struct wal *wal)
 {
-    const bool flies = wal->flight_left > 0 && wal->flight.sync; /* and takes it along */
+    /* The sync of the batch in flight will also cover the earlier lazy records. */
+    const bool flies = wal->flight_left > 0 && wal->flight.sync;
 
     if (wal->written <= wal->durable || wal->beside.active || flies || wal->stuck)
         return (struct instant){0};
@@ -398,7 +409,8 @@ static struct instant beside_due(const struct wal *wal)
     return (struct instant){wal->synced.ns + wal->config.sync_every_ns};
 }
 
-/* All that is not synced lies in one segment, for the next one begins with a sync. */
+/* Starts a background sync if one is due. Syncing one file suffices, because each segment
+ * is synced before the next one starts. */
 static void beside_give(struct wal *wal)
 {
     const struct instant due = beside_due(wal);
@@ -476,7 +488,8 @@ static void flight_done(struct wal *wal)
     wal_batch_empty(wal, batch);
 }
 
-/* Once nothing is on its way any more, and it is time. */
+/* After a failed write or sync, rewrites all data that is not durable. Waits for
+ * wal_retry() and for the outstanding writes and syncs to complete. */
 static void write_again(struct wal *wal)
 {
     if (!wal->stuck || wal->waits || wal->flight_left > 0 || wal->beside.active) return;
@@ -485,7 +498,7 @@ static void write_again(struct wal *wal)
     wal->flight_at = 0;
     if (wal->flight.n_parts > 0)
         parts_give(wal);
-    else /* a later sync took along what the one beside could not */
+    else /* The background sync failed, but a later sync covered the data. */
         wal->full = 0;
 }
 
@@ -516,7 +529,7 @@ static void on_batch_op(struct wal *wal, const struct wal_flying *done, int erro
         parts_give(wal);
 }
 
-/* ---- what leaves ---- */
+/* ---- producing the output of a call ---- */
 
 static void mark(struct wal *wal)
 {
@@ -533,7 +546,8 @@ static void segment_begin_when_due(struct wal *wal)
     mark(wal);
 }
 
-/* Nothing but a watermark, so that damage in the last batch shows as such. */
+/* Appends a MARK record when the log is idle. The MARK's watermark lets recovery
+ * distinguish corruption in the last batch from a torn tail. */
 static void mark_when_idle(struct wal *wal)
 {
     if (wal->gather.n_parts > 0) wal->active = wal->now;
@@ -587,7 +601,7 @@ static void begin(struct wal *wal, struct instant now)
 
 static void finish(struct wal *wal, uint64_t id_from, struct wal_out *out)
 {
-    /* A failure takes back what this very call wanted to do. */
+    /* After a fatal error, withhold even the ops that this call has already issued. */
     if (wal->failed) id_from = wal->op_next;
     ops_collect(wal, id_from);
     *out = (struct wal_out){

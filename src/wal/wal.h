@@ -1,102 +1,150 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* wal - one log on disk for all groups of a reactor.  A core: it performs nothing itself.
+/* The write-ahead log (WAL). All Raft groups of a server share one log.
  *
- *     wal_append() ─┐                    ┌─► struct wal_op: read, write, sync, create, remove
- *     wal_end_iteration()├──► struct wal ─────┼─► `durable`: everything before it survives a crash
- *     wal_op_done() ┘                    └─► recovered records, while it opens
+ * This module performs no I/O. It returns file operations ("ops"), which the host (the
+ * real server or the simulator) executes and reports with wal_op_done():
  *
- *     const struct lsn end = wal_append(wal, &record);
- *     wal_end_iteration(wal, now, &out);                    the host performs out.ops
- *     wal_op_done(wal, op, error, got, now, &out);     durable: out.durable.v >= end.v
+ *      const struct lsn end = wal_append(wal, &record);
+ *      wal_end_iteration(wal, now, &out);            the host executes out.ops
+ *      wal_op_done(wal, op, error, got, now, &out);  durable if out.durable.v >= end.v
  *
- * The host performs the ops one after the other, in order, on a thread of its own (but see
- * `beside`), and reports each as done.  At most one batch is on its way; records appended
- * meanwhile make the next one, so a single write and a single sync serve all that arrived
- * in a turn.  A body in a block is written from there, by writes of its own, and synced
- * every WAL_SYNC_BYTES, so that the disk shows life while it takes in hundreds of MB.
+ * The host executes the ops in order on a separate thread (for the exception, see
+ * wal_op.beside). At most one batch of records is in flight. Records that are appended
+ * meanwhile form the next batch, so one write and one sync serve a whole event loop
+ * iteration (group commit). A record body in a shared block is written directly from that
+ * block and synced every WAL_SYNC_BYTES, so that the disk reports progress while it
+ * writes hundreds of MB.
  *
- * Its invariants, W1 to W10, are in wal_state.h.
+ * The invariants W1 to W10 are in wal_state.h.
  *
- * Segments  files of `segment_bytes`, written out once (so that their blocks exist) and then
- *           recycled: a new life has a new sequence number, which seeds every checksum in
- *           it, so a record of an earlier life never reads as one of this life.  A record
- *           never spans two segments; one that is larger than a segment gets a segment of
- *           its own size, which is removed and not recycled.  Positions go on without a gap
- *           from the last record of a segment to the first of the next, so the base of a
- *           segment says where the one before it ends; bytes there behind that are void.
- * Segment head, at 0 (all integers little-endian):
- *    at size field
- *     0   8  magic "SNTWAL\0\1" (the last byte is the format version)
- *     8   8  crc     XXH3 of the 48 bytes after this field, seeded with the format version:
- *            so in every version, and a broken version byte is not taken for a newer one
- *    16   8  seq     this life's number in the order of the log, from 1
- *    24   8  base    log position (lsn) of the segment's first record; WAL_LSN_FIRST in seq 1
- *    32   8  length  of the file in bytes, when it was made
- *    40   8  cluster id      48  4  server id
- *    52   4  opening: bytes / 8 of the STATE and BASE records that it begins with
- *    56   8  first   the oldest seq that was still needed when the head was written
- *   records from 64 on, up to the note
- * Note, in the last 64 bytes of the file: outlives the next life of the file, and is written
- * and synced before that begins, so that a missing segment is told from a recycled one
- *     0   8  magic "SNTWEND\1"       8   8  crc  XXH3 of the 48 bytes behind it, seed as above
- *    16   8  seq     this life of the file is over, and so are all lives before it
- *    24   8  cluster id      32  8  server id      40  24  zero
- * Record, 8-byte aligned; it can be checked without any other, and its head without its body:
- *     0   8  crc     XXH3 of the 56 bytes after this field, seeded with seq
- *     8   8  check   XXH3 of the body and its padding, seed 0
- *    16   8  lsn     of this record: a misdirected write is not taken for the right one
- *    24   8  watermark: known durable lsn when this was written, at most lsn
- *    32   4  length  of the body     36   4  group
- *    40   8  index   48   8  term    56   1  kind in the low 4 bits, tag in the high 4
- *    57   3  low bytes of seq: whose life this is, should the segment's head be lost
- *    60   4  chain   low half of the crc of the record before it in the segment; of the
- *            segment head for the first
- *    64      body, padded with zeros to 8
+ * TERMS
  *
- * Order     a segment's head is durable before a record of that life is written, and all of
- *           a segment before the head of the next one: only the last segment can be torn,
- *           and a record never has a life whose number could be given out again.
- * Recovery  reads the segments in the order of seq and gives every record but MARKs, in log
- *           order.  Where a record does not check, what follows is either a torn tail (the
- *           segment is the last, and no valid record behind it names a watermark beyond it)
- *           and is cut, or damage: recovery goes on behind it with the next record that
- *           checks, and `damage` names the range.  Whether a group lost anything there is
- *           judged by the caller from its records' indexes: a group is whole when its
- *           records go on behind the damage without a gap.  To find damage in the last
- *           synced batch too, wal_end_iteration() writes a MARK record when it has been idle,
- *           so that the watermark on disk does not stay behind.
- *           A torn segment is not written on: whole records may lie behind the cut and would
- *           check again once the space before them is filled.  The log goes on in a new one.
- *           Records above the highest watermark are written again and synced before the
- *           log opens: they were read, but perhaps only from a cache.
- *           A file with an empty or broken head and no record of a life that is still
- *           needed is taken as a spare; with such a record, its head is damage.
- *           A part that cannot be read (EIO) is damage; only a head must be readable.
- *           So is an end that is gone: a file is synced at its full length before its head
- *           is written, so one that is shorter than its head says was cut by something else
- *           than a crash.  Records that are still whole are given out; the log has lost
- *           nothing only if the place of its next record can still be read and is void.
- * Lazy      a batch of nothing but lazy records is written and not synced: `written` tells, and it
- *           outlives the process, but not the power.  A batch that is synced takes it along; else a
- *           sync of its own does, after sync_every_ns or WAL_BESIDE_BYTES, while further batches are
- *           written.  A segment is synced before the next one begins all the same, so the watermark
- *           and the torn tail mean what they always do.
- * States    a STATE record carries a group's term and vote in one piece; every segment opens
- *           with the latest STATE (and BASE) of every group, so older segments can go.
- * Release   wal_release() says that a group needs no record below an index any more; a
- *           segment goes when no group needs it.
- * Reading   wal_read() brings entries back that are no longer in memory: ops whose data come
- *           as `read` results.  It never blocks and holds at most `read_bytes_max`.
- * Errors    a lack of room, quota, descriptors or memory (file_error_is_transient()) is waited
- *           out: `full` says which, and appends go on piling up until wal_retry().  A
- *           sync that fails may have dropped whatever was written since the last one, and
- *           a second one proves nothing; so all that is not durable is kept in memory,
- *           and is written again from its first byte, and synced, before anything new is.
- *           Any other error of write or sync is fatal: `failed` is set with the op and the reason,
- *           no further op is given out, and the host ends the process (ATC'20, Rebello et al.).
- * Limits    memory: one batch in flight, one being gathered, WAL_UNSYNCED_BYTES written and not
- *           synced, an index entry for each WAL_INDEX_EVERY records, read_bytes_max
- */
+ *  LSN        Log sequence number: a byte position in the log.
+ *  segment    A contiguous part of the log, stored in one file and numbered by `seq`.
+ *  spare      A file that holds no needed segment and can take the next one.
+ *  watermark  The LSN that was known to be durable when a record was written.
+ *  torn tail  Incomplete records that a crash left at the end of the log.
+ *  damage     Corruption: invalid bytes that a crash does not explain.
+ *
+ * SEGMENTS
+ *
+ * A file of `segment_bytes` is filled with zeros once, so that its disk blocks exist, and
+ * is then recycled for later segments. The segment's `seq` seeds the checksum of every
+ * record header, so a leftover record of an earlier segment never passes as a current
+ * one. A record never spans two segments. A record that is larger than a segment gets a
+ * file of its own size, which is later removed instead of recycled. LSNs continue without
+ * a gap from one segment to the next, so a segment's `base` is also the end of the
+ * previous segment. Bytes after that end are ignored.
+ *
+ * Segment header, at offset 0 (all integers are little-endian):
+ *
+ *     at size field
+ *      0   8  magic    "SNTWAL\0\1"; the last byte is the format version
+ *      8   8  crc      XXH3 of the next 48 bytes, seeded with the format version. Every
+ *                      version does this, so a corrupt version byte is not mistaken
+ *                      for a newer format.
+ *     16   8  seq      number of the segment, from 1
+ *     24   8  base     LSN of the first record; WAL_LSN_FIRST in segment 1
+ *     32   8  length   size of the file when it was created
+ *     40   8  cluster id
+ *     48   4  server id
+ *     52   4  opening  size / 8 of the STATE and BASE records that start the segment
+ *     56   8  first    oldest seq that was still needed when the header was written
+ *     64      records, up to the retirement note
+ *
+ * The retirement note occupies the last 64 bytes of the file. It is written and synced
+ * before the file is recycled, and it survives the next segment in that file. Recovery
+ * uses the note to distinguish a recycled segment from a missing one.
+ *
+ *      0   8  magic    "SNTWEND\1"
+ *      8   8  crc      XXH3 of the next 48 bytes, seeded as above
+ *     16   8  seq      this segment and all earlier segments are retired
+ *     24   8  cluster id
+ *     32   8  server id
+ *     40  24  zeros
+ *
+ * Records are 8-byte aligned. A record can be verified without any other record, and its
+ * header can be verified without its body.
+ *
+ *      0   8  crc        XXH3 of the next 56 bytes, seeded with seq
+ *      8   8  check      XXH3 of the body and its padding, seed 0
+ *     16   8  lsn        LSN of this record, to detect a misdirected write
+ *     24   8  watermark  at most lsn
+ *     32   4  length     size of the body
+ *     36   4  group
+ *     40   8  index
+ *     48   8  term
+ *     56   1  kind in the low 4 bits, tag in the high 4 bits
+ *     57   3  low bytes of seq, to identify the segment if its header is lost
+ *     60   4  chain      low half of the previous record's crc; in the first record,
+ *                        of the segment header's crc
+ *     64      body, padded with zeros to a multiple of 8
+ *
+ * WRITE ORDER
+ *
+ * A segment's header is durable before any of its records is written. A whole segment is
+ * durable before the next segment's header is written. Therefore only the last segment
+ * can be torn, and a seq that any record uses is never assigned again.
+ *
+ * RECOVERY
+ *
+ * Recovery reads the segments in order and returns every record except MARKs. An invalid
+ * record is a torn tail if it is in the last segment and no later valid record has a
+ * watermark beyond it. The log is then truncated there. Any other invalid record is
+ * damage: recovery continues with the next valid record and reports the range in
+ * wal_out.damage. The caller decides from the log indexes whether a group lost anything.
+ * A group is intact if its records continue after the damage without a gap. When the log
+ * is idle, wal_end_iteration() writes a MARK record with the current watermark, so that
+ * damage in the last synced batch is detected too.
+ *
+ * After a torn tail the log continues in a new segment. Complete records may follow the
+ * truncation point, and they would become valid again if the space before them were
+ * filled.
+ *
+ * Records above the highest watermark may have been read from the page cache only, so
+ * recovery rewrites and syncs them before the log opens.
+ *
+ * A file with an empty or corrupt header becomes a spare, unless the file contains a
+ * record of a segment that is still needed. In that case the header is damage.
+ *
+ * A range that cannot be read (EIO) is damage. Only an unreadable segment header makes
+ * recovery fail.
+ *
+ * A file is synced at its full length before its header is written, so a file that is
+ * shorter than its header says was truncated by something other than a crash. Its
+ * complete records are returned. The missing end is damage, unless the position of the
+ * next record is still readable and unused.
+ *
+ * LAZY RECORDS
+ *
+ * A batch that contains only lazy records is written but not synced. Such records (see
+ * wal_out.written) survive a process crash, but not a power failure. The next synced
+ * batch makes them durable. Otherwise a background sync does, after sync_every_ns or
+ * WAL_BESIDE_BYTES, while further batches are written. A segment is still synced before
+ * the next one starts, so lazy records do not change the recovery rules.
+ *
+ * FREEING AND READING SEGMENTS
+ *
+ * A STATE record stores a group's term and vote atomically. Every segment starts with the
+ * latest STATE and BASE record of every group (the "opening records"), so that older
+ * segments can be dropped. wal_release() declares which entries a group no longer needs,
+ * and a segment is retired when no group needs it. wal_read() fetches entries that are no
+ * longer in memory. It never blocks and holds at most `read_bytes_max`.
+ *
+ * ERRORS
+ *
+ * When disk space, quota, file descriptors or memory run out (file_error_is_transient()),
+ * the log reports the errno in wal_out.full and buffers appends until wal_retry(). After
+ * a failed sync the kernel may have dropped everything written since the last sync, and a
+ * second sync would prove nothing. The log therefore keeps all data in memory until it is
+ * durable, and rewrites and syncs that data before it writes anything new. Any other
+ * write or sync error is fatal: wal_out.failed is set, no further op is issued, and the
+ * host ends the process (ATC'20, Rebello et al.).
+ *
+ * MEMORY
+ *
+ * The log holds one batch in flight, one batch being gathered, WAL_UNSYNCED_BYTES of
+ * unsynced data, one index entry per WAL_INDEX_EVERY records, and `read_bytes_max`. */
 #pragma once
 
 #include "base/block.h"
@@ -108,23 +156,33 @@ enum {
     WAL_NOTE = 64,
     WAL_INDEX_EVERY = 64,
     WAL_SYNC_BYTES = 16 << 20,
-    WAL_BESIDE_BYTES = 8 << 20,    /* so that no sync has to carry much */
-    WAL_UNSYNCED_BYTES = 32 << 20, /* lazy; beyond it a batch is synced */
-    WAL_LSN_FIRST = 64, /* not 0, so that zeros are never a record in its place */
+    /* This much unsynced data starts a background sync, which keeps each sync short. */
+    WAL_BESIDE_BYTES = 8 << 20,
+    /* With more unsynced data than this, even a batch of lazy records is synced. */
+    WAL_UNSYNCED_BYTES = 32 << 20,
+    /* The first LSN. It is not 0, so that zeros never look like a record with the right
+     * LSN. */
+    WAL_LSN_FIRST = 64,
 };
 
+/* Log sequence number: a position in the WAL, counted in bytes (including record
+ * headers). */
 struct lsn {
     uint64_t v;
-}; /* bytes of log ever written, record heads included */
+};
 
 enum wal_kind {
-    WAL_ENTRY = 1, /* index, term; body: the entry, opaque.  Ends what the group had from
-                    * that index on */
-    WAL_STATE,     /* term; index and body: opaque to the log (commit; vote, flags) */
-    WAL_BASE,   /* the group's log begins behind (index, term); body: opaque.  Entries up
-                    * to index are void, and those above it too if the body says so */
-    WAL_FORGET, /* the group is gone from this server */
-    WAL_MARK,   /* nothing but its watermark */
+    /* A Raft log entry with an index, a term and an opaque body. It replaces the group's
+     * entries from that index on. */
+    WAL_ENTRY = 1,
+    /* A group's Raft state. The WAL does not interpret the index (the commit index) or
+     * the body (vote and flags). */
+    WAL_STATE,
+    /* The group's log now starts after (index, term), and entries up to that index are
+     * obsolete. If the first body byte is 1, later entries are discarded too. */
+    WAL_BASE,
+    WAL_FORGET, /* The group was removed from this server. */
+    WAL_MARK,   /* An empty record that only stores a watermark. */
     WAL_KIND_END,
 };
 
@@ -133,34 +191,40 @@ struct wal_record {
     struct group_id group;
     struct log_index index;
     struct term term;
-    uint8_t tag;       /* the caller's: 0 to 15 */
-    bool lazy;         /* need not be synced at once */
-    struct bytes body; /* first byte of a BASE body: 1 when it clears what lies above */
-    struct block
-        *block; /* to be appended: that the body lies in; it is written from there */
+    uint8_t tag; /* A value from 0 to 15, chosen by the caller. */
+    bool lazy;   /* True if the record need not be synced immediately. */
+    /* In a BASE record, a first byte of 1 also discards the entries after the index. */
+    struct bytes body;
+    /* For wal_append(): the block that contains `body`, or NULL. A body in a block is
+     * written without being copied. */
+    struct block *block;
 };
 
 enum wal_op_kind {
-    WAL_OP_CREATE =
-        1,        /* make file `file` of `length` bytes of zeros, synced with its folder;
-                        * written from the front, so that a short one is an unfinished one */
-    WAL_OP_READ,  /* `length` bytes at `offset` into `into`; fewer at the end of file */
-    WAL_OP_WRITE, /* the bytes of `data` at `offset` */
-    WAL_OP_SYNC,  /* fdatasync */
+    /* Create `file` with `length` zero bytes, then sync the file and its directory. The
+     * zeros are written from the start, so a short file is an unfinished file. */
+    WAL_OP_CREATE = 1,
+    /* Read `length` bytes at `offset` into `into`, or fewer at the end of the file. */
+    WAL_OP_READ,
+    WAL_OP_WRITE, /* Write `data` at `offset`. */
+    WAL_OP_SYNC,  /* Call fdatasync on the file. */
     WAL_OP_REMOVE,
 };
-enum { WAL_OP_KINDS = WAL_OP_REMOVE + 1 }; /* the last one's */
+enum { WAL_OP_KINDS = WAL_OP_REMOVE + 1 }; /* The highest op kind plus one. */
 
 struct wal_op {
     enum wal_op_kind kind;
-    uint64_t id;   /* in order of issue, from 1 */
-    uint32_t file; /* names the file: wal-%08x */
+    uint64_t id;   /* Ops are numbered from 1 in the order of issue. */
+    uint32_t file; /* The number in the file name, wal-%08x. */
     uint64_t offset;
     uint64_t length;
-    bool once;         /* CREATE: for one large record; then it is removed */
-    bool beside;       /* later ops need not wait for it, unless they are beside, too */
-    struct bytes data; /* good until the op is done */
-    uint8_t *into;     /* good until the op is done */
+    /* For CREATE: the file will hold one oversized record and will not be recycled. */
+    bool once;
+    /* A background op. Later ops need not wait for it, unless they are background ops
+     * too. */
+    bool beside;
+    struct bytes data; /* Bytes to write. Valid until the op completes. */
+    uint8_t *into;     /* Buffer to read into. Valid until the op completes. */
 };
 
 struct wal_file {
@@ -171,16 +235,21 @@ struct wal_file {
 struct wal_config {
     struct cluster_id cluster;
     struct server_id server;
-    uint64_t segment_bytes; /* 64 MB */
-    uint64_t keep_bytes;    /* segments kept beyond need, for followers that are behind;
-                              * while `full` or making way they go */
-    uint64_t
-        batch_bytes_max; /* gathered but not yet written; beyond it wal_room() is false */
+    uint64_t segment_bytes; /* Size of a segment file, normally 64 MB. */
+    /* Bytes of released segments to keep for lagging followers. These segments are
+     * dropped when disk space is short. */
+    uint64_t keep_bytes;
+    /* wal_room() returns false once this many bytes are gathered but not yet
+     * submitted. */
+    uint64_t batch_bytes_max;
     uint64_t read_bytes_max;
-    uint64_t idle_mark_ns;  /* quiet time after which a MARK is written; 50 ms */
-    uint64_t sync_every_ns; /* lazy records wait no longer than this; 1 s */
+    /* Write a MARK record after the log has been idle this long; normally 50 ms. */
+    uint64_t idle_mark_ns;
+    /* Longest time before a lazy record is synced; normally 1 s. */
+    uint64_t sync_every_ns;
     struct mem *mem;
-    /* mutants of the simulator; all false in the product */
+    /* Deliberate bugs (mutants) that the simulator must catch. All are false in the
+     * server. */
     bool bug_durable_before_sync;
     bool bug_tail_damage_is_torn;
     bool bug_full_is_synced;
@@ -189,14 +258,14 @@ struct wal_config {
 
 enum wal_open_error {
     WAL_OPEN_OK = 0,
-    WAL_OPEN_FOREIGN, /* a segment of another cluster or server */
-    WAL_OPEN_NEWER,   /* a segment of a newer format version */
-    WAL_OPEN_GAP,     /* a segment in the middle is missing */
-    WAL_OPEN_IO,      /* a read failed */
+    WAL_OPEN_FOREIGN, /* A segment belongs to another cluster or server. */
+    WAL_OPEN_NEWER,   /* A segment has a newer format version. */
+    WAL_OPEN_GAP,     /* A needed segment is missing, duplicated or out of order. */
+    WAL_OPEN_IO,      /* A read failed. */
 };
 
-/* Everything between these two is not provably what was written; nothing, if they are equal:
- * then only the head of a segment was lost. */
+/* A corrupt range of the log that recovery found. If `from` equals `upto`, no record is
+ * known to be lost: for example, only a segment header was corrupt. */
 struct wal_damage {
     struct lsn from, upto;
     uint32_t file;
@@ -204,75 +273,98 @@ struct wal_damage {
 };
 
 struct wal_read_done {
-    uint64_t tag;                     /* of wal_read() */
-    const struct wal_record *records; /* in order of index; may be fewer than asked */
+    uint64_t tag; /* The tag that was passed to wal_read(). */
+    /* The entries in index order. There may be fewer than requested. */
+    const struct wal_record *records;
     uint32_t n_records;
-    bool failed; /* not there, or damaged since: treat as gone.  None, and
-                                  * not failed: not on disk yet, so still in your memory */
+    /* True if the entries are missing or corrupt; treat them as gone. No records and no
+     * failure means that the entries are not written yet, so the caller still has them in
+     * memory. */
+    bool failed;
 };
 
 struct wal_out {
-    const struct wal_op *ops; /* perform in order; good until the next call */
+    /* Ops to execute in order. The array is valid until the next call. */
+    const struct wal_op *ops;
     uint32_t n_ops;
     struct lsn durable;
-    struct lsn written; /* at least durable: all before it outlives the process */
-    const struct wal_record
-        *recovered; /* while opening; bodies good until the next call */
+    /* Records before this LSN survive a process crash. Never less than `durable`. */
+    struct lsn written;
+    /* Records found during recovery. Their bodies are valid until the next call. */
+    const struct wal_record *recovered;
     uint32_t n_recovered;
-    bool opened;                    /* once: recovery has ended */
-    enum wal_open_error open_error; /* not OK: it has ended badly; open_text says more */
+    bool opened; /* Set in one result only, when recovery has ended. */
+    /* Why recovery failed, or WAL_OPEN_OK. `open_text` has the message. */
+    enum wal_open_error open_error;
     const char *open_text;
-    const struct wal_damage *damage; /* with opened */
+    const struct wal_damage *damage; /* The corrupt ranges. Set together with `opened`. */
     uint32_t n_damage;
-    bool torn; /* with opened: a torn tail was cut (usual after a crash) */
+    /* Set with `opened` if a torn tail was truncated, which is normal after a crash. */
+    bool torn;
     const struct wal_read_done *reads;
     uint32_t n_reads;
-    bool failed; /* fatal; failed_text names op and file */
+    /* A fatal I/O error occurred. `failed_text` names the op and the file. */
+    bool failed;
     const char *failed_text;
-    int full; /* errno: what the log waits for; refuse what clients write.  0: nothing */
-    bool low; /* while full: there is a little room yet, for deletes */
-    struct instant wake; /* call wal_end_iteration() at this time; 0: no need */
+    /* The errno of a resource shortage such as a full disk, or 0. While it is set, the
+     * caller must refuse client writes. */
+    int full;
+    /* Meaningful while `full` is set: enough space remains to accept deletes. */
+    bool low;
+    /* When to call wal_end_iteration() again, or 0 if no timer is needed. */
+    struct instant wake;
 };
 
-struct wal; /* whole in wal_state.h */
+struct wal; /* Defined in wal_state.h. */
 
+/* Creates a WAL. Call wal_open() before appending. */
 struct wal *wal_new(const struct wal_config *config);
+/* Frees the WAL without writing anything. */
 void wal_free(struct wal *wal);
 
-/* Records appended before the first wal_end_iteration() behind `opened` are durable before
- * anything that was recovered goes: so a note that a group is doubtful can take the place
- * of the damage that showed it.
+/* Starts recovery from the existing files, which may be listed in any order. With no
+ * files, the log opens empty.
  *
- * Begins recovery over the files that are there (any order).  With none: opens empty. */
+ * No recovered segment is retired until the records appended between `opened` and the
+ * next wal_end_iteration() are durable. The caller can therefore record that a group
+ * needs repair before the corrupt segment, which is the evidence, disappears. */
 void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n,
               struct wal_out *out);
 
-/* Appends a record to the batch being gathered, copying it unless it lies in a block; returns
- * the position behind it: it is durable once out->durable.v >= that.  Only between opened and
- * failed. */
+/* Appends a record to the current batch and returns the LSN after the record. The record
+ * is durable once wal_out.durable reaches that LSN. The body is copied unless it is in a
+ * block. The log must be open and must not have failed. */
 struct lsn wal_append(struct wal *wal, const struct wal_record *record);
-/* False: as much is gathered as may be, or there is no way to the disk.  Nothing is to be
- * proposed then; entries from leaders are taken all the same. */
+/* Returns false if the current batch is full or the disk cannot take more. The caller
+ * must then propose nothing, but may still append entries received from leaders. */
 bool wal_room(const struct wal *wal);
-struct lsn wal_durable(const struct wal *wal); /* synced, not merely written */
-uint64_t wal_backlog(const struct wal *wal);   /* bytes appended and not yet durable */
+/* Returns the LSN up to which the log is synced, not merely written. */
+struct lsn wal_durable(const struct wal *wal);
+/* Returns the number of bytes that are appended but not yet durable. */
+uint64_t wal_backlog(const struct wal *wal);
 
-/* The group no longer needs entries with index <= upto.  To be said again after a
- * restart. */
+/* Declares that the group no longer needs entries with index <= `upto`. This is not
+ * persisted, so the caller must repeat the call after a restart. */
 void wal_release(struct wal *wal, struct group_id group, struct log_index upto);
-/* Asks for entries [from, upto] of a group, at most bytes_max of them; answered in out->reads. */
+/* Requests the group's entries `from` to `upto` inclusive, limited to about `bytes_max`
+ * bytes. The result arrives later in wal_out.reads. */
 void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_index from,
               struct log_index upto, uint64_t bytes_max);
-/* While full, now and then: what it waits for is tried again. */
+/* Allows the log to retry the operation that failed for lack of a resource. Call this
+ * periodically while wal_out.full is set. */
 void wal_retry(struct wal *wal);
-/* The store lacks room on the same disk: until it is told otherwise, the log makes no file (it
- * is full where it would need one), and gives up what it keeps beyond need, and spare files.
- * For room that the log takes may be what a checkpoint needs to let the log be cut. */
+/* Tells the log whether the store has run out of space on the same disk. While `make_way`
+ * is true, the log creates no file (it reports `full` instead) and removes spares and
+ * released segments. A checkpoint may need that space, and only a checkpoint allows the
+ * log to be truncated. */
 void wal_make_way(struct wal *wal, bool make_way);
 
-/* Derives what leaves: usually one write and one sync, segments to make or remove, reads. */
+/* Ends an event loop iteration and fills `out` with the ops to execute: usually one write
+ * and one sync, plus any file creations, removals and reads. */
 void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out);
-/* An op is done: error 0 or an errno; got: bytes read.  May open further ops at once. */
+/* Reports that op `id` has completed. `error` is 0 or an errno, and `got` is the number
+ * of bytes read. `out` may contain further ops. */
 void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got,
                  struct instant now, struct wal_out *out);
+/* Checks the invariants in wal_state.h and aborts if one is violated. */
 void wal_verify(const struct wal *wal);

@@ -1,18 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Batches are held until they are durable.
+/* Keeps WAL batches in memory until they are durable.
  *
- *     gather ──► flight ──► synced: durable, let go
- *                   └─ lazy ──► unsynced ──► syncing ──► durable, let go
+ *      gather ──► flight ──► synced: durable, freed
+ *                    └─ lazy ──► unsynced ──► syncing ──► durable, freed
  *
- * When one of these writes or syncs lacks room, nobody knows what of it the system has kept: a page
- * that could not be written counts as clean for some, and as what it was before for
- * others.  The batch in memory decides then, and is written again. */
+ * When a write or sync fails for lack of space, the file's content is unknown. Some
+ * systems mark the unwritten pages as clean, and others revert them. The log therefore
+ * rewrites the data from the batches in memory. */
 #include "wal/wal_state.h"
 
-/* A batch's memory that an unusual batch has made this many times too large is given
- * back. */
+/* An emptied batch frees its buffer if the buffer has grown to more than this multiple of
+ * `batch_bytes_max`. */
 enum { BATCH_SLACK = 4 };
-enum { IDLE_BYTES = 1 << 20 }; /* of each batch that waits for a sync, while none does */
+/* Largest buffer that `syncing` or `unsynced` keeps while no data awaits a sync. */
+enum { IDLE_BYTES = 1 << 20 };
 
 static void blocks_let_go(struct wal_batch *batch)
 {
@@ -30,7 +31,8 @@ void wal_batch_empty(struct wal *wal, struct wal_batch *batch)
         buf_free(&batch->bytes);
 }
 
-/* A second of writes may have been many MB.  While they go on the room is needed again. */
+/* One second of lazy writes can take many MB. Keep the large buffers only while such
+ * writes continue. */
 void wal_batch_synced(struct wal *wal)
 {
     wal_batch_empty(wal, &wal->syncing);
@@ -46,7 +48,7 @@ void wal_batch_free(struct wal *wal, struct wal_batch *batch)
     mem_free(wal->mem, batch->parts, batch->cap_parts * sizeof *batch->parts);
 }
 
-/* Does it go on where the other ends, so that one write does for both? */
+/* Returns true if `part` directly follows `last`, so that one write can cover both. */
 static bool goes_on(const struct wal_part *last, const struct wal_part *part)
 {
     return last->block == NULL && part->block == NULL && !last->sync &&
@@ -76,8 +78,8 @@ void wal_batch_hold(struct wal *wal, const struct wal_batch *batch)
 {
     size_t i = batch->n_parts;
 
-    while (i > 0 &&
-           !batch->parts[i - 1].sync) /* what lies before was synced on the way */
+    /* Skip the parts that a sync within the batch has already made durable. */
+    while (i > 0 && !batch->parts[i - 1].sync)
         i--;
     for (; i < batch->n_parts; i++)
         part_add(wal, &wal->unsynced, &batch->parts[i], batch);
@@ -88,7 +90,8 @@ static void join(struct wal *wal, struct wal_batch *into, struct wal_batch *from
     for (size_t i = 0; i < from->n_parts; i++)
         part_add(wal, into, &from->parts[i], from);
     wal_batch_empty(wal, from);
-    /* The next may begin a segment, before whose head all of this one is durable. */
+    /* The next batch may start a new segment, and this data must be durable before that
+     * segment's header is written. */
     if (into->n_parts > 0) into->parts[into->n_parts - 1].sync = true;
 }
 

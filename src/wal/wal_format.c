@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes WAL segment headers, retirement notes and records. wal.h has the
+ * byte layouts. */
 #include "wal/wal_format.h"
 
 #include "base/hash.h"
@@ -141,7 +143,8 @@ uint32_t wal_record_put(uint8_t *at, const struct wal_record *record,
     const uint64_t size = wal_record_size(record->body.len);
 
     if (size > WAL_RECORD_HEAD) {
-        store_u64le(at + size - 8, 0); /* the padding; the body covers what is not */
+        /* Zero the padding. The body overwrites the rest of these 8 bytes. */
+        store_u64le(at + size - 8, 0);
         memcpy(at + WAL_RECORD_HEAD, record->body.at, record->body.len);
     }
     return head_put(at, record, stand, body_check(at, size));
@@ -164,8 +167,9 @@ enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq,
     const uint8_t *at = in.at;
     check(in.len >= WAL_RECORD_HEAD);
 
-    if (load_u64le(at + 16) != lsn)
-        return WAL_RECORD_BROKEN; /* cheap: a search lives on it */
+    /* Test the LSN first. The test is cheap, and a scan through corrupt bytes calls this
+     * function at every 8-byte offset. */
+    if (load_u64le(at + 16) != lsn) return WAL_RECORD_BROKEN;
     const uint64_t crc = load_u64le(at);
     const uint32_t length = load_u32le(at + 32);
     const uint64_t size = wal_record_size(length);
@@ -207,7 +211,8 @@ bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,
     if (lsn % 8 != 0 || lsn > UINT64_MAX / 2 || watermark > lsn || size > room)
         return false;
 
-    /* The newest life, up to seq_max, that ends in these bits. */
+    /* The record stores only the low bits of its seq. Assume the highest seq up to
+     * `seq_max` that ends in these bits. */
     const uint64_t seq_short = load_u32le(at + 56) >> 8;
     const uint64_t back = (seq_max - seq_short) & SEQ_SHORT_MASK;
     if (back >= seq_max) return false;

@@ -1,75 +1,86 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* wal_format - the bytes of a segment: heads, notes and records, as wal.h lays them out.
+/* Encodes and decodes WAL segment headers, retirement notes and records. wal.h has the
+ * byte layouts and defines the terms.
  *
- * Errors   what is read comes from outside: every getter returns a named verdict and
- *          leaves its output untouched unless it says otherwise.
- */
+ * Bytes from disk are untrusted. Every decoder reports whether its input is valid, and on
+ * failure leaves its output unchanged unless its comment says otherwise. */
 #pragma once
 
 #include "wal/wal.h"
 
 struct wal_head {
     uint64_t seq, base, first;
-    uint64_t length;  /* of the file, in bytes */
-    uint64_t opening; /* bytes */
+    uint64_t length; /* Size of the file in bytes. */
+    /* Size in bytes of the STATE and BASE records that start the segment. */
+    uint64_t opening;
     struct cluster_id cluster;
     struct server_id server;
 };
 
 enum wal_head_verdict {
     WAL_HEAD_OK = 0,
-    WAL_HEAD_EMPTY, /* all zeros */
+    WAL_HEAD_EMPTY, /* The header consists of zeros. */
     WAL_HEAD_BROKEN,
     WAL_HEAD_NEWER,
 };
 
-/* Returns what the first record's chain field must hold. */
+/* Encodes a segment header. Returns the `chain` value for the segment's first record. */
 uint32_t wal_head_put(uint8_t at[WAL_SEGMENT_HEAD], const struct wal_head *head);
+/* Decodes a segment header. If it is valid, sets *chain_out to the `chain` value that the
+ * first record must have. */
 MUST_USE enum wal_head_verdict wal_head_get(const uint8_t at[WAL_SEGMENT_HEAD],
                                             struct wal_head *out, uint32_t *chain_out);
 
+/* Encodes the note that retires the segment described by `of`. */
 void wal_note_put(uint8_t at[WAL_NOTE], const struct wal_head *of);
+/* Decodes a retirement note into the retired segment's seq. Returns false if the bytes
+ * are not a valid note. */
 MUST_USE bool wal_note_get(const uint8_t at[WAL_NOTE], uint64_t *seq_out);
 
+/* Returns a record's size on disk, including its header and padding. */
 static inline uint64_t wal_record_size(uint64_t body_len)
 {
     return WAL_RECORD_HEAD + ((body_len + 7) & ~UINT64_C(7));
 }
 
-/* Where a record stands: what it must match, and what it says besides its content. */
+/* The fields of a record header that depend on the record's position in the log. */
 struct wal_stand {
     uint64_t seq, lsn, watermark;
     uint32_t chain;
 };
 
-/* Writes wal_record_size() bytes; returns the chain value for the next record. */
+/* Encodes a record into wal_record_size() bytes. Returns the `chain` value for the next
+ * record. */
 uint32_t wal_record_put(uint8_t *at, const struct wal_record *record,
                         const struct wal_stand *stand);
 
-/* The head alone, for a body that is written from where it lies, padding behind it. */
+/* Like wal_record_put(), but encodes only the header. The caller writes the body and its
+ * padding separately. */
 uint32_t wal_record_put_head(uint8_t at[WAL_RECORD_HEAD], const struct wal_record *record,
                              const struct wal_stand *stand);
 
 enum wal_verdict {
     WAL_RECORD_OK = 0,
-    WAL_RECORD_BROKEN, /* no head of a record of this life and place */
-    WAL_RECORD_BODY,   /* the head checks, the body does not */
-    WAL_RECORD_SHORT,  /* the head checks, the body does not end in these bytes */
+    WAL_RECORD_BROKEN, /* There is no valid record header for this segment and LSN. */
+    WAL_RECORD_BODY,   /* The header is valid, but the body's checksum is wrong. */
+    WAL_RECORD_SHORT,  /* The header is valid, but the input ends before the body does. */
 };
 
 struct wal_seen {
-    struct wal_record record; /* body borrowed from the bytes given */
+    struct wal_record record; /* The body points into the input bytes. */
     uint64_t watermark;
-    uint64_t size;  /* head, body and padding */
-    uint32_t chain; /* what it says about the record before it */
+    uint64_t size;  /* Total size of header, body and padding. */
+    uint32_t chain; /* The previous record's checksum, as stored in this record. */
     uint32_t chain_next;
 };
 
-/* `in` begins at the record (at least a head's bytes); `room` is how far a record may
- * reach. *out is set whenever the head checks. */
+/* Decodes and verifies the record at the start of `in`, which must be at least
+ * WAL_RECORD_HEAD bytes long. The record must belong to segment `seq`, have the given
+ * `lsn` and be at most `room` bytes long. *out is set whenever the header is valid. */
 MUST_USE enum wal_verdict wal_record_get(struct bytes in, uint64_t room, uint64_t seq,
                                          uint64_t lsn, struct wal_seen *out);
 
-/* The same without knowing the life: `seq_max` bounds it.  True when the head checks. */
+/* Returns true if `in` starts with a valid record header of any segment up to `seq_max`.
+ * Recovery uses this for files whose segment header is lost. */
 MUST_USE bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,
                                struct wal_stand *out, uint64_t *size_out);

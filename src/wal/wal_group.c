@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The log's groups: the latest state and base, which segments each of them needs, and
- * where their entries lie. */
+/* Tracks each Raft group's records in the WAL: the latest STATE and BASE record, the
+ * segments that the group still needs, and a sparse index of its entries (struct
+ * wal_place). */
 #include "wal/wal_state.h"
 
 struct wal_group *wal_group_find(const struct wal *wal, struct group_id id)
@@ -43,8 +44,8 @@ void wal_groups_free(struct wal *wal)
     hmap_free(&wal->groups);
 }
 
-/* Places whose segments are gone make room first, so the list stays as long as the
- * log. */
+/* Adds a place to the group's sparse index. Before the array grows, places in retired
+ * segments are dropped, so the index stays proportional to the log. */
 static void place_put(struct wal *wal, struct wal_group *group, struct wal_place place)
 {
     if (group->n_places == group->cap_places) {
@@ -68,7 +69,7 @@ static void places_cut(struct wal *wal, struct wal_group *group, uint64_t from)
     group->changes = ++wal->changes;
 }
 
-/* This group's slot among the segment's needs. */
+/* Returns the group's item in segment->needs, and adds one if necessary. */
 static struct wal_need *need_of(struct wal *wal, struct wal_segment *segment,
                                 struct wal_group *group)
 {
@@ -95,8 +96,9 @@ static void on_entry(struct wal *wal, struct wal_segment *segment,
         group->cut_seq = segment->seq;
         group->cut_index = index;
     }
-    /* A run of entries begins at a place of its own, in each segment: so a search from a
-     * place on never crosses a segment, nor meets an entry that was truncated later. */
+    /* Add an index place at every gap or truncation and at the group's first entry in
+     * each segment. A scan from a place then never crosses into another segment or
+     * returns a truncated entry. */
     if (!goes_on || ++group->since_place >= WAL_INDEX_EVERY)
         place_put(wal, group, (struct wal_place){index, lsn});
 
@@ -105,7 +107,7 @@ static void on_entry(struct wal *wal, struct wal_segment *segment,
     group->last = index;
 }
 
-/* Nothing that the group has in the log up to here counts any more. */
+/* Marks all of the group's existing entries as obsolete. */
 static void group_void(struct wal *wal, struct wal_segment *segment,
                        struct wal_group *group)
 {
@@ -133,8 +135,8 @@ static void on_base(struct wal *wal, struct wal_segment *segment,
     group->base_index = record->index;
     group->base.len = 0;
     buf_put(&group->base, record->body.at, record->body.len);
-    /* The copy that opens later segments must not clear what was written after this
-     * one. */
+    /* This BASE record is repeated at the start of later segments. Those copies must not
+     * discard the entries that were appended in the meantime. */
     if (clears) group->base.at[0] = 0;
 }
 

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Entries that are no longer in memory, brought back through the groups' places.
+/* Implements wal_read(), which fetches Raft entries that are no longer in memory.
  *
- * One request is served at a time.  A place tells where the run of entries that
- * follows it begins; the run is read forward from there, taking the entry that comes
- * next and nothing that lies before the place of its own run.  When the group was
- * truncated meanwhile, the request is served anew. */
+ * One request is served at a time; the request in progress is the "fetch". The fetch
+ * looks up the next entry in the group's sparse index (struct wal_place) and scans the
+ * segment forward from there, one buffer ("window") at a time. It ignores records before
+ * the entry's place, because those may have been truncated. If the group's log is
+ * truncated during the fetch, the fetch starts again. */
 #include "wal/wal_state.h"
 
 enum { WINDOW_MIN = 4096 };
@@ -45,13 +46,14 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
     };
 }
 
-/* The fetch ends, with what it has; without anything it has failed, unless `later`:
- * the entry is there, but not on disk yet. */
+/* Ends the fetch and reports the entries found so far. Finding none is a failure, unless
+ * `later` says that the entry exists but is not written yet. */
 static void fetch_end(struct wal *wal, bool later)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
-    /* Bodies that are all empty lie nowhere. */
+    /* Convert the body offsets to pointers. If all bodies are empty, there is no buffer
+     * to point into. */
     for (size_t i = 0; fetch->bodies.len > 0 && i < fetch->n_records; i++) {
         struct bytes *body = &fetch->records[i].body;
         body->at = fetch->bodies.at + (uintptr_t)body->at;
@@ -74,12 +76,14 @@ static void fetch_begin(struct wal *wal)
     memmove(wal->requests, wal->requests + 1, wal->n_requests * sizeof *wal->requests);
     fetch->active = true;
     fetch->next = fetch->request.from;
-    fetch->changes = 0; /* no group's: they count from 1 */
+    /* wal_group.changes is never 0, so fetch_next() will initialize the fetch. */
+    fetch->changes = 0;
     fetch->want = 0;
     fetch->n_records = 0;
 }
 
-/* How many places have an index up to this one: the last of them is where to look. */
+/* Returns the number of the group's places at or before `index`. The scan for that entry
+ * starts at the last of them. */
 static size_t places_upto(const struct wal_group *group, uint64_t index)
 {
     size_t low = 0, high = group->n_places;
@@ -94,7 +98,8 @@ static size_t places_upto(const struct wal_group *group, uint64_t index)
     return low;
 }
 
-/* Where the window must end: no entry that is wanted lies behind. */
+/* Returns the file offset at which reading can stop, because no requested and written
+ * entry follows. */
 static uint64_t fetch_limit(const struct wal *wal, const struct wal_segment *segment,
                             const struct wal_group *group)
 {
@@ -127,13 +132,15 @@ static void window_give(struct wal *wal, const struct wal_segment *segment)
     fetch->flying = true;
 }
 
-/* Gives the next read, or ends. */
+/* Issues the next read op of the fetch, or ends the fetch. */
 static void fetch_next(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
     const struct wal_group *group = wal_group_find(wal, fetch->request.group);
 
-    if (group != NULL && fetch->changes != group->changes) { /* truncated: begin anew */
+    /* Start from the first requested entry if the fetch is new or the group's log was
+     * truncated. */
+    if (group != NULL && fetch->changes != group->changes) {
         fetch->changes = group->changes;
         fetch->next = fetch->request.from;
         fetch->seq = 0;
@@ -172,7 +179,8 @@ void wal_reads_tend(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
-    /* One answer with records at a time: the next fetch would write over them. */
+    /* Return at most one non-empty result per call, because the next fetch would
+     * overwrite its records. */
     while (wal->n_dones < WAL_DONE_MAX && !fetch->flying) {
         if (!fetch->active) {
             if (wal->n_requests == 0) return;
@@ -183,7 +191,8 @@ void wal_reads_tend(struct wal *wal)
     }
 }
 
-/* Keeps a copy; the place of the body is an offset until the fetch ends. */
+/* Copies a record into the fetch's result. The body pointer holds an offset into `bodies`
+ * until the fetch ends. */
 static void record_keep(struct wal_fetch *fetch, struct wal *wal,
                         const struct wal_record *record)
 {
@@ -196,7 +205,8 @@ static void record_keep(struct wal_fetch *fetch, struct wal *wal,
     kept->body.at = (const uint8_t *)(uintptr_t)at;
 }
 
-/* The position of the run that the next entry is in; all before it is older. */
+/* Returns the lowest LSN that entry `next` can have. An earlier record with that index
+ * was truncated. */
 static uint64_t run_floor(const struct wal_group *group, uint64_t next)
 {
     const size_t n = places_upto(group, next);
@@ -213,7 +223,8 @@ static bool fetch_full(const struct wal *wal)
                                     fetch->bodies.len >= held_max);
 }
 
-/* Takes from the window what comes next.  False: enough. */
+/* Collects the requested entries from the `got` bytes that were just read. Returns false
+ * if the fetch should end. */
 static bool window_take(struct wal *wal, const struct wal_segment *segment,
                         const struct wal_group *group, uint64_t got)
 {
@@ -240,7 +251,8 @@ static bool window_take(struct wal *wal, const struct wal_segment *segment,
             fetch->want = seen.size;
             return true;
         }
-        if (wanted && verdict == WAL_RECORD_BODY) return false; /* damaged since */
+        /* The entry is corrupt on disk. */
+        if (wanted && verdict == WAL_RECORD_BODY) return false;
         fetch->pos += seen.size;
         if (!wanted) continue;
 

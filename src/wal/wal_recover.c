@@ -1,13 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Recovery: heads and notes of all files; a look into files whose head is broken; the
- * records, segment by segment; then the unsure end once more, written and synced.
+/* Recovers the write-ahead log at startup. wal.h defines the terms and the rules. The
+ * phases are:
  *
- *     HEADS ──► PROBING ──► SCANNING ──► AGAIN ──► OPEN
+ *  1. HEADS     Read the header and the retirement note of every file.
+ *  2. PROBING   Search files without a valid header for records of a needed segment.
+ *  3. SCANNING  Read the records of each segment in order and return them to the caller.
+ *  4. AGAIN     Rewrite and sync the records above the highest watermark.
  *
- * One read is on its way at a time (the heads apart), into the one of two buffers that
- * the records just given out do not lie in.  Each read begins where the next record
- * does, so nothing is carried over; a record cut off by the end of a read is read
- * again. */
+ * An invalid record in the last segment starts a "survey", which searches the rest of the
+ * segment for watermarks to decide between a torn tail and corruption.
+ *
+ * After the first phase, one read is outstanding at a time. Reads alternate between two
+ * buffers, so the records just returned to the caller stay valid. Each read starts at a
+ * record boundary, and a record that a read cuts off is read again in full. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -17,8 +22,12 @@
 enum {
     PIECE_MIN = 4096,
     PIECE_MAX = 1 << 20,
-    DAMAGE_MAX = 1024, /* ranges named; further damage makes the last one longer */
-    SEQ_AHEAD = 1024,  /* how far beyond the highest head a life is looked for */
+    /* Maximum number of corrupt ranges to report. Further corruption extends the last
+     * range. */
+    DAMAGE_MAX = 1024,
+    /* Probing accepts records whose seq exceeds the highest known seq by at most this
+     * much. */
+    SEQ_AHEAD = 1024,
     HEAD_AND_NOTE = WAL_SEGMENT_HEAD + WAL_NOTE,
 };
 
@@ -46,7 +55,8 @@ static void open_now(struct wal *wal)
     wal->phase = WAL_OPEN;
     wal->submitted = wal->written = wal->durable = wal->end;
     wal->active = wal->now;
-    /* A mark tells the next start that all of this was durable. */
+    /* A MARK record will tell the next recovery that the recovered records are
+     * durable. */
     wal->unmarked = wal->n_segments > 0 && wal->rec.watermark < wal->end;
 }
 
@@ -84,9 +94,9 @@ static void read_give(struct wal *wal, enum wal_job job, uint32_t file, uint64_t
     op->into = rec->buf[rec->which];
 }
 
-/* A large read that fails is tried again in small ones; a small one that fails, or one
- * of just one record, counts as zeros, which are no record.  True: there is something
- * to parse. */
+/* Handles a read error and returns true if the buffer can be parsed. A failed large read
+ * is retried in small pieces. A failed small read, or a failed read of a single record,
+ * yields zeros, which never form a valid record. */
 static bool read_usable(struct wal *wal, const struct wal_op *op, int error,
                         uint64_t *got)
 {
@@ -104,7 +114,7 @@ static bool read_usable(struct wal *wal, const struct wal_op *op, int error,
     return true;
 }
 
-/* ---- heads ---- */
+/* ---- segment headers ---- */
 
 static void head_read_give(struct wal *wal, uint32_t at, enum wal_job job)
 {
@@ -151,20 +161,23 @@ static void refuse_file(struct wal *wal, const struct wal_found *found,
     snprintf(wal->text, sizeof wal->text, "wal-%08x %s", (unsigned)found->file, why);
 }
 
-/* A file is synced at its full length before its first head is written, so no crash makes
- * it shorter: something behind our back did. */
+/* Returns true if the file is shorter than when it was created. A crash cannot cause
+ * this, because a file is synced at its full length before its first header is
+ * written. */
 static bool has_lost_end(const struct wal_found *found)
 {
     return found->length < found->made;
 }
 
-/* Where its records must have ended. */
+/* Returns the file offset at which the records must end, given the file's current and
+ * original size. */
 static uint64_t records_upto(uint64_t length, uint64_t made)
 {
     return least(length, made - WAL_NOTE);
 }
 
-/* It had a head, or the beginning of one, and nothing is left that tells whose. */
+/* Returns true if the file is truncated, has a corrupt header, and contains no record
+ * that identifies its segment. */
 static bool has_lost_all(const struct wal_found *found)
 {
     return found->verdict == WAL_HEAD_BROKEN && !found->adopted && has_lost_end(found);
@@ -173,7 +186,8 @@ static bool has_lost_all(const struct wal_found *found)
 static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *at)
 {
     found->verdict = wal_head_get(at, &found->head, &found->chain);
-    /* Bytes behind the end of the file read as the zeros that may have stood there. */
+    /* Bytes past the end of the file appear as zeros, so a truncated header that ended in
+     * zeros would pass its checksum. */
     if (found->verdict == WAL_HEAD_OK && found->length < WAL_SEGMENT_HEAD)
         found->verdict = WAL_HEAD_BROKEN;
     if (found->verdict == WAL_HEAD_NEWER) {
@@ -187,12 +201,13 @@ static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *
         refuse_file(wal, found, WAL_OPEN_FOREIGN, "belongs to another cluster or server");
         return false;
     }
-    found->made = wal->config.segment_bytes; /* at least */
+    /* Without a valid header, assume that the file had at least the normal size. */
+    found->made = wal->config.segment_bytes;
     if (found->verdict == WAL_HEAD_OK)
         found->made = found->head.length;
     else if (found->made < found->length)
         found->made = found->length;
-    /* A file that has lost its end has no note there. */
+    /* A truncated file has lost its retirement note, so ignore its last bytes. */
     if (has_lost_end(found) || !wal_note_get(at + WAL_SEGMENT_HEAD, &found->over))
         found->over = 0;
     return true;
@@ -265,7 +280,7 @@ static void on_head_read(struct wal *wal, const struct wal_flying *done, int err
     if (--wal->rec.left == 0) on_heads(wal);
 }
 
-/* ---- files with a broken head ---- */
+/* ---- files without a valid header ---- */
 
 static void scan_begin(struct wal *wal);
 
@@ -273,12 +288,13 @@ static uint64_t probe_upto(const struct wal_recovery *rec, const struct wal_foun
 {
     const uint64_t upto = records_upto(found->length, found->made);
 
-    /* A file that was made and never used: if records lay behind a lost head, then
-     * here. */
+    /* An all-zero header usually means an unused file, so probe only the first read. If
+     * the header was lost instead, records appear within that range. */
     return found->verdict == WAL_HEAD_EMPTY ? least(upto, rec->piece) : upto;
 }
 
-/* Gives the next read of the file at hand, or turns to the next file. */
+/* Issues the next read of the file being probed, or moves to the next file. Starts the
+ * scan after the last file. */
 static void probe_next(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -295,7 +311,8 @@ static void probe_next(struct wal *wal)
     scan_begin(wal);
 }
 
-/* A record here makes the file the segment of its life, if that life counts. */
+/* Identifies a file without a valid header from a record found in it. Returns true if the
+ * record's segment is still needed and no other file holds that segment. */
 static bool probe_adopt(struct wal *wal, struct wal_found *found,
                         const struct wal_stand *stand)
 {
@@ -376,9 +393,10 @@ static void damage_add(struct wal *wal, uint64_t from, uint64_t upto, uint64_t o
     damage_add_of(wal, scanned(wal)->file, from, upto, offset);
 }
 
-/* Files that hold no live segment.  A life below `first` is over by a note or a head.  One
- * that has lost everything may have been the segment behind the newest: it stays as long
- * as that would, so that the damage is found again at every start. */
+/* Turns the files without a live segment (seq below `lowest`, or none) into spares or
+ * queues them for removal. A file that lost both its header and its records may have held
+ * the segment after the newest. Such a file is kept as long as that segment would be, so
+ * that every restart reports the corruption again. */
 static void idle_sort(struct wal *wal, uint64_t lowest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -422,8 +440,8 @@ static bool has_lost_note(const struct wal_recovery *rec, uint32_t at)
            (has_lost_end(found) || memcmp(note, none, sizeof none) != 0);
 }
 
-/* A file may carry the only word that an earlier life of it is over.  When that is hit, the
- * life is not to be looked for: a segment at the front that no file holds. */
+/* A retirement note may be the only evidence that a segment was retired. For each lost or
+ * corrupt note, accept one missing segment at the start of the log. */
 static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
 {
     for (uint32_t i = 0; i < rec->n_found; i++)
@@ -432,7 +450,8 @@ static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
             rec->first++;
 }
 
-/* Where the segment behind this one begins; without one, where no earlier life has been. */
+/* Returns the base LSN of the segment after `seq`. If there is no such segment, returns
+ * an LSN beyond the capacity of every segment with a valid header. */
 static uint64_t base_behind(const struct wal_recovery *rec, uint64_t seq)
 {
     const struct wal_found *behind = found_with(rec, seq + 1);
@@ -447,8 +466,9 @@ static uint64_t base_behind(const struct wal_recovery *rec, uint64_t seq)
     return base;
 }
 
-/* Where a segment is missing, and there is a file that nothing tells the life of, nobody has taken
- * one away: that file is the segment, and has lost everything. */
+/* Assigns the missing segment `seq` to an unidentified file with a corrupt header, and
+ * reports corruption. Such a file suggests that the segment lost its content, not that a
+ * file was deleted. Returns false if there is no such file. */
 static bool stand_in(struct wal *wal, uint64_t seq)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -465,9 +485,10 @@ static bool stand_in(struct wal *wal, uint64_t seq)
     return false;
 }
 
-/* From the newest down.  The word that older lives are over may be lost with a head, and
- * their files have gone: the log begins behind them.  The segment that lost it stays, as
- * any other, until the caller's word about the damage is on disk. */
+/* Looks for missing segments from the newest down, and assigns them to unidentified
+ * files. If a gap remains below a segment with a corrupt header, the log starts after the
+ * gap: the lost header may have been the evidence that the older segments were retired.
+ * The corrupt segment is kept until the caller's record of the corruption is durable. */
 static void missing_fill(struct wal *wal, uint64_t highest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -492,7 +513,8 @@ static uint32_t found_from(const struct wal_recovery *rec, uint64_t first)
     return n;
 }
 
-/* Every segment from `first` to the newest must be there, once. */
+/* Builds the list of live segments. Returns false and fails the recovery unless every
+ * segment from `first` to `highest` exists exactly once. */
 static bool segments_sort(struct wal *wal, uint64_t highest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -544,7 +566,8 @@ static void scan_begin(struct wal *wal)
         open_now(wal);
         return;
     }
-    if (highest < rec->first) highest = rec->first; /* at least that one there was */
+    /* The oldest needed segment must exist. */
+    if (highest < rec->first) highest = rec->first;
     if (!segments_sort(wal, highest)) return;
 
     idle_sort(wal, rec->first);
@@ -553,13 +576,13 @@ static void scan_begin(struct wal *wal)
     wal->second_written = wal->second_durable = rec->head_second;
     wal->phase = WAL_SCANNING;
     rec->at = 0;
-    /* The last segment exists, so all before it were durable. */
+    /* A segment is started only after all earlier segments are durable. */
     const uint64_t base = wal_segment_last(wal)->base;
     if (rec->watermark < base) rec->watermark = base;
     scan_segment(wal);
 }
 
-/* Begins the segment `at`. */
+/* Prepares to scan the segment at index rec->at. */
 static void scan_segment(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -580,7 +603,8 @@ static void scan_segment(struct wal *wal)
         damage_add(wal, segment->base, segment->base, 0);
 }
 
-/* The segment is read.  Older ones may go only if its opening was whole. */
+/* Checks whether a scanned segment's opening STATE and BASE records are intact. If they
+ * are not, this segment does not allow older segments to be retired. */
 static void opening_judge(struct wal *wal, struct wal_segment *segment)
 {
     const struct wal_recovery *rec = &wal->rec;
@@ -591,8 +615,9 @@ static void opening_judge(struct wal *wal, struct wal_segment *segment)
         if (rec->damage[i - 1].from.v < segment->opened) segment->opened = WAL_NOT_OPENED;
 }
 
-/* Did the newest record lie where the file is cut off?  Not if the place of the next one
- * can still be read, and nothing was written there in this life. */
+/* Returns true if truncation of the last segment's file may have removed records. No
+ * record is lost if the position of the next record is still within the file and was
+ * never written in this segment. */
 static bool end_is_lost(const struct wal *wal, const struct wal_segment *last)
 {
     const uint64_t room_upto = last->made - WAL_NOTE;
@@ -602,9 +627,9 @@ static bool end_is_lost(const struct wal *wal, const struct wal_segment *last)
            (wal->rec.torn || next_upto > last->length);
 }
 
-/* Nobody can say how far the log went, or what of it was durable.  The next segment's base
- * is set behind all that there was room for: so the hole is found again at every start,
- * until no group needs this segment. */
+/* Handles a truncated last segment, whose real end is unknown. Reports the segment's
+ * whole remaining capacity as corrupt and starts the next segment's LSNs after that
+ * range. Every restart then finds the gap again, until no group needs this segment. */
 static void end_lost(struct wal *wal, struct wal_segment *last)
 {
     const uint64_t upto = last->base + (last->made - WAL_NOTE - WAL_SEGMENT_HEAD);
@@ -614,7 +639,7 @@ static void end_lost(struct wal *wal, struct wal_segment *last)
     wal->rec.torn = false;
 }
 
-/* The log ends here; the bytes read are the truth from now on. */
+/* Ends the scan. The end of the last segment becomes the end of the log. */
 static void scan_finish(struct wal *wal)
 {
     struct wal_segment *last = wal_segment_last(wal);
@@ -625,7 +650,8 @@ static void scan_finish(struct wal *wal)
     opening_judge(wal, last);
     wal->end = last->end;
     lost_files_tell(wal);
-    /* Written on only when nothing that could ever check again lies behind the end. */
+    /* Keep appending to this segment only if it is intact and of normal size. After a
+     * torn tail or corruption, leftover records could become valid again. */
     wal->sealed = rec->torn || last->opened == WAL_NOT_OPENED ||
                   last->length != wal->config.segment_bytes;
     for (size_t i = 0; i < rec->n_damage; i++)
@@ -656,13 +682,16 @@ static void segment_end(struct wal *wal)
     scan_segment(wal);
 }
 
-/* The bytes at the end of the log look like a part of its next record. */
+/* Returns true if the invalid bytes at the end of the log contain the expected LSN, and
+ * so look like a partly written record. */
 static bool looks_torn(const uint8_t *at, uint64_t lsn)
 {
     return load_u64le(at + 16) == lsn;
 }
 
-/* The rest of the last segment was looked through: torn or damaged? */
+/* Decides whether an invalid record in the last segment is corruption or a torn tail. A
+ * watermark beyond the record proves that the record was durable, so the scan resumes
+ * there and reports corruption. Otherwise the log ends there. */
 static void survey_end(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -689,7 +718,8 @@ static void survey_begin(struct wal *wal, const uint8_t *at, uint64_t size)
     rec->seen_behind = false;
     rec->survey_from = pos;
     rec->torn = looks_torn(at, lsn_at(wal, pos));
-    /* Nobody can say that this was not durable: the disk only fails to give it back. */
+    /* An unreadable range may well have been durable. Raise the watermark so that the
+     * range counts as corruption and not as a torn tail. */
     if (pos < rec->io_upto && pos + size > rec->io_from) {
         const uint64_t upto = lsn_at(wal, rec->io_upto);
         if (rec->watermark < upto) rec->watermark = upto;
@@ -705,7 +735,9 @@ static void record_emit(struct wal *wal, const struct wal_seen *seen)
     if (lsn > segment->end) {
         damage_add(wal, segment->end, lsn, wal_offset_of(segment, segment->end));
     } else if (rec->chain_known && rec->chain != seen->chain) {
-        damage_add(wal, rec->last_lsn, lsn, rec->pos); /* it was written behind another */
+        /* The chain checksum shows that this record originally followed a different
+         * record. */
+        damage_add(wal, rec->last_lsn, lsn, rec->pos);
     }
     if (rec->watermark < seen->watermark) rec->watermark = seen->watermark;
     segment->end = lsn + seen->size;
@@ -719,7 +751,8 @@ static void record_emit(struct wal *wal, const struct wal_seen *seen)
     rec->in_problem = false;
 }
 
-/* One place in the last segment, once it is known to be torn or damaged from there on. */
+/* Examines one position after an invalid record in the last segment, and collects the
+ * watermark if a valid header is there. */
 static void survey_place(struct wal_recovery *rec, enum wal_verdict verdict,
                          const struct wal_seen *seen)
 {
@@ -732,7 +765,8 @@ static void survey_place(struct wal_recovery *rec, enum wal_verdict verdict,
     rec->pos += seen->size;
 }
 
-/* One place of a segment. */
+/* Processes one position of a segment: returns a valid record to the caller, skips
+ * corrupt bytes, or starts a survey (see the top of this file). */
 static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdict,
                        const struct wal_seen *seen)
 {
@@ -745,8 +779,9 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
         rec->pos += seen->size;
         return;
     }
-    /* Below the watermark that a survey has found it is damage; above, another
-     * question. */
+    /* An invalid record in the last segment may be a torn tail, so survey the rest of the
+     * segment. That is unnecessary if an earlier survey found a watermark beyond this
+     * position. */
     if (scans_last(wal) && !rec->in_problem &&
         (!rec->surveyed || lsn_at(wal, rec->pos) >= rec->watermark)) {
         survey_begin(wal, in.at,
@@ -760,7 +795,8 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
     rec->pos += verdict == WAL_RECORD_BROKEN ? 8 : seen->size;
 }
 
-/* Only what is of this life and place is a record here. */
+/* Decodes the record at the scan position. The record must have this segment's seq and
+ * the expected LSN. */
 static enum wal_verdict record_at(struct wal *wal, struct bytes in, struct wal_seen *out)
 {
     const struct wal_recovery *rec = &wal->rec;
@@ -778,7 +814,7 @@ static enum wal_verdict record_at(struct wal *wal, struct bytes in, struct wal_s
     return of_any;
 }
 
-/* Parses what the window holds. */
+/* Parses the records in the `got` bytes that were just read. */
 static void scan_window(struct wal *wal, const struct wal_op *op, uint64_t got)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -803,7 +839,7 @@ static void scan_window(struct wal *wal, const struct wal_op *op, uint64_t got)
     }
 }
 
-/* Goes on until a read is needed or the scan has ended. */
+/* Advances the scan until it needs another read or has finished. */
 static void scan_next(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -826,7 +862,7 @@ static void on_scan(struct wal *wal, const struct wal_op *op, int error, uint64_
     scan_next(wal);
 }
 
-/* ---- the unsure end, written again ---- */
+/* ---- rewriting the records that may not be durable ---- */
 
 static void again_next(struct wal *wal)
 {
@@ -843,8 +879,9 @@ static void again_next(struct wal *wal)
     }
 }
 
-/* Notes that only this start has seen: before such a file is used again they are made
- * sure of, or a power cut could take the note and what it ended. */
+/* Rewrites and syncs the retirement notes that no segment header confirms yet. Such a
+ * note may exist only in the page cache. If its file were recycled, a power failure could
+ * lose both the note and the retired segment. */
 static void notes_again(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -929,10 +966,10 @@ void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
     case WAL_PROBING: on_probe(wal, &done->op, error, got); break;
     case WAL_SCANNING: on_scan(wal, &done->op, error, got); break;
     case WAL_AGAIN: on_again(wal, done, error, got); break;
-    case WAL_SHUT: /* reads that were on their way when another told enough */
+    case WAL_SHUT: /* Recovery has already failed; ignore the remaining reads. */
     case WAL_NEW:
     case WAL_OPEN: break;
     }
-    /* Probing may have ended in the files just judged. */
+    /* If this op ended the probing phase, issue the first read of the scan. */
     if (wal->phase == WAL_SCANNING && wal->n_flying == 0) scan_next(wal);
 }

@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life of segments: spare, live, over.
+/* Creates, recycles and removes the files of the write-ahead log. wal.h defines the
+ * terms.
  *
- *     CREATE ──► spare ──► live ──► note written and synced ──► spare, or removed
+ *      CREATE ──► spare ──► live ──► retirement note synced ──► spare, or removed
  *
- * A file may go only once its end is durable elsewhere than in itself: the note names the
- * life that is over and survives recycling, but goes with the file; so a file is removed
- * only after two later segments' heads say the same, of which a flip may hit one. */
+ * A retirement note survives the recycling of its file, but not the file's removal. A
+ * file is therefore removed only after the headers of two later segments confirm that its
+ * segment is retired. Two headers are required because one may become corrupt. */
 #include <errno.h>
 
 #include "base/file_error.h"
 #include "wal/wal_state.h"
 
-/* Segments that are to go wait this long for one that begins by itself. */
+/* TRASH_WAIT_MS: how long files awaiting removal wait for a new segment header before a
+ * segment is started early. TEND_AGAIN_MS: the retry interval after a resource
+ * shortage. */
 enum { TRASH_WAIT_MS = 1000, TEND_AGAIN_MS = 1000 };
-/* Beyond wal-keep: two being written out, one in use, one spare.  A log that took longer than this for
- * its last segment needs no more. */
+/* A lightly loaded log needs SEGMENTS_USUAL segments beyond `wal-keep`: two awaiting a
+ * checkpoint, one in use and one spare. Surplus spares are removed once no segment has
+ * been started for CALM_MS. */
 enum { SEGMENTS_USUAL = 4, CALM_MS = 5000 };
 
 struct wal_segment *wal_segment_last(struct wal *wal)
@@ -54,9 +58,10 @@ struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *f
     return segment;
 }
 
-/* The newest entry in the segment that its group may still need.  An entry that a later
- * one has truncated is needed until that one is released, and no longer: a group that was
- * cut short may take for ever to grow as long again. */
+/* Returns the index that the group must release before it stops needing the segment.
+ * Truncated entries are needed only until the entry that replaced them is released.
+ * Otherwise a group whose log never regains its old length would keep the segment
+ * forever. */
 static uint64_t needed_upto(const struct wal_segment *segment,
                             const struct wal_need *need, const struct wal_group *group)
 {
@@ -67,8 +72,8 @@ static uint64_t needed_upto(const struct wal_segment *segment,
 
 bool wal_segment_pinned(const struct wal *wal, struct wal_segment *segment)
 {
-    /* Needs are only ever met in a segment that is no longer written, so this goes on
-     * where it stopped the last time. */
+    /* A group never needs a finished segment again after releasing it, so continue where
+     * the last call stopped. */
     for (; segment->satisfied < segment->n_needs; segment->satisfied++) {
         const struct wal_need *need = &segment->needs[segment->satisfied];
         const struct wal_group *group = wal_group_find(wal, need->group);
@@ -89,7 +94,8 @@ void wal_idle_add(struct wal *wal, struct wal_idle_file idle)
         *WAL_PUSH(wal, wal->trash, wal->n_trash, wal->cap_trash) = idle;
 }
 
-/* The oldest without a file first, for its head must be durable before the next one's. */
+/* Assign files oldest segment first, because each header must be durable before the next
+ * header is written. */
 void wal_segments_bind(struct wal *wal)
 {
     size_t at = wal->n_segments;
@@ -111,10 +117,11 @@ void wal_segments_bind(struct wal *wal)
 
 static bool may_be_removed(const struct wal *wal, const struct wal_idle_file *idle)
 {
-    return idle->seq == 0 || idle->seq < wal->second_durable; /* 0: it has had no life */
+    /* A seq of 0 means that the file never held a segment. */
+    return idle->seq == 0 || idle->seq < wal->second_durable;
 }
 
-/* Whether the head of a segment that begins now would help a file to go. */
+/* Returns true if writing a new segment header would help to remove a file. */
 static bool trash_waits(const struct wal *wal)
 {
     for (size_t i = 0; i < wal->n_trash && wal->n_segments > 0; i++)
@@ -130,7 +137,7 @@ struct instant wal_segment_due(const struct wal *wal)
     return (struct instant){wal->begun.ns + TRASH_WAIT_MS * MS_NS};
 }
 
-/* Length of the segment that is to be made now, in bytes; 0: none. */
+/* Returns the size in bytes of the file to create now, or 0 if no file is needed. */
 static uint64_t wanted_length(const struct wal *wal)
 {
     for (size_t i = 0; i < wal->n_segments; i++)
@@ -145,10 +152,10 @@ static uint64_t wanted_length(const struct wal *wal)
     return wal->config.segment_bytes;
 }
 
-/* Where a write over what is there lacked room, what there is serves deletes until there is room
- * for a whole file again.  Without a spare the last quarter of a segment is for deletes, which make
- * room, and the end of it for entries accepted before or sent by leaders: a client's
- * write would wait in vain. */
+/* After a write or sync has failed for lack of space (`tight`), only deletes are accepted
+ * until a whole file can be created again. When no spare can be created, the last quarter
+ * of the segment is reserved for deletes, which free space. The last sixteenth is
+ * reserved for entries that were already accepted or that come from leaders. */
 int wal_lacks(const struct wal *wal, uint32_t parts)
 {
     if (wal->full != 0) return wal->full;
@@ -161,7 +168,8 @@ int wal_lacks(const struct wal *wal, uint32_t parts)
                                                                    : 0;
 }
 
-/* There is no new file for now; nothing that is there is in doubt. */
+/* Records that a file could not be created. Existing data is unaffected, so nothing has
+ * to be rewritten. */
 static void refused(struct wal *wal, int error)
 {
     const struct wal_segment *last = wal_segment_last(wal);
@@ -178,7 +186,9 @@ static void refused(struct wal *wal, int error)
 static void create(struct wal *wal)
 {
     if (wal->creating) return;
-    wal_segments_bind(wal); /* one that waits for the batch before it needs no new file */
+    /* Assign existing spares first. A segment whose batch is merely waiting for the
+     * previous batch needs no new file. */
+    wal_segments_bind(wal);
     const uint64_t length = wanted_length(wal);
     if (length == 0) return;
     if (wal->makes_way) {
@@ -210,8 +220,9 @@ void wal_create_done(struct wal *wal, const struct wal_op *op, int error)
     }
 }
 
-/* Is every group's state durable in a segment behind the oldest?  Its head, too: with no group
- * to speak of it opens with nothing. */
+/* Returns true if some segment after the oldest has durably stored every group's opening
+ * STATE and BASE records. The test of `base` ensures that the header is durable even when
+ * there are no groups. */
 static bool opened_later(const struct wal *wal)
 {
     for (size_t i = 1; i < wal->n_segments; i++) {
@@ -231,8 +242,9 @@ static void segment_drop(struct wal *wal)
     memmove(wal->segments, wal->segments + 1, wal->n_segments * sizeof *wal->segments);
 }
 
-/* A file that has lost its end takes no note: it stays until a later head says that its
- * life is over.  If the process ends before that, it is the segment that it was. */
+/* Retires the oldest segment without a retirement note, because its file is truncated.
+ * The file is kept until later segment headers confirm the retirement. After an earlier
+ * restart, recovery treats the file as a live segment again. */
 static void drop_without_note(struct wal *wal)
 {
     const struct wal_segment *oldest = &wal->segments[0];
@@ -242,14 +254,15 @@ static void drop_without_note(struct wal *wal)
     segment_drop(wal);
 }
 
-/* Writes the note that ends the oldest segment, if nobody needs that one. */
+/* Retires the oldest segment by writing its retirement note, if the segment is no longer
+ * needed. */
 static void retire(struct wal *wal)
 {
     if (wal->retiring || wal->n_segments < 2 || wal->now.ns < wal->tend_at.ns) return;
     struct wal_segment *oldest = &wal->segments[0];
     if (wal->durable < wal->settled || !opened_later(wal)) return;
-    /* Entries that followers might ask for give way when there is no room for new ones.
-     * The newest segment does not count: it may have just begun. */
+    /* Keep `keep_bytes` of log for lagging followers, unless disk space is short. The
+     * newest segment does not count, because it may be almost empty. */
     const uint64_t kept = wal->bytes_held - oldest->length -
                           wal->segments[wal->n_segments - 1].length;
     const bool is_short = wal->full != 0 || wal->makes_way ||
@@ -281,7 +294,8 @@ static void retire(struct wal *wal)
     wal->retiring = true;
 }
 
-/* Where a write over what is there needs room, too. */
+/* Postpones retirements and removals after a failure. On copy-on-write file systems, even
+ * an overwrite can fail for lack of space. */
 static void tend_later(struct wal *wal)
 {
     wal->tend_at.ns = wal->now.ns + TEND_AGAIN_MS * MS_NS;
@@ -292,7 +306,8 @@ void wal_retire_done(struct wal *wal, int error)
     const struct wal_segment *oldest = &wal->segments[0];
 
     wal->retiring = false;
-    if (error != 0 || wal->note_failed) { /* half a note is none, and it lives on */
+    /* A partly written note is invalid, so the segment stays live. */
+    if (error != 0 || wal->note_failed) {
         tend_later(wal);
         return;
     }
@@ -300,7 +315,7 @@ void wal_retire_done(struct wal *wal, int error)
     segment_drop(wal);
 }
 
-/* A burst leaves more than the log has use for when little is written. */
+/* A burst of writes leaves more spares than a lightly loaded log needs. */
 struct instant wal_spares_due(const struct wal *wal)
 {
     const uint64_t most = wal->config.keep_bytes +
@@ -320,8 +335,10 @@ static bool has_too_many_spares(const struct wal *wal)
     return due.ns != 0 && due.ns <= wal->now.ns;
 }
 
-/* For want of room: a spare that must stay for its note serves as one.  Else the next segment begins
- * early, so that it may go. */
+/* Queues spares for removal when there are too many or the store needs the space. If
+ * space is short, a spare whose retirement note is still needed remains a spare.
+ * Otherwise such a file is queued too, and new segments start early so that it can be
+ * removed. */
 static void give_up_spares(struct wal *wal)
 {
     for (size_t i = wal->n_spares; i-- > 0;) {
@@ -334,7 +351,7 @@ static void give_up_spares(struct wal *wal)
 
 static void remove_trash(struct wal *wal)
 {
-    /* It may be one of these that is synced. */
+    /* Remove nothing during a background sync, which may be using one of these files. */
     if (wal->beside.active || wal->now.ns < wal->tend_at.ns) return;
     give_up_spares(wal);
     for (size_t i = 0; i < wal->n_trash;) {
@@ -350,7 +367,8 @@ static void remove_trash(struct wal *wal)
     }
 }
 
-/* Any other file that stays is met again at the next start. */
+/* Retry the removal only after a transient error. After any other error, the next
+ * recovery finds the file again. */
 void wal_remove_done(struct wal *wal, const struct wal_op *op, int error)
 {
     if (!file_error_is_transient(error)) return;

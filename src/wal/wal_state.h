@@ -1,25 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of wal, what is always true of it between calls, and what its files share.
+/* The private state of the write-ahead log, and the functions that its files share. wal.h
+ * defines the terms. The following invariants hold between calls:
  *
- * W1  live segments are numbered without a gap, oldest first
- * W2  a segment begins where the one before it ends; the log ends where the last one does
- * W3  durable <= written <= submitted <= end: a position is appended, given out, written, synced
- * W4  at most one batch is on its way; it ends at `submitted`; while `stuck` it may be held back
- * W5  what is gathered is [submitted, end), laid out part by part, heads of segments
- *     apart; what lies in blocks is not in the batch's bytes
- * W6  only the newest segments can be without a file, and none that the flying batch
- *     names
- * W7  a group's places rise strictly in index and in position
- * W8  nothing is given out after `failed`
- * W9  a file is in one place only: a live segment, a spare, or what is to be removed
- * W10 what was given out and is not durable is in memory: in `syncing`, `unsynced` or `flight`
- */
+ *  W1  Live segments are numbered without a gap, oldest first.
+ *  W2  A segment starts where the previous one ends. The log ends where the last
+ *      segment ends.
+ *  W3  durable <= written <= submitted <= end. A record is appended, submitted to the
+ *      host, written and synced, in that order.
+ *  W4  At most one batch is in flight, and it ends at `submitted`. While `stuck` is
+ *      set, that batch may have no outstanding ops.
+ *  W5  The batch `gather` covers [submitted, end) plus any segment headers, part by
+ *      part. Bodies in blocks are not copied into the batch's bytes.
+ *  W6  Only the newest segments can lack a file. Every segment that the batch in
+ *      flight writes to has a file.
+ *  W7  A group's places (struct wal_place) strictly increase in index and in LSN.
+ *  W8  No op is issued after `failed` is set.
+ *  W9  A file has exactly one role: live segment, spare, or awaiting removal.
+ *  W10 Submitted data stays in memory until it is durable: in `syncing`, `unsynced` or
+ *      `flight`. */
 #pragma once
 
 #include "base/hmap.h"
 #include "wal/wal_format.h"
 
-struct wal_place { /* where to begin to look for an entry */
+/* A "place" is an item of a group's sparse index: the LSN of the Raft entry `index`. A
+ * read of older entries starts scanning at a place. */
+struct wal_place {
     uint64_t index;
     uint64_t lsn;
 };
@@ -29,68 +35,82 @@ struct wal_group {
     bool has_state, has_base;
     struct term state_term, base_term;
     struct log_index state_index, base_index;
-    struct buf state, base; /* bodies of the latest records */
-    uint64_t released;      /* entries up to here are needed by nobody */
-    uint64_t last;          /* index of the newest entry; 0: none */
-    uint64_t since_seq;     /* what lies in older segments is void */
-    /* The newest truncation: in segments older than this one, what lies behind its first
-     * entry is void. */
+    struct buf state, base; /* Bodies of the latest STATE and BASE records. */
+    uint64_t released;      /* Entries up to this index are no longer needed. */
+    uint64_t last;          /* Index of the newest entry, or 0 if there is none. */
+    /* The group's entries in segments before this seq are obsolete. */
+    uint64_t since_seq;
+    /* Segment and index of the group's latest log truncation. In earlier segments, the
+     * entries from `cut_index` on are obsolete. */
     uint64_t cut_seq, cut_index;
-    uint64_t changes;  /* another number after each truncation, for reads on their way */
-    uint64_t slot_seq; /* segment in whose needs `slot` is ours; 0: none */
+    /* Changes with each truncation, so that a read in progress knows to restart. */
+    uint64_t changes;
+    /* The segment in which needs[slot] belongs to this group, or 0 if there is none. */
+    uint64_t slot_seq;
     size_t slot;
-    uint32_t since_place; /* entries noted since the last place */
+    /* Number of entries appended since the last item of `places`. */
+    uint32_t since_place;
     struct wal_place *places;
     size_t n_places, cap_places;
 };
 
 struct wal_need {
     struct group_id group;
-    uint64_t highest; /* index of its entries in this segment; 0: none counts */
+    /* Highest index of the group's entries in this segment, or 0 if all are obsolete. */
+    uint64_t highest;
 };
 
 #define WAL_NOT_OPENED UINT64_MAX
 
 struct wal_segment {
     uint64_t seq;
-    uint64_t base, end; /* positions of the first record and behind the last */
-    uint64_t opened; /* behind the states and bases that open it; if they are not whole,
-                         * WAL_NOT_OPENED */
-    uint64_t first;  /* what its head says about the oldest segment needed */
-    uint64_t length; /* of the file */
-    uint64_t made;   /* what it was when it was made; more, if it has lost its end */
+    uint64_t base, end; /* LSN of the first record, and LSN after the last record. */
+    /* LSN after the STATE and BASE records that start the segment, or WAL_NOT_OPENED if
+     * those records are incomplete. */
+    uint64_t opened;
+    uint64_t first;  /* The oldest needed seq, as stored in this segment's header. */
+    uint64_t length; /* Current size of the file. */
+    /* Size of the file at creation. Exceeds `length` if the file was truncated. */
+    uint64_t made;
     uint32_t file;
     uint32_t chain;
-    bool bound;    /* has a file */
-    bool headless; /* its head was found broken */
+    bool bound;    /* True once a file is assigned to the segment. */
+    bool headless; /* Recovery found the segment's header corrupt. */
     struct wal_need *needs;
     size_t n_needs, cap_needs;
-    size_t satisfied; /* needs before this one are met, and stay so */
+    size_t satisfied; /* The groups in needs[0..satisfied) no longer need this segment. */
 };
 
-struct wal_idle_file { /* a spare, or one to be removed */
+/* A file without a live segment: a spare, or a file awaiting removal. */
+struct wal_idle_file {
     uint32_t file;
     uint64_t length;
-    uint64_t seq; /* of the life that is over; 0: none */
+    /* The retired segment that the file last held, or 0 if there is none. */
+    uint64_t seq;
 };
 
-struct wal_part { /* of a batch: what goes to one place of one segment */
+/* A contiguous range of a batch, which one write op puts into one segment. */
+struct wal_part {
     uint64_t seq;
     uint64_t offset;
-    struct block *block; /* that holds it; NULL: the batch's bytes do */
-    size_t at, len;      /* in either */
-    bool sync;           /* before the next one is written */
+    /* The block that holds the data, or NULL if the data is in the batch's `bytes`. */
+    struct block *block;
+    /* Offset and length of the data in the block or in the batch's `bytes`. */
+    size_t at, len;
+    bool sync; /* Sync this part before writing the next part. */
 };
 
 struct wal_batch {
     struct buf bytes;
     struct wal_part *parts;
     size_t n_parts, cap_parts;
-    bool sync; /* holds something that may not wait for its sync */
+    /* The batch must be synced immediately, normally because a record is not lazy. */
+    bool sync;
 };
 
 enum wal_job {
-    WAL_JOB_HEAD = 1, /* arg: place in `found` */
+    /* Reads a segment header. `arg` is the file's index in wal_recovery.found. */
+    WAL_JOB_HEAD = 1,
     WAL_JOB_NOTE,
     WAL_JOB_PROBE,
     WAL_JOB_SCAN,
@@ -100,8 +120,10 @@ enum wal_job {
     WAL_JOB_CREATE,
     WAL_JOB_BATCH_WRITE,
     WAL_JOB_BATCH_SYNC,
-    WAL_JOB_SEGMENT_SYNC, /* of the one before that which a batch begins */
-    WAL_JOB_BESIDE_SYNC,  /* of what was written, while further batches are */
+    /* Syncs the previous segment before a batch starts a new segment. */
+    WAL_JOB_SEGMENT_SYNC,
+    /* Syncs lazy records in the background while further batches are written. */
+    WAL_JOB_BESIDE_SYNC,
     WAL_JOB_RETIRE_WRITE,
     WAL_JOB_RETIRE_SYNC,
     WAL_JOB_REMOVE,
@@ -114,13 +136,18 @@ struct wal_flying {
     uint32_t arg;
 };
 
-struct wal_found { /* a file that is there when the log opens */
+/* A file that exists when recovery starts. */
+struct wal_found {
     uint32_t file;
     uint64_t length;
-    uint64_t over; /* its note: lives up to this one are over; 0: no note */
+    /* From the file's retirement note: segments up to this seq are retired. 0 if there is
+     * no note. */
+    uint64_t over;
     enum wal_head_verdict verdict;
-    bool adopted;  /* its head is broken, but it holds records of a life that counts */
-    uint64_t made; /* its length when it was made; more, if it has lost its end */
+    /* The header is invalid, but recovery has identified the file as a needed segment. */
+    bool adopted;
+    /* Size of the file at creation. Exceeds `length` if the file was truncated. */
+    uint64_t made;
     uint32_t chain;
     struct wal_head head;
 };
@@ -128,31 +155,41 @@ struct wal_found { /* a file that is there when the log opens */
 struct wal_recovery {
     struct wal_found *found;
     uint32_t n_found;
-    uint8_t *heads;                   /* for each file: its head, then its note */
-    uint32_t left;                    /* reads or writes on their way */
-    uint64_t first;                   /* segments below are not needed */
-    uint64_t head_first, head_second; /* the same, by heads alone; by one head less */
-    uint32_t at;                      /* file being probed, or segment being scanned */
+    uint8_t *heads; /* Each file's header bytes, followed by its retirement note. */
+    uint32_t left;  /* Number of outstanding ops. */
+    uint64_t first; /* Segments before this seq are not needed. */
+    /* The highest and second-highest `first` field of all valid segment headers. */
+    uint64_t head_first, head_second;
+    uint32_t at; /* Index of the file being probed or the segment being scanned. */
 
-    /* The window: bytes of a file from `window` on; records are parsed at `pos`. */
+    /* Two alternating read buffers. buf[which] holds the file's bytes from offset
+     * `window` on, and the next record is parsed at offset `pos`. */
     uint8_t *buf[2];
     size_t cap[2];
     uint32_t which;
     uint64_t window, pos;
-    uint64_t limit;            /* where this segment's records must have ended */
-    uint64_t piece;            /* to be read at once */
-    uint64_t want;             /* more than that, for a record that is larger */
-    bool wanted;               /* the read on its way is for one such record */
-    uint64_t io_from, io_upto; /* could not be read, in this segment */
-    uint64_t io_retry_upto;    /* small pieces up to here */
+    uint64_t limit; /* File offset at which this segment's records must end. */
+    uint64_t piece; /* Normal size of one read. */
+    /* Size of a record that the last read cut off. The next read covers the whole
+     * record. */
+    uint64_t want;
+    /* The outstanding read was enlarged to cover exactly one large record. */
+    bool wanted;
+    /* The latest range of file offsets in this segment that could not be read. */
+    uint64_t io_from, io_upto;
+    /* After a large read fails, use small reads up to this offset. */
+    uint64_t io_retry_upto;
 
-    uint64_t watermark; /* highest seen */
+    uint64_t watermark; /* Highest watermark found so far. */
     bool chain_known;
     uint32_t chain;
-    uint64_t last_lsn; /* of the record before, if chain_known */
-    bool in_problem;   /* looking for the next record that checks */
+    uint64_t last_lsn; /* LSN of the previous record. Valid if `chain_known` is set. */
+    /* The scan is skipping corrupt bytes in search of the next valid record. */
+    bool in_problem;
     uint64_t problem_lsn;
-    bool surveying; /* in the last segment: looking for what lies behind a bad record */
+    /* The scan is looking past an invalid record in the last segment, to decide between a
+     * torn tail and corruption. */
+    bool surveying;
     bool surveyed;
     bool seen_behind;
     uint64_t survey_from;
@@ -172,18 +209,21 @@ struct wal_request {
     uint64_t bytes_max;
 };
 
-struct wal_fetch { /* the read that is being served */
+/* The state of the wal_read() request that is being served. */
+struct wal_fetch {
     bool active, flying;
     struct wal_request request;
-    uint64_t next;    /* index that comes next */
-    uint64_t changes; /* of the group when it began */
-    uint64_t seq;     /* segment of the window */
+    uint64_t next;    /* Index of the next entry to fetch. */
+    uint64_t changes; /* The value of wal_group.changes when the fetch started. */
+    uint64_t seq;     /* The segment that `window` is read from. */
     uint64_t pos, limit;
     uint64_t want;
     uint8_t *window;
     size_t cap_window;
     struct buf bodies;
-    struct wal_record *records; /* bodies as offsets into `bodies` until it is done */
+    /* Fetched entries. Until the fetch ends, each body pointer holds an offset into
+     * `bodies`. */
+    struct wal_record *records;
     size_t n_records, cap_records;
 };
 
@@ -192,13 +232,14 @@ enum wal_phase {
     WAL_HEADS,
     WAL_PROBING,
     WAL_SCANNING,
-    WAL_AGAIN, /* writing the unsure end again */
+    WAL_AGAIN, /* Recovery is rewriting the records that may not be durable. */
     WAL_OPEN,
-    WAL_SHUT, /* could not be opened */
+    WAL_SHUT, /* Recovery failed. */
 };
 
-/* SPARES: a checkpoint sets free at once what was written while it was made.  All of that is used again,
- * for a new segment costs the disk as much as what is written into it. */
+/* WAL_SPARES_MAX is large because a finished checkpoint frees many segments at once.
+ * Recycling all of them pays off: filling a new file with zeros costs as much disk I/O as
+ * writing its records. */
 enum { WAL_TEXT_MAX = 160, WAL_DONE_MAX = 16, WAL_SPARES_MAX = 16 };
 
 struct wal {
@@ -206,9 +247,11 @@ struct wal {
     struct mem *mem;
     enum wal_phase phase;
     bool failed;
-    int full;   /* errno of what lacks; 0: nothing that is needed now */
-    bool waits; /* what lacked is not tried again before wal_retry() */
-    bool stuck; /* what is not durable is to be written again, before anything else is */
+    int full;   /* The errno of the resource shortage that blocks the log, or 0. */
+    bool waits; /* Do not retry the failed operation until wal_retry() is called. */
+    /* A write or sync failed. All data that is not durable must be rewritten before any
+     * new data. */
+    bool stuck;
     bool opened_told;
     enum wal_open_error open_error;
     char text[WAL_TEXT_MAX];
@@ -216,49 +259,62 @@ struct wal {
     struct wal_segment *segments;
     size_t n_segments, cap_segments;
     uint64_t seq_next;
-    uint64_t end;       /* where the next record goes */
-    uint64_t submitted; /* what lies before was given to the host */
-    uint64_t written;   /* what lies before was written */
+    uint64_t end;       /* LSN of the next record to be appended. */
+    uint64_t submitted; /* Records before this LSN were submitted to the host. */
+    uint64_t written; /* Records before this LSN were written, but perhaps not synced. */
     uint64_t durable;
-    struct instant synced; /* what was written by then is on disk */
+    struct instant synced; /* Everything that was written before this time is durable. */
     uint64_t bytes_held;
-    bool sealed;          /* the last segment is not written on */
-    struct instant begun; /* when the last segment was */
+    /* The last segment takes no more records, so the next append starts a new segment. */
+    bool sealed;
+    struct instant begun; /* When the last segment was started. */
 
     struct wal_idle_file *spares, *trash;
     size_t n_spares, cap_spares, n_trash, cap_trash;
     uint32_t file_next;
     bool creating, makes_way;
-    int tight; /* errno of a write over what was there; 0: a file was made since */
-    int spare_refused;       /* errno of the last attempt to make one; 0: it was made */
-    struct instant spare_at; /* when it is tried again */
-    uint64_t first_written, second_written; /* `first` of the newest head that is written,
-                                             * and of the one before */
-    /* No segment goes before this is durable: what the caller appended when it had seen all
-     * that was recovered.  UINT64_MAX: it has not yet had the chance. */
+    /* The errno of a write or sync that failed for lack of a resource. Reset to 0 when a
+     * file is created successfully. */
+    int tight;
+    /* The errno of the last attempt to create a spare, or 0 if it succeeded. */
+    int spare_refused;
+    struct instant spare_at; /* When to try again to create a spare. */
+    /* The `first` fields of the two most recently written segment headers. */
+    uint64_t first_written, second_written;
+    /* No segment is retired until this LSN is durable. The LSN follows the records that
+     * the caller appended in response to recovery (see wal_open()). UINT64_MAX until the
+     * first wal_end_iteration() after recovery. */
     uint64_t settled;
-    uint64_t second_durable; /* what two durable heads say at least: a flip may hit one */
+    /* Two durable segment headers confirm that segments before this seq are retired. Two
+     * are required because one header may become corrupt. */
+    uint64_t second_durable;
     bool retiring, note_failed;
-    struct instant tend_at; /* notes and removals that lacked something are tried again */
+    /* When to retry retirement notes and file removals after a resource shortage. */
+    struct instant tend_at;
     uint8_t note[WAL_NOTE];
 
-    struct hmap groups; /* struct wal_group by id */
-    uint64_t changes;   /* numbers given to groups so far */
+    struct hmap groups; /* Maps a group id to its struct wal_group. */
+    uint64_t changes;   /* The last value assigned to any wal_group.changes. */
 
     struct wal_batch gather, flight;
-    struct wal_batch unsynced, syncing; /* written; the latter by the sync beside */
-    size_t flight_at;     /* the first part of it that is not given out to be written */
-    uint32_t flight_left; /* ops not done yet of those that are */
-    struct wal_beside {   /* a sync under way: what it will have made sure of */
+    /* Data that is written but not durable. The running background sync covers
+     * `syncing`. */
+    struct wal_batch unsynced, syncing;
+    size_t flight_at; /* Index of the first part of `flight` that has no write op yet. */
+    uint32_t flight_left; /* Number of outstanding ops for `flight`. */
+    /* The running background sync, and the values that become durable when it
+     * succeeds. */
+    struct wal_beside {
         bool active;
         uint64_t written, second;
         struct instant begun;
     } beside;
 
-    struct instant now, active; /* the last call, and the last with something gathered */
-    bool unmarked;              /* records above the watermark on disk */
+    /* Time of the latest call, and of the latest call that had records to write. */
+    struct instant now, active;
+    bool unmarked; /* Some records are not yet covered by a MARK record. */
 
-    struct wal_op *ops; /* of this call */
+    struct wal_op *ops; /* The ops that the current call returns. */
     size_t n_ops, cap_ops;
     struct wal_flying *flying;
     size_t n_flying, cap_flying;
@@ -273,69 +329,103 @@ struct wal {
     uint32_t n_dones;
 };
 
-/* Arrays that double: room for one more of `size` bytes each. */
+/* Makes space for one more element of `size` bytes in the array `at`, doubling *cap if
+ * necessary. Returns the array, which may have moved. */
 void *wal_grow(struct wal *wal, void *at, size_t n, size_t *cap, size_t size);
 #define WAL_PUSH(wal, at, n, cap)                                                        \
     ((at) = wal_grow((wal), (at), (n), &(cap), sizeof *(at)), &(at)[(n)++])
 
 /* ---- wal.c: ops ---- */
+/* Issues a new op for `job` and returns it for the caller to fill in. */
 struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg);
+/* Records a fatal error of `op`. The log issues no further ops. */
 void wal_fail(struct wal *wal, const struct wal_op *op, int error);
 
-/* ---- wal_batch.c: what was given out is held until it is durable ---- */
+/* ---- wal_batch.c: holding batches until they are durable ---- */
+/* Empties a batch and releases its blocks. */
 void wal_batch_empty(struct wal *wal, struct wal_batch *batch);
-void wal_batch_synced(struct wal *wal); /* `syncing` is durable */
+/* Discards the batch `syncing`, which has become durable. */
+void wal_batch_synced(struct wal *wal);
+/* Frees a batch's memory. */
 void wal_batch_free(struct wal *wal, struct wal_batch *batch);
-/* A lazy batch was written. */
+/* Adds a lazy batch that was just written to `unsynced`, in case it must be rewritten. */
 void wal_batch_hold(struct wal *wal, const struct wal_batch *batch);
-/* All that is held becomes the flight, to be written and synced as one. */
+/* Combines all submitted data that is not durable into `flight`, to be rewritten and
+ * synced. */
 void wal_batch_again(struct wal *wal);
 
-/* ---- wal_group.c: what is known of groups ---- */
+/* ---- wal_group.c: per-group state ---- */
+/* Returns the group's state, or NULL if the log has no records of the group. */
 struct wal_group *wal_group_find(const struct wal *wal, struct group_id id);
+/* Frees the state of all groups. */
 void wal_groups_free(struct wal *wal);
-/* A record of this segment, appended or recovered. */
+/* Updates the group's state for a record that was appended to `segment` or recovered from
+ * it. */
 void wal_record_note(struct wal *wal, struct wal_segment *segment,
                      const struct wal_record *record, uint64_t lsn);
 
-/* ---- wal_segment.c: the life of segments ---- */
+/* ---- wal_segment.c: creating, recycling and removing segments ---- */
+/* Returns the newest segment, or NULL if there is none. */
 struct wal_segment *wal_segment_last(struct wal *wal);
-struct wal_segment *wal_segment_find(struct wal *wal, uint64_t seq); /* NULL: gone */
+/* Returns the live segment numbered `seq`, or NULL. */
+struct wal_segment *wal_segment_find(struct wal *wal, uint64_t seq);
+/* Returns the live segment that contains `lsn`, or NULL. */
 struct wal_segment *wal_segment_at(struct wal *wal, uint64_t lsn);
+/* Appends a copy of `from` to the live segments and returns the copy. */
 struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *from);
-/* errno: what is appended has no place, or would have none soon: there is no spare, and less than one
- * part of so many is left of the last segment.  0: there is enough. */
+/* Arguments for wal_lacks(): the last 1/4 of a segment is closed to ordinary writes, and
+ * the last 1/16 also to deletes. */
 enum { WAL_PARTS_DATA = 4, WAL_PARTS_ALL = 16 };
+/* Returns an errno if the log cannot take more records, or 0 if it can. The log also
+ * counts as full when no spare can be created and less than 1/`parts` of the last segment
+ * is free. */
 int wal_lacks(const struct wal *wal, uint32_t parts);
-/* Whether some group still needs an entry in it. */
+/* Returns true if some group still needs an entry in the segment. */
 bool wal_segment_pinned(const struct wal *wal, struct wal_segment *segment);
-void wal_segments_bind(struct wal *wal); /* files for segments that lack one */
-void wal_segments_tend(struct wal *wal); /* spares, notes, removals */
-/* When a segment is to be begun, though the last one has room: files that are to go wait for its
- * head, and little is written.  0: no need. */
+/* Assigns spare files to the segments that have no file yet. */
+void wal_segments_bind(struct wal *wal);
+/* Issues the ops that retire old segments, remove surplus files and create spares. */
+void wal_segments_tend(struct wal *wal);
+/* Returns when to start a new segment although the last one is not full, or 0 for never.
+ * Removing a file requires later segment headers, which a mostly idle log would otherwise
+ * not write. */
 struct instant wal_segment_due(const struct wal *wal);
-/* When spares are to be given up, if little is written until then.  0: there are not too many. */
+/* Returns when to remove surplus spares if the log stays mostly idle, or 0 if there is no
+ * surplus. */
 struct instant wal_spares_due(const struct wal *wal);
+/* Handles the completion of a CREATE op. */
 void wal_create_done(struct wal *wal, const struct wal_op *op, int error);
+/* Handles the completed sync of the oldest segment's retirement note. */
 void wal_retire_done(struct wal *wal, int error);
+/* Handles the completion of a REMOVE op. */
 void wal_remove_done(struct wal *wal, const struct wal_op *op, int error);
-void wal_idle_add(struct wal *wal,
-                  struct wal_idle_file idle); /* a spare, or to be removed */
+/* Keeps an unused file as a spare, or queues it for removal if it has an unusual size or
+ * there are enough spares. */
+void wal_idle_add(struct wal *wal, struct wal_idle_file idle);
+/* Frees the lists of segments and unused files. */
 void wal_segments_free(struct wal *wal);
 
+/* Returns the file offset of `lsn` within the segment. */
 static inline uint64_t wal_offset_of(const struct wal_segment *segment, uint64_t lsn)
 {
     return WAL_SEGMENT_HEAD + (lsn - segment->base);
 }
 
 /* ---- wal_recover.c ---- */
+/* Starts recovery by reading the header and the retirement note of every file. */
 void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n);
+/* Continues recovery after one of its ops has completed. */
 void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
                       uint64_t got);
+/* Frees the recovery state. */
 void wal_recover_free(struct wal *wal);
 
 /* ---- wal_read.c ---- */
+/* Starts or continues the queued wal_read() requests. */
 void wal_reads_tend(struct wal *wal);
+/* Handles a completed read op of the current wal_read() request. */
 void wal_fetch_done(struct wal *wal, const struct wal_op *op, int error, uint64_t got);
+/* Frees the queued read requests and their buffers. */
 void wal_reads_free(struct wal *wal);
-void wal_reads_trim(struct wal *wal); /* what a large record needed */
+/* Frees idle read buffers that a large record has grown beyond `read_bytes_max`. */
+void wal_reads_trim(struct wal *wal);

@@ -1,26 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The sum of every record's hash, with its place and key: whatever the order in which the
- * records were written, the generation that they lie in and the checkpoints on the way,
- * replicas that applied the same log get the same.  A record's bytes are a pure function
- * of what was applied, the change's index too, so they are hashed as they lie.
+/* Computes a shard's digest: a hash of its last checkpoint, used to check that replicas
+ * are equal.
  *
- * Sites of a multi-master shard have logs of their own, and forget in their own time.  There the sum
- * is of what their cells have alike (crdt/cell.h), and of users' keys alone.
+ * The digest is based on the sum of the hashes of all records, each with its place and
+ * key. Replicas that applied the same log therefore agree, regardless of write order,
+ * generation or checkpoint timing. A record's bytes, including its log index, depend only
+ * on the applied entries, so they are hashed as stored.
  *
- * So have acceptors.  A key has the ballot of its last change beside its value, and the ballots of the
- * buckets are the position. */
+ * In MODE multi, each replica has its own log and removes tombstones on its own schedule.
+ * The sum then covers only user keys, and only the part of their CRDT state that is equal
+ * on all replicas (crdt/cell.h).
+ *
+ * In MODE paxos, each acceptor also has its own log. A key is hashed with the ballot of
+ * its last change, and the accepted ballots of all hash slots (buckets) form the digest's
+ * position. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "data/collection/collection.h"
 #include "store/multi/cells.h"
 #include "store/store_state.h"
 
-/* An item that the job looks at. */
+/* The item that the digest job is currently hashing. */
 struct look {
     struct job *job;
     struct data_key at;
     struct record r;
-    struct bytes key, value; /* as the engine has them */
+    struct bytes key, value; /* The raw key and value in the storage engine. */
 };
 
 static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed)
@@ -38,8 +43,8 @@ static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed
     return seed;
 }
 
-/* Of what a page, or the root of a collection, has of its elements.  Where pages end is left out: another
- * version may have other bounds. */
+/* Hashes the elements in a collection's page or root. Page boundaries do not affect the
+ * sum, because another version of sennit may use other page size limits. */
 static uint64_t hash_elements(const struct page *p, struct tree_id id)
 {
     const uint64_t seed = id.entry ^ (uint64_t)id.nth << 40;
@@ -97,7 +102,8 @@ static uint64_t hash_record(const struct look *l)
     return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, h) : h;
 }
 
-/* The same whether it lies in pieces or not: another site may have something beside it. */
+/* Hashes a value piece by piece, whether or not it is stored in pieces. Another MODE
+ * multi replica may store the same value together with other versions. */
 static uint64_t hash_value(void *ctx, struct bytes value)
 {
     uint64_t h = 0;
@@ -110,7 +116,8 @@ static uint64_t hash_value(void *ctx, struct bytes value)
     return h;
 }
 
-/* 0: it is no key, or may be gone at another site. */
+/* Hashes the CRDT state of a MODE multi key. Returns 0 for an item that is not a user key
+ * or that another replica may already have removed. */
 static uint64_t hash_cell(struct look *l)
 {
     struct job *job = l->job;
@@ -127,7 +134,9 @@ static uint64_t hash_cell(struct look *l)
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
-/* Of a bucket, the ballots that were accepted; a promise is its server's own. */
+/* If the item is the Paxos state of a hash slot, adds its accepted ballots to the
+ * digest's position. The promised ballot is left out because it differs between
+ * servers. */
 static void note_bucket(struct look *l)
 {
     struct cursor in = cursor_of(l->r.value);
@@ -205,7 +214,9 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     return kv;
 }
 
-/* Parts that will be over are in the hash until then, so that belongs to the position. */
+/* Returns the digest's position: replicas with equal positions must have equal hashes. In
+ * MODE multi, data with a TTL is hashed only until it expires, so the position then
+ * includes the time. */
 static uint64_t position_of(const struct job *job)
 {
     const struct cells *c = job->cells;

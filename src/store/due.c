@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The next key that is due: the least of the hints in the two tables and the T entries of
- * the engine.
+/* Finds the keys whose TTL has expired. The next candidate is the earliest of the expiry
+ * hints in the two memtables and the entries of the storage engine's expiry index ('T'
+ * keys).
  *
- * A hint or entry counts only while its record is the newest that is committed; one that
- * is not is dropped or passed for good.  One that only a staged effect hides (as a rule
- * the delete of a due key) is set aside.  The effect's commit makes it stale, its drop
- * brings it back.  So a thousand keys due at once cost a thousand steps, and no call
- * walks past those that are on their way. */
+ * A candidate counts only if it matches the key's newest committed version. Otherwise the
+ * candidate is skipped permanently. A candidate that is hidden only by a staged effect,
+ * usually the deletion of the expired key, is set aside ("parked"). Committing the effect
+ * makes the candidate obsolete, and discarding the effect restores it. A thousand keys
+ * that expire together therefore cost a thousand steps, because no call rescans the keys
+ * whose deletion is in progress. */
 #include "base/check.h"
 #include "store/store_state.h"
 
-/* Where to look in the engine; `room` is for the beginning, which most stores never leave. */
+/* Returns the key at which to continue in the engine's expiry index. The start of the
+ * index is built in `room`, so stores without TTLs allocate nothing. */
 static struct bytes due_from(const struct store *s, struct ekey *room)
 {
     if (s->due_at.len > 0) return buf_bytes(&s->due_at);
@@ -22,7 +25,9 @@ static void look_from(struct store *s, struct bytes key)
 {
     s->due_at.len = 0;
     buf_put(&s->due_at, key.at, key.len);
-    buf_reserve(&s->due_at, 1); /* engine_pass() must not move it */
+    /* Reserve the byte that engine_pass() appends, so that the buffer does not move
+     * then. */
+    buf_reserve(&s->due_at, 1);
 }
 
 void due_reset(struct store *s)
@@ -38,8 +43,9 @@ void due_renew(struct store *s)
     s->next_known = false;
 }
 
-/* The engine's entries that were passed stay passed, but for those that the frozen table stood for.
- * Begun anew with each checkpoint, the walk would never get past many keys that are gone. */
+/* Move the cursor back only as far as the frozen memtable's earliest remaining hint. If
+ * every checkpoint reset the cursor, the search might never get past a long run of
+ * deleted keys. */
 void due_take_over(struct store *s)
 {
     int64_t deadline_ms;
@@ -66,7 +72,8 @@ void due_add(struct store *s, int64_t deadline_ms)
     s->next_ms = deadline_ms;
 }
 
-/* The engine's first entry that is not passed yet. */
+/* Gets the first entry of the engine's expiry index that has not been skipped. Returns
+ * false if there is none. */
 static bool engine_due(struct store *s, int64_t *deadline_ms, struct data_key *at)
 {
     if (s->root.gen == 0) return false;
@@ -93,13 +100,15 @@ static void engine_pass(struct store *s)
 {
     check(s->due_state == DUE_FOUND);
 
-    buf_put_u8(&s->due_at, 0); /* the least key above this one */
+    buf_put_u8(&s->due_at, 0); /* Appending 0 gives the smallest greater key. */
     s->due_state = DUE_UNREAD;
     s->next_known = false;
 }
 
 struct candidate {
-    struct memtable *memtable; /* NULL: the engine's */
+    /* The memtable that has the hint, or NULL for an entry of the engine's expiry
+     * index. */
+    struct memtable *memtable;
     struct hint *hint;
     struct data_key at;
     int64_t deadline_ms;
@@ -139,7 +148,8 @@ static void set_aside(struct store *s, const struct candidate *c, bool park)
     s->next_known = false;
 }
 
-/* The whole key of a candidate; false: the engine has no such record. */
+/* Sets *key to the candidate's whole key. A long key is read from its record, because the
+ * expiry index has only the truncated form. */
 static void candidate_key(struct store *s, const struct candidate *c, struct bytes *key)
 {
     if (c->memtable != NULL) {

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Collections: an effect on an element becomes new versions of the key's record and of the pages that it
- * changes, staged as those of other keys are. */
+/* Stores collections. An effect on an element is applied to the collection's B+tree, and
+ * the changed pages and the key's record are staged like any other item. This file also
+ * removes the pages of deleted collections. */
 #include "base/check.h"
 #include "data/collection/collection.h"
 #include "store/store_state.h"
 
+/* The context of the tree callbacks (struct tree_pages) while one effect is applied. */
 struct shelf {
     struct store *s;
     struct log_index index;
     struct tree_id id;
-    const struct effect *e; /* whose value may lie in a block */
-    bool is_final;          /* store_stage_final() */
+    const struct effect *e; /* The effect being applied. Its value may be in a block. */
+    bool is_final;          /* True when called from store_stage_final(). */
 };
 
 static NOT_INLINED void turn_to(struct at_hand *h, struct tree_id id)
@@ -31,7 +33,8 @@ uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number)
     return page_place_at(h->first, number);
 }
 
-/* Each command looks for several, so their keys are not even made. */
+/* Returns a page's node from the cache of recently used collection nodes, or NULL. Each
+ * command needs several pages, so this avoids even building the page's key. */
 static inline struct node *page_at_hand(struct store *s, struct tree_id id,
                                         uint64_t number)
 {
@@ -40,7 +43,8 @@ static inline struct node *page_at_hand(struct store *s, struct tree_id id,
     return n != NULL && page_key_is(n->data, id, number) ? n : NULL;
 }
 
-/* Or a large value, or the mark that it is gone.  NULL: memory has none. */
+/* Returns the newest node in memory for a page number: a page, a large value or a
+ * deletion marker. Returns NULL if there is none. */
 static NOT_INLINED const struct node *page_in_memory(struct store *s, struct tree_id id,
                                                      uint64_t number)
 {
@@ -61,7 +65,9 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
                                                   : (struct bytes){NULL, 0};
 }
 
-/* A record or a page tells of it, so it is there: in the engine also while kept.whole, if it is a fleeting one. */
+/* Returns a page that the collection refers to and that must therefore exist. The engine
+ * is searched even if kept.whole is set, because `evict_first` pages are evicted without
+ * clearing that flag. */
 static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
                                           uint64_t number)
 {
@@ -131,15 +137,17 @@ static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
                                 });
 }
 
-/* Of a node at hand: this entry has staged it, and may change it where it lies. */
+/* Returns true if the current log entry staged the cached node `n` and may therefore
+ * modify it in place. */
 static inline bool is_own(const struct shelf *shelf, const struct node *n)
 {
     return n != NULL && hand_is_staged(&shelf->s->at_hand, n->place) &&
            node_change(n).v == shelf->index.v;
 }
 
-/* Of a page at hand that is committed: an entry that is committed too may change it where it lies, which saves two
- * copies.  It belongs to the table from now on. */
+/* Prepares a committed page for modification in place and adds it to the memtable, which
+ * saves two copies. Returns false unless the current entry is already committed, no
+ * checkpoint is writing the page, and `content` fits. */
 static inline bool take_over(const struct shelf *shelf, struct node *n,
                              struct bytes content)
 {
@@ -179,7 +187,8 @@ static void shelf_drop(void *ctx, uint64_t number)
     shelf_stage(ctx, number, ITEM_NONE, (struct bytes){NULL, 0});
 }
 
-/* The collections that an entry begins are numbered. */
+/* A collection's id is the log index plus a counter of the collections that this entry
+ * has created. */
 struct tree_id elements_new_id(struct store *s, struct log_index index)
 {
     if (s->born.entry != index.v) s->born = (struct tree_id){.entry = index.v};
@@ -259,11 +268,10 @@ void elements_rename(struct store *s, struct log_index index, struct bytes from,
     stage_node(s, &gone);
 }
 
-/* ---- what is gone ---- */
+/* ---- deleted collections ---- */
 
 enum { DEAD_KEY_BYTES = 1 + 8 + 4 };
 
-/* The key is about to go. */
 void elements_bury(struct store *s, struct log_index index, struct bytes key)
 {
     uint8_t at[PAGE_KEY_BYTES], dead[DEAD_KEY_BYTES] = {SYSTEM_DEAD};
@@ -296,7 +304,8 @@ static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
     return true;
 }
 
-/* It goes on where it was, or each call would pass all that were swept since the last checkpoint. */
+/* Continue from the last result. Otherwise each call would rescan the deletion markers of
+ * all collections that were swept since the last checkpoint. */
 bool store_dead(struct store *s, struct bytes *key)
 {
     if (s->may_be_dead)
@@ -305,8 +314,9 @@ bool store_dead(struct store *s, struct bytes *key)
     return s->may_be_dead;
 }
 
-/* Some pages, and after the last one the item that told of them.  Its value is where to go on: what is gone
- * already would be passed again each time. */
+/* Each call removes at most PAGES_MAX pages. The system item stores the place at which to
+ * continue, so that removed pages are not scanned again. The item is deleted after the
+ * last page. */
 void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
 {
     enum { PAGES_MAX = 200 };

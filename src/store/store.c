@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The main file of the store (see store.h). It opens a store, looks up keys, and stages,
+ * commits and discards changes. */
 #include "store/store.h"
 
 #include <string.h>
@@ -7,7 +9,8 @@
 #include "data/multi/crdt_collection.h"
 #include "store/store_state.h"
 
-/* Of what was let go a little is kept for what comes: fresh memory costs a fault for each page. */
+/* Limits for the pools of free chunks (struct grave). Some freed memory is kept for
+ * reuse, because fresh memory costs one page fault per page. */
 enum {
     GRAVE_CHUNKS_A_CALL = 2,
     GRAVE_PART = 8,
@@ -34,7 +37,8 @@ struct store *store_open(const struct store_config *config, bool *found)
 
     s->config = *config;
     s->reader = config->kv.ops->reader_open(config->kv.engine);
-    check(s->reader != NULL); /* the engine is set up for more readers than shards */
+    /* The engine allows more readers than there can be shards. */
+    check(s->reader != NULL);
     s->grave.mem = mem;
     s->grave_small.mem = mem;
     s->staging = (struct arena){.grave = &s->grave_small, .passing = true};
@@ -60,7 +64,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     return s;
 }
 
-/* ---- versions at hand ---- */
+/* ---- the cache of recently used collection nodes ---- */
 
 struct hand *hand_open(struct store *s)
 {
@@ -92,9 +96,10 @@ static void hand_put(struct store *s, struct node *n, bool staged)
     hand->node[at] = n;
 }
 
-/* ---- life ---- */
+/* ---- closing, sizes and maintenance ---- */
 
-/* Nobody is refused for it. */
+/* Records the size of the surplus free chunks. They count as spare memory, so they never
+ * cause a request to be refused. */
 static void count_unused(struct store *s, uint64_t bytes)
 {
     s->config.mem->spare += bytes - s->unused;
@@ -183,13 +188,16 @@ void store_renew(struct store *s)
         arena_release_all(&s->staging);
         overlay_clear(&s->overlay);
     }
-    if (store_busy(s)) return; /* S4: our own job may be committed and not yet reported */
+    /* S4: this store's job may have committed without being reported yet, and the reader
+     * must not see that commit. */
+    if (store_busy(s)) return;
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->reader);
 }
 
 /* ---- finding ---- */
 
-/* A wipe hides keys, never system items. */
+/* Returns true unless the place belongs to a system item. A wipe hides everything except
+ * system items. */
 static bool is_key(uint64_t place)
 {
     return !key_place_is_system((struct key_place){place});
@@ -227,11 +235,12 @@ bool engine_find(struct store *s, uint64_t place, struct bytes key, struct recor
     if (s->root.gen == 0) return false;
     ekey_data(&at, s->root.gen, place, suffix_of(key, room));
     if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value)) return false;
-    check(record_decode(value, out)); /* we wrote it */
+    check(record_decode(value, out)); /* This server wrote the record, so it is valid. */
     return (out->flags & RECORD_LONG_KEY) == 0 || bytes_equal(out->key, key);
 }
 
-/* A value that lies in pieces is left out. */
+/* Converts a record to an item. For a value that is stored in pieces, the item has only
+ * the length. */
 static void engine_item(const struct record *r, struct item *out)
 {
     *out = (struct item){
@@ -337,7 +346,7 @@ static struct block *read_whole(struct store *s, struct bytes key, struct item *
     return item->block;
 }
 
-/* How many keys more there are by an effect on one. */
+/* Returns how an effect changes the number of keys: 1, 0 or -1. */
 static int8_t more_keys(const struct effect *e)
 {
     if (e->kind == EFFECT_CLEAR) return (e->flags & EFFECT_ABSENT) != 0 ? 0 : -1;
@@ -345,7 +354,8 @@ static int8_t more_keys(const struct effect *e)
     return (e->flags & EFFECT_CREATED) != 0;
 }
 
-/* NULL: the effect changes nothing. */
+/* Creates the node that represents an effect. Returns NULL if the effect changes
+ * nothing. */
 static struct node *make_node(struct store *s, struct log_index index,
                               const struct effect *e, uint64_t place)
 {
@@ -387,7 +397,7 @@ static struct node *make_node(struct store *s, struct log_index index,
     case EFFECT_WIPE:
         of = (struct node_content){.what = NODE_WIPE, .change = index};
         break;
-    case EFFECT_REMOVE: /* elements_stage() */
+    case EFFECT_REMOVE: /* stage_elements() handles these four kinds. */
     case EFFECT_CUT:
     case EFFECT_RENAME:
     case EFFECT_SWEEP:
@@ -398,7 +408,8 @@ static struct node *make_node(struct store *s, struct log_index index,
     return n;
 }
 
-/* System items stay: those that the engine has not got yet move on, out of memory that goes. */
+/* Copies the system items of `from` that a wipe must preserve, before their memory is
+ * released. If `changed` is true, the copies are also added to the new memtable. */
 static void take_system(struct store *s, const struct memtable *from, bool changed)
 {
     struct runs_walk walk = memtable_walk_from(from, system_kind_place(0).v, NULL);
@@ -421,15 +432,16 @@ static void memtable_wipe(struct store *s)
     s->memtable->wiped = true;
     read_cache_forget(s);
     s->kept.whole = true;
-    take_system(s, old, true); /* without deadlines, so no hints */
+    /* System items have no TTL, so no expiry hints need copying. */
+    take_system(s, old, true);
     if (s->frozen != NULL) take_system(s, s->frozen, false);
     memtable_free(old);
     read_cache_release(s);
     s->next_known = false;
 }
 
-/* A node that is committed takes its place in the table, over the version before if it can: so a key that
- * is written often takes no more room. */
+/* Moves a committed node into the memtable. The node overwrites the key's previous
+ * version if possible, so a frequently written key takes no additional memory. */
 static void take_down(struct store *s, const struct node *n)
 {
     s->committed++;
@@ -495,7 +507,8 @@ static void enqueue(struct store *s, struct node *n)
     hand_put(s, n, true);
     struct node *hidden = overlay_put(&s->overlay, n);
     if (hidden == NULL) return;
-    n->late |= hidden->late; /* that one may never come into the table */
+    /* Inherit the flag, because the replaced node may never reach the memtable. */
+    n->late |= hidden->late;
     node_links(hidden)->hidden = node_change(n);
     node_links(hidden)->next = s->draft.hidden;
     s->draft.hidden = hidden;
@@ -520,7 +533,9 @@ static void stage(struct store *s, struct log_index index, struct node *n)
     enqueue(s, n);
 }
 
-/* An entry that puts a million elements changes each page many times, and takes room for it once or twice. */
+/* Returns the version of a page or collection record that the same log entry has already
+ * staged and may overwrite, or NULL. An entry that adds a million elements changes each
+ * page many times, but then allocates each page only once or twice. */
 static struct node *own_version(const struct store *s, const struct node_content *of)
 {
     bool hidden;
@@ -556,7 +571,8 @@ static bool is_of_elements(const struct effect *e)
            (e->flags & EFFECT_ELEMENTS) != 0;
 }
 
-/* False: there is more to do. */
+/* Stages an effect on a collection. Returns false if the caller must still stage the
+ * effect on the key itself, as for a deletion. */
 static bool stage_elements(struct store *s, struct log_index index,
                            const struct effect *e, bool is_final)
 {
@@ -591,7 +607,8 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
     stage_effect(s, index, e, true);
 }
 
-/* A commit comes some turns after the evaluation, and what that had looked at has left the caches. */
+/* Prefetches the index entry and old version that committing `n` will access, and returns
+ * the next staged node. By the time of the commit, that data has left the CPU cache. */
 static const struct node *expect_commit(const struct node *n)
 {
     if (n == NULL) return NULL;
@@ -615,7 +632,8 @@ void store_commit(struct store *s, struct log_index upto)
         if (s->first_staged == NULL) s->last_staged = NULL;
         s->draft.whole = false;
         const uint64_t hidden = node_links(n)->hidden.v;
-        if (hidden != 0 && hidden <= upto.v) { /* nobody will see this version */
+        /* This call also commits a newer version of the key, so skip this version. */
+        if (hidden != 0 && hidden <= upto.v) {
             s->committed++;
             counts_add(&s->count, n);
             continue;
@@ -641,7 +659,7 @@ void store_commit(struct store *s, struct log_index upto)
     grave_on_iteration(s);
 }
 
-/* The queue up to `last`, which others follow. */
+/* Truncates the queue of staged nodes after `last`, or empties it if `last` is NULL. */
 static void queue_cut(struct store *s, struct node *last)
 {
     s->last_staged = last;
@@ -651,7 +669,8 @@ static void queue_cut(struct store *s, struct node *last)
         s->first_staged = NULL;
 }
 
-/* Takes back the newest index by what is known of it, and returns its first node. */
+/* Undoes the newest staged log index by using s->draft. Returns the first discarded
+ * node. */
 static struct node *draft_undo(struct store *s)
 {
     const struct draft *d = &s->draft;
@@ -671,13 +690,15 @@ static struct node *draft_undo(struct store *s)
     return first;
 }
 
-/* The same of any index: earlier effects are staged anew. */
+/* Undoes all staged log indexes >= `from` by rebuilding the overlay from the earlier
+ * nodes. Returns the first discarded node. */
 static struct node *restage(struct store *s, struct log_index from)
 {
     struct node *n = s->first_staged;
 
     queue_cut(s, NULL);
-    s->may_be_dead = true; /* the last sweep may be among what is taken back */
+    /* The discarded changes may include the final sweep of a deleted collection. */
+    s->may_be_dead = true;
     s->wipes = 0;
     s->staged = s->committed;
     s->count_newest = s->count;
@@ -734,7 +755,7 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
     grave_on_iteration(s);
 }
 
-/* ---- replaced as a whole ---- */
+/* ---- replacing the whole state ---- */
 
 void frozen_drop(struct store *s)
 {

@@ -1,51 +1,65 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* store - the state of one shard's replica: what is staged, what is committed since the last
- * checkpoint, and the checkpoint in the engine below.
+/* The store holds the data of one shard replica. A lookup searches four layers, newest
+ * first:
  *
- *     overlay   staged, not yet committed: a leader's, and what a follower shows early
- *     table     committed, newer than the checkpoint
- *     frozen    the table being written by a checkpoint job
- *     engine    kv.h; as of the last checkpoint
+ *      overlay          staged (uncommitted) changes: a leader's writes, and writes
+ *                       that a follower shows before they commit
+ *      memtable         committed changes since the last checkpoint
+ *      frozen memtable  the memtable that a checkpoint is writing
+ *      storage engine   the state as of the last checkpoint (disk/kv.h; LMDB)
  *
- * store_stage() puts an effect into the overlay as of a log index; store_commit() moves what
- * was staged up to an index down into the table; store_drop_staged() forgets it whole (leadership
- * lost), store_unstage() only what is newest: so an evaluation can be a trial.  A follower uses
- * store_apply(), which is stage and commit in one.  Checkpoints, snapshots, digests and followers
- * only ever see committed state.
+ * store_stage() puts an effect (a logged state change) into the overlay under a log
+ * index. store_commit() moves staged changes to the memtable. store_drop_staged()
+ * discards all staged changes when leadership is lost. store_unstage() discards only the
+ * newest, so a command can be evaluated and then undone. A follower uses store_apply(),
+ * which stages and commits. Checkpoints, snapshots and digests see only committed state.
  *
- *     store_stage(s, index, &effect);              at the leader, as it is evaluated
- *     store_commit(s, index);                      once the entry is committed
- *     struct kv_job *job = store_checkpoint(s, &base);
- *     store_job_done(s, job, error);               when the world has run it
+ *      store_stage(s, index, &effect);    the leader evaluates a command
+ *      store_commit(s, index);            the entry is committed
+ *      struct kv_job *job = store_checkpoint(s, &base);
+ *      store_job_done(s, job, error);     the host has run the job
  *
- * Engine keys: every shard's data lie under a generation, a number never used twice in
- * an engine, so that a wipe, a snapshot's arrival and a drop are one small write, and the
- * old data are swept later by bounded jobs.
+ * TERMS
  *
- *   'R' u32be group                              root of the shard: struct store_base, generation,
- *                                                number of keys, of system items
- *   'G'                                          the next generation, and those to be swept
- *   'D' u32be gen  u64be place  key...           data: one record
- *   'P' u32be gen  u64be place  key... u32be n   a piece (1 MB) of a large value
- *   'T' u32be gen  u64be deadline u64be place key...   deadline index
+ *  job          Work on the storage engine that the host runs on a background thread.
+ *               A store has at most one job at a time.
+ *  place        A key's sort position (struct key_place): its hash slot, then 48 bits
+ *               of its hash. The order is the same on all replicas.
+ *  system item  An internal record of the shard, such as a lock (data/item.h). System
+ *               items sort after all user keys.
+ *  mark         An item of type ITEM_MARK: a MODE multi tombstone.
+ *  wipe         The removal of all user keys, as by FLUSHALL. System items remain.
+ *  generation   A number that prefixes all of a shard's data in the storage engine and
+ *               is never reused. A wipe, a snapshot install or a drop only switches
+ *               the generation. Later jobs delete ("sweep") the old data in batches.
+ *  piece        1 MB of a larger value. The engine stores each piece separately.
+ *  deadline     The expiry time of a key. The store never expires a key itself;
+ *               store_due() tells the leader which keys have expired.
  *
- *   `place` is struct key_place (slot, 48 bits of hash): walks are in the order of slots, and
- *   equal on all replicas; system items (data/item.h) come behind all keys.  A key longer than STORE_KEY_INLINE bytes is cut there and
- *   followed by its 128-bit hash; the whole key then lies at the head of the record.
- *   A wipe copies the system items into the new generation.
- *   Record: u8 type, u8 flags, i64 deadline, u64 change, [blob key], [blob meta], value bytes
- *   or, with flag PIECES, u64 length.  Meta is what multi-master notes beside a value; a record
- *   without it is as 0.1.0 writes it.
+ * KEYS IN THE STORAGE ENGINE
  *
- * Its invariants, S1 to S8, are in store_state.h.
+ *    'R' u32be group                                   the shard's root record
+ *    'G'                                               the next generation
+ *    'G' u32be gen                                     a generation to be swept
+ *    'D' u32be gen  u64be place  key...                one item's record
+ *    'P' u32be gen  u64be place  key... u32be n        piece n of a large value
+ *    'T' u32be gen  u64be deadline u64be place key...  the expiry index
  *
- * Deadlines  nothing expires here; store_due() tells the leader what is due.
- * Memory     the overlay's bound is the core's (uncommitted bytes); the table's is the
- *            caller's: store_memtable_bytes() tells when a checkpoint is worth while.
- * Owner    arguments are borrowed and copied, but for a value in a block, which is kept there;
- *            what find and walk give is good until the next call on the store that changes or
- *            renews it.  A value that lies in pieces in the engine is left out: store_read()
- */
+ * The root record holds struct store_base, the generation, and the numbers of keys and
+ * system items. A key longer than STORE_KEY_INLINE bytes is truncated and followed by its
+ * 128-bit hash; the record then contains the whole key. A wipe copies the system items
+ * into the new generation. disk/record.h has the layout of the values.
+ *
+ * MEMORY
+ *
+ * The caller limits the overlay (through Raft's limit on uncommitted bytes) and the
+ * memtable (by starting a checkpoint according to store_memtable_bytes()). The store
+ * copies its arguments, except that it keeps a reference to a large value in a block.
+ * Results of lookups and walks are valid until the next call that changes or renews the
+ * store. For a value that the engine stores in pieces, a result has only the length; read
+ * the bytes with store_read().
+ *
+ * The invariants S1 to S11 are in store_state.h. */
 #pragma once
 
 #include "data/item.h"
@@ -53,14 +67,15 @@
 
 enum { STORE_EXPECTED = 16, STORE_KEY_INLINE = 400, STORE_PIECE_BYTES = 1 << 20 };
 
-/* Memory that all stores of a server may use, and do, for data that are in the engine
- * already; and what they have no use for and did not give back yet. */
+/* Memory accounting that all stores of a server share. The read cache holds copies of
+ * data that is already in the storage engine: `bytes_max` is its limit and `bytes` its
+ * size. `unused` is free memory that the stores have not yet returned. */
 struct store_read_cache {
     uint64_t bytes_max, bytes, unused;
-    uint64_t changed; /* what they hold beside that, and the engine has not got yet */
+    uint64_t changed; /* Bytes of committed data that is not yet in the storage engine. */
 };
 
-/* Mutants of the simulator (context/mutant.def); false in the product. */
+/* Deliberate bugs for the simulator (context/mutant.def). All are false in the server. */
 struct tree_bugs {
     bool early, born, unburied;
 };
@@ -69,190 +84,254 @@ struct store_config {
     struct group_id group;
     struct kv kv;
     struct mem *mem;
-    struct store_read_cache *kept; /* NULL: nothing is */
-    uint32_t part_keys;     /* of a checkpoint, written in one transaction; 0: all */
-    bool bug_part_is_whole; /* a mutant of the simulator; false in the product */
+    /* The shared read cache accounting, or NULL to disable the read cache. */
+    struct store_read_cache *kept;
+    /* Keys that a checkpoint writes per transaction, or 0 for no limit. */
+    uint32_t part_keys;
+    bool bug_part_is_whole; /* A deliberate bug for the simulator; false in the server. */
     struct tree_bugs bugs;
 };
 
-/* The place in the log that a checkpoint or snapshot is as of.  `extra` is the caller's
- * (the membership). */
+/* The log position whose state a checkpoint or snapshot contains. `extra` is opaque to
+ * the store; the shard keeps its membership there. */
 struct store_base {
     struct log_index index;
     struct term term;
-    struct bytes extra; /* to 8 KB; given out: good until the next base is set */
+    /* At most EXTRA_MAX bytes. When returned by the store, valid until the base
+     * changes. */
+    struct bytes extra;
 };
 
 struct store;
 
-/* Collections (data/collection/collection.h): the key's record has their tree's root, and its further pages are items of
- * their own, of type ITEM_PAGE in places behind all others.  An effect on an element is applied here, at the leader
- * and at followers, and stages the pages that it changes.  Of a collection that is gone a system item tells
- * until EFFECT_SWEEP has taken its last page.
+/* Collections (data/collection/collection.h) are B+trees. The key's record contains the
+ * root page. Every other page is a separate item of type ITEM_PAGE, which sorts after all
+ * keys and system items. Leader and followers both apply an effect on an element to the
+ * tree and stage the changed pages. A deleted collection is listed in a system item until
+ * EFFECT_SWEEP has removed its last page.
  *
- * Such an effect is not the same when it is applied once more.  So a checkpoint in parts writes pages, records
- * with elements, and what took their place, in its last part: a store that is opened in between has them
- * as of its base. */
+ * Effects on elements are not idempotent. A multi-part checkpoint therefore writes pages,
+ * collection records and the records that replaced collections in its last part. After a
+ * crash between two parts, the collections are still as of the old base. */
 
-/* Reads the shard's root; *found false: this engine has never held the shard. */
+/* Opens a shard's store from its root record. Sets *found to false if the storage engine
+ * has no root record for the shard. */
 struct store *store_open(const struct store_config *config, bool *found);
-void store_free(struct store *s); /* nothing is written; no job runs now or ever will */
-/* Lets go of the engine's older pages, which a reader keeps from being used again: to be
- * called now and then (each second).  The end of a job and store_sweep() do it too. */
+/* Frees the store without writing anything. No job of this store may be running, and a
+ * pending job must never run. */
+void store_free(struct store *s);
+/* Moves the store's reader to the newest state of the storage engine, so that the engine
+ * can reuse older pages. Call this about once per second. store_job_done() and
+ * store_sweep() call it too. */
 void store_renew(struct store *s);
-/* Gives back a part of what it does not use, and of what it keeps, if the stores keep more
- * than they may.  So does each write.  False: that was all. */
+/* Frees some unused memory, and evicts some of the read cache if the cache is over its
+ * limit. Each write does a little of this too. Returns true if more work remains. */
 bool store_trim(struct store *s);
-/* Nothing is written for a while: gives back a part of the room that it has ready for writes.  True: that was all. */
+/* Frees some of the memory that is reserved for future writes. Call this while the shard
+ * is idle. Returns true when nothing is left to free. */
 bool store_rest(struct store *s);
-/* Checks each numbered sentence of store_state.h that can be told from the state, and compares memory
- * with the engine; O(all). */
+/* Checks the invariants in store_state.h and compares memory with the storage engine. The
+ * time is proportional to the size of the store. */
 void store_verify(const struct store *s);
+/* Returns the size of this store's read cache in bytes. */
 uint64_t store_read_cache_bytes(const struct store *s);
+/* Returns the log position of the last complete checkpoint. */
 struct store_base store_base(const struct store *s);
 
-/* ---- state ---- */
+/* ---- reading and writing ---- */
+/* Looks up the newest version of a key, including staged changes. Returns true if the key
+ * has an item, which may be a MODE multi tombstone. */
 bool store_find(struct store *s, struct bytes key, struct item *out);
-/* These keys will be looked for soon: the processor fetches what memory has of all of them at once, in place of
- * waiting for one after the other.  store_expected() follows the last one; about STORE_EXPECTED are best. */
+/* Starts prefetching the data that an effect will need into the CPU cache, so that the
+ * cache misses of several keys overlap. Batches of about STORE_EXPECTED keys work best.
+ * Call store_expected() after each batch. */
 void store_prefetch_effect(struct store *s, const struct effect *e);
-/* With the argument behind the key and the last one, which may name an element. */
+/* Like store_prefetch_effect(), for a command. `next` is the argument after the key and
+ * `last` is the last argument; either may name a collection element. */
 void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
                             struct bytes last);
+/* Ends a batch of store_prefetch_*() calls by prefetching the items themselves. */
 void store_expected(struct store *s);
-/* Appends part of a value that find or walk left out, as those in pieces are. */
+/* Appends `len` bytes from offset `from` of a value that the storage engine holds in
+ * pieces. Lookups and walks return only the length of such a value. */
 void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
                 struct buf *out);
-/* As struct view's walk (data/item.h): newest state, staged included, without marks. */
+/* Finds the first key at or after the place `from`, skipping `skip` keys of the first
+ * place found (see `walk` in struct view, data/item.h). Includes staged changes and omits
+ * MODE multi tombstones. Returns false at the end. */
 bool store_walk(struct store *s, struct key_place from, uint32_t skip,
                 struct key_place *place, struct bytes *key, struct item *out);
-/* The same with marks. */
+/* Like store_walk(), but includes MODE multi tombstones. */
 bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
                     struct key_place *place, struct bytes *key, struct item *out);
+/* Returns the number of keys, including staged changes. */
 uint64_t store_count(const struct store *s);
-/* System items (data/item.h).  store_walk() from a place of theirs walks over them, from a
- * key's place over keys, and ends where the other begins. */
+/* Looks up a system item (data/item.h) and returns true if it exists. To iterate over
+ * system items, start store_walk() at a system item's place. A walk never crosses from
+ * user keys to system items. */
 bool store_find_system(struct store *s, struct bytes key, struct item *out);
+/* Returns the number of system items, including staged changes. */
 uint64_t store_count_system(const struct store *s);
 
-/* A collection of which EFFECT_SWEEP has something to take; its key is that effect's.  False: there is none. */
+/* Finds a deleted collection that still has pages, and sets *key to the key for the
+ * EFFECT_SWEEP that removes them. Returns false if there is none. */
 bool store_dead(struct store *s, struct bytes *key);
-/* Of struct view. */
+/* Returns a page or large value of the collection `id`. The page must exist. `at` is NULL
+ * for a value that is stored in pieces; use store_read_page() then. */
 struct bytes store_page(struct store *s, struct tree_id id, uint64_t number);
+/* Returns a collection's page if that page exists and is in memory, else empty bytes. */
 struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number);
+/* Returns the search hints that this store's trees share. */
 struct tree_finger *store_finger(struct store *s);
+/* Appends a collection's page or large value to `out`, even if it is stored in pieces. */
 void store_read_page(struct store *s, struct tree_id id, uint64_t number,
                      struct buf *out);
 
-/* A reference to a block that will hold such a value, as it is now; NULL: it has to be read.
- * store_fill(), once a turn, brings in a bounded part; true: there is more. */
+/* Starts loading a value that is stored in pieces. Returns a reference to a block that
+ * store_fill() will fill with the value as it is now. Returns NULL if that is not
+ * possible; the caller must then use store_read(). */
 struct block *store_share(struct store *s, struct bytes key, const struct item *item);
+/* Loads a limited amount of the values that store_share() has promised. Call this once
+ * per event loop iteration. Returns true if more remains. */
 bool store_fill(struct store *s);
 
+/* Stages an effect of log entry `index` in the overlay. Indexes must not decrease. */
 void store_stage(struct store *s, struct log_index index, const struct effect *e);
-/* The same of a committed entry, with nothing of another one staged.  store_commit() has to follow before anybody looks:
- * pages may have changed where they lie. */
+/* Like store_stage(), for an entry that is already committed, when no other entry is
+ * staged. Committed pages may be modified in place, so store_commit() must follow before
+ * anything else reads the store. */
 void store_stage_final(struct store *s, struct log_index index, const struct effect *e);
+/* Moves the staged changes with index <= `upto` from the overlay to the memtable. */
 void store_commit(struct store *s, struct log_index upto);
+/* Discards all staged changes. */
 void store_drop_staged(struct store *s);
-/* Takes back what was staged as of this index and later ones.  O(what is taken back), if that is the
- * newest index alone, it wiped nothing and nothing was committed since it began; else O(all that
- * is staged). */
+/* Discards the staged changes with index >= `from`. The cost is proportional to the
+ * discarded changes if they belong to the newest index only, contain no wipe, and nothing
+ * was committed since that index was first staged. Otherwise the cost is proportional to
+ * all staged changes. */
 void store_unstage(struct store *s, struct log_index from);
+/* Returns true if the overlay is not empty. */
 bool store_has_staged(const struct store *s);
-uint64_t store_count_staged(const struct store *s); /* versions of items and pages */
+/* Returns the number of staged versions of items and pages. */
+uint64_t store_count_staged(const struct store *s);
+/* Returns the memory that the staged changes use, in bytes. */
 uint64_t store_staged_bytes(const struct store *s);
+/* Stages and commits an effect of a committed entry. The overlay must be empty. */
 void store_apply(struct store *s, struct log_index index, const struct effect *e);
 
-/* The earliest deadline that may be due and a key that has it; false: none.  A key that is
- * due stays due until it is cleared or given another deadline.  Each deadline looked at takes one
- * of *steps, those of keys that are gone by now, too; at 0 it stops, and there may be more. */
+/* Finds the key with the earliest expiry time <= `now`, and returns false if there is
+ * none. The same key is returned until it is deleted or gets another expiry time. Each
+ * expiry entry that is examined decrements *steps, even if its key is gone. At 0 the
+ * function returns false although expired keys may remain. */
 bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *key);
-/* When the next one is due, at the earliest; false: no deadlines. */
+/* Sets *at to a lower bound for the next expiry time. Returns false if no key has a
+ * TTL. */
 bool store_next_deadline(struct store *s, struct wall *at);
-/* About how many deadlines have passed, counted up to `most`: of keys that were written again since, some
- * count too. */
+/* Estimates the number of expired keys, counting to at most `most`. The estimate can
+ * include keys that were overwritten since. */
 uint64_t store_count_due(struct store *s, struct wall now, uint64_t most);
 
 /* ---- checkpoint ---- */
-uint64_t store_memtable_bytes(const struct store *s); /* without kept nodes */
-/* Of these, what memory need not keep after a checkpoint: the elements of lists and streams, large ones of any
- * collection, and the marks of keys that are gone. */
+/* Returns the size of the memtable plus the frozen memtable, without the read cache. */
+uint64_t store_memtable_bytes(const struct store *s);
+/* Returns the bytes of the memtable that are not worth caching after a checkpoint: list
+ * and stream elements, large elements of any collection, and deletion markers. */
 uint64_t store_evict_first_bytes(const struct store *s);
-/* Freezes the table as of base (everything applied), unless one is frozen already. */
+/* Freezes the memtable for a checkpoint and starts an empty one. `base` must be the last
+ * applied log position. Does nothing if a frozen memtable already exists. */
 void store_freeze(struct store *s, const struct store_base *base);
+/* Returns true if a frozen memtable exists. */
 bool store_is_frozen(const struct store *s);
-/* Freezes as above and returns the job that writes the frozen table, or NULL while another
- * job of this store is under way.  The old base stays in force until store_job_done(..., 0);
- * after an error the frozen table is kept and tried again by the next call.
+/* Calls store_freeze() and returns the job that writes the frozen memtable, or NULL if
+ * the store already has a job. The old base remains valid until the checkpoint is
+ * complete. After an error, the next call retries the same frozen memtable.
  *
- * A large one is written in parts, a call and a job for each: in one transaction the engine
- * would hold copies of most of its pages, in memory and on disk.  Between two of them, and
- * after a crash in between, it is mixed: some keys are as of the base to come.  The store
- * itself never shows that, for the frozen table lies above; a store that is opened does,
- * until all entries up to store_mixed() are applied again.  So whoever begins with parts
- * must have them in a log that survives what the engine does.  A mixed engine gives no
- * snapshot, digest or export. */
+ * A large memtable is written in parts, with one call and one job per part. In a single
+ * transaction the engine would copy most of its pages, in memory and on disk. Between two
+ * parts the engine is "mixed": some keys are already as of the new base. A running store
+ * hides this, because the frozen memtable covers those keys. A store that is opened after
+ * a crash stays mixed until the entries up to store_mixed() are applied again, so the
+ * caller must make those entries durable before the first part. A mixed store provides no
+ * snapshot, digest or backup. */
 struct kv_job *store_checkpoint(struct store *s, const struct store_base *base);
-bool store_wants_parts(const struct store *s); /* the frozen table is written in parts */
-/* Index and term of the checkpoint of which a part is written; 0: it is not mixed. */
+/* Returns true if the frozen memtable will be written in several transactions. */
+bool store_wants_parts(const struct store *s);
+/* Returns the index, and sets the term, of a checkpoint that is only partly written.
+ * Returns 0 if there is none. */
 struct log_index store_mixed(const struct store *s, struct term *term);
-/* Bounded sweeping of dead generations of the whole engine; NULL: nothing to sweep. */
+/* Returns a job that deletes a batch of data from the dead generations of any shard.
+ * Returns NULL if there is nothing to delete or the store already has a job. */
 struct kv_job *store_sweep(struct store *s);
-/* Ends any job of this store that was given out. */
+/* Reports that the store's job has finished. `error` is 0 or an errno. */
 void store_job_done(struct store *s, struct kv_job *job, int error);
+/* Returns true if the store has a job that is not yet reported as done. */
 bool store_busy(const struct store *s);
 
-/* ---- snapshot, out: as of the last checkpoint ---- */
+/* ---- sending a snapshot of the last checkpoint ---- */
 struct store_snapshot;
-struct store_snapshot *store_snapshot_open(
-    struct store *s); /* NULL: no checkpoint yet, half of one, or too many readers */
+/* Opens a snapshot of the last checkpoint. Returns NULL if there is no checkpoint, a
+ * checkpoint is partly written, or the storage engine has too many readers. */
+struct store_snapshot *store_snapshot_open(struct store *s);
+/* Returns the log position of the snapshot. */
 struct store_base store_snapshot_base(const struct store_snapshot *snap);
-/* Appends the bytes of the stream from `offset` on, at most bytes_max, to out; *end when
- * they reach its end.  Offsets go up; one step back (a resend) is allowed to any offset
- * given before within the last bytes_max.  The stream is records, each with a checksum, and ends
- * with a checksum of the whole. */
+/* Appends at most `bytes_max` bytes of the snapshot stream, starting at `offset`, and
+ * sets *end if they reach the end of the stream. Offsets must increase, except that a
+ * resend may go back by at most `bytes_max`. store_state.h describes the stream and its
+ * checksums. */
 void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t bytes_max,
                          struct buf *out, bool *end);
+/* Closes the snapshot and releases its reader. */
 void store_snapshot_close(struct store_snapshot *snap);
 
-/* ---- snapshot, in: into a new generation beside the old state, switched at the end ---- */
+/* ---- receiving a snapshot into a new generation, which replaces the old at the end
+ * ---- */
 enum store_install_result {
     STORE_INSTALL_MORE = 1,
     STORE_INSTALL_WHOLE,
     STORE_INSTALL_BROKEN
 };
+/* Starts receiving a snapshot as of `base`, and abandons any unfinished one. */
 void store_install_begin(struct store *s, const struct store_base *base);
-uint64_t store_install_offset(const struct store *s); /* bytes taken so far */
-/* Takes the next bytes of the stream.  Not to be called while store_install_job() has a job
- * to give or one is under way. */
+/* Returns the number of snapshot bytes accepted so far. */
+uint64_t store_install_offset(const struct store *s);
+/* Accepts and validates the next bytes of the snapshot stream. The result says whether
+ * the stream is incomplete, complete or invalid. Do not call this while
+ * store_install_job() has a job to return or that job is running. */
 MUST_USE enum store_install_result store_install_take(struct store *s,
                                                       struct bytes piece);
-/* A batch of taken records to be written, or, once whole, the switch; NULL: none needed. */
+/* Returns a job that writes the received records. The last such job also switches the
+ * shard to the new generation. Returns NULL if no job is needed or the store already has
+ * one. */
 struct kv_job *store_install_job(struct store *s);
-bool store_installed(struct store *s); /* true once, after the switch's job is done: the
-                                        * overlay, table and count are those of the snapshot */
+/* Returns true once after the last install job is done. The store then contains exactly
+ * the snapshot. */
+bool store_installed(struct store *s);
+/* Abandons the snapshot that is being received. */
 void store_install_abort(struct store *s);
 
-/* The shard leaves this server: its root goes and its generation is swept. */
+/* Returns a job that removes the shard from this server, or NULL if the store already has
+ * a job. The job deletes the root record and marks the generation for sweeping. */
 struct kv_job *store_drop(struct store *s);
 
-/* ---- another store in place of this one ----
- * A store that was filled under a group's id of its own takes the place of `old`, whose id it has from
- * then on; nobody may use `old` once that is done.  The log must have all that lies above its last
- * checkpoint. */
+/* Returns a job that makes `s`, which was filled under a temporary group id, replace
+ * `old` and take over its group id. `old` must not be used after the job is done. The log
+ * must contain all changes after the last checkpoint of `s`. Returns NULL if `s` already
+ * has a job or a partly written checkpoint. */
 struct kv_job *store_take_place(struct store *s, const struct store *old);
 
-/* ---- digest: a hash of all the shard holds as of the last checkpoint ---- */
+/* ---- digest: a hash of the shard's content at the last checkpoint ---- */
 struct cells;
 struct digest {
-    struct log_index index; /* of the checkpoint; 0: there is none yet */
-    /* Replicas that are at the same have the same hash.  It is the index, but for sites of a
-     * multi-master shard: there it has 53 bits, all that some clients can tell. */
+    struct log_index index; /* Log index of the checkpoint, or 0 if there is none yet. */
+    /* Replicas with the same position must have the same hash. The position is normally
+     * the log index. In MODE multi and MODE paxos it is a hash of the replica's progress,
+     * cut to 53 bits because some clients cannot represent larger integers. */
     uint64_t position;
     uint64_t hash, keys;
 };
-/* Reads only; NULL while busy.  `cells`: of a multi-master shard; lent until the job is done.  `agreed`: of an
- * acceptor. */
+/* Returns a read-only job that computes the digest, or NULL if the store cannot start one
+ * now. For MODE multi, pass `cells`, which must stay valid until the job is done. For
+ * MODE paxos, set `agreed`. */
 struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed);
+/* Copies the latest digest to *out. Returns false if there is none. */
 bool store_digest_result(const struct store *s, struct digest *out);

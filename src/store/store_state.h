@@ -1,31 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of a store, and what is always true of it between calls.
+/* The private state of a store, and the functions that the files in src/store share.
+ * store.h defines the terms. A "node" is one version of an item in memory
+ * (memory/node.h). The "queue" is the list of staged nodes, oldest first. A "hint" is a
+ * memtable's record of a key's expiry time.
  *
- * S1  a node is in the queue from its staging until its commit or drop; the overlay holds
- *     of each key the node that was staged last, none of a user's key that was staged
- *     before a staged wipe (`wipes` counts those), and nothing when the queue is empty
- * S2  committed <= staged; pieces of `staging` are numbered by `staged`, and dead once they are
- *     committed
- * S3  one job at a time: job.kind is not 0 while one is out, and then nothing of `job`,
- *     `taken`, or the frozen table's nodes and their order changes
- * S4  `reader` shows the engine at root or at a later commit that changed nothing of this
- *     shard but keys that the frozen table has; root.gen 0: nothing of this shard is in the engine
- * S5  count is of what is committed, count_newest of what find and walk show; of keys and
- *     of system items each
- * S7  `index` shows of each key the newest committed node, if there is one in memory, and no other; all others in
- *     `nodes` are dead
- * S6  every committed record with a deadline has a hint in its table or, when it is in
- *     the engine, a T entry at or after due_at; or it has been passed because something
- *     staged hides it
- * S8  while draft.whole it tells what the newest staged index changed: the queue and the counts
- *     before it, and the nodes that its own have hidden.  Their `next` is free then, so the list
- *     of them takes no room
- * S9  a committed node's change tells where it is: in the table if it is later than the base that was frozen
- *     last, else in the frozen one if it is later than the root, else in the engine alone
- * S10 while kept.whole each key that the engine has and a find may show has a node in `index`; pages of
- *     collections need not
- * S11 kept.spares are dead, and those that can be taken no table refers to
- */
+ * The following invariants hold between calls:
+ *
+ *  S1  A node is in the queue from its staging until it is committed or discarded. The
+ *      overlay holds the latest staged node of each key, but no user key that was
+ *      staged before a staged wipe (`wipes` counts those wipes). The overlay is empty
+ *      when the queue is empty.
+ *  S2  committed <= staged. Allocations in `staging` are numbered by `staged`, and are
+ *      dead once committed.
+ *  S3  There is at most one job. While job.kind is not 0, the event loop does not change
+ *      `job`, `taken`, or the frozen memtable's nodes and their order.
+ *  S4  `reader` shows the engine as of `root`, or as of a later commit that changed only
+ *      keys of this shard that are in the frozen memtable. If root.gen is 0, the engine
+ *      holds nothing of this shard.
+ *  S5  `count` counts the committed keys and system items. `count_newest` also includes
+ *      the staged changes.
+ *  S6  Every committed record with an expiry time has a hint in its memtable or, if the
+ *      record is in the engine, a 'T' entry at or after `due_at`. The exception is a
+ *      record that was skipped because a staged change hides it.
+ *  S7  `index` points to each key's newest committed node, if that node is in memory,
+ *      and to no other node. All other nodes in kept.nodes are dead.
+ *  S8  While draft.whole is set, `draft` describes what the newest staged log index
+ *      changed: the previous end of the queue, the previous counts, and the nodes that
+ *      were hidden. The hidden nodes are linked through their unused `next` field.
+ *  S9  A committed node's log index determines its layer. The node is in the memtable if
+ *      the index is after the last freeze, else in the frozen memtable if the index is
+ *      after `root`, else only in the engine and the read cache.
+ *  S10 While kept.whole is set, every visible key in the engine has a node in `index`.
+ *      This does not apply to collection pages.
+ *  S11 The nodes in kept.spares are dead. No memtable refers to those that are available
+ *      for reuse. */
 #pragma once
 
 #include "base/buf.h"
@@ -47,69 +55,87 @@ enum job_kind {
     JOB_TAKE_PLACE,
 };
 
-/* A job may touch this, the frozen table, taken bytes and the engine. */
+/* The state of the store's background job. A job may access only this struct, the frozen
+ * memtable, the received snapshot records and the storage engine. */
 struct job {
-    struct kv_job kv; /* first: what run() is given */
+    /* Must be the first field, because run() casts its argument to struct job. */
+    struct kv_job kv;
     enum job_kind kind;
     struct group_id group;
-    uint32_t gen;        /* the shard's when the job was made */
-    uint32_t gen_spared; /* INSTALL: goes there, or 0; SWEEP: one is arriving there */
-    uint32_t gen_new;    /* CHECKPOINT, INSTALL: where the data lie when it is done */
+    uint32_t gen; /* The shard's generation when the job was created. */
+    /* The generation of the snapshot being received, or 0. INSTALL writes there, and
+     * SWEEP must leave it alone. */
+    uint32_t gen_spared;
+    uint32_t gen_new; /* CHECKPOINT, INSTALL: the generation that the job writes to. */
     const struct memtable *frozen;
-    uint64_t from, next; /* CHECKPOINT: places in it; next 0: the end was reached */
-    uint32_t keys_max;   /* CHECKPOINT: 0: all */
-    struct root before;  /* CHECKPOINT: while there is more to come */
+    /* CHECKPOINT: the places at which this part and the next part start. `next` is 0
+     * after the last part. */
+    uint64_t from, next;
+    uint32_t keys_max; /* CHECKPOINT: keys per part, or 0 to write everything at once. */
+    /* CHECKPOINT: the root record to write with every part but the last. */
+    struct root before;
     bool bug_part_is_whole;
-    struct bytes taken;       /* INSTALL: records, checked already */
-    bool last;                /* INSTALL: the switch too */
-    struct kv_reader *reader; /* DIGEST */
-    struct cells *cells;      /* likewise; NULL: the shard has one writer */
+    struct bytes taken;       /* INSTALL: validated snapshot records to write. */
+    bool last;                /* INSTALL: also switch the shard to the new generation. */
+    struct kv_reader *reader; /* DIGEST: the job's own reader. */
+    struct cells *cells;      /* DIGEST: the CRDT decoder in MODE multi, else NULL. */
     uint64_t digest;
-    bool timed;                   /* a part of it will be over */
-    bool agreed;                  /* the shard is an acceptor's, ... */
-    uint64_t ballots;             /* ... and has these */
-    struct store_config place_of; /* TAKE_PLACE: and gen_old is its generation */
+    bool timed;       /* DIGEST, MODE multi: the hash includes data that will expire. */
+    bool agreed;      /* DIGEST: the shard is a MODE paxos acceptor. */
+    uint64_t ballots; /* DIGEST, MODE paxos: sum of the hashes of all accepted ballots. */
+    /* TAKE_PLACE: the config of the store being replaced. `gen_old` is that store's
+     * generation. */
+    struct store_config place_of;
     uint32_t gen_old;
-    struct root root; /* to be written; DIGEST: what it is of */
+    /* The root record to write. For DIGEST, the root of the checkpoint being hashed. */
+    struct root root;
 };
 
-/* A snapshot that arrives.  `taken` is apart from `in`, so that an install can be given
- * up, and the next begun, while a job still writes what the first one took. */
+/* The state of a snapshot that is being received. Records handed to a job move from `in`
+ * to struct taken, so that an install can be abandoned and the next one started while
+ * that job is still writing. */
 struct install {
     bool active, headed, ended, broken;
-    uint64_t number; /* of this install, from 1 */
-    uint64_t offset; /* bytes taken */
+    uint64_t number; /* Counts the installs of this store, from 1. */
+    uint64_t offset; /* Number of stream bytes accepted so far. */
     struct buf in;
-    size_t checked; /* of `in`: whole records, checked */
-    uint64_t chain; /* each record's checksum is seeded by the one before */
+    /* Length of the prefix of `in` that consists of complete, validated records. */
+    size_t checked;
+    uint64_t chain; /* The previous record's checksum, which seeds the next checksum. */
     struct counts counts;
-    bool any;       /* a record has been taken */
-    uint32_t gen;   /* 0: no batch was written yet */
-    uint64_t place; /* of the last record ... */
+    bool any;     /* At least one item has been received. */
+    uint32_t gen; /* The new generation, or 0 until the first batch is written. */
+    /* Place of the last item received. `last` holds that item's key suffix. */
+    uint64_t place;
     struct buf last;
-    uint64_t length; /* ... and of its value, if that is in pieces, */
+    uint64_t length; /* Value length of the last item, used to validate its pieces. */
     uint32_t pieces, pieces_seen;
-    struct root root; /* what the shard will be */
+    struct root root; /* The shard's root record after the install. */
 };
 
 struct taken {
     struct buf records;
-    uint64_t number; /* of the install that took them */
+    uint64_t number; /* The install.number under which these records were received. */
     bool last;
 };
 
-/* All that is needed to take back the newest staged index. */
+/* The information needed to undo the newest staged log index cheaply. */
 struct draft {
-    struct node *before; /* staged last before it, or NULL */
-    struct node *hidden; /* by `next`, the latest first */
+    struct node *before; /* The last node that was staged before this index, or NULL. */
+    /* The nodes that this index replaced in the overlay, latest first, linked by
+     * `next`. */
+    struct node *hidden;
     struct counts count_newest;
     uint64_t staged;
-    bool whole; /* false: it wiped, or something was committed since */
-    bool aside; /* deadlines were set aside since */
+    bool whole; /* The undo information is valid. A wipe or a commit invalidates it. */
+    /* Expiry entries were skipped since this index began, so an undo must restore
+     * them. */
+    bool aside;
 };
 
-/* The newest versions of some collections and pages that were found or staged lately, by their places: a command
- * looks for the same few again and again.  Forgotten whenever a node moves or goes. */
+/* The "hand" is a small direct-mapped cache, keyed by place, of recently used collection
+ * records and pages. A command looks up the same few nodes many times. The cache is
+ * cleared whenever a node moves or is freed. */
 enum { AT_HAND_BITS = 8 };
 struct hand {
     struct node *node[1 << AT_HAND_BITS];
@@ -117,11 +143,14 @@ struct hand {
     struct tree_finger finger;
 };
 struct at_hand {
-    struct hand *hand; /* NULL: no collection was used since the shard last rested */
-    uint64_t known[(1 << AT_HAND_BITS) / 64]; /* a bit for each */
-    struct tree_id id;                        /* of the last page that was named, ... */
-    uint64_t first;  /* ... and the place of its number 0; 0: none was */
-    uint64_t record; /* place of the last collection */
+    /* The cache, or NULL if no collection was used since the shard was last idle. */
+    struct hand *hand;
+    /* One bit for each valid item of hand->node. */
+    uint64_t known[(1 << AT_HAND_BITS) / 64];
+    struct tree_id id; /* The collection of the last place_of_page() call. */
+    /* Place of page 0 of the collection `id`, or 0 if not computed yet. */
+    uint64_t first;
+    uint64_t record; /* Place of the collection record that was looked up last. */
 };
 
 struct store {
@@ -135,53 +164,74 @@ struct store {
     uint64_t staged, committed;
     struct counts count, count_newest;
     struct draft draft;
-    struct tree_id born;      /* the next collection of the newest entry that began one */
-    bool may_be_dead;         /* false: no collection that is gone has pages */
-    struct key_place dead_at; /* of the last such one that was found; 0: none */
-    enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages; /* of bundles */
+    /* The next collection id within the latest log entry that created a collection. */
+    struct tree_id born;
+    bool may_be_dead; /* False if no deleted collection has pages left to sweep. */
+    /* Place of the deleted collection that store_dead() found last, or 0. */
+    struct key_place dead_at;
+    /* The cached result of store_may_have_pages(). */
+    enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages;
 
     struct memtable *memtable;
-    struct memtable *frozen;  /* NULL: none */
-    struct runs_walk near[2]; /* where the last walk over each of them began */
+    struct memtable *frozen; /* The memtable that a checkpoint is writing, or NULL. */
+    /* Where the last walk started in `memtable` and in `frozen`, as search hints. */
+    struct runs_walk near[2];
     struct root frozen_root;
-    uint64_t frozen_next; /* keys in places before this one are written; 0: none */
+    /* A multi-part checkpoint has written the keys before this place. 0 before the first
+     * part. */
+    uint64_t frozen_next;
     struct arena staging;
-    struct grave grave; /* of committed nodes: large chunks, which small ones must not
-                               * replace */
-    struct grave grave_small; /* of all else */
-    uint64_t unused; /* bytes of it that nothing to come needs; counted in config.kept */
+    /* Free chunks for committed nodes. They have their own pool so that small chunks do
+     * not displace these large ones. */
+    struct grave grave;
+    struct grave grave_small; /* Free chunks for staged nodes and expiry hints. */
+    /* Surplus bytes in `grave`. They are also counted in config.kept->unused. */
+    uint64_t unused;
 
     struct index index;
     struct at_hand at_hand;
-    struct last_found { /* as they were: they may be gone */
+    /* The result of the last committed_find(). The pointers may be stale and are used
+     * only for prefetching. */
+    struct last_found {
         uint64_t place;
         const void *entry, *node;
     } last_found;
-    uint64_t expected[STORE_EXPECTED]; /* places of keys */
+    /* Places of the keys in the current prefetch batch. */
+    uint64_t expected[STORE_EXPECTED];
     uint32_t n_expected;
     struct kept {
-        struct arena nodes;   /* committed */
-        struct arena limbo;   /* was in `nodes`; the frozen table may refer to it */
-        struct spares spares; /* in `nodes`, behind what was passed */
-        uint64_t used;        /* bytes of the nodes in it, with their large values; */
-        uint64_t dead;        /* of those that were replaced */
-        uint64_t evict_first; /* of such nodes, ... */
-        uint64_t gone;        /* ... and of the marks among them */
-        uint64_t displaced,
-            displaced_last; /* of dead ones: while the frozen table had them; the one before */
-        bool resting;       /* nothing was written since store_rest() */
-        size_t passed;    /* of the oldest chunk: bytes whose nodes have moved or gone */
-        uint64_t bytes;   /* of what the engine has, too; counted in config.kept */
-        uint64_t changed; /* the rest of `used`; likewise */
-        bool whole;       /* nothing is in the engine alone but what is fleeting */
+        struct arena nodes; /* All committed nodes, including the read cache. */
+        /* Memory retired from `nodes` that the frozen memtable may still refer to. */
+        struct arena limbo;
+        /* Dead nodes whose space can be reused. Compaction has not reached any of
+         * them. */
+        struct spares spares;
+        uint64_t used; /* Bytes of the nodes in `nodes`, including their large values. */
+        uint64_t dead; /* Bytes of dead nodes. */
+        uint64_t evict_first; /* Bytes of live nodes that have the `evict_first` flag. */
+        uint64_t gone;        /* Bytes of live deletion markers (NODE_GONE). */
+        /* Bytes of nodes that were replaced while in the frozen memtable, during the
+         * current checkpoint and during the previous one. */
+        uint64_t displaced, displaced_last;
+        bool resting; /* Nothing was written since the last store_rest(). */
+        /* Bytes of the oldest chunk that compaction has already processed. */
+        size_t passed;
+        /* The read cache: bytes of `used` that are in no memtable. Also counted in
+         * config.kept. */
+        uint64_t bytes;
+        uint64_t changed; /* The rest of `used`. Also counted in config.kept. */
+        /* Every key is in memory, so a miss need not consult the engine (S10). */
+        bool whole;
     } kept;
 
     struct buf long_key;
-    struct fill *fills; /* large values that are being read: fill.c */
+    struct fill *fills; /* Large values that are being loaded (disk/fill.c). */
 
     enum due_state { DUE_UNREAD = 0, DUE_FOUND, DUE_NONE } due_state;
-    struct buf due_at;  /* UNREAD: look from here; FOUND: this entry */
-    struct buf due_key; /* what store_due() gave */
+    /* The cursor in the engine's expiry index. DUE_UNREAD: the key to seek from.
+     * DUE_FOUND: the current entry. */
+    struct buf due_at;
+    struct buf due_key; /* Holds the key that store_due() returned last. */
     bool next_known, next_any;
     int64_t next_ms;
 
@@ -192,14 +242,16 @@ struct store {
     struct digest digest;
 };
 
-/* ---- between the files of this folder ---- */
+/* ---- functions shared within src/store ---- */
 
+/* Returns the index in struct hand (the cache of collection nodes) for a place. */
 static inline uint32_t hand_of(uint64_t place)
 {
     return (uint32_t)(place * UINT64_C(0x9E3779B97F4A7C15) >> (64 - AT_HAND_BITS));
 }
 
-/* Perhaps of another key with this place. */
+/* Returns the cached collection node for `place`, or NULL. The node may belong to another
+ * key with the same place. */
 static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
 {
     const uint32_t at = hand_of(place);
@@ -209,19 +261,24 @@ static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
                : NULL;
 }
 
+/* Returns true if the node that hand_at() found for `place` is staged, not committed. */
 static inline bool hand_is_staged(const struct at_hand *h, uint64_t place)
 {
     return h->hand->staged[hand_of(place)];
 }
 
+/* Invalidates the cache of collection nodes. */
 static inline void hand_forget(struct at_hand *h)
 {
     memset(h->known, 0, sizeof h->known);
 }
 
+/* Returns the cache of collection nodes, and allocates it if necessary. */
 struct hand *hand_open(struct store *s);
+/* Frees the cache of collection nodes. */
 void hand_close(struct store *s);
 
+/* Returns the cached collection node for `key`, or NULL. */
 static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
                                      struct bytes key)
 {
@@ -230,89 +287,127 @@ static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
     return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
 }
 
-/* The collection that was found last, if it is this one: then the key need not be hashed. */
+/* Returns the cached record of `key` if that is the collection that was looked up last,
+ * else NULL. This avoids hashing the key. */
 static inline struct node *hand_record(const struct at_hand *h, struct bytes key)
 {
     return hand_find(h, h->record, key);
 }
 
-/* The newest version in memory, or NULL; *hidden: the engine need not be asked. */
+/* Returns the key's newest node in memory, staged or committed, or NULL. Sets *hidden to
+ * true if the storage engine need not be searched. */
 struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden);
+/* Like store_find(), for any kind of item whose place is already known. */
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
+/* Looks up an item in the storage engine only, and adds the item to the read cache if
+ * there is space. Returns true if the item exists. */
 bool engine_find_item(struct store *s, uint64_t place, struct bytes key,
                       struct item *out);
+/* Like store_read(), for any kind of item whose place is already known. */
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
-             uint64_t len, struct buf *out); /* as store_read() */
+             uint64_t len, struct buf *out);
+/* Stages a node with the given content and returns it. A collection record or page that
+ * the same log entry has already staged is overwritten if possible. */
 struct node *stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
+/* Returns the place of a collection's page. */
 uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
+/* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id elements_new_id(struct store *s, struct log_index index);
+/* Applies an effect on an element, and stages the changed pages and the collection's
+ * record. `is_final` is true when called from store_stage_final(). */
 void elements_stage(struct store *s, struct log_index index, const struct effect *e,
                     bool is_final);
+/* Prepares the deletion of `key`. If the key is a collection with pages, stages a system
+ * item that lists the collection for sweeping. */
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
+/* Stages the renaming of a collection. Its pages are named by id and stay unchanged. */
 void elements_rename(struct store *s, struct log_index index, struct bytes from,
                      struct bytes to);
+/* Stages the removal of a batch of pages of a deleted collection. `dead` is the key of
+ * the system item that lists the collection. */
 void elements_sweep(struct store *s, struct log_index index, struct bytes dead);
 
-/* The record of a key in the engine as of the reader. */
+/* Reads a key's record from the storage engine. Returns false if there is none. */
 bool engine_find(struct store *s, uint64_t place, struct bytes key, struct record *out);
-/* The same key's version in the table or the frozen table; *hidden: there is none
- * below. */
+/* Returns the key's newest committed node in memory, or NULL. Sets *hidden to true if the
+ * storage engine need not be searched. */
 struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
                             bool *hidden);
+/* Returns the key's node in the overlay, or NULL. Sets *hidden to true if the overlay
+ * hides the committed state, through that node or through a staged wipe. */
 struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
                          bool *hidden);
 
-void grave_on_iteration(struct store *s); /* gives back a little of what is not used */
+/* Returns a few surplus free chunks to the allocator. */
+void grave_on_iteration(struct store *s);
 
 /* ---- the memory of committed nodes: read_cache.c ---- */
-struct node *read_cache_put(struct store *s,
-                            const struct node *n); /* a copy that stays */
-/* The engine's record of a key that was looked for, if there is room. */
+/* Copies a node into the memory of committed nodes and returns the copy. */
+struct node *read_cache_put(struct store *s, const struct node *n);
+/* Adds a record that was read from the storage engine to the read cache, if there is
+ * space. */
 void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
                          const struct record *r);
-void read_cache_die(struct store *s, struct node *n); /* another has taken its place */
-void read_cache_on_iteration(
-    struct store *s, uint32_t nodes);     /* so many have come: some others are tidied */
-void read_cache_written(struct store *s); /* the frozen table is gone */
-/* All of it, with the index.  The nodes are there until read_cache_release(). */
+/* Marks a committed node as dead after a newer version has replaced it. */
+void read_cache_die(struct store *s, struct node *n);
+/* Does an amount of compaction proportional to the number of newly committed `nodes`. */
+void read_cache_on_iteration(struct store *s, uint32_t nodes);
+/* Releases the memory that the frozen memtable needed, after its checkpoint is
+ * complete. */
+void read_cache_written(struct store *s);
+/* Discards all committed nodes and the index. The nodes remain readable until
+ * read_cache_release(). */
 void read_cache_forget(struct store *s);
+/* Frees discarded nodes, unless a frozen memtable may still refer to them. */
 void read_cache_release(struct store *s);
-/* By what S9 says. */
-bool read_cache_is_changed(const struct store *s,
-                           const struct node *n); /* it is in the table */
-bool read_cache_is_being_written(const struct store *s,
-                                 const struct node *n); /* in the frozen one */
+/* Returns true if a committed node is in the current memtable (see S9). */
+bool read_cache_is_changed(const struct store *s, const struct node *n);
+/* Returns true if a committed node is in the frozen memtable (see S9). */
+bool read_cache_is_being_written(const struct store *s, const struct node *n);
 
-void fills_free(struct store *s);    /* those that somebody waits for are filled */
-void due_reset(struct store *s);     /* begins anew: what is staged or all has changed */
-void due_renew(struct store *s);     /* the reader shows another state of the engine */
-void due_take_over(struct store *s); /* ... which has what the frozen table has */
+/* Finishes loading the large values that are still referenced, and frees the rest. */
+void fills_free(struct store *s);
+/* Restarts the search for expired keys from the start of the engine's expiry index. */
+void due_reset(struct store *s);
+/* Invalidates the cached expiry index entry after the reader was renewed. */
+void due_renew(struct store *s);
+/* Moves the expiry index cursor back, if necessary, to cover the entries that a
+ * checkpoint has just written from the frozen memtable. */
+void due_take_over(struct store *s);
+/* Restores the expiry hints that were skipped because staged changes hid their keys. */
 void due_unpark(struct store *s);
-void due_add(struct store *s, int64_t deadline_ms); /* a hint was added */
+/* Updates the cached next expiry time after an expiry hint was added. */
+void due_add(struct store *s, int64_t deadline_ms);
 
+/* Initializes and returns the store's job. The store must not have a job already. */
 struct kv_job *job_begin(struct store *s, enum job_kind kind,
                          int (*run)(struct kv_job *job, struct kv_txn *txn));
+/* Frees the frozen memtable, if there is one. */
 void frozen_drop(struct store *s);
-/* From here on the store is what the engine holds, and nothing above it. */
+/* Discards all state in memory. The store then contains exactly the engine's data under
+ * `root`. */
 void state_replace(struct store *s, const struct root *root);
 
+/* Handles the end of a job that wrote received snapshot records. */
 void install_done(struct store *s, int error);
+/* Frees the state of a snapshot that is being received. */
 void install_free(struct store *s);
+/* Saves the result of a digest job and closes the job's reader. */
 void digest_done(struct store *s, int error);
 
-/* ---- the stream of a snapshot ----
+/* The snapshot stream is a sequence of records. Integers are little-endian.
  *
- *   record  u32 length of the body, body, u64 checksum: of the body, seeded by the
- *           checksum before it (0 at first), so that the last one stands for the whole
- *   body    u8 kind, then by kind:
- *     HEAD    u8 format 1, u64 index, u64 term
- *     ITEM    u64 place, u16 length, suffix, the engine's record
- *     PIECE   u64 place, u16 length, suffix, u32 n, bytes: of the item before it
- *     END     u64 keys, u64 system items
- *   Items in the order of (place, suffix), pieces in their order.  Integers
- *   little-endian. */
+ *    record  u32 body length, body, u64 checksum of the body
+ *    body    u8 kind, followed by:
+ *      HEAD    u8 format 1, u64 index, u64 term
+ *      ITEM    u64 place, u16 length, key suffix, the record as stored in the engine
+ *      PIECE   u64 place, u16 length, key suffix, u32 n, piece n of the preceding item
+ *      END     u64 keys, u64 system items
+ *
+ * Each checksum is seeded with the previous one (the first with 0), so the last checksum
+ * covers the whole stream. Items are sorted by (place, suffix), and pieces by n. */
 enum stream_kind { STREAM_HEAD = 1, STREAM_ITEM, STREAM_PIECE, STREAM_END };
 enum {
     STREAM_FORMAT = 1,
@@ -324,22 +419,32 @@ enum {
 struct stream_spot {
     uint64_t place;
     struct bytes suffix;
-    struct bytes rest; /* an item's record, or a piece's number and bytes */
+    /* For ITEM, the record. For PIECE, the piece's number and bytes. */
+    struct bytes rest;
 };
+/* Decodes the body of an ITEM or PIECE record. Returns false if it is malformed. */
 MUST_USE bool stream_spot_decode(struct bytes body, struct stream_spot *out);
 
-/* ---- inside jobs (batch.c) ---- */
+/* ---- writing inside a job (disk/batch.c); each function returns 0 or an errno ---- */
 struct batch {
     struct kv_txn *txn;
     const struct kv_ops *ops;
     uint32_t gen;
-    bool fresh; /* nothing can be there yet */
+    bool fresh; /* The generation is new, so there are no old records to replace. */
 };
+/* Allocates a new generation number. */
 int batch_gen_new(const struct batch *b, uint32_t *gen);
+/* Lists a generation of `group` as dead or as partly received. */
 int batch_gen_mark(const struct batch *b, uint32_t gen, enum gen_state state,
                    struct group_id group);
+/* Writes a shard's root record. */
 int batch_put_root(const struct batch *b, struct group_id group, const struct root *root);
+/* Writes or deletes a node's record, and updates its pieces and its expiry index
+ * entry. */
 int batch_write_node(const struct batch *b, const struct node *n);
+/* Writes an item of a received snapshot, and its expiry index entry. */
 int batch_put_item(const struct batch *b, const struct stream_spot *item);
+/* Writes one piece of a large value of a received snapshot. */
 int batch_put_piece(const struct batch *b, const struct stream_spot *piece);
+/* Copies the system items from generation `gen_from` to the batch's generation. */
 int batch_copy_system(const struct batch *b, uint32_t gen_from);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements store_verify(), which checks the invariants listed in store_state.h. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -25,7 +26,7 @@ static void verify_overlay(const struct store *s)
     check(count.system == s->count_newest.system); /* S5 */
 }
 
-/* S8 */
+/* Checks S8: the undo information matches the newest staged log index. */
 static void verify_draft(const struct store *s)
 {
     const struct draft *d = &s->draft;
@@ -49,7 +50,7 @@ static void verify_draft(const struct store *s)
     }
 }
 
-/* S7, S9 */
+/* Checks S7 and S9: every memtable node is live and in the index. */
 static void verify_table(const struct store *s)
 {
     for (uint32_t i = 0; i < s->memtable->n; i++) {
@@ -69,12 +70,12 @@ static void verify_frozen(const struct store *s)
 
         check(node_change(n).v <= s->frozen_root.index.v);
         if (entry != NULL) check(node_change(index_node(entry)).v >= node_change(n).v);
-        if (entry == NULL)
-            check(s->memtable->wiped); /* what is not written stays in memory */
+        if (entry == NULL) /* Unwritten nodes leave the index only through a wipe. */
+            check(s->memtable->wiped);
     }
 }
 
-/* S11 */
+/* Checks S11: nodes listed for reuse are dead. */
 static void verify_spares(const struct store *s)
 {
     for (uint32_t kind = 0; s->kept.spares.of != NULL && kind < SPARE_KINDS; kind++) {
@@ -86,7 +87,7 @@ static void verify_spares(const struct store *s)
     }
 }
 
-/* S10, and that what is remembered of the engine is what it has. */
+/* Checks S10, and that the read cache matches the storage engine. */
 static void verify_engine(const struct store *s)
 {
     const struct kv_ops *ops = s->config.kv.ops;

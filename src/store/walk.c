@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A walk merges the layers in the order of (place, suffix); of a key that several layers
- * hold the uppermost counts. */
+/* Iterates over a store's keys. A walk merges the overlay, the memtable, the frozen
+ * memtable and the storage engine in the order of (place, key suffix). If several layers
+ * contain a key, the newest layer wins. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -10,18 +11,19 @@ struct layer {
     bool live;
     uint64_t place;
     struct bytes suffix;
-    const struct node *node;         /* NULL in the engine's */
-    struct bytes record;             /* the engine's */
-    const struct memtable *memtable; /* NULL in the overlay's */
-    struct runs_walk order;          /* the table's */
-    struct omap_walk rest;           /* the overlay's */
+    const struct node *node; /* The current node, or NULL in the storage engine layer. */
+    struct bytes record;     /* The current record, in the storage engine layer. */
+    /* The memtable being walked, or NULL in the overlay layer. */
+    const struct memtable *memtable;
+    struct runs_walk order; /* The iterator of a memtable layer. */
+    struct omap_walk rest;  /* The iterator of the overlay layer. */
     uint8_t room[SUFFIX_MAX];
 };
 
 struct merge {
     struct store *s;
     uint32_t layers;
-    struct layer layer[LAYERS_MAX]; /* the uppermost first */
+    struct layer layer[LAYERS_MAX]; /* The layers, newest first. */
 };
 
 static void show_node(struct layer *l, const struct node *n)
@@ -106,7 +108,8 @@ static void add_engine(struct merge *m, uint64_t from)
 
 static void merge_from(struct merge *m, struct store *s, uint64_t from)
 {
-    const bool system = key_place_is_system((struct key_place){from}); /* not wiped */
+    /* A wipe does not hide system items. */
+    const bool system = key_place_is_system((struct key_place){from});
 
     m->s = s;
     m->layers = 0;
@@ -139,8 +142,8 @@ static struct layer *least(struct merge *m)
     return best;
 }
 
-/* Past the key that `best` shows, in every layer; `best` last, for the others are
- * compared with it. */
+/* Advances every layer past the current key of `best`. `best` advances last, because the
+ * other layers are compared with it. */
 static void pass(struct merge *m, struct layer *best)
 {
     for (uint32_t i = 0; i < m->layers; i++) {
@@ -186,7 +189,7 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     merge_from(&m, s, from.v);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
-            return false; /* behind the last key */
+            return false; /* The walk has reached items of another kind. */
         if (!is_there(l, marks)) continue;
         if (!begun) first = l->place;
         begun = true;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* A temporary store for running commands outside any shard. See workbench.h. */
 #include "store/workbench.h"
 
 #include "store/disk/kv_memory.h"
@@ -6,7 +7,8 @@
 
 struct workbench {
     struct mem *mem;
-    struct kv_memory *engine; /* stays empty: all is staged */
+    /* Stays empty, because changes are only staged and never committed. */
+    struct kv_memory *engine;
     struct store *store;
     struct wall now;
     uint64_t effects;
@@ -35,7 +37,7 @@ uint64_t workbench_effects(const struct workbench *w)
     return w->effects;
 }
 
-/* ---- its view ---- */
+/* ---- the callbacks of struct view ---- */
 
 static struct store *store_of(void *ctx)
 {
@@ -82,7 +84,8 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
     store_read_page(store_of(ctx), id, number, out);
 }
 
-/* A key that the command does not name was not brought here. */
+/* Refuses access to a key that the command's arguments do not name, because such a key
+ * was not copied to the workbench. */
 static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx;

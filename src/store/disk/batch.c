@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writing inside a job: on the checkpoint thread, without allocating. */
+/* Writes records to the storage engine inside a job's transaction. This code runs on the
+ * job thread and does not allocate memory. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -42,7 +43,8 @@ int batch_put_root(const struct batch *b, struct group_id group, const struct ro
     return b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){value, len});
 }
 
-/* The engine's record of a key before the change. */
+/* The facts about a key's previous record that are needed to remove its pieces and its
+ * expiry index entry. */
 struct old {
     bool there;
     int64_t deadline_ms;
@@ -127,7 +129,8 @@ int batch_write_node(const struct batch *b, const struct node *n)
     return rc;
 }
 
-/* A wiped shard's system items go on with it.  Their number is bounded where they are made. */
+/* System items survive a wipe. Copying them in one transaction is safe because the code
+ * that creates them limits their number. */
 int batch_copy_system(const struct batch *b, uint32_t gen_from)
 {
     struct ekey from, to;
@@ -140,21 +143,22 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
            ekey_is_of(key, 'D', gen_from)) {
         struct data_key at;
 
-        /* Out of the engine's pages first: a put may move them. */
+        /* Copy the key and value before the put, which may move the engine's pages. */
         check(key.len < KV_KEY_MAX && data_key_decode(key, &at));
         if (!key_place_is_system((struct key_place){at.place})) break;
         check(value.len <= sizeof record);
         memcpy(record, value.at, value.len);
         ekey_data(&to, b->gen, at.place, at.suffix);
         memcpy(from.at, key.at, key.len);
-        from.at[key.len] = 0; /* the least key above this one */
+        from.at[key.len] = 0; /* Appending 0 gives the smallest greater key. */
         from.len = (uint32_t)key.len + 1;
         rc = b->ops->put(b->txn, ekey_bytes(&to), (struct bytes){record, value.len});
     }
     return rc;
 }
 
-/* An item that arrives goes into a generation of its own, where nothing can be yet. */
+/* A snapshot is written to a new generation, so there is no previous record to clean
+ * up. */
 int batch_put_item(const struct batch *b, const struct stream_spot *item)
 {
     struct ekey key;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The jobs that write what the store holds, and sweep what it has left behind. */
+/* The background jobs that write a checkpoint, sweep dead generations, drop a shard and
+ * replace one store with another. store/store.h defines the terms. */
 #include "base/check.h"
 #include "store/store_state.h"
 
-/* A job's removals: some milliseconds of the checkpoint thread. */
+/* Maximum deletions per sweep job. This many take a few milliseconds. */
 enum { SWEEP_STEPS = 4096 };
 
 bool store_busy(const struct store *s)
@@ -37,7 +38,8 @@ static struct batch batch_of(const struct job *job, struct kv_txn *txn)
 
 /* ---- checkpoint ---- */
 
-/* A wiped shard goes on in a new generation; so does one that had none. */
+/* Chooses the generation for a checkpoint. A shard gets a new generation for its first
+ * checkpoint and after a wipe. */
 static int checkpoint_gen(struct job *job, struct batch *b)
 {
     job->gen_new = job->gen;
@@ -51,15 +53,16 @@ static int checkpoint_gen(struct job *job, struct batch *b)
     return rc;
 }
 
-/* A part may end before any key but the shard's own items: they come with the root, or a
- * store that is opened would begin with some that are newer.  So do pages. */
+/* Returns true if the current part of a checkpoint should end before `place`. A part ends
+ * only before a user key. System items and collection pages must be written together with
+ * the new root record, or a restart would find some that are newer than the root. */
 static bool is_enough(const struct job *job, uint32_t written, uint64_t place)
 {
     return job->keys_max > 0 && written >= job->keys_max &&
            key_place_kind((struct key_place){place}) == PLACE_KEY;
 }
 
-/* The nodes that all parts have left for the last one. */
+/* Writes the nodes that a multi-part checkpoint has deferred to its last part. */
 static int write_late(const struct job *job, const struct batch *b)
 {
     struct memtable_march march = memtable_march_from(job->frozen, 0);
@@ -117,7 +120,8 @@ bool store_is_frozen(const struct store *s)
     return s->frozen != NULL;
 }
 
-/* Not into a new generation: nobody sees that before it is whole, and it copies no page. */
+/* A checkpoint into a new generation is never split. The generation is invisible until it
+ * is complete, and writing it copies no existing engine pages. */
 bool store_wants_parts(const struct store *s)
 {
     return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 &&
@@ -149,7 +153,9 @@ struct kv_job *store_checkpoint(struct store *s, const struct store_base *base)
 
 /* ---- sweeping ---- */
 
-/* May this store sweep what a 'G' entry names? */
+/* Returns true if this store may delete the generation that a 'G' entry lists. A partly
+ * received snapshot may be deleted only by its own group, and only after the transfer has
+ * ended. */
 static bool may_sweep(const struct job *job, uint32_t gen, struct bytes value)
 {
     enum gen_state state;
@@ -160,7 +166,8 @@ static bool may_sweep(const struct job *job, uint32_t gen, struct bytes value)
     return state == GEN_DEAD || group.v == job->group.v;
 }
 
-/* Removes what begins with (kind, gen); *left counts down and stops it at 0. */
+/* Deletes the engine keys of one kind in generation `gen`. Decrements *left for each key
+ * and stops at 0. */
 static int sweep_kind(const struct batch *b, char kind, uint32_t gen, uint32_t *left)
 {
     struct ekey from;
@@ -211,7 +218,9 @@ struct kv_job *store_sweep(struct store *s)
 {
     if (store_busy(s)) return NULL;
 
-    store_renew(s); /* others' generations die too, and our reader must not keep them */
+    /* Renew the reader, so that it sees other shards' dead generations and does not pin
+     * their pages. */
+    store_renew(s);
     const struct job as = {.group = s->config.group, .gen_spared = s->install.gen};
     uint32_t gen = 0;
     struct ekey at;
@@ -229,7 +238,8 @@ struct kv_job *store_sweep(struct store *s)
 
 /* ---- dropping ---- */
 
-/* With its store nobody would know that a half generation of this group is dead. */
+/* Marks this group's partly received snapshots as dead. Once the store is dropped, no
+ * other store would be allowed to sweep them. */
 static int drop_halves(const struct job *job, const struct batch *b)
 {
     uint32_t gen = 0;
@@ -272,7 +282,7 @@ struct kv_job *store_drop(struct store *s)
     return job_begin(s, JOB_DROP, drop_run);
 }
 
-/* ---- in place of another ---- */
+/* ---- replacing another store ---- */
 
 static int take_place_run(struct kv_job *kv, struct kv_txn *txn)
 {
@@ -299,11 +309,11 @@ struct kv_job *store_take_place(struct store *s, const struct store *old)
     return kv;
 }
 
-/* ---- the end of every job ---- */
+/* ---- job completion ---- */
 
 static void checkpoint_done(struct store *s, int error)
 {
-    if (error != 0) return; /* the frozen table stays, for the next try */
+    if (error != 0) return; /* Keep the frozen memtable for the next attempt. */
     if (s->job.next != 0) {
         s->frozen_next = s->job.next;
         root_copy(&s->root, s->config.mem, &s->job.before);

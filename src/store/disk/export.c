@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The keys of a shard as of its last checkpoint, in a reader of its own, as the stream of a
- * backup (data/backup_format.h).  It outlives the store that it was made of, but not its engine. */
+/* Encodes the keys of a shard's last checkpoint as a backup stream
+ * (data/backup_format.h). See export.h. */
 #include "store/disk/export.h"
 #include "base/check.h"
 #include "data/backup_format.h"
@@ -17,19 +17,25 @@ struct store_export {
     struct backup_writer writer;
     struct group_id group;
     enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } at;
-    struct ekey key;        /* of the last one given; len 0: none yet */
-    uint64_t length, given; /* AT_VALUE: of its value */
-    struct dump_out dump;   /* of a collection, while there may be more of it */
+    /* Engine key of the current item. Its length is 0 before the first item. */
+    struct ekey key;
+    /* AT_VALUE: the value's length, and the bytes written so far. */
+    uint64_t length, given;
+    /* The encoder of the current collection. In use while `dumps` or `chunks` is set. */
+    struct dump_out dump;
     bool dumps;
-    bool chunks; /* AT_VALUE: it is read from the tree that `dump` has open */
+    /* The value is a long string, read from the tree that `dump` has open. */
+    bool chunks;
 
-    struct cells *cells; /* NULL: the shard has one writer */
-    /* Values of the key at hand, if its record has not just one: the latest last. */
+    struct cells *cells; /* The CRDT decoder in MODE multi, else NULL. */
+    /* MODE multi: the current key's values, latest last, if its record is not a plain
+     * single value. */
     const struct version **values;
     uint32_t n_values, next, values_cap;
-    int64_t until_ms;     /* its deadline */
-    struct version count; /* of a counter */
-    struct buf sum;       /* which has this value */
+    int64_t until_ms; /* The expiry time of the key that `values` belongs to. */
+    /* A constructed version that holds a counter's total or a merged value. */
+    struct version count;
+    struct buf sum; /* The buffer for the value of `count`. */
 };
 
 void store_export_take_cells(struct store_export *x, struct cells **cells)
@@ -99,11 +105,13 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     }
     if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
     check(data_key_decode(*key, &at));
-    /* Behind all keys lies what a shard knows of itself, which is not a user's to restore. */
+    /* Stop after the user keys. The system items and pages that follow are not exported
+     * as keys. */
     return key_place_kind((struct key_place){at.place}) == PLACE_KEY;
 }
 
-/* The record of a bundle becomes that of the collection that it shows, if there is one. */
+/* Decodes a record. For a MODE multi CRDT collection, the result describes the collection
+ * that clients see, if there is one. */
 static void decode(const struct store_export *x, struct bytes value, struct record *r)
 {
     check(record_decode(value, r));
@@ -117,7 +125,7 @@ static void decode(const struct store_export *x, struct bytes value, struct reco
     r->length = item.value.len;
 }
 
-/* Of the key at x->key. */
+/* Reads and decodes the record of the current item, x->key. */
 static void read_record(const struct store_export *x, struct data_key *at,
                         struct record *out)
 {
@@ -128,7 +136,8 @@ static void read_record(const struct store_export *x, struct data_key *at,
     check(data_key_decode(ekey_bytes(&x->key), at));
 }
 
-/* As VGET has them: a counter's value, or all that were written side by side. */
+/* Fills x->values with the current MODE multi key's values as VGET returns them: a
+ * counter's total, or all concurrent values. */
 static void unpack(struct store_export *x)
 {
     struct cells *c = x->cells;
@@ -178,7 +187,8 @@ static bool find_next(struct store_export *x, struct record *r)
     return false;
 }
 
-/* Where a part of the last value lies, as far as it lies in one run. */
+/* Returns the current value's bytes from offset `from` to the end of the value or of the
+ * stored piece. */
 static struct bytes value_run(const struct store_export *x, uint64_t from)
 {
     struct data_key of;
@@ -201,7 +211,7 @@ static struct bytes value_run(const struct store_export *x, uint64_t from)
 
 static_assert(STORE_PIECE_BYTES % BACKUP_PIECE_BYTES == 0, "a piece lies in one run");
 
-/* The key at x->key, with its next value. */
+/* Writes a KEY record for the current key and its next value. */
 static void put_key(struct store_export *x, struct buf *out, const struct record *r)
 {
     const bool packed = x->next < x->n_values;
@@ -217,7 +227,7 @@ static void put_key(struct store_export *x, struct buf *out, const struct record
                    x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
 }
 
-/* The next part of the collection at x->key; false: that was all. */
+/* Writes the next part of the current collection. Returns false if no part is left. */
 static bool put_dump(struct store_export *x, struct buf *out)
 {
     const struct backup_key_part part = {x->dump.done, x->dump.all};
@@ -244,7 +254,8 @@ static bool put_dump(struct store_export *x, struct buf *out)
     return true;
 }
 
-/* A backup has a string in chunks as any other. */
+/* Appends the next `len` bytes of a long string that is stored as a tree of chunks. The
+ * backup contains it as a plain string. */
 static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
 {
     chunks_read(&x->dump.c.tree, x->given, len, out);
@@ -287,7 +298,7 @@ static void put_next(struct store_export *x, struct buf *out)
         put_chunks(x, out, &r);
     } else if (item_has_fields(r.type)) {
         dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
-        check(put_dump(x, out)); /* each has a first part */
+        check(put_dump(x, out)); /* Every collection has at least one part. */
     } else if (x->n_values > 1) {
         backup_put_beside(&x->writer, out, x->n_values);
     } else {

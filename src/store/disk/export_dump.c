@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes a stored collection in the DUMP format, part by part. See export_dump.h. */
 #include "store/disk/export_dump.h"
 
 #include "base/check.h"
@@ -72,7 +73,9 @@ void dump_out_close(struct dump_out *d)
     buf_free(&d->run);
 }
 
-/* The elements are looked at twice: their length comes before them. */
+/* Chooses the elements of the next part, writes the part's header, and returns the
+ * elements' encoded size. This extra pass is needed because a backup stores the length
+ * before the data. */
 static uint64_t elements_part(struct dump_out *d)
 {
     struct tree_walk ahead;
@@ -111,7 +114,8 @@ bool dump_out_part(struct dump_out *d, uint64_t *length)
     return true;
 }
 
-/* A value comes by pieces, since there may be 512 MB of it. */
+/* Copies the next piece of a value to d->run. A value can have 512 MB, so it is not
+ * copied at once. */
 static void put_large(struct dump_out *d)
 {
     const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len

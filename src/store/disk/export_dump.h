@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* export_dump - a collection as the engine has it, in the form of DUMP (data/rdb/dump.h), bit by bit.
+/* Reads a collection from the storage engine and encodes it incrementally in the DUMP
+ * format (data/rdb/dump.h), for backups. A large collection is split into parts, and each
+ * part is a complete DUMP payload.
  *
- *     dump_out_open(&d, kv, reader, gen, mem, &record);
- *     while (dump_out_part(&d, &length)) ...           a large one comes in parts, each a dump of its own
- *         dump_out_read(&d, n, &out);                  the next n bytes of the part's `length`
- *     dump_out_close(&d);
- */
+ *      dump_out_open(&d, kv, reader, gen, mem, &record);
+ *      while (dump_out_part(&d, &length))
+ *          dump_out_read(&d, n, &out);      repeat until `length` bytes are read
+ *      dump_out_close(&d); */
 #pragma once
 
 #include "data/collection/ordered_walk.h"
@@ -21,19 +22,29 @@ struct dump_out {
     struct tree_pages pages;
     struct ordered_walk walk;
     struct stream_dump stream;
-    struct buf made; /* how the part begins; of a stream all of it */
+    /* The header of the current part. For a stream, the whole part except its trailer. */
+    struct buf made;
     uint64_t all;
-    uint64_t done;  /* elements given, or about to be */
-    uint64_t left;  /* of this part */
-    struct buf run; /* what was made, and not given yet */
+    uint64_t done;  /* Number of elements in the current part and all earlier parts. */
+    uint64_t left;  /* Number of elements of the current part that are not yet encoded. */
+    struct buf run; /* Encoded bytes that are not yet returned. */
     uint64_t crc;
     bool ended;
-    struct bytes large; /* `made` or an element's value; `len` did not come yet */
-    uint64_t large_page, large_at; /* in pieces: `at` is NULL */
+    /* `made` or an element's value, being copied to `run`. `len` counts the remaining
+     * bytes. */
+    struct bytes large;
+    /* The page number of `large` (used if large.at is NULL because the value is stored in
+     * pieces), and the offset of its next byte. */
+    uint64_t large_page, large_at;
 };
 
+/* Starts encoding the collection whose record is `r`, in generation `gen`. */
 void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
                    uint32_t gen, struct mem *mem, const struct record *r);
+/* Frees the encoder's buffers. The reader stays open. */
 void dump_out_close(struct dump_out *d);
-bool dump_out_part(struct dump_out *d, uint64_t *length); /* false: there is no more */
+/* Starts the next part and sets *length to its size in bytes. Returns false after the
+ * last part. */
+bool dump_out_part(struct dump_out *d, uint64_t *length);
+/* Appends the next `len` bytes of the current part to `out`. */
 void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Large values on their way from the engine into memory, a bounded part a turn, so that
- * answering one holds nothing up.  Each has a reader of its own until it is whole, so it
- * stays what it was when it was asked for. */
+/* Loads large values from the storage engine into memory. Each event loop iteration loads
+ * a limited amount, so that a large reply does not delay other requests. Each load
+ * (struct fill) has its own reader, so later writes do not affect the value. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -17,7 +17,8 @@ struct fill {
     uint8_t suffix[SUFFIX_MAX];
 };
 
-/* The reader may see more than ours, if a checkpoint of this store is about to end. */
+/* Returns true if the new `reader` sees the same version as `item`. The new reader may
+ * see a newer version than the store's reader if a checkpoint has just committed. */
 static bool shows_same(struct store *s, struct kv_reader *reader, const struct fill *f,
                        const struct item *item)
 {
@@ -58,7 +59,8 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
     f->suffix_len = (uint32_t)suffix.len;
     if (suffix.len > 0) memcpy(f->suffix, suffix.at, suffix.len);
     const bool same = shows_same(s, reader, f, item);
-    if (same) buf_reserve(&bytes, f->length); /* all of it, so that it does not move */
+    /* Reserve the full size now, so that the bytes never move. */
+    if (same) buf_reserve(&bytes, f->length);
     f->block = block_take(&bytes);
     f->next = s->fills;
     s->fills = f;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot coming in.  Its records are from outside: each is checked here, on the loop,
- * before a job sees it, and a bad one ends the install and not the process. */
+/* Receives and installs a snapshot from another server. The records are untrusted, so the
+ * event loop validates each record before a job writes it. An invalid record fails the
+ * install, not the process. store/store_state.h describes the stream. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "data/collection/hash_order.h"
@@ -13,7 +14,8 @@ static void drop_taken(struct store *s)
     buf_free(&s->taken.records);
 }
 
-/* Inactive, with no bytes; what a job holds in `taken` stays until it is done. */
+/* Resets the install state. Records that a running job is writing (s->taken) are kept
+ * until that job is done. */
 static void clear(struct store *s)
 {
     struct buf in = s->install.in, last = s->install.last;
@@ -28,7 +30,8 @@ static void clear(struct store *s)
 void install_free(struct store *s)
 {
     clear(s);
-    drop_taken(s); /* a job that has it will never run */
+    /* The store is being freed, so a pending job will never read these records. */
+    drop_taken(s);
 }
 
 void store_install_begin(struct store *s, const struct store_base *base)
@@ -50,7 +53,7 @@ uint64_t store_install_offset(const struct store *s)
     return s->install.offset;
 }
 
-/* ---- checking ---- */
+/* ---- validation ---- */
 
 static bool take_head(struct install *in, struct cursor c)
 {
@@ -70,8 +73,8 @@ static bool is_after_last(const struct install *in, const struct stream_spot *at
     return at->place == in->place && bytes_compare(at->suffix, buf_bytes(&in->last)) > 0;
 }
 
-/* Whether the record may lie at that place: by its key, and, for a system item, by what
- * these may be. */
+/* Returns true if `place` is the right place for `key` and the record is valid for that
+ * kind of item: user key, system item or collection page. */
 static bool is_placed(uint64_t place, struct bytes key, const struct record *r)
 {
     switch (key_place_kind((struct key_place){place})) {
@@ -153,11 +156,12 @@ static bool take_record(struct install *in, struct bytes body)
     case STREAM_ITEM: return take_item(in, body);
     case STREAM_PIECE: return take_piece(in, body);
     case STREAM_END: return take_end(in, c);
-    default: return false; /* a byte from outside */
+    default: return false; /* The peer sent an unknown record kind. */
     }
 }
 
-/* Checks the next record; *more: it was there whole. */
+/* Validates the next record and returns false if it is invalid. Sets *more to false if
+ * the record has not arrived completely. */
 static bool check_next(struct install *in, bool *more)
 {
     const uint8_t *at = in->in.at + in->checked;
@@ -226,7 +230,7 @@ static int write_records(const struct batch *b, struct bytes records)
     return rc;
 }
 
-/* The new generation becomes the shard's, the old one is dead: one small write. */
+/* Switches the shard to the new generation and marks the old generation as dead. */
 static int write_switch(struct job *job, const struct batch *b)
 {
     struct ekey key;
@@ -246,7 +250,8 @@ static int install_run(struct kv_job *kv, struct kv_txn *txn)
 
     job->gen_new = job->gen_spared;
     if (job->gen_new == 0) {
-        /* Marked from the first batch on, so that a crash leaves nothing unswept. */
+        /* List the generation with the first batch, so that it is swept if a crash
+         * interrupts the install. */
         rc = batch_gen_new(&b, &job->gen_new);
         if (rc == 0) rc = batch_gen_mark(&b, job->gen_new, GEN_HALF, job->group);
     }
@@ -291,7 +296,8 @@ void install_done(struct store *s, int error)
     drop_taken(s);
     if (!given_up) in->gen = s->job.gen_new;
     if (!s->job.last) return;
-    /* Even if it was given up meanwhile: the switch is on disk and thus a fact. */
+    /* Adopt the snapshot even if the install was abandoned meanwhile, because the switch
+     * is already on disk. */
     state_replace(s, &s->job.root);
     s->installed = true;
     if (!given_up) clear(s);

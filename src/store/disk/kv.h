@@ -1,47 +1,53 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* kv - what the stores of a reactor need of an ordered key-value engine.
+/* The interface to the storage engine: an ordered, transactional key-value store that all
+ * shards of a server share.
  *
- * Two engines fill this table: LMDB (src/host) and memory (src/store/disk/kv_memory.h, for the
- * simulator and tests), with the same snapshot and crash semantics: a reader sees one
- * commit and nothing later until it is renewed; a transaction is there whole after its
- * commit, or not at all.
+ * There are two implementations: LMDB (src/host/disk/kv_lmdb.h) and an in-memory engine
+ * for the simulator and tests (kv_memory.h). Both have the same semantics. A reader sees
+ * one commit and nothing later until the reader is renewed. A transaction is atomic, even
+ * across a crash.
  *
- *     struct kv_reader *r = kv.ops->reader_open(kv.engine);
- *     if (kv.ops->get(r, key, &value)) ...
- *     kv.ops->reader_close(kv.engine, r);
+ *      struct kv_reader *r = kv.ops->reader_open(kv.engine);
+ *      if (kv.ops->get(r, key, &value)) ...
+ *      kv.ops->reader_close(kv.engine, r);
  *
- * Reading   on the loop, which never waits for a writer.
- * Writing   only inside a job.  The loop hands a job to the world, which runs it on its
- *           checkpoint thread (one job at a time, in order) and reports its end to the loop.
- *           run() touches nothing but the job's own memory, tables that are frozen, and the
- *           transaction; it allocates nothing but on an account of its own.
- * Errors    put and remove return 0 or an errno; a job whose run() returns an error is
- *           rolled back whole and reported with it.  An error that can pass
- *           (file_error_is_transient()) is tried again; any other means that the engine broke
- * Owner     keys and values given by a reader are borrowed until that reader is renewed or
- *           closed; those given by `next` until the next call on the same cursor
- */
+ * The event loop reads directly and never waits for a writer. Keys and values from a
+ * reader are valid until that reader is renewed or closed. Those from `next` are valid
+ * only until the next call on the same cursor.
+ *
+ * Writes happen only inside a job. The host runs jobs on a background thread, one at a
+ * time and in order, and reports each result to the event loop. A job's run() may access
+ * only the job's own memory, frozen memtables and the transaction, and may allocate only
+ * from its own struct mem.
+ *
+ * `put` and `remove` return 0 or an errno. If run() returns an error, the transaction is
+ * rolled back and the error is reported. A transient error (file_error_is_transient()) is
+ * retried. Any other error means that the storage engine has failed. */
 #pragma once
 
 #include "base/bytes.h"
 
 enum { KV_KEY_MAX = 511 };
 
-struct kv_reader; /* the engine's: a consistent snapshot with one cursor */
-struct kv_txn;    /* the engine's: a write transaction */
+/* A consistent snapshot with one cursor. Each engine defines this struct. */
+struct kv_reader;
+struct kv_txn; /* A write transaction. Each engine defines this struct. */
 
 struct kv_ops {
-    struct kv_reader *(*reader_open)(void *engine); /* NULL: too many readers */
+    /* Opens a reader on the latest commit. Returns NULL if there are too many readers. */
+    struct kv_reader *(*reader_open)(void *engine);
     void (*reader_renew)(void *engine, struct kv_reader *reader);
     void (*reader_close)(void *engine, struct kv_reader *reader);
     bool (*get)(struct kv_reader *reader, struct bytes key, struct bytes *value);
+    /* Moves the cursor to the first key >= `from`. Returns false if there is none. */
     bool (*seek)(struct kv_reader *reader, struct bytes from, struct bytes *key,
-                 struct bytes *value); /* the first key >= from */
+                 struct bytes *value);
     bool (*next)(struct kv_reader *reader, struct bytes *key, struct bytes *value);
 
     int (*put)(struct kv_txn *txn, struct bytes key, struct bytes value);
-    int (*remove)(struct kv_txn *txn, struct bytes key); /* 0 too if it was not there */
-    /* Reading inside the transaction, what it wrote included. */
+    /* Deletes a key. Also returns 0 if the key did not exist. */
+    int (*remove)(struct kv_txn *txn, struct bytes key);
+    /* Reads inside a transaction. These functions see the transaction's own writes. */
     bool (*txn_get)(struct kv_txn *txn, struct bytes key, struct bytes *value);
     bool (*txn_seek)(struct kv_txn *txn, struct bytes from, struct bytes *key,
                      struct bytes *value);
@@ -52,10 +58,11 @@ struct kv {
     void *engine;
 };
 
-/* A piece of work for the checkpoint thread.  Embedded in what owns it. */
+/* Work for the background job thread. The job's owner embeds this struct. */
 struct kv_job {
-    int (*run)(struct kv_job *job, struct kv_txn *txn); /* 0 or errno: roll back */
-    bool writes; /* false: txn is NULL, nothing is committed (digest) */
+    /* Does the work. Returns 0 to commit, or an errno to roll back. */
+    int (*run)(struct kv_job *job, struct kv_txn *txn);
+    bool writes; /* False for a read-only job, such as a digest; `txn` is then NULL. */
     const struct kv_ops *ops;
-    uint64_t id; /* given by the reactor; echoed when done */
+    uint64_t id; /* Assigned by the server, and reported back when the job is done. */
 };

@@ -6,15 +6,15 @@
 #include "base/check.h"
 #include "base/prng.h"
 
-/* A skip list of keys, each with its versions, the newest first.  A version is of the
- * commit that wrote it; a reader sees the newest that is not later than its own commit.
- * The transaction under way writes as of the commit to come.
+/* The in-memory storage engine is a skip list of keys. Each key has a list of versions,
+ * newest first, and each version has the number of the commit that wrote it. A reader
+ * sees the newest version that is not later than the reader's commit. A running
+ * transaction writes under the next commit number.
  *
- * M1  a key's versions fall strictly in `commit`, all <= commit + 1, and only while a
- *     transaction runs is one of them = commit + 1
- * M2  keys whose versions some reader may not need any more are on the list `stale`;
- *     every other key has exactly one version, and that is no removal
- */
+ *  M1  A key's versions have strictly decreasing commit numbers, all <= commit + 1. A
+ *      version numbered commit + 1 exists only while a transaction runs.
+ *  M2  Keys with versions that may become unnecessary are on the list `stale`. Every
+ *      other key has exactly one version, which is not a deletion. */
 enum { LEVELS = 12 };
 
 struct version {
@@ -26,21 +26,24 @@ struct version {
 };
 
 struct entry {
-    struct entry *stale; /* next on the list of those to be looked through */
+    /* The next entry in the list of keys that may have versions to free. */
+    struct entry *stale;
     bool on_stale;
-    struct entry *touched; /* next of those that the transaction wrote */
+    /* The next entry in the list of keys that the running transaction wrote. */
+    struct entry *touched;
     bool on_touched;
     struct version *newest;
     uint8_t height;
     uint16_t key_len;
-    struct entry *next[]; /* height of them, then the key */
+    struct entry *next[]; /* `height` skip list links, followed by the key's bytes. */
 };
 
 struct kv_reader {
     struct kv_memory *m;
     struct kv_reader *next;
     uint64_t commit;
-    uint8_t at[KV_KEY_MAX + 1]; /* where `next` goes on */
+    /* The cursor: reader_next() returns the first key >= these bytes. */
+    uint8_t at[KV_KEY_MAX + 1];
     size_t at_len;
 };
 
@@ -50,7 +53,8 @@ struct kv_txn {
 
 struct kv_memory {
     struct mem *mem;
-    struct prng prng; /* heights only: seeded alike everywhere */
+    /* Chooses skip list heights. The seed is fixed, so runs are repeatable. */
+    struct prng prng;
     struct entry *head[LEVELS];
     struct entry *stale, *touched;
     struct kv_reader *readers;
@@ -69,9 +73,10 @@ static size_t entry_size(uint32_t height, size_t key_len)
     return offsetof(struct entry, next) + height * sizeof(struct entry *) + key_len;
 }
 
-/* ---- the list ---- */
+/* ---- the skip list ---- */
 
-/* The links that lead to the first key >= key, one for each level. */
+/* Returns the first entry whose key is >= `key`, and fills `links` with the link to that
+ * position on each level. */
 static struct entry *find_links(struct kv_memory *m, struct bytes key,
                                 struct entry **links[LEVELS])
 {
@@ -123,7 +128,8 @@ static void version_free(struct kv_memory *m, struct version *v)
     mem_free(m->mem, v, sizeof *v + v->len);
 }
 
-/* The version of a key that a commit sees; NULL: none. */
+/* Returns the version of a key that is visible at `commit`, or NULL if the key does not
+ * exist then. */
 static struct version *seen_by(const struct entry *e, uint64_t commit)
 {
     struct version *v = e->newest;
@@ -170,8 +176,8 @@ static uint64_t oldest_reader(const struct kv_memory *m)
     return oldest;
 }
 
-/* Frees what nobody can see; true if more is left to free later, when readers have gone
- * on. */
+/* Frees the versions of a key that no reader can see. Returns true if more can be freed
+ * after the readers have advanced. */
 static bool prune(struct kv_memory *m, struct entry *e, uint64_t oldest)
 {
     struct version *v = e->newest;
@@ -248,7 +254,8 @@ static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *valu
     return get_at(r->m, r->commit, key, value);
 }
 
-/* The cursor is a key and not a place in the list, whose entries come and go. */
+/* Positions the cursor after `key`. The cursor stores a key instead of a pointer, because
+ * list entries can be freed. */
 static void set_cursor(struct kv_reader *r, struct bytes key)
 {
     check(key.len <= KV_KEY_MAX);

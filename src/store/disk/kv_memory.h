@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* kv_memory - the engine of kv.h in memory, for the simulator, tests and workbench.h: it holds
- * committed data as a disk would. */
+/* An in-memory implementation of the storage engine interface (kv.h), for the simulator,
+ * tests and workbench.h. It keeps committed data as a disk would. */
 #pragma once
 
 #include "base/mem.h"
@@ -8,10 +8,14 @@
 
 struct kv_memory;
 
+/* Creates an empty engine. */
 struct kv_memory *kv_memory_new(struct mem *mem);
+/* Frees the engine. All readers must be closed. */
 void kv_memory_free(struct kv_memory *m);
+/* Returns the kv.h interface to the engine. */
 struct kv kv_memory_kv(struct kv_memory *m);
-/* Runs a job as the checkpoint thread would; commits its transaction when run() returns 0
- * and `fail` is 0, else rolls back.  Returns 0 or the error. */
+/* Runs a job as the job thread would. Commits if run() returns 0 and the injected error
+ * `fail` is 0; otherwise rolls back. Returns 0 or the error. */
 int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail);
+/* Returns the total size of the stored keys and values, including old versions. */
 uint64_t kv_memory_bytes(const struct kv_memory *m);

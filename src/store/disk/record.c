@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes the storage engine's keys, item records and root records. See
+ * record.h. */
 #include "store/disk/record.h"
 
 #include <string.h>
@@ -161,7 +163,8 @@ int64_t record_due_ms(const struct record *r)
                                 : r->deadline_ms;
 }
 
-/* Never changed once it is made, so that a job may read it.  Counted by the loop alone. */
+/* The reference-counted bytes of store_base.extra. The bytes never change, so a job may
+ * read them. Only the event loop changes the count, `roots`. */
 struct extra {
     uint32_t roots;
     uint32_t len;

@@ -1,27 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* record - the engine's keys and values as store.h lays them out, to the byte.
+/* Encodes and decodes the keys and values in the storage engine. store/store.h has the
+ * key layouts and defines the terms. An "ekey" is an engine key. A "suffix" is an item's
+ * key as it appears at the end of an engine key. The values are:
  *
- *   root    u8 format 1, u64 index, u64 term, u32 generation, u64 keys, u64 system items,
- *           blob extra; format 2: then u64 index, u64 term of the checkpoint that is being
- *           written, and of which some keys have come already
- *   record  u8 type, u8 flags, i64 deadline, u64 change,
- *           with LONG_KEY: blob key,   with META: blob meta (not empty),
- *           with PIECES: u64 length, else the value's bytes
- *   'G'           u32 the generation to be given next
- *   'G' u32be     a generation to be swept: u8 enum gen_state, u32 group that it was of
- *   Integers little-endian, in keys big-endian.
+ *    root       u8 format 1, u64 index, u64 term, u32 generation, u64 keys,
+ *               u64 system items, blob extra.
+ *               Format 2 appends the u64 index and u64 term of a partly written
+ *               checkpoint.
+ *    record     u8 type, u8 flags, i64 deadline, u64 change (log index of the last write),
+ *               with LONG_KEY: blob key,
+ *               with META: blob meta (not empty; replication metadata),
+ *               with PIECES: u64 length; otherwise the value's bytes
+ *    'G'        u32 next generation
+ *    'G' u32be  u8 enum gen_state, u32 group that owned the generation to be swept
  *
- * Errors   the decoders return false and leave the output untouched
- * Owner    what is decoded is borrowed from the input
- */
+ * A record without META has the format of version 0.1.0. Integers are little-endian in
+ * values and big-endian in keys. On invalid input, the decoders return false and leave
+ * their output unchanged. Decoded bytes point into the input. */
 #pragma once
 
 #include "base/buf.h"
 #include "store/store.h"
 
 enum {
-    SUFFIX_MAX = STORE_KEY_INLINE + 16, /* a long key: cut, then its hash */
-    /* a membership of 512 takes 2.6 KB, what a site has seen of 32 others some 16 KB */
+    /* A long key is truncated and followed by its 16-byte hash. */
+    SUFFIX_MAX = STORE_KEY_INLINE + 16,
+    /* Limit for store_base.extra. A membership of 512 servers takes 2.6 KB. A MODE multi
+     * replica's view of 32 other replicas takes about 16 KB. */
     EXTRA_MAX = 65536,
     ROOT_MAX = 1 + 8 + 8 + 4 + 8 + 8 + 3 + EXTRA_MAX + 8 + 8,
     RECORD_HEAD = 18,
@@ -34,32 +39,42 @@ struct ekey {
     uint8_t at[KV_KEY_MAX];
 };
 
+/* Returns an engine key as bytes. */
 static inline struct bytes ekey_bytes(const struct ekey *k)
 {
     return (struct bytes){k->at, k->len};
 }
 
-/* A key as it stands in the engine's keys; in `room` only if it is a long one. */
+/* Returns the form of `key` that is used in engine keys. A short key is returned
+ * unchanged. A long key is truncated and hashed into `room`. */
 struct bytes suffix_of(struct bytes key, uint8_t room[SUFFIX_MAX]);
 
+/* Builds the key of a shard's root record. */
 void ekey_root(struct ekey *k, struct group_id group);
+/* Builds the key that stores the next generation number. */
 void ekey_next_gen(struct ekey *k);
+/* Builds the key that lists a generation for sweeping. */
 void ekey_dead_gen(struct ekey *k, uint32_t gen);
-/* Where the keys of 'D', 'P' or 'T' of a generation begin. */
+/* Builds the prefix of all keys of one kind ('D', 'P' or 'T') in a generation. */
 void ekey_kind(struct ekey *k, char kind, uint32_t gen);
+/* Builds the 'D' key of an item's record. */
 void ekey_data(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix);
+/* Builds the 'P' key of piece `n` of a large value. */
 void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix,
                 uint32_t n);
+/* Builds the 'T' key of an item's entry in the expiry index. */
 void ekey_due(struct ekey *k, uint32_t gen, int64_t deadline_ms, uint64_t place,
               struct bytes suffix);
+/* Returns true if an engine key has the given kind and generation. */
 bool ekey_is_of(struct bytes key, char kind, uint32_t gen);
 
 struct data_key {
     uint64_t place;
     struct bytes suffix;
 };
-/* Of a key that ekey_is_of 'D' or 'T'; false: shorter than such a key can be. */
+/* Decodes a 'D' key. Returns false if the key is too short. */
 MUST_USE bool data_key_decode(struct bytes key, struct data_key *out);
+/* Decodes a 'T' key. Returns false if the key is too short. */
 MUST_USE bool due_key_decode(struct bytes key, int64_t *deadline_ms,
                              struct data_key *out);
 
@@ -75,50 +90,67 @@ struct record {
     uint8_t flags;
     int64_t deadline_ms;
     struct log_index change;
-    struct bytes key;   /* LONG_KEY: the whole key */
-    struct bytes meta;  /* META */
-    struct bytes value; /* not PIECES */
-    uint64_t length;    /* of the value, in pieces or not */
+    struct bytes key;   /* The whole key, if RECORD_LONG_KEY is set. */
+    struct bytes meta;  /* The replication metadata, if RECORD_META is set. */
+    struct bytes value; /* The value, unless RECORD_PIECES is set. */
+    uint64_t length;    /* Length of the value, whether or not it is stored in pieces. */
 };
 
+/* Decodes an item's record. Returns false if the record is malformed. */
 MUST_USE bool record_decode(struct bytes in, struct record *out);
-/* Where it stands in the index of deadlines: its own, or the first of a field; 0: nowhere. */
+/* Returns the record's time in the expiry index: the earliest expiry time of the key and
+ * its hash fields, or 0 if there is none. */
 int64_t record_due_ms(const struct record *r);
 
+/* Returns the number of pieces of a value of `length` bytes. */
 static inline uint32_t piece_count(uint64_t length)
 {
     return (uint32_t)((length + STORE_PIECE_BYTES - 1) / STORE_PIECE_BYTES);
 }
 
-/* How long piece n of a value is. */
+/* Returns the size of piece `n` of a value of `length` bytes. */
 static inline size_t piece_len(uint64_t length, uint32_t n)
 {
     const uint64_t left = length - (uint64_t)n * STORE_PIECE_BYTES;
     return left < STORE_PIECE_BYTES ? (size_t)left : STORE_PIECE_BYTES;
 }
 
+/* A shard's root record, which describes the shard's last complete checkpoint. */
 struct root {
     struct log_index index;
     struct term term;
-    uint32_t gen;          /* 0: the shard has nothing in the engine */
-    uint64_t keys, system; /* how many */
-    /* Some keys are newer than `index`, as of here; 0: none. */
+    /* The shard's generation, or 0 if the engine holds nothing of the shard. */
+    uint32_t gen;
+    uint64_t keys, system; /* Number of user keys and of system items. */
+    /* Index and term of a partly written checkpoint, or 0. If set, some keys are newer
+     * than `index`. */
     struct log_index towards;
     struct term towards_term;
-    struct extra *extra; /* shared by all roots that were copied from one another */
+    /* The bytes of store_base.extra. Copies of a root share them by reference count. */
+    struct extra *extra;
 };
 
+/* Sets the root's index, term and extra bytes from `base`. */
 void root_set_base(struct root *root, struct mem *mem, const struct store_base *base);
+/* Replaces *to with a copy of *from. */
 void root_copy(struct root *to, struct mem *mem, const struct root *from);
+/* Releases the root's extra bytes and zeroes the root. */
 void root_free(struct root *root, struct mem *mem);
+/* Returns the root's index, term and extra bytes. */
 struct store_base root_base(const struct root *root);
+/* Encodes a root record and returns its length. */
 size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX]);
-/* `out` holds a root, or zeroes. */
+/* Decodes a root record, and returns false if it is malformed. *out must be a valid root
+ * or all zeros, because its old extra bytes are released. */
 MUST_USE bool root_decode(struct bytes in, struct mem *mem, struct root *out);
 
 enum gen_state {
-    GEN_DEAD = 1, /* anybody may sweep it */
-    GEN_HALF, /* a snapshot was arriving: only its group's store knows if it still is */
+    GEN_DEAD = 1, /* The generation is unused, and any store may sweep it. */
+    /* The generation holds a partly received snapshot. Only that group's store knows
+     * whether the transfer is still running. */
+    GEN_HALF,
 };
 enum { GEN_VALUE = 5 };
+/* Decodes the entry of a generation that is listed for sweeping. Returns false if the
+ * entry is malformed. */
 MUST_USE bool gen_decode(struct bytes in, enum gen_state *state, struct group_id *group);

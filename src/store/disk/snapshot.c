@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot going out: the shard's records in a reader of its own, as a stream. */
+/* Encodes a shard's last checkpoint as a snapshot stream for another server. The snapshot
+ * has its own reader, so later checkpoints do not affect it. store/store_state.h
+ * describes the stream. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "store/store_state.h"
 
-enum { CUT_MIN_BYTES = 1 << 20 }; /* what is worth a memmove of the rest */
+/* Trim the window only by at least this much, because trimming moves the remaining
+ * bytes. */
+enum { CUT_MIN_BYTES = 1 << 20 };
 
 struct store_snapshot {
     struct kv kv;
@@ -12,14 +16,14 @@ struct store_snapshot {
     struct kv_reader *reader;
     struct root root;
 
-    struct buf window; /* of the stream, from window_at on */
+    struct buf window; /* The encoded stream from offset `window_at` on. */
     uint64_t window_at;
     uint64_t chain;
     struct counts counts;
     enum { AT_HEAD = 0, AT_ITEM, AT_PIECE, AT_END } at;
-    struct ekey item; /* the data key of the next item, or of the one in pieces */
-    uint64_t length;  /* AT_PIECE: of the value */
-    uint32_t piece;   /* AT_PIECE: the next */
+    struct ekey item; /* Engine key of the item that was encoded last. */
+    uint64_t length;  /* AT_PIECE: length of the item's value. */
+    uint32_t piece;   /* AT_PIECE: number of the next piece. */
 };
 
 void store_snapshot_close(struct store_snapshot *snap)
@@ -90,7 +94,8 @@ static void put_spot(struct store_snapshot *snap)
     buf_put(&snap->window, key.suffix.at, key.suffix.len);
 }
 
-/* The item at the cursor, and what comes after it. */
+/* Encodes one item. If the value is stored in pieces, the following records will be those
+ * pieces. */
 static void put_item(struct store_snapshot *snap, struct bytes key, struct bytes value)
 {
     struct record r;
@@ -173,7 +178,7 @@ static void put_record(struct store_snapshot *snap)
     }
 }
 
-/* Forgets what lies further back than one resend may reach. */
+/* Discards buffered stream bytes that are too old to be requested again by a resend. */
 static void cut_window(struct store_snapshot *snap, uint64_t offset, size_t bytes_max)
 {
     const uint64_t keep = offset > bytes_max ? offset - bytes_max : 0;
@@ -185,8 +190,8 @@ static void cut_window(struct store_snapshot *snap, uint64_t offset, size_t byte
     snap->window_at = keep;
 }
 
-/* An offset that was never given, or lies too far back, gets nothing: it may have come
- * from a peer. */
+/* The offset may come from a peer. An offset outside the buffered window therefore
+ * returns no bytes instead of failing a check. */
 void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t bytes_max,
                          struct buf *out, bool *end)
 {

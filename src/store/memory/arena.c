@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* A chunked arena allocator with a shared pool of free chunks. See arena.h. */
 #include "store/memory/arena.h"
 
 #include <string.h>
@@ -6,21 +7,26 @@
 #include "base/check.h"
 
 struct chunk {
-    bool sealed;               /* what comes next goes to another one */
-    uint32_t cap, used;        /* below 1 GB: of a value with its key */
-    struct chunk *next, *prev; /* in the grave only next */
-    uint64_t first, last; /* numbers of the pieces in it; last is 0 while it is empty */
+    bool sealed; /* The chunk takes no more allocations. */
+    /* Capacity and used bytes. The largest allocation, a value with its key, is below 1
+     * GB. */
+    uint32_t cap, used;
+    struct chunk *next, *prev; /* The pool of free chunks uses only `next`. */
+    /* Numbers of the first and last allocation in the chunk. `last` is 0 in an empty
+     * chunk. */
+    uint64_t first, last;
     uint8_t at[];
 };
 
-/* An idle shard should cost little, and a server may have ten thousand; a busy one should ask
- * seldom: the first chunk is small, and the others grow with what the arena holds. */
+/* Chunk sizes grow with the arena. The first chunk is small because a server may have ten
+ * thousand idle shards. Later chunks are large so that a busy shard rarely allocates. */
 enum {
     CHUNK_FIRST = 256,
     CHUNK_MIN = 4 << 10,
     CHUNK_MAX = 256 << 10,
-    CHUNK_HUGE =
-        MEM_HUGE, /* of an arena that holds eight of them: one page, and one fault */
+    /* One huge page, which costs one page fault. Used once the arena holds eight times
+     * this size. */
+    CHUNK_HUGE = MEM_HUGE,
 };
 
 static void bury(struct grave *g, struct chunk *chunk)
@@ -47,8 +53,9 @@ void grave_empty(struct grave *g, uint32_t chunks_max)
     }
 }
 
-/* A buried one serves that is no larger than what would be made: with a large one an empty
- * table would seem to hold a lot, and be due for a checkpoint for ever. */
+/* Returns a chunk with at least `need` bytes. Unless the arena is `passing`, a free chunk
+ * is reused only if it is no larger than a new chunk would be. With a large chunk, an
+ * empty memtable would look big and keep triggering checkpoints. */
 static struct chunk *chunk_new(struct arena *a, size_t need)
 {
     struct grave *g = a->grave;
@@ -56,13 +63,15 @@ static struct chunk *chunk_new(struct arena *a, size_t need)
 
     size_t cap = a->bytes == 0 ? CHUNK_FIRST : CHUNK_MIN;
     while (cap < CHUNK_MAX && cap * 8 <= a->bytes)
-        cap *= 2; /* few sizes: they fit when they are used again */
+        cap *= 2; /* Use only powers of two, so that freed chunks fit later requests. */
     if (a->bytes / 8 >= CHUNK_HUGE) cap = CHUNK_HUGE;
     cap -= sizeof *chunk;
     if (cap < need) cap = need;
     const size_t most = a->passing && cap < CHUNK_HUGE ? CHUNK_HUGE : cap;
     if (a->passing && g->chunks != NULL && g->chunks->cap < need)
-        grave_empty(g, 1); /* or it would hide all below it */
+        /* Free a chunk that is too small, or it would block reuse of the chunks under
+         * it. */
+        grave_empty(g, 1);
     if (g->chunks != NULL && g->chunks->cap >= need && g->chunks->cap <= most) {
         chunk = dig_up(g);
     } else {
@@ -183,7 +192,7 @@ void arena_give_oldest(struct arena *a, struct arena *to)
 
     chunk->next = NULL;
     chunk->prev = to->tail;
-    chunk->last = 0; /* numbers are the arena's own */
+    chunk->last = 0; /* Allocation numbers have no meaning in the other arena. */
     append(to, chunk);
     to->bytes += chunk->cap;
 }

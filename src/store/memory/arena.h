@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* arena - memory for what is made in order and dies in order: a queue of chunks that grow
- * at the tail and are let go at the head, each piece numbered by the one who asks for it.
+/* An arena allocator for objects that are freed in about the order of their allocation.
+ * An arena is a queue of chunks: allocations go to the tail, and chunks are released from
+ * the head. The caller gives each allocation a number and releases allocations by number.
+ * Allocations are 8-byte aligned.
  *
- * Chunks that were let go lie in a grave that several arenas share: they are used again
- * first, and what is left is given back a few at a time, for giving hundreds of megabytes
- * back to the kernel at once would hold up the loop for tens of milliseconds.
+ * Released chunks go to a "grave", a pool of free chunks that several arenas share.
+ * Arenas take chunks from the pool first. The surplus is freed a few chunks at a time,
+ * because returning hundreds of megabytes to the kernel at once would block the event
+ * loop for tens of milliseconds.
  *
- * A block that a piece refers to is held by the arena under the piece's number, and let
- * go with it.
- *
- * Owner    the arena, until the piece's number is released; pieces are aligned to 8 bytes
- */
+ * An arena can also hold a reference to a block (a reference-counted buffer) on behalf of
+ * an allocation, and releases the reference together with that allocation. */
 #pragma once
 
 #include <stdint.h>
@@ -25,59 +25,75 @@ struct grave {
     uint64_t bytes;
 };
 
-struct held { /* a reference to a block */
+/* A reference to a block that an arena holds for one of its allocations. */
+struct held {
     struct held *next, *prev;
     struct block *block;
     uint64_t number;
-    uint64_t bytes; /* counted for it: others may still add to the block */
+    /* The block's size as counted in arena.bytes. The block itself may still grow. */
+    uint64_t bytes;
 };
 
 struct arena {
     struct grave *grave;
     struct chunk *head, *tail;
-    struct held *held, *held_last; /* in the order of numbers */
-    uint64_t bytes; /* of all chunks, used or not, and of blocks: what the arena costs */
-    bool passing;   /* it empties in each turn: buried chunks of any size serve it */
+    /* The held block references, in the order of their numbers. */
+    struct held *held, *held_last;
+    /* Total size of the arena's chunks, used or not, and of its held blocks. */
+    uint64_t bytes;
+    /* The arena is emptied frequently, so it may reuse free chunks that are larger than
+     * it needs. */
+    bool passing;
 };
 
-/* The room that a piece of this size takes; they lie one behind the other. */
+/* Returns the space that an allocation of `size` bytes takes. Allocations in a chunk are
+ * contiguous. */
 static inline size_t arena_round(size_t size)
 {
     return (size + 7) & ~(size_t)7;
 }
 
-void *arena_alloc(struct arena *a, size_t size, uint64_t number); /* numbers never fall */
-/* A reference for the piece that was given last.  ARENA_HELD: it is let go by itself. */
+/* Allocates `size` bytes. `number` must not be lower than in the previous call. */
+void *arena_alloc(struct arena *a, size_t size, uint64_t number);
+/* Holds a reference to `block` for the latest allocation, whose number is `number`. With
+ * ARENA_HELD as the number, the reference stays until it is released explicitly. */
 struct held *arena_hold(struct arena *a, struct block *block, uint64_t number);
 #define ARENA_HELD UINT64_MAX
+/* Releases one held block reference. */
 void arena_let_go(struct arena *a, struct held *held);
-/* The next piece opens a new chunk. */
+/* Closes the newest chunk, so that the next allocation starts a new chunk. */
 void arena_seal(struct arena *a);
-/* All that was given from the oldest chunk; empty if there is none. */
+/* Returns the allocated bytes of the oldest chunk, or empty bytes if there is no
+ * chunk. */
 struct bytes arena_oldest(const struct arena *a);
-/* Another arena takes it over, or a reference, or all that there is. */
+/* Moves the oldest chunk to the arena `to`. */
 void arena_give_oldest(struct arena *a, struct arena *to);
+/* Moves a held block reference to the arena `to`. */
 void arena_give_held(struct arena *a, struct held *held, struct arena *to);
+/* Moves all chunks and block references to the arena `to`. */
 void arena_give_all(struct arena *a, struct arena *to);
-/* All pieces are dead.  One chunk is kept for those that come. */
+/* Releases all allocations, but keeps one chunk for future ones. */
 void arena_rewind(struct arena *a);
-/* Pieces up to this number are dead. */
+/* Releases the allocations whose numbers are <= `upto`. */
 void arena_release(struct arena *a, uint64_t upto);
-/* The piece at `from` is dead with all that were given after it, and `last` is the number of the
- * one before: their room is given anew.  O(what is dead) */
+/* Releases the allocation at `from` and all later ones, so that their space is reused.
+ * `last` is the number of the last allocation to keep. The cost is proportional to what
+ * is released. */
 void arena_rollback(struct arena *a, const void *from, uint64_t last);
+/* Releases all allocations and chunks. */
 void arena_release_all(struct arena *a);
 
-void grave_empty(struct grave *g, uint32_t chunks_max); /* gives back so many at most */
+/* Frees at most `chunks_max` chunks from the pool. */
+void grave_empty(struct grave *g, uint32_t chunks_max);
 
-/* The same as a struct mem, for maps that are made and dropped as a whole.  Memory that
- * they free before is used again for pieces of the same size. */
+/* An arena with the struct mem interface, for maps that are discarded as a whole. Memory
+ * freed before then is reused only if its size is ARENA_CELL. */
 struct arena_mem {
     struct mem mem;
     struct arena arena;
-    void *free; /* of ARENA_CELL bytes each */
+    void *free; /* Free list of ARENA_CELL-sized allocations. */
 };
-enum { ARENA_CELL = 512 }; /* a node of struct omap */
+enum { ARENA_CELL = 512 }; /* The size of a node of struct omap. */
 
-/* `m` must not move afterwards. */
+/* Initializes an arena allocator. `m` must not move afterwards. */
 void arena_mem_init(struct arena_mem *m, struct grave *grave);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The hash index of committed nodes. index.h describes the structure and defines "set"
+ * and "tag". */
 #include "store/memory/index.h"
 
 #include <string.h>
@@ -6,19 +8,23 @@
 #include "base/check.h"
 
 enum {
-    WAYS = 8,      /* a line of it */
-    FULL_WAYS = 6, /* on the average: then some sets are full, and another is added */
+    WAYS = 8,      /* Entries per set. A set fills one cache line. */
+    FULL_WAYS = 6, /* Average entries per set at which the index grows by one set. */
     TAG_SHIFT = 48,
     TAG_BITS = 64 - TAG_SHIFT,
-    TAG_FROM =
-        16, /* bits of the hash: with more sets than that a set is split by its tags alone */
-    FURTHER = 1, /* low bit of an entry that leads to a further set; nodes are aligned */
+    /* The tag is the hash from this bit on. Once there are more than 2^TAG_FROM sets, a
+     * split can use the tags and need not read the nodes. */
+    TAG_FROM = 16,
+    /* Marks an entry that points to an overflow set. Nodes are aligned, so their low bit
+     * is free. */
+    FURTHER = 1,
 };
 static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 64 bits");
 
 static const size_t SET = sizeof(uint64_t) * WAYS;
 
-/* Places are hashes in their lower bits only, and of system items in fewer. */
+/* Turns a place into a well-distributed hash. Only the low bits of a place are a hash,
+ * and for system items even fewer. */
 static uint64_t mix(uint64_t place)
 {
     place *= UINT64_C(0x9E3779B97F4A7C15);
@@ -30,10 +36,11 @@ static uint64_t tag_of(uint64_t hash)
     return hash >> TAG_FROM << TAG_SHIFT;
 }
 
-/* Entry 0 is an empty one: no node lies at 0. */
+/* Packs a tag and a pointer into an entry. Pointers are never NULL, so 0 means an empty
+ * entry. */
 static uint64_t entry_of(uint64_t tag, const void *at)
 {
-    check((uintptr_t)at >> TAG_SHIFT == 0); /* true of a process' addresses */
+    check((uintptr_t)at >> TAG_SHIFT == 0); /* User-space addresses fit into 48 bits. */
     return tag | (uintptr_t)at;
 }
 
@@ -55,7 +62,8 @@ static uint64_t *further_of(const uint64_t *set)
 
 /* ---- sets ---- */
 
-/* A set lies in one line of the processor's caches: its piece has room for that. */
+/* Returns the first set of an array, aligned to a cache line. piece_size() includes the
+ * padding for this. */
 static uint64_t *first_set(void *piece)
 {
     uint8_t *at = piece;
@@ -63,7 +71,8 @@ static uint64_t *first_set(void *piece)
     return (uint64_t *)(void *)(at + (-(uintptr_t)at & (SET - 1)));
 }
 
-/* Piece 0 has set 0, piece i the sets from 2^(i-1) on. */
+/* Returns a set by number. piece[0] holds set 0, and piece[i] holds the sets from 2^(i-1)
+ * on. */
 static uint64_t *set_at(const struct index *x, uint64_t number)
 {
     if (number == 0) return first_set(x->piece[0]);
@@ -71,7 +80,8 @@ static uint64_t *set_at(const struct index *x, uint64_t number)
     return first_set(x->piece[piece]) + (number - (UINT64_C(1) << (piece - 1))) * WAYS;
 }
 
-/* The sets up to a power of two, and of the next ones those that there are. */
+/* Returns the set number for a hash (linear hashing): the hash's low bits, or one bit
+ * fewer if that set does not exist yet. */
 static uint64_t number_of(const struct index *x, uint64_t hash)
 {
     const uint32_t bits = 64 - (uint32_t)__builtin_clzll(x->sets);
@@ -129,11 +139,12 @@ static void set_put(struct index *x, uint64_t *set, uint64_t entry)
 static void piece_new(struct index *x, uint32_t piece)
 {
     check(piece < INDEX_PIECES);
-    x->piece[piece] = mem_alloc(x->mem,
-                                piece_size(piece)); /* each set is cleared as it comes */
+    /* The array is not zeroed here. Each set is cleared when it is first used. */
+    x->piece[piece] = mem_alloc(x->mem, piece_size(piece));
 }
 
-/* Whether an entry of the set that is split belongs to the new one: the hash' highest bit that counts. */
+/* Returns true if an entry of a set that is being split moves to the new set. Bit `bit`
+ * of the entry's hash decides. */
 static bool goes(uint64_t entry, uint32_t bit)
 {
     if (bit >= TAG_FROM && bit < TAG_FROM + TAG_BITS)
@@ -141,7 +152,7 @@ static bool goes(uint64_t entry, uint32_t bit)
     return (mix(index_node(&entry)->place) >> bit & 1) != 0;
 }
 
-/* One more set, with the entries that it takes from its elder. */
+/* Adds one set by splitting an existing set, `elder`. */
 static void grow(struct index *x)
 {
     const uint64_t number = x->sets;
@@ -171,7 +182,8 @@ static void grow(struct index *x)
 
 /* ---- entries ---- */
 
-/* A bit for each entry with this tag.  All are looked at, since nobody could guess where a search would end. */
+/* Returns a bit mask of the set's entries that have this tag. Comparing all entries
+ * avoids an early exit, which the CPU could not predict. */
 static uint32_t ways_with(const uint64_t *set, uint64_t tag)
 {
     uint32_t ways = 0;
@@ -235,26 +247,29 @@ void index_remove(struct index *x, uint64_t *entry)
     x->used--;
 }
 
-/* ---- looking ahead ---- */
+/* ---- prefetching ---- */
 
 void index_prefetch(const struct index *x, uint64_t place)
 {
     if (x->sets > 0) mem_prefetch(set_of(x, mix(place)));
 }
 
-/* The further set, if the node is not in this one; it is asked for, too. */
+/* Prefetches the node that matches `tag` and returns NULL. If no entry matches,
+ * prefetches and returns the overflow set, if any. */
 static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
 {
     const uint32_t ways = ways_with(set, tag);
 
     if (ways != 0) {
-        node_prefetch(pointer_of(set[__builtin_ctz(ways)])); /* perhaps of another key */
+        /* The node may belong to another key with the same tag. */
+        node_prefetch(pointer_of(set[__builtin_ctz(ways)]));
         return NULL;
     }
     const uint64_t *further = further_of(set);
     if (further == NULL) return NULL;
     mem_prefetch(further);
-    mem_prefetch(further + WAYS - 1); /* it may lie in two lines */
+    /* An overflow set is not aligned, so it may span two cache lines. */
+    mem_prefetch(further + WAYS - 1);
     return further;
 }
 

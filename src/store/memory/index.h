@@ -1,14 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* index - finds the newest committed version of a key, if it is in memory, at the price of two cache lines,
- * where a search through the engine takes ten and more.
+/* A hash index from a key to its newest committed node in memory. A lookup touches two
+ * cache lines, whereas a search in the storage engine touches ten or more.
  *
- * Sets of eight entries in a cache line, each 16 bits of a hash and a node; the last entry of a full set
- * leads to a further one.  It grows by one set after the other (linear hashing), so no write pays for
- * many, and what it takes follows the number of keys.
- *
- * Cost     11 bytes a node
- * Owner    nodes stay their arena's
- */
+ * A bucket ("set") is one cache line of eight entries. Each entry holds 16 bits of the
+ * hash (the "tag") and a node pointer. The last entry of a full set points to an overflow
+ * set. The index grows by one set at a time (linear hashing), so no write pays for a full
+ * rehash. The index takes about 11 bytes per node and does not own the nodes. */
 #pragma once
 
 #include "store/memory/node.h"
@@ -17,21 +14,27 @@ enum { INDEX_PIECES = 32 };
 
 struct index {
     struct mem *mem;
-    void *piece[INDEX_PIECES]; /* the first set; then as many as there were before */
+    /* Arrays of sets. piece[0] has one set, and each further array doubles the total. */
+    void *piece[INDEX_PIECES];
     uint64_t sets, used;
 };
 
+/* Removes all entries and frees the index's memory. */
 void index_clear(struct index *x);
-/* The entry of a key, good until the next change; NULL: it has none. */
+/* Returns the key's entry, or NULL. The pointer is valid until the index changes. */
 uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key);
+/* Returns the node that an entry points to. */
 struct node *index_node(const uint64_t *entry);
-/* Another node of the same key in its place. */
+/* Points an entry to another node of the same key. */
 void index_replace(uint64_t *entry, struct node *n);
-void index_add(struct index *x, struct node *n); /* its key has no entry */
-uint64_t *index_entry(const struct index *x,
-                      const struct node *n); /* that shows this one */
+/* Adds a node whose key has no entry yet. */
+void index_add(struct index *x, struct node *n);
+/* Returns the entry that points to exactly this node, or NULL. */
+uint64_t *index_entry(const struct index *x, const struct node *n);
+/* Removes an entry. */
 void index_remove(struct index *x, uint64_t *entry);
-/* The two cache lines are asked for, first the one and, once that is there, the other. */
+/* Prefetches the set for `place`, which is the first cache line of a lookup. */
 void index_prefetch(const struct index *x, uint64_t place);
-enum { INDEX_EXPECTED = 16 }; /* places at most */
+enum { INDEX_EXPECTED = 16 }; /* Maximum `n` for index_prefetch_nodes(). */
+/* Prefetches the nodes for `n` places. Call index_prefetch() for each place first. */
 void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n);

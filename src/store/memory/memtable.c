@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The memtable: the committed changes since the last checkpoint. See memtable.h. */
 #include "store/memory/memtable.h"
 
 #include "base/check.h"
 
 enum {
-    FIRST = 16,   /* nodes in the first piece */
-    BATCH = 4096, /* nodes whose order is made at once: some 0.1 ms */
+    FIRST = 16,   /* Length of the first array of node pointers. */
+    BATCH = 4096, /* Number of nodes sorted at once, which takes about 0.1 ms. */
 };
 
 static int order_of_tied(const void *ctx, uint32_t a, uint32_t b)
@@ -29,7 +30,7 @@ static size_t piece_size(uint32_t piece)
     return (size_t)FIRST * sizeof(struct node *) << piece;
 }
 
-/* The map of hints goes with the arena that it lies in. */
+/* The map t->due needs no separate free, because it is allocated in the `hints` arena. */
 void memtable_free(struct memtable *t)
 {
     runs_free(&t->order);
@@ -42,7 +43,8 @@ void memtable_free(struct memtable *t)
     mem_free(t->mem, t, sizeof *t);
 }
 
-/* Piece i has the numbers from FIRST * (2^i - 1) on. */
+/* Returns the address of the pointer to node `number`. piece[i] holds the numbers from
+ * FIRST * (2^i - 1) on. */
 static struct node **place_of(const struct memtable *t, uint32_t number)
 {
     const uint32_t from = number / FIRST + 1;
@@ -79,7 +81,7 @@ void memtable_replace(struct memtable *t, const struct node *old, struct node *n
     if (old->what == NODE_GONE) t->gone -= node_size(old);
 }
 
-/* ---- order ---- */
+/* ---- sorting and iteration ---- */
 
 void memtable_order(struct memtable *t)
 {
@@ -139,7 +141,8 @@ struct memtable_march memtable_march_from(const struct memtable *t, uint64_t pla
     return m;
 }
 
-/* First where the node's address lies is fetched, and half way to its turn the node. */
+/* Prefetches in two stages: a node's pointer MEMTABLE_AHEAD steps early, and the node
+ * itself half as early. */
 const struct node *memtable_march_next(struct memtable_march *m)
 {
     struct node *const *now = m->next[m->at];
@@ -156,7 +159,7 @@ const struct node *memtable_march_next(struct memtable_march *m)
     return now != NULL ? *now : NULL;
 }
 
-/* ---- deadlines ---- */
+/* ---- expiry hints ---- */
 
 static void put_hint(struct memtable *t, struct hint *hint)
 {

@@ -1,75 +1,96 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* table - what changed since a checkpoint: of each key its newest version, each one record or the mark
- * that a key is gone; and hints about deadlines.
+/* A memtable lists the keys that changed since a checkpoint. For each key it points to
+ * the newest node, which is a record or a deletion marker. It also has a "hint" for each
+ * expiry time that was written. A hint may be outdated; due.c checks it against the key.
  *
- * A node has a number in it.  Their order, which walks and checkpoints need, is made now and then, of many at
- * once (runs.h).
+ * Nodes are numbered in the order of insertion. Walks and checkpoints need key order, so
+ * the nodes are sorted in batches (runs.h). Lookups by key use index.h instead.
  *
- * Threads  a frozen table's nodes and their order are read by the checkpoint thread; nothing changes
- *          them then.  Its hints go on being used by the loop, and by the loop only.
- * Owner    nodes lie in the store's memory, the rest in the table's own
- */
+ * The job thread reads a frozen memtable's nodes and their order, so these must not
+ * change. Only the event loop uses the hints. The nodes belong to the store; the memtable
+ * owns everything else. */
 #pragma once
 
 #include "store/memory/node.h"
 #include "store/memory/runs.h"
 
 struct hint {
-    struct hint *next; /* of the same deadline */
+    struct hint *next; /* The next hint with the same expiry time. */
     int64_t deadline_ms;
-    uint32_t number; /* of a node that had it */
+    /* Number of the node that had this expiry time when the hint was added. */
+    uint32_t number;
 };
 
 enum { MEMTABLE_PIECES = 28 };
 
 struct memtable {
     struct mem *mem;
-    struct node ***piece; /* MEMTABLE_PIECES, by number; each is twice the one before */
+    /* MEMTABLE_PIECES arrays of node pointers, indexed by node number. Each array is
+     * twice as long as the previous one. */
+    struct node ***piece;
     uint32_t n;
-    struct runs order;      /* place -> number */
-    struct runs_item *tail; /* those that it lacks: the last ones */
+    struct runs order;      /* The node numbers, sorted by place. */
+    struct runs_item *tail; /* The newest nodes, which are not yet sorted into `order`. */
     uint32_t n_tail, tail_cap;
-    uint64_t bytes;       /* of nodes and large values */
-    uint64_t evict_first; /* of such nodes, ... */
-    uint64_t gone;        /* ... and of the marks among them */
+    uint64_t bytes;       /* Total size of the nodes and their large values. */
+    uint64_t evict_first; /* Bytes of the nodes that have the `evict_first` flag. */
+    uint64_t gone;        /* Bytes of the deletion markers (NODE_GONE). */
 
     struct arena_mem hints;
-    struct omap *due;    /* deadline -> chain of hints */
-    struct hint *parked; /* hidden for now by what is staged */
-    bool wiped;          /* what lies below is hidden */
-    bool late;           /* it has nodes that belong into the last part of a checkpoint */
+    struct omap *due; /* Maps an expiry time to a list of hints. */
+    /* Hints that are set aside because staged changes hide their keys. */
+    struct hint *parked;
+    /* The memtable starts with a wipe, which hides all keys in older layers. */
+    bool wiped;
+    bool late; /* Some nodes must be written in the last part of a checkpoint. */
 };
 
+/* Creates an empty memtable. Its hints take their memory from `grave`. */
 struct memtable *memtable_new(struct mem *mem, struct grave *grave);
-void memtable_free(struct memtable *t);                /* not the nodes */
-void memtable_put(struct memtable *t, struct node *n); /* its key is not there yet */
+/* Frees the memtable, but not its nodes. */
+void memtable_free(struct memtable *t);
+/* Adds a node whose key is not yet in the memtable, and sets n->number. */
+void memtable_put(struct memtable *t, struct node *n);
+/* Returns the node with the given number. */
 struct node *memtable_node(const struct memtable *t, uint32_t number);
-/* Another version of the key, or a copy, in the place of one that is there. */
+/* Replaces `old` with a newer version or a copy of the same key. */
 void memtable_replace(struct memtable *t, const struct node *old, struct node *n);
-uint64_t memtable_bytes(const struct memtable *t); /* with what the table itself takes */
+/* Returns the memory used by the nodes and by the memtable's own structures. */
+uint64_t memtable_bytes(const struct memtable *t);
 
-/* ---- in the order of places, and of suffixes where they are equal ---- */
-void memtable_order(struct memtable *t); /* before a walk, if something was put since */
+/* ---- iteration, ordered by place and then by key suffix ---- */
+/* Sorts the recently added nodes. This must be called before a walk. */
+void memtable_order(struct memtable *t);
+/* Starts a walk at the first node at or after `place`. `near` is an optional search hint,
+ * as in runs_from(). */
 struct runs_walk memtable_walk_from(const struct memtable *t, uint64_t place,
-                                    const struct runs_walk *near); /* as runs_from() */
-struct node *memtable_walk_next(const struct memtable *t,
-                                struct runs_walk *walk); /* or NULL */
+                                    const struct runs_walk *near);
+/* Returns the walk's next node, or NULL at the end. */
+struct node *memtable_walk_next(const struct memtable *t, struct runs_walk *walk);
 
-/* The same for many of them.  They lie anywhere in memory, and are fetched ahead. */
+/* A "march" is a walk over many nodes. The nodes are scattered in memory, so a march
+ * prefetches MEMTABLE_AHEAD steps ahead. */
 enum { MEMTABLE_AHEAD = 32 };
 struct memtable_march {
     const struct memtable *memtable;
     struct runs_walk walk;
-    struct node *const *next[MEMTABLE_AHEAD]; /* a ring; NULL: behind the end */
+    /* Ring buffer of the upcoming nodes. NULL means past the end. */
+    struct node *const *next[MEMTABLE_AHEAD];
     uint32_t at;
 };
+/* Starts a prefetching walk at the first node at or after `place`. */
 struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place);
-const struct node *memtable_march_next(struct memtable_march *m); /* or NULL */
+/* Returns the next node of a prefetching walk, or NULL at the end. */
+const struct node *memtable_march_next(struct memtable_march *m);
 
-/* ---- deadlines ---- */
-void memtable_put_due(struct memtable *t,
-                      const struct node *n); /* it is there, and has one */
-struct hint *memtable_first_due(const struct memtable *t,
-                                int64_t *deadline_ms); /* or NULL */
-void memtable_drop_due(struct memtable *t, bool park); /* takes out the first hint */
+/* ---- expiry hints ---- */
+/* Adds an expiry hint for a node that is in the memtable and has an expiry time. */
+void memtable_put_due(struct memtable *t, const struct node *n);
+/* Returns the hint with the earliest expiry time and sets *deadline_ms, or returns
+ * NULL. */
+struct hint *memtable_first_due(const struct memtable *t, int64_t *deadline_ms);
+/* Removes the earliest hint. If `park` is true, memtable_unpark() can restore the
+ * hint. */
+void memtable_drop_due(struct memtable *t, bool park);
+/* Restores all parked hints. */
 void memtable_unpark(struct memtable *t);

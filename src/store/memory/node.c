@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates, copies and reads nodes, the in-memory versions of items. See node.h. */
 #include "store/memory/node.h"
 
 #include <string.h>
@@ -38,7 +39,7 @@ static size_t record_at(const struct node *n)
     return key_is_long(n->key_len) ? 0 : n->key_len;
 }
 
-/* Of a record's bytes before the value or its pieces. */
+/* Returns the number of bytes in a record before the value. */
 static size_t record_head(size_t key_len, size_t meta_len, size_t value_len)
 {
     size_t head = RECORD_HEAD;
@@ -66,8 +67,9 @@ static size_t size_of(size_t key_len, size_t meta_len, size_t value_len, bool in
            (in_block ? sizeof(struct outside) : value_len);
 }
 
-/* Pages grow and shrink by an element at a time.  With few sizes a new version mostly fits over the one before.  The
- * step gives each of these sizes a kind of its own among the spares. */
+/* Rounds a node's size up for allocation. Pages and collection records grow and shrink by
+ * one element at a time, so coarse sizes let a new version usually overwrite the old one.
+ * STEP is 17 * 8 so that consecutive sizes use different free lists (spare.c). */
 static size_t size_class(size_t size, enum item_type type)
 {
     enum { STEP = 17 * 8, EXACT_MAX = 2 * STEP };
@@ -110,8 +112,10 @@ static size_t size_for(const struct node_content *of)
         size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of)), of->type);
 }
 
-/* The backlog of a queue would push out what is read again and again.  Beside the bytes of a large element a descent in
- * the engine is little. */
+/* Returns true if a node is not worth caching after a checkpoint (`evict_first`). This
+ * applies to deletion markers; to list and stream pages, whose backlog would evict
+ * frequently read data; and to large elements, for which an engine lookup costs little
+ * compared with copying the bytes. */
 static bool is_fleeting(const struct node_content *of)
 {
     if (LIKELY(of->type != ITEM_PAGE))

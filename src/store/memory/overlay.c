@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The overlay: a map of the staged, uncommitted nodes. See overlay.h. */
 #include "store/memory/overlay.h"
 
 enum {
-    UNWALKED_MIN =
-        1024, /* beyond as many as there are, keeping the order has cost more than making it */
+    /* The ordered map is dropped when the insertions since the last walk exceed the map's
+     * size by this number. Maintaining the map then costs more than rebuilding it. */
+    UNWALKED_MIN = 1024,
     CELLS_KEPT = 4096,
-    SPARSE =
-        16, /* cells for each chain: a larger hash is made anew, since lookups miss the caches */
+    /* A hash map with more than CELLS_KEPT slots is rebuilt when it has more than this
+     * many slots per chain, because lookups in a sparse map miss the CPU cache. */
+    SPARSE = 16,
 };
 
 struct overlay overlay_new(struct mem *mem)
@@ -66,7 +69,8 @@ struct node *overlay_put(struct overlay *o, struct node *n)
 
     if (UNLIKELY(o->order != NULL) && ++o->unwalked > o->chains.count + UNWALKED_MIN)
         order_end(o);
-    /* A place with more than one key is rare: 48 bits of hash within a slot. */
+    /* This loop is short. Keys rarely share a place, because a place includes 48 bits of
+     * the key's hash. */
     while (at != NULL && (order = suffix_order(node_key(at), node_key(n))) < 0) {
         before = at;
         at = node_links(at)->next;
@@ -80,7 +84,8 @@ struct node *overlay_put(struct overlay *o, struct node *n)
     return hidden;
 }
 
-/* Mostly it is the only one at its place. */
+/* The node is usually alone in its chain, so remove the whole chain and put back any
+ * remainder. */
 void overlay_remove(struct overlay *o, const struct node *n)
 {
     struct node *first = hmap_remove(&o->chains, n->place);

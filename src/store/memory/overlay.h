@@ -1,30 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* overlay - of each key the node that was staged last.  Private to this folder.
+/* The overlay maps each key to its latest staged (uncommitted) node. It is private to
+ * src/store.
  *
- * The nodes of one place are a chain by `next`, in the order of their suffixes.  A hash finds the chains.  Their order
- * is made when a walk asks for it, and kept up for as long as walks go on.
- */
+ * Nodes with the same place form a chain, linked by `next` and sorted by key suffix. A
+ * hash map finds the chains. An ordered map of the chains is built when a walk needs it,
+ * and is maintained only while walks continue. */
 #pragma once
 
 #include "base/hmap.h"
 #include "store/memory/node.h"
 
 struct overlay {
-    struct hmap chains; /* by place */
-    struct omap *order; /* the same; or NULL */
-    uint64_t unwalked;  /* nodes that were put since the last walk */
+    struct hmap chains; /* Maps a place to the first node of its chain. */
+    /* The same mapping in sorted form, or NULL if no recent walk needed it. */
+    struct omap *order;
+    uint64_t unwalked; /* Number of nodes added since the last walk. */
 };
 
+/* Returns an empty overlay. */
 struct overlay overlay_new(struct mem *mem);
-void overlay_clear(struct overlay *o); /* it holds no memory then */
-void overlay_wipe(struct overlay *o);  /* system items stay */
+/* Removes all nodes and frees the overlay's memory. */
+void overlay_clear(struct overlay *o);
+/* Removes all nodes except system items. */
+void overlay_wipe(struct overlay *o);
 
+/* Returns the key's latest staged node, or NULL. */
 struct node *overlay_find(const struct overlay *o, uint64_t place, struct bytes key);
-/* Returns the node of the same key that it hides, or NULL. */
+/* Adds a node. Returns the node of the same key that it replaces, or NULL. */
 struct node *overlay_put(struct overlay *o, struct node *n);
-/* Nothing happens if another has its place. */
+/* Removes `n`. Does nothing if another node has replaced `n`. */
 void overlay_remove(struct overlay *o, const struct node *n);
-/* Its values are the first nodes of chains.  Good until the next change. */
+/* Starts a walk at the place `from`. The walk yields the first node of each chain and is
+ * valid until the overlay changes. */
 struct omap_walk overlay_walk(struct overlay *o, uint64_t from);
 
-uint64_t overlay_verify(const struct overlay *o); /* returns how many nodes it has */
+/* Checks the overlay's consistency and returns the number of nodes. */
+uint64_t overlay_verify(const struct overlay *o);

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Looking ahead: the processor fetches what the next commands or effects will need.  Of the collection that was found
- * last that is the page with the element, as the record is in its caches. */
+/* Prefetches the data for upcoming commands and effects into the CPU cache. Normally that
+ * is the key's index entry and node. For the collection that was looked up last, the
+ * record is already cached, so the page that contains the element is prefetched
+ * instead. */
 #include "data/collection/collection.h"
 #include "store/store_state.h"
 
-enum { LARGE = 20000 }; /* elements; a smaller tree stays in the caches */
+/* Trees with fewer elements stay in the CPU cache and need no prefetch. */
+enum { LARGE = 20000 };
 static_assert((int)STORE_EXPECTED <= (int)INDEX_EXPECTED, "the index takes them at once");
 
 struct ahead {
@@ -19,7 +22,8 @@ static void expect_place(struct store *s, uint64_t place)
     s->expected[s->n_expected++] = place;
 }
 
-/* The record, if it is of that collection; else the key is fetched. */
+/* Returns the key's record if the key is the collection that was looked up last.
+ * Otherwise prefetches the key and returns NULL. */
 static const struct node *expect_key(struct store *s, struct bytes key)
 {
     const struct node *n = hand_record(&s->at_hand, key);
@@ -40,7 +44,8 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_page(a->s, a->c.id, number);
 }
 
-/* By its key in the tree; if that is empty, by its name. */
+/* Prefetches the page of one element. `field` is the element's key in the tree; if
+ * `field` is empty, the key is derived from `name`. */
 static void expect_element(struct store *s, const struct node *record, struct bytes field,
                            struct bytes name)
 {
@@ -64,7 +69,8 @@ void store_prefetch_effect(struct store *s, const struct effect *e)
         expect_element(s, n, e->field, e->field);
 }
 
-/* Most commands on a hash or set name the element behind the key, and those on a sorted set last. */
+/* Most hash and set commands name the element directly after the key. Most sorted set
+ * commands name it last. */
 void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
                             struct bytes last)
 {

@@ -1,17 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The memory of committed nodes, as a log: new ones come to its end.  From its beginning on, some with each
- * write, nodes are passed once too much is dead or the stores keep more than they may: what is needed moves to the
- * end, the rest is let go.  So memory is given back in whole chunks, and no call pays for much. */
+/* Manages the memory of committed nodes. Nodes stay in memory after a checkpoint has
+ * written them, and then form the read cache.
+ *
+ * The nodes are in one arena that works like a log: new nodes go to the end. Compaction
+ * (tidy()) runs when too much of the arena is dead or the server's read cache is over its
+ * limit. With each write, compaction takes a few nodes from the start of the arena,
+ * copies those that are still wanted to the end, and drops the others. Memory is thus
+ * freed in whole chunks, and no call does much work. */
 #include "base/check.h"
 #include "store/store_state.h"
 
 enum {
-    KEPT_MIN_BYTES = 16 << 10, /* a store that holds less keeps nothing: there may be
-                                * thousands */
-    DEAD_PART = 6,             /* of all */
-    RESTING_PART = 16,         /* the same, while nothing is written */
-    WORTH_PART = 8,            /* of all, that could go */
-    PATIENCE_PART = 16, /* beyond the bound, before what was read lately has to go, too */
+    /* A store with less data than this keeps no read cache, because a server may have
+     * thousands of stores. */
+    KEPT_MIN_BYTES = 16 << 10,
+    DEAD_PART = 6,     /* Compact when more than 1/DEAD_PART of the bytes are dead. */
+    RESTING_PART = 16, /* Replaces DEAD_PART while the shard is idle. */
+    /* Evict only if more than 1/WORTH_PART of the store's bytes are evictable. */
+    WORTH_PART = 8,
+    /* Evict even recently used nodes when the cache exceeds its limit by more than
+     * 1/PATIENCE_PART. */
+    PATIENCE_PART = 16,
     STEPS_PER_NODE = 4,
     STEPS_PER_CALL = 4096,
     STEPS_PER_REST = 1024,
@@ -45,7 +54,9 @@ static uint64_t without(uint64_t bytes, uint64_t memtable, uint64_t frozen)
     return bytes > memtable + frozen ? bytes - memtable - frozen : 0;
 }
 
-/* Of nodes in the frozen table some may be gone by now, so it may seem to be too little for a while. */
+/* Recomputes the read cache size and updates the server-wide totals. The size may be too
+ * low during a checkpoint, because the frozen memtable still counts nodes that were
+ * already freed. */
 static void count(struct store *s)
 {
     const uint64_t bytes = without(s->kept.used, s->memtable->bytes,
@@ -56,11 +67,12 @@ static void count(struct store *s)
         s->config.kept->changed += s->kept.used - bytes - s->kept.changed;
     }
     s->kept.changed = s->kept.used - bytes;
-    s->config.mem->spare += bytes - s->kept.bytes; /* nobody is refused for it */
+    /* Cached bytes count as spare memory, so they never cause a request to be refused. */
+    s->config.mem->spare += bytes - s->kept.bytes;
     s->kept.bytes = bytes;
 }
 
-/* ---- nodes that come and go ---- */
+/* ---- adding and removing nodes ---- */
 
 struct node *read_cache_put(struct store *s, const struct node *n)
 {
@@ -79,7 +91,8 @@ struct node *read_cache_put(struct store *s, const struct node *n)
     return copy;
 }
 
-/* A mixed engine has some keys as of a later base: those are the frozen table's, or will be the log's. */
+/* Records newer than the root are not cached. They come from a partly written checkpoint,
+ * and the frozen memtable or log replay provides those keys. */
 void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
                          const struct record *r)
 {
@@ -102,7 +115,8 @@ void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
     count(s);
 }
 
-/* The job may still write what the frozen table refers to. */
+/* Frees retired memory, unless a checkpoint may still read it through the frozen
+ * memtable. */
 static void limbo_turn(struct store *s)
 {
     if (s->frozen == NULL) arena_release_all(&s->kept.limbo);
@@ -127,7 +141,8 @@ static void die(struct store *s, struct node *n)
     let_go_block(s, n);
 }
 
-/* The frozen table may refer to it. */
+/* The frozen memtable may still refer to the node, so the node's space is reused only
+ * when no checkpoint is in progress. */
 void read_cache_die(struct store *s, struct node *n)
 {
     die(s, n);
@@ -164,17 +179,20 @@ void read_cache_written(struct store *s)
     read_cache_release(s);
 }
 
-/* ---- passing ---- */
+/* ---- compaction and eviction ---- */
 
-/* A little is left alone: for its sake all that has to stay would be moved. */
+/* Returns true if this store should evict cached nodes. A store with little evictable
+ * data is exempt, because freeing that data would mean copying all its other nodes. */
 static bool is_too_much(const struct store *s)
 {
     return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
 }
 
-/* Marks count once the engine has heard of them, other fleeting nodes only at rest: a busy queue would have all the
- * rest moved again and again.  Places that a checkpoint has displaced versions from are left
- * for the next one, which will need as many. */
+/* Returns true if there is enough garbage to compact. Dead nodes count, and so do
+ * deletion markers that a checkpoint has written. Other `evict_first` nodes count only
+ * while the shard is idle, or a busy queue would cause all other nodes to be copied
+ * repeatedly. The space of nodes replaced during a checkpoint is tolerated, because the
+ * next checkpoint will need as much. */
 static bool is_untidy(const struct store *s)
 {
     const uint64_t evict_first = without(s->kept.evict_first, s->memtable->evict_first,
@@ -222,8 +240,8 @@ static void pass(struct store *s, struct node *n)
     s->kept.used -= size;
 }
 
-/* Nodes lie one behind the other, their places in the index do not: those of the next call are asked
- * for now. */
+/* Prefetches the index entries of the nodes that the next compaction step will visit. The
+ * nodes are contiguous, but their index entries are scattered. */
 static void expect_next(const struct store *s, struct bytes pieces)
 {
     size_t at = s->kept.passed;
@@ -242,7 +260,9 @@ static void tidy(struct store *s, uint32_t steps)
     while (steps > 0 && k->nodes.head != NULL && (is_too_much(s) || is_untidy(s))) {
         const struct bytes pieces = arena_oldest(&k->nodes);
 
-        spares_forget(&k->spares); /* no node may come where was passed */
+        /* Stop reusing dead nodes, because a new node must not land in space that
+         * compaction has already processed. */
+        spares_forget(&k->spares);
         if (k->nodes.head == k->nodes.tail) arena_seal(&k->nodes);
         for (; steps > 0 && k->passed < pieces.len; steps--) {
             struct node *n = (void *)(pieces.at + k->passed);

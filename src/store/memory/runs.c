@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Sorted runs that are merged as they grow. See runs.h. */
 #include "store/memory/runs.h"
 
 #include <string.h>
@@ -36,7 +37,8 @@ static void sort_few(const struct runs *r, struct runs_item *items, uint32_t n)
     }
 }
 
-/* Into `to` in the order of one digit; false: it is the same in all. */
+/* One radix sort pass: copies the items to `to`, ordered by the key byte at `shift`.
+ * Returns false without copying if that byte is equal in all items. */
 static bool sort_digit(const struct runs_item *from, struct runs_item *to, uint32_t n,
                        uint32_t shift)
 {
@@ -55,7 +57,8 @@ static bool sort_digit(const struct runs_item *from, struct runs_item *to, uint3
     return true;
 }
 
-/* By the keys' digits, then those whose keys are the same. */
+/* Sorts the items with a radix sort by key. An insertion sort then orders items with
+ * equal keys; it also handles small batches alone. */
 static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
 {
     if (n > FEW) {
@@ -74,7 +77,7 @@ static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
     sort_few(r, items, n);
 }
 
-/* The last two become one. */
+/* Merges the last two runs into one. */
 static void merge(struct runs *r)
 {
     const struct run a = r->run[r->n - 2], b = r->run[r->n - 1];
@@ -105,7 +108,8 @@ void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
         merge(r);
 }
 
-/* The first item with such a key. */
+/* Returns the index of the first item whose key is >= `key`. A few positions from `near`
+ * on are tried before the binary search. */
 static uint32_t find(const struct run *run, uint64_t key, uint32_t near)
 {
     uint32_t from = 0, upto = run->n;

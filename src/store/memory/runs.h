@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* runs - numbers in the order of their keys, at little more than the price of writing them down: they come
- * in batches, each batch is sorted, and runs of similar length are merged.  A search tree would find a
- * place for each, at a cache miss for each of its levels.
+/* A sorted collection of (key, number) items that is cheap to add to. Items arrive in
+ * batches. Each batch is sorted into a "run", and runs of similar length are merged. A
+ * search tree would instead cost a cache miss per level for every item.
  *
- *     runs_add(&r, items, n);
- *     struct runs_walk walk = runs_from(&r, key, NULL);
- *     while (runs_next(&r, &walk, &item)) ...
+ *      runs_add(&r, items, n);
+ *      struct runs_walk walk = runs_from(&r, key, NULL);
+ *      while (runs_next(&r, &walk, &item)) ...
  *
- * Cost     adding O(log n) steps over memory in order; a walk's beginning O(log^2 n), each step O(log n)
- * Owner    nothing is taken out but all at once
- */
+ * Adding an item takes O(log n) amortized steps of sequential memory access. Starting a
+ * walk takes O(log^2 n), and each step O(log n). Single items cannot be removed. */
 #pragma once
 
 #include <stdint.h>
@@ -18,34 +17,39 @@
 
 struct runs_item {
     uint64_t key;
-    uint32_t number; /* the caller's */
+    uint32_t number; /* An id that the caller chooses. */
 };
 
-enum {
-    RUNS_MAX = 12
-}; /* each is more than twice as long as the next, if there are not as many */
+/* Maximum number of runs. Each run is more than twice as long as the next; reaching this
+ * limit forces a merge regardless. */
+enum { RUNS_MAX = 12 };
 
 struct runs {
     struct mem *mem;
-    /* < 0, 0, > 0: the order of numbers that have the same key. */
+    /* Orders two items with equal keys, given their numbers. Returns < 0, 0 or > 0. */
     int (*tie)(const void *ctx, uint32_t a, uint32_t b);
     const void *ctx;
+    /* An array of RUNS_MAX runs, longest first, or NULL while there are no items. */
     struct run {
         struct runs_item *at;
         uint32_t n;
-    } * run; /* RUNS_MAX, the longest first; NULL: none */
+    } * run;
     uint32_t n;
     uint64_t bytes;
 };
 
-void runs_free(struct runs *r); /* it is empty then, and may be used again */
-void runs_add(struct runs *r, struct runs_item *items, uint32_t n); /* items are sorted */
+/* Removes all items and frees their memory. `r` can be used again. */
+void runs_free(struct runs *r);
+/* Adds a batch of `n` items. As a side effect, `items` is sorted in place. */
+void runs_add(struct runs *r, struct runs_item *items, uint32_t n);
 
 struct runs_walk {
     uint32_t at[RUNS_MAX];
 };
-/* Good until the next change.  It is found at once if it is a few steps behind `near`, where another walk
- * began, also in other runs; NULL: nowhere. */
+/* Starts a walk at the first item whose key is >= `key`. The walk is valid until the next
+ * change. `near` is NULL or the start of any earlier walk; the search is immediate if the
+ * result is a few steps after `near`. */
 struct runs_walk runs_from(const struct runs *r, uint64_t key,
                            const struct runs_walk *near);
+/* Gets the walk's next item. Returns false at the end. */
 bool runs_next(const struct runs *r, struct runs_walk *walk, struct runs_item *item);

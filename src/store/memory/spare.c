@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Free lists of dead nodes. See spare.h. */
 #include "store/memory/spare.h"
 
 enum { SPARES_FIRST = 32 };
 
-/* Sizes of a kind are 16 steps of an arena apart. */
+/* Returns the free list for a node size. Sizes that differ by a multiple of 128 bytes (16
+ * lists, 8-byte alignment) share a list. */
 static struct spares_of *kind_of(struct spares *s, size_t size)
 {
     return &s->of[size / arena_round(1) % SPARE_KINDS];
@@ -30,7 +32,8 @@ void spares_release(struct spares *s)
         s->of[i].free = s->of[i].n;
 }
 
-/* One of another size is not looked at again: its kind has few of any. */
+/* Only one node is tried. If that node has a different size, it is dropped from the list
+ * and left to compaction. */
 struct node *spares_take(struct spares *s, size_t size)
 {
     struct spares_of *of = s->of != NULL ? kind_of(s, size) : NULL;

@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* spare - the places of dead nodes, for new ones of the same size.  So values that are written again and
- * again take no more room, and nothing has to be moved together for it.
+/* Free lists of dead nodes ("spares"), whose memory is reused for new nodes of the same
+ * size. Keys that are overwritten repeatedly then need neither more memory nor
+ * compaction.
  *
- *     spares_put(&spares, dead);        while a checkpoint may still read it
- *     spares_release(&spares);          nobody reads any of them
- *     node = spares_take(&spares, size);
+ *      spares_put(&spares, dead);          a checkpoint may still read the node
+ *      spares_release(&spares);            no checkpoint reads any listed node
+ *      node = spares_take(&spares, size);
  *
- * Limits   SPARES_MAX of a kind of sizes; a place that is not noted is found when its arena is tidied
- * Owner    nodes stay their arena's: spares_forget() before any of it goes
- */
+ * There are SPARE_KINDS lists, chosen by node size, with at most SPARES_MAX nodes each.
+ * Compaction (read_cache.c) reclaims the dead nodes that are not listed. The nodes still
+ * belong to their arena, so call spares_forget() before freeing any part of that
+ * arena. */
 #pragma once
 
 #include "store/memory/node.h"
@@ -17,13 +19,19 @@ enum { SPARE_KINDS = 16, SPARES_MAX = 1 << 20 };
 
 struct spares {
     struct mem *mem;
+    /* An array of SPARE_KINDS lists, or NULL if no node is listed. */
     struct spares_of {
-        struct node **at; /* those that can be taken first */
+        /* The listed nodes. The first `free` of them can be reused now. */
+        struct node **at;
         uint32_t n, free, cap;
-    } * of; /* SPARE_KINDS; NULL: there are none */
+    } * of;
 };
 
+/* Lists a dead node. The node cannot be reused before the next spares_release(). */
 void spares_put(struct spares *s, struct node *dead);
+/* Makes all listed nodes available for reuse. */
 void spares_release(struct spares *s);
-struct node *spares_take(struct spares *s, size_t size); /* NULL: there is none */
+/* Returns a reusable node of exactly `size` bytes, or NULL. */
+struct node *spares_take(struct spares *s, size_t size);
+/* Empties and frees the lists, but not the nodes. */
 void spares_forget(struct spares *s);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Decodes MODE multi cells from a checkpoint, for digests and backups. See cells.h. */
 #include "store/multi/cells.h"
 
 #include "base/hash.h"
@@ -27,7 +28,7 @@ void cells_free(struct cells *c)
     mem_free(c->of, c, sizeof *c);
 }
 
-/* ---- the engine ---- */
+/* ---- reading from the storage engine ---- */
 
 struct source {
     const struct kv_ops *ops;
@@ -102,10 +103,11 @@ void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *rea
         bytes.value = buf_bytes(&c->whole);
     }
     const bool ok = cell_decode(bytes.meta, bytes.value, &c->writers, &c->cell);
-    check(ok); /* the shard wrote it */
+    check(ok); /* The shard wrote this cell, so it is valid. */
 }
 
-/* A head without elements is left out: a site where the key is a mark does not look at it. */
+/* A collection type without elements is skipped, including its header cell. A replica on
+ * which the key is only a tombstone does not hash that cell either. */
 uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
                       uint32_t gen, const struct record *r, struct cell_digest *d)
 {

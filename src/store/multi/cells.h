@@ -1,31 +1,40 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cells - the items of a multi-master shard as of a checkpoint, for those that read them without its
- * replica: a digest, on the thread of jobs, and a backup, which may outlive it.
+/* Decodes the cells of a MODE multi shard directly from a checkpoint. A cell is the CRDT
+ * state of one key or element (crdt/cell.h). Two users cannot go through the running
+ * replica: a digest, which runs on the job thread, and a backup, which may outlive the
+ * replica.
  *
- *     cells_load(cells, &kv, reader, gen, &at, &record);      now cells->cell is that of the key
+ *      cells_load(cells, kv.ops, reader, gen, &at, &record);   result: cells->cell
  *
- * Owner    the caller; what is loaded is borrowed from the reader and from `whole`
- */
+ * The loaded cell points into the reader's data and into `whole`. */
 #pragma once
 
 #include "data/multi/crdt_collection.h"
 #include "store/disk/record.h"
 
 struct cells {
-    struct mem mem; /* its own account, since the loop's belongs to the loop */
-    struct mem *of; /* that this lies in */
+    /* A separate allocator account, because only the event loop may use the server's
+     * account. */
+    struct mem mem;
+    struct mem *of; /* The allocator that this struct came from. */
     struct writers writers;
     struct cell cell, element;
-    struct buf whole;  /* several versions that lay in pieces */
-    uint64_t position; /* stands for all that the checkpoint has seen */
-    int64_t from_ms;   /* what is over before this is left out */
+    struct buf whole;  /* Buffer for a multi-version value that is stored in pieces. */
+    uint64_t position; /* A hash that identifies the set of writes in the checkpoint. */
+    int64_t from_ms;   /* Data that expires before this time is ignored. */
 };
 
+/* Creates a decoder with a copy of the shard's writer table. `lww` selects
+ * last-writer-wins. */
 struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers);
+/* Frees the decoder. */
 void cells_free(struct cells *c);
-/* The value of a version alone is left where it is, if it lies in pieces.  Of a bundle its string is loaded. */
+/* Decodes the record `r` into c->cell. For a CRDT collection, decodes the key's string
+ * cell. If the cell has a single version that is stored in pieces, the value's bytes are
+ * not loaded. */
 void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
                 uint32_t gen, const struct data_key *at, const struct record *r);
-/* Of a bundle: the sum of cell_digest() over its collections, whatever their pages are. */
+/* Returns the combined cell_digest() of the element and header cells of a CRDT
+ * collection. The result does not depend on how the cells are divided into pages. */
 uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
                       uint32_t gen, const struct record *r, struct cell_digest *d);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Connects the CRDT collections of MODE multi to the store. See crdt_collections.h. */
 #include "store/multi/crdt_collections.h"
 
 #include "store/store_state.h"
@@ -56,7 +57,7 @@ bool store_may_have_pages(struct store *s)
     return s->pages == PAGES_SOME;
 }
 
-/* ---- one bundle ---- */
+/* ---- opening and staging a CRDT collection ---- */
 
 void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
                                 const struct item *item)

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* bundles - the cells of a multi-master shard in its store, whether a key has one or is a bundle
- * (data/multi/crdt_collection.h).
+/* Reads and writes the cells of a MODE multi shard in its store. A cell is the CRDT state
+ * of one key or element. A key is either a plain string with one cell, or a CRDT
+ * collection with many (data/multi/crdt_collection.h).
  *
- *     store_crdt_collection_open(&sb, store, key, index, now);       a string becomes a bundle, and stays one
- *     crdt_collection_put(&sb.bundle, name, &cell, writers);
- *     store_crdt_collection_stage(&sb);
+ *      store_crdt_collection_open(&sb, store, key, index, now);
+ *      crdt_collection_put(&sb.crdt, name, &cell, writers);
+ *      store_crdt_collection_stage(&sb);
  *
- * A bundle's item is of type ITEM_STRING while it counts as a key, else ITEM_MARK; its deadline is when its
- * first cell is due.  A checkpoint in parts writes it last, as all collections.  So a start changes it
- * from exactly the state that the log's entries had met.
- */
+ * A CRDT collection's item has type ITEM_STRING while the key is visible to clients, and
+ * otherwise ITEM_MARK (a tombstone). The item's expiry time is the earliest time at which
+ * a cell is due. A multi-part checkpoint writes CRDT collections in its last part, like
+ * all collections. Log replay after a restart therefore finds each collection in exactly
+ * the state to which the entries were first applied. */
 #pragma once
 
 #include "data/multi/crdt_collection.h"
@@ -22,19 +24,25 @@ struct store_crdt_collection {
     bool was_key;
 };
 
+/* Opens `key` as a CRDT collection, to be changed by log entry `index`. A plain string is
+ * converted to a CRDT collection and is not converted back. */
 void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
                                 struct bytes key, struct log_index index,
                                 struct wall now);
-void store_crdt_collection_stage(struct store_crdt_collection *sb); /* and closes it */
-/* Of an item that is one, to be read alone; crdt_collection_close() ends that. */
+/* Stages the changed collection and closes it. */
+void store_crdt_collection_stage(struct store_crdt_collection *sb);
+/* Opens an item that is a CRDT collection, for reading only. Close it with
+ * crdt_collection_close(). */
 void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
                                 const struct item *item);
 
-/* As crdt_collection_get(), of any key. */
+/* Reads the cell `name` of a key, which may be a plain string or a CRDT collection.
+ * Returns false if there is no such cell. A large value is copied into `room`. */
 bool store_cell(struct store *s, struct bytes key, struct cell_name name,
                 struct buf *room, struct cell_bytes *out);
 
-/* A walk over all cells of a store that does not change.  It begins as zeroes. */
+/* An iterator over all cells of a store. Initialize it with zeros, and do not change the
+ * store during the iteration. */
 struct cell_walk {
     struct key_place place;
     uint32_t skip;
@@ -45,8 +53,11 @@ struct cell_found {
     struct cell_name name;
     struct cell_bytes bytes;
 };
+/* Gets the next cell, including tombstones. Returns false at the end. A large value is
+ * copied into `room`. */
 bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
                      struct cell_found *out);
 
-/* False: no bundle is larger than its record. */
+/* Returns false if every CRDT collection certainly fits into its key's record, without
+ * separate pages. */
 bool store_may_have_pages(struct store *s);

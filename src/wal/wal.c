@@ -103,8 +103,9 @@ static struct wal_flying flying_take(struct wal *wal, uint64_t id)
 void wal_fail(struct wal *wal, const struct wal_op *op, int error)
 {
     static const char *const done[] = {
-        [WAL_OP_CREATE] = "made", [WAL_OP_READ] = "read",      [WAL_OP_WRITE] = "written",
-        [WAL_OP_SYNC] = "synced", [WAL_OP_REMOVE] = "removed",
+        [WAL_OP_CREATE] = "created", [WAL_OP_READ] = "read",
+        [WAL_OP_WRITE] = "written",  [WAL_OP_SYNC] = "synced",
+        [WAL_OP_REMOVE] = "removed",
     };
 
     if (wal->failed) return;

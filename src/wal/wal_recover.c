@@ -192,7 +192,7 @@ static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *
         found->verdict = WAL_HEAD_BROKEN;
     if (found->verdict == WAL_HEAD_NEWER) {
         refuse_file(wal, found, WAL_OPEN_NEWER,
-                    "has a newer format than this version knows");
+                    "has a newer format than this version supports");
         return false;
     }
     if (found->verdict == WAL_HEAD_OK &&
@@ -544,14 +544,14 @@ static bool segments_sort(struct wal *wal, uint64_t highest)
         const struct wal_segment *before = wal_segment_last(wal);
         if (before != NULL && segment.base < before->base) {
             refuse_file(wal, found, WAL_OPEN_GAP,
-                        "begins before the segment that it follows");
+                        "starts at a lower log position than the previous segment");
             return false;
         }
         wal_segment_add(wal, &segment);
     }
     if (found_from(rec, rec->first) == wal->n_segments) return true;
     shut(wal, WAL_OPEN_GAP);
-    snprintf(wal->text, sizeof wal->text, "two files hold the same segment of the log");
+    snprintf(wal->text, sizeof wal->text, "two files contain the same log segment");
     return false;
 }
 

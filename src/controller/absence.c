@@ -13,7 +13,8 @@
 enum {
     ROW_BYTES = 8,
     REPORT_EVERY_MS = 500,
-    REPORT_VALID_MS = 5000, /* long enough for an election */
+    /* Maximum age of a report that a new leader uses. Long enough for an election. */
+    REPORT_VALID_MS = 5000,
 };
 
 /* Returns for how long the server had been unreachable when this server became the meta leader. */
@@ -78,7 +79,8 @@ bool absence_message(struct server *s, const struct heard *heard)
 
     if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX)
         return false;
-    if (st->plans_since.ns != 0) return true; /* a late report of the previous leader */
+    /* Ignore a late report from the previous meta leader. */
+    if (st->plans_since.ns != 0) return true;
     st->absences.len = 0;
     buf_put(&st->absences, heard->body.at, len);
     st->absences_at = s->now;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Creates and frees the controller's state. controller.h describes the module. */
 #include "controller/controller.h"
 
 void controller_begin(struct server *s)

@@ -1,29 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* steward - the replicas that should be here and those that should not, and the keyspaces that come, go
- * and get other leaders.
+/* The controller makes this server match the cluster metadata. It creates and removes
+ * local replicas, changes Raft memberships, transfers leadership, and completes commands
+ * that change keyspaces. README.md lists the files.
  *
- *   reconcile.c  the meta shard's view, and what it asks of this server
- *   join_request.c      servers that ask to join
- *   keyspace.c   KEYSPACE CREATE, ALTER, DROP, as the client sees them
- *   keyspace_close.c    shards that close themselves for a keyspace that comes or goes
- *   functions.c  FUNCTION LOAD and its like, as the client sees them
- *   sites.c      multi-master shards: a list in place of a membership
- *   retire.c     replicas that are not to be here any more; rollback.c what only they know
- *   failover.c   FAILOVER; force.c without the old leaders' consent
+ * The cluster metadata (meta/meta.h) is stored in the meta shard, whose leader is the
+ * meta leader. Each event loop iteration compares the metadata with the local replicas.
+ * To change the metadata, a server sends a meta command to the meta leader. A shard's
+ * target is the membership that its record asks for, and the shard is settled when its
+ * Raft membership matches the target. A site is one server's replica of a MODE multi or
+ * MODE paxos shard. To retire a replica is to remove it from this server.
  *
- * The view is made anew from the meta shard's state, entry after entry; each turn compares it with
- * what is here, and asks by orders to the meta shard's leader for what must change there.
+ *      keyspace_change(s, client, command, args, n_args);     replies when complete
+ *      failover_begin(s, client, args, n_args);               replies when complete
+ *      reconcile_on_iteration(s);                             in every iteration
  *
- *     keyspace_change(s, asker, command, args, n_args);      answered when it has come about
- *     failover_begin(s, asker, args, n_args);                likewise
- *     reconcile_on_iteration(s);                                     in each turn
- *
- * S1  a replica leaves only once a membership without it is committed, or its keyspace is dropped; a
- *     site, once the shard's record has it nowhere
- * S2  entries that only a leaving replica has, and a client may have been told of, are in
- *     rollback/ before it goes
- * S3  a group is founded once: a tombstone stays where its replica was
- */
+ *  S1  A replica is removed only after a membership without it is committed, or its
+ *      keyspace is dropped. A site is removed only when the shard's record no longer
+ *      lists it at all.
+ *  S2  Before a replica is removed, entries that only this replica has, and that may
+ *      have been acknowledged to a client, are saved in the rollback/ directory.
+ *  S3  A server creates a group's initial state at most once. A removed replica leaves a
+ *      tombstone for that purpose. */
 #pragma once
 
 #include "route/route.h"
@@ -32,74 +29,120 @@ struct force_reports;
 struct closing;
 struct settling;
 
-struct controller_group { /* of a group */
+struct controller_group { /* The controller's state for one Raft group. */
     enum {
         RETIRE_NOT = 0,
         RETIRE_WAIT,
         RETIRE_KEEP,
         RETIRE_BURY,
         RETIRE_DROP,
-        RETIRE_KEPT /* of a server that was removed: the rest goes with its data directory */
-    } retiring;     /* retire.c; slot->withheld, unless it is RETIRE_NOT */
+        /* This server was removed from the cluster and has saved its rollback files. The
+         * replica is deleted with the data directory. */
+        RETIRE_KEPT
+        /* Progress of removing the local replica (retire.c). In any state but RETIRE_NOT, the
+     * replica serves no requests. */
+    } retiring;
     struct kv_job *retire_job;
-    struct log_index keep_from, keep_upto; /* to be kept aside, read back from the log */
-    uint32_t n_keeping;        /* files of rollback/ that are not there yet: rollback.c */
-    struct log_index released; /* the log may be cut up to here, once they are; 0: told */
+    /* Range of entries that must still be read from the write-ahead log and saved in
+     * rollback/. */
+    struct log_index keep_from, keep_upto;
+    /* Number of rollback files that are still being written (rollback.c). */
+    uint32_t n_keeping;
+    /* The log may be trimmed up to this index once the rollback files are written. 0 if
+     * no trim is pending. */
+    struct log_index released;
     uint64_t
-        opened_version; /* keyspace_close.c: names of keyspaces that this view lacks are */
-    struct term opened_term;       /* open again, by the leadership of this term */
-    uint64_t sweep, swept_version; /* sites.c: of the record for which it began */
+        /* The metadata version for which this shard has reopened the prefixes of all
+         * deleted keyspaces (keyspace_close.c). */
+        opened_version;
+    struct term opened_term; /* The leader term in which `opened_version` was recorded. */
+    /* MODE paxos: the id of the last sweep over all hash slots, and the target version
+     * for which it was started (sites.c). */
+    uint64_t sweep, swept_version;
     struct force_reports
-        *fenced; /* at the meta leader, while an epoch waits for its leader */
+        /* On the meta leader: the replicas' reports for a forced failover, or NULL. */
+        *fenced;
 };
 
 enum { KEYSPACES_REFUSED_KEPT = 16 };
 struct keyspace_refused {
-    uint32_t keyspace; /* id */
-    uint64_t keys;     /* that it would have hidden */
+    uint32_t keyspace; /* Keyspace id. */
+    uint64_t keys;     /* Number of existing keys that the keyspace would have hidden. */
 };
 
 struct controller {
-    bool meta_rebuild;     /* the meta shard's state was replaced whole */
-    uint64_t meta_seen;    /* version of the view that placement was compared with */
-    uint32_t feature_seen; /* the level that peers were compared with */
+    /* A snapshot replaced the meta shard's state, so the metadata must be rebuilt. */
+    bool meta_rebuild;
+    /* The metadata version that the local replicas were last compared with. */
+    uint64_t meta_seen;
+    /* The feature level that peer connections were last checked against. */
+    uint32_t feature_seen;
     struct instant plan_at, retire_at;
-    struct instant plans_since;  /* leads the meta shard; 0: it does not */
-    struct buf absences;         /* the last report of another meta leader: absence.c */
-    struct instant absences_at;  /* when that report arrived */
-    struct instant absences_due; /* when this server sends its next report */
+    /* When this server became the meta leader, or 0 if it is not the meta leader. */
+    struct instant plans_since;
+    /* The last report of unreachable servers from another meta leader (absence.c). */
+    struct buf absences;
+    struct instant absences_at; /* When the report in `absences` arrived. */
+    /* When this server next reports the unreachable servers. */
+    struct instant absences_due;
     struct meta_planner planner;
-    struct instant lead_at; /* a lead may be given back again */
-    bool telling;           /* the meta leader is being told something: reconcile.c */
-    uint64_t retire_seen;   /* version in which no replica here was out of place */
-    struct keyspace_refused refused[KEYSPACES_REFUSED_KEPT]; /* the last ones */
+    /* Earliest time for the next leadership transfers that balance leaders. */
+    struct instant lead_at;
+    bool telling; /* A meta command sent by reconcile_tell() is in flight. */
+    /* The last metadata version in which no local replica needed removal. */
+    uint64_t retire_seen;
+    /* Ring buffer of the most recently refused keyspace creations. */
+    struct keyspace_refused refused[KEYSPACES_REFUSED_KEPT];
     uint32_t n_refused;
     struct closing *closings;
     struct settling *settlings;
-    uint64_t closings_seen; /* version of the view that they were compared with */
+    /* The metadata version that `closings` was last compared with. */
+    uint64_t closings_seen;
     struct instant closings_at;
 };
 
 /* ---- reconcile.c ---- */
-void reconcile_refuse_newer(struct server *s); /* its end: what there is it can't read */
-void reconcile_rebuild(struct server *s);      /* the view, from the store */
+/* Exits the server because a newer version of sennit wrote the cluster metadata. */
+void reconcile_refuse_newer(struct server *s);
+/* Rebuilds the in-memory metadata from the meta shard's store. */
+void reconcile_rebuild(struct server *s);
+/* Runs the controller's periodic work: following the metadata, planning, reporting and
+ * leader balancing. */
 void reconcile_on_iteration(struct server *s);
-void reconcile_follow(struct server *s); /* what a new view asks for, if it is new */
-void reconcile_members(struct server *s, struct group_state *gs); /* towards its target */
-/* The newest entry of the meta shard that the view shows. */
+/* Reacts to changed metadata by creating replicas, updating peers and retrying waiting
+ * requests. Does nothing if the metadata is unchanged. */
+void reconcile_follow(struct server *s);
+/* Takes the next step toward the shard's target membership, if this server leads the
+ * shard. */
+void reconcile_members(struct server *s, struct group_state *gs);
+/* Returns the index of the last meta shard entry that this server has applied. */
 struct log_index reconcile_known(const struct server *s);
-/* A change of the meta shard asked for by args, at its leader: a client's KEYSPACE or SERVER, or
- * what server `from` orders (wire/meta_command.def). */
+/* Evaluates a metadata change on the meta leader. `args` is a client's KEYSPACE, SERVER
+ * or FUNCTION command, or a meta command from server `from` (wire/meta_command.def). */
 void reconcile_evaluate(struct server *s, struct server_id from, const struct bytes *args,
                         uint32_t n_args, struct meta_change *change, struct reply *reply);
+/* Returns the configuration for a local replica of `group`. */
 struct shard_config reconcile_shard_config(struct server *s, struct group_id group);
-bool reconcile_alive(const struct server *s, struct server_id id); /* heard lately */
-struct meta_judge reconcile_judge(struct server *s);               /* for meta/ */
+/* Returns whether server `id` is this server, or is connected and has sent a message
+ * recently. */
+bool reconcile_alive(const struct server *s, struct server_id id);
+/* Returns the callbacks through which the meta module queries server health and
+ * leaders. */
+struct meta_judge reconcile_judge(struct server *s);
+/* Applies a committed effect of the meta shard to the in-memory metadata. `ctx` is the
+ * server. */
 void reconcile_effect(void *ctx, const struct effect *e);
+/* Schedules a rebuild of the metadata after the meta shard's state was replaced. `ctx` is
+ * the server. */
 void reconcile_reset(void *ctx);
-void reconcile_begin(struct server *s); /* the log is open */
-/* One order to the meta leader, from this server itself; false: one is under way. */
+/* Creates the meta shard's replica if necessary and loads the metadata. Called once the
+ * write-ahead log is open. */
+void reconcile_begin(struct server *s);
+/* Sends a meta command to the meta leader and ignores the reply. Returns false without
+ * sending if an earlier command is still in flight. */
 bool reconcile_tell(struct server *s, const struct meta_command *order);
+/* Returns the policy of the shard's keyspace, or NULL if there is none, as for the meta
+ * shard. */
 const struct policy *reconcile_policy(const struct server *s,
                                       const struct meta_shard *shard);
 
@@ -112,95 +155,137 @@ void absence_report(struct server *s);
 bool absence_message(struct server *s, const struct heard *heard);
 
 /* ---- join_request.c ---- */
+/* Forwards a join request that arrived on connection `way` to the meta leader, and later
+ * sends the reply. */
 void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
                 const struct join *j);
 
 /* ---- keyspace.c ---- */
+/* Runs KEYSPACE CREATE, ALTER or DROP for a client, and replies when the change is
+ * complete. */
 void keyspace_change(struct server *s, struct client_ctx *c,
                      const struct command *command, const struct bytes *args,
                      uint32_t n_args);
+/* Runs SWAPDB for a client, and replies when the other servers have applied the
+ * change. */
 void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databases[2]);
-void keyspaces_note(struct server *s, const struct effect *e); /* it is in the view now */
+/* Records a refused keyspace creation, if the metadata effect `e` that was just applied
+ * contains one. */
+void keyspaces_note(struct server *s, const struct effect *e);
 
 /* ---- keyspace_close.c ---- */
-bool closings_on_iteration(struct server *s); /* true: there is more to do at once */
-/* At the meta leader: what server `from` reports of a shard (META_COMMAND_CLOSED) is taken down; and the next
- * keyspace that is settled, if one can be. */
+/* Advances the closing of local shards for keyspaces that are being created or dropped.
+ * Returns true if more work is ready. */
+bool closings_on_iteration(struct server *s);
+/* Records on the meta leader that server `from` has closed a shard
+ * (META_COMMAND_CLOSED). */
 void closings_report(struct server *s, struct server_id from,
                      const struct meta_command *o);
+/* Completes the creation or drop of one keyspace whose shards have all closed. Returns
+ * true if effects were written. */
 bool closings_settle(struct server *s, struct meta_change *change);
+/* Frees all state of keyspace_close.c. */
 void closings_free(struct server *s);
 
 /* ---- functions.c ---- */
+/* Runs FUNCTION LOAD, RESTORE, DELETE or FLUSH for a client, and replies when the
+ * reachable servers have applied the change. */
 void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args);
-void functions_follow(struct server *s); /* lets FCALL go on once the view is regained */
+/* Allows FCALL again once the metadata is at least as new as before the last restart. */
+void functions_follow(struct server *s);
 
 /* ---- sites.c ---- */
-/* The shard's record is another one, or the replica is. */
+/* Passes the policy and the list of sites from the shard's record to the local site.
+ * Called when the record changes or the replica is created. */
 void sites_follow(struct server *s, struct group_state *gs,
                   const struct meta_shard *record);
-/* The replica was stepped: it may serve now. */
+/* Decides whether the local site may serve requests, and updates gs->withheld. */
 void sites_look(struct server *s, struct group_state *gs,
                 const struct meta_shard *record);
-/* ... and other sites sent what it does not take. */
+/* Logs writes from other sites that the local site refused to apply. */
 void sites_refused(struct server *s, const struct group_state *gs,
                    const struct shard_out *out);
-/* As this site sees it, the shard is what its record says. */
+/* Returns whether the shard's membership change is complete, as far as the local site can
+ * see. */
 bool sites_have_settled(struct server *s, struct group_state *gs,
                         const struct meta_shard *record);
 
 /* ---- retire.c ---- */
+/* Starts removing the local replica of the group. */
 void retire_begin(struct server *s, struct group_state *gs);
-/* Of a server that was removed, each turn: once rollback/ has what only it knows of, it ends. */
+/* Saves the unreplicated entries of all replicas in rollback/, then exits. Called in
+ * every iteration after this server was removed from the cluster. */
 void retire_all(struct server *s);
+/* Advances the removal of a replica. Runs instead of the shard's normal end-of-iteration
+ * step. */
 void retire_step(struct server *s, struct group_state *gs);
+/* Saves entries that were read from the write-ahead log in rollback/, and continues the
+ * removal. */
 void retire_loaded(struct server *s, struct group_state *gs,
                    const struct wal_read_done *done);
+/* Continues the removal after a storage job. Returns false if `job` is not a removal
+ * job. */
 bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,
                      int error);
-heard_fn retire_message; /* false: malformed */
+/* Handles a STATUS message. Returns false if the message is malformed. */
+heard_fn retire_message;
+/* Periodically finds local replicas that the metadata no longer places here, and starts
+ * or requests their removal. */
 void retire_on_iteration(struct server *s);
-/* A replica that is made anew where one was: it takes over what that promised.  False: none was. */
+/* Restores the Raft promises from the tombstone of an earlier replica of the group into a
+ * new replica. Returns false if there is no tombstone. */
 bool retire_return(const struct server *s, struct group_state *gs);
+/* Frees the group's pending tombstone job, if there is one. */
 void retire_free(struct server *s, struct group_state *gs);
 
 /* ---- rollback.c ---- */
-/* Entries that have gone from a shard's log, and that a client may have been told of: to a file
- * of rollback/, as lines of JSON.  Until it is there slot->n_keeping counts it. */
+/* Saves discarded log entries, which may have been acknowledged to a client, as JSON
+ * lines in a file in rollback/. The group's n_keeping counts the file until it is
+ * written. */
 void rollback_keep(struct server *s, struct group_state *gs,
                    const struct raft_entry *entries, uint32_t n);
-/* The commands behind `from` in this log.  Those that are not in memory are left to
- * retire.c. */
+/* Saves the command entries after index `from` in rollback/. Entries that are no longer
+ * in memory are noted for retire.c, which reads them from disk. */
 void rollback_keep_behind(struct server *s, struct group_state *gs,
                           struct log_index from);
 
 /* ---- failover.c ---- */
-/* FAILOVER of a client, which is held until it is answered. */
+/* Runs FAILOVER for a client, and replies when the failover has finished. */
 void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
                     uint32_t n_args);
-/* A server by its name or its number; NULL: none. */
+/* Returns the server whose name or numeric id is `text`, or NULL. */
 const struct meta_server *failover_server(const struct server *s, struct bytes text);
 
 /* ---- force.c ---- */
-/* FAILOVER of a keyspace without its leaders' consent; `to` 0: the replica that has
- * most. */
+/* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
+ * ones. If `to` is 0, the replica with the longest log leads each shard. */
 void force_begin(struct server *s, struct client_ctx *c,
                  const struct meta_keyspace *keyspace, struct server_id to);
-/* FAILOVER manual: the one voter moves. */
+/* Moves the single voter of a keyspace with FAILOVER manual to server `to`. */
 void force_move(struct server *s, struct client_ctx *c,
                 const struct meta_keyspace *keyspace, struct server_id to);
-/* At the meta leader: META_COMMAND_FORCE and META_COMMAND_MOVE, answered; and a row of META_COMMAND_FENCED. */
+/* Evaluates META_COMMAND_FORCE or META_COMMAND_MOVE on the meta leader, and writes the
+ * reply. */
 void force_evaluate(struct server *s, const struct meta_command *o,
                     struct meta_change *change, struct reply *reply);
+/* Records on the meta leader where the log of a fenced replica ends (one row of
+ * META_COMMAND_FENCED). */
 void force_report(struct server *s, struct server_id from,
                   const struct meta_command_row *row);
-bool force_plan(struct server *s,
-                struct meta_change *change); /* the meta leader's next step */
-void force_on_iteration(struct server *s);   /* now and then: fences, reports, decrees */
+/* Chooses the leader of one fenced shard for which enough replicas have reported. Returns
+ * true if effects were written. */
+bool force_plan(struct server *s, struct meta_change *change);
+/* Advances forced failovers for the local replicas: fences them, reports their logs, and
+ * takes leadership where this server was chosen. */
+void force_on_iteration(struct server *s);
+/* Frees the group's forced failover reports. */
 void force_group_free(struct server *s, struct group_state *gs);
 
-/* ---- life ---- */
+/* ---- setup and teardown ---- */
+/* Allocates the controller's state and registers its peer message handlers. */
 void controller_begin(struct server *s);
+/* Frees the controller's state for one group. */
 void controller_group_free(struct server *s, struct group_state *gs);
+/* Frees the controller's state. */
 void controller_free(struct server *s);

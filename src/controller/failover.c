@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* failover - FAILOVER keyspace [TO server]: planned hand-over.  With FORCE, and where one
- * voter is all there is (FAILOVER manual), see force.c.
+/* Runs FAILOVER keyspace [TO server], a planned leadership transfer. force.c handles
+ * FORCE, and keyspaces with FAILOVER manual.
  *
- * Any server takes the command, and asks the leader of each of the keyspace's shards, one
- * after the other, with a LEAD request (FORWARD_LEAD).  The leader pauses, catches the other
- * up, and hands over (raft: RAFT_TRANSFER_TO); it answers when it has heard of its successor,
- * or when the hand-over was given up, which loses nothing.  Then the meta shard is told
- * (PREFER), so that the lead is not balanced away again; without the meta shard's majority it
- * may be.
+ * Any server accepts the command. That server sends a FORWARD_LEAD request to the leader
+ * of each shard, one shard at a time. The leader pauses writes, lets the new leader catch
+ * up, and transfers leadership (RAFT_TRANSFER_TO). It replies when it learns of its
+ * successor, or when the transfer is abandoned, which loses no data.
+ * route/leader_transfer.h describes the leader's side.
  *
- * route/leader_transfer.h has what the leader does. */
+ * After each transfer, META_COMMAND_PREFER pins the new leader, so that leader balancing
+ * does not undo the transfer. If the meta shard has no majority, the pin fails and
+ * balancing may move leadership back. */
 #include <stdio.h>
 
 #include "base/text.h"
@@ -32,7 +33,7 @@ static bool is_voter(const struct meta_shard *shard, struct server_id id)
     return false;
 }
 
-/* NULL, or what is wrong. */
+/* Parses the options TO and FORCE. Returns an error text, or NULL on success. */
 static const char *read_options(const struct server *s, const struct bytes *args,
                                 uint32_t n_args, struct server_id *to, bool *force)
 {
@@ -52,7 +53,8 @@ static const char *read_options(const struct server *s, const struct bytes *args
     return NULL;
 }
 
-/* All of them are looked at before the first is moved. */
+/* Returns whether leadership of every shard can move to `to`, or to any other voter if
+ * `to` is 0. If not, replies with an error. This runs before any shard is transferred. */
 static bool can_lead_all(struct server *s, struct client_ctx *c,
                          const struct meta_keyspace *keyspace, struct server_id to)
 {
@@ -80,9 +82,10 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
 
 struct failover {
     struct task task;
-    uint32_t keyspace, at; /* the keyspace's shard that is next */
+    /* The keyspace id, and the index of the next shard to transfer. */
+    uint32_t keyspace, at;
     struct server_id to;
-    bool told; /* the last call was prefer() */
+    bool told; /* The last request sent was the one from prefer(). */
 };
 
 static void prefer(struct server *s, struct failover *f, uint32_t lead)
@@ -104,12 +107,13 @@ static void hand_over(struct server *s, struct failover *f,
     struct request *r = request_new(s, FORWARD_LEAD, shard->group, 2);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, 2);
-    /* With a target it comes to the same when it is asked twice. */
+    /* A transfer to a specific server is idempotent, so the request may be retried like a
+     * read. */
     r->reads_only = f->to.v != 0;
     task_call(s, &f->task, r);
 }
 
-/* The first shard that can't be handed over ends it, with what its leader says. */
+/* Ends the command with the error of the first shard that could not be transferred. */
 static bool refused(struct task *t)
 {
     struct reply reply = {&t->answer->bytes, t->resp};
@@ -132,7 +136,9 @@ static bool failover_step(struct server *s, struct task *t)
         prefer(s, f, (uint32_t)lead);
         return false;
     }
-    f->at += f->told; /* the lead is where it should be, whatever the meta shard said */
+    /* Move to the next shard even if pinning the leader failed, because the transfer
+     * succeeded. */
+    f->at += f->told;
     f->told = false;
     const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);
     if (shard == NULL) {

@@ -1,43 +1,47 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* force - FAILOVER ... FORCE: a keyspace gets leaders without the consent of those it had; and
- * the one voter of FAILOVER manual is another.
+/* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
+ * ones. Also moves the single voter of a keyspace with FAILOVER manual.
  *
- *   1. The meta shard raises the epoch of every shard of the keyspace (meta_force()).
- *   2. Each server that follows the meta shard fences its replicas: they refuse the older epoch.
- *      Once that is on disk it reports how far their logs go (FENCED, to the meta leader).
- *   3. When all members that live have reported, or time is up, the meta leader names the longest
- *      log (meta_decree()); not before every lease has run out that an old leader may have which
- *      has not heard of it.
- *   4. That replica leads, alone as voter; the planner gives it others.  A replica that
- *      cannot follow it is made anew, and keeps aside the entries that it had beyond
- *      (raft.h, Epochs; rollback.c).
+ *    1. The meta leader raises the epoch of every shard of the keyspace (meta_force()).
+ *    2. Each server fences its replicas, which then refuse messages of older epochs. Once
+ *       that is on disk, the server reports where their logs end (META_COMMAND_FENCED).
+ *    3. When all live members have reported, or after a timeout, the meta leader chooses
+ *       the replica with the longest log (meta_decree()). It first waits until any lease
+ *       of an old leader that missed the fencing has expired.
+ *    4. The chosen replica becomes leader and the only voter. The planner adds voters
+ *       later. A replica whose log conflicts with the new leader's is rebuilt, and saves
+ *       its extra entries (see Epochs in raft.h, and rollback.c).
  *
- * The client is answered when every shard has its name, and told when fewer replicas have answered
- * than it takes to be sure that nothing acknowledged is lost. */
+ * The client gets its reply when a leader has been chosen for every shard. The reply
+ * warns if too few replicas reported to guarantee that no acknowledged write is lost. */
 #include <stdio.h>
 
 #include "controller/controller.h"
 
 enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 
-/* In a report, beside the epoch, which is far smaller: its log may lack what it acknowledged. */
+/* Flag in the epoch field of a report: the replica's log may lack entries that it
+ * acknowledged. Epoch numbers never reach this bit. */
 static const uint32_t row_doubtful = 1u << 31;
 static_assert(64 - TERM_EPOCH_SHIFT < 31, "an epoch leaves room for row_doubtful");
 
 struct force_reports {
     uint32_t epoch, n;
-    struct instant since, newest; /* when the first came, and the newest */
+    struct instant since, newest; /* Arrival times of the first and the latest report. */
     struct meta_fenced at[META_REPLICAS_MAX];
 };
 
 struct force {
     struct task task;
     uint32_t keyspace;
-    struct log_index begun; /* in the meta shard; an older view tells of no end */
-    bool moves;             /* force_move(): until settled */
+    /* Meta shard index of the command. Older metadata cannot show whether the failover
+     * has finished. */
+    struct log_index begun;
+    /* Started by force_move(), which also waits until the shards are settled. */
+    bool moves;
 };
 
-/* ---- each server: fences, reports, decrees ---- */
+/* ---- on every server: fencing, reporting and taking leadership ---- */
 
 static void begin_epoch(struct server *s, struct group_state *gs,
                         const struct meta_shard *shard)
@@ -59,7 +63,8 @@ static void begin_epoch(struct server *s, struct group_state *gs,
     group_state_touch(s, gs);
 }
 
-/* True: a row was filled. */
+/* Advances the forced failover of the local replica of `shard`. Returns true if `row` was
+ * filled with a report for the meta leader. */
 static bool look_at(struct server *s, const struct meta_shard *shard,
                     struct meta_command_row *row)
 {
@@ -142,7 +147,8 @@ void force_evaluate(struct server *s, const struct meta_command *o,
                        "changed; SHARD LIST shows the replicas");
 }
 
-/* A server that answers nobody is not waited for as long as those that do. */
+/* Returns the number of reports to wait for, which is the number of reachable servers
+ * that may hold a replica. */
 static uint32_t expected(const struct server *s, const struct meta_shard *shard)
 {
     uint32_t n = 0;
@@ -155,9 +161,10 @@ static uint32_t expected(const struct server *s, const struct meta_shard *shard)
     return n;
 }
 
-/* A fenced replica helps no old leader to a lease any more; a lease that rests on an
- * answer from before ends within an election timeout.  Where all are fenced there is no
- * old leader. */
+/* Returns whether the meta leader may choose the new leader now. If all members are
+ * fenced, no old leader remains. Otherwise an old leader may hold a lease. Fenced
+ * replicas no longer renew that lease, so it expires within one election timeout of the
+ * latest report. */
 static bool all_have_reported(const struct server *s, const struct meta_shard *shard,
                               const struct force_reports *reports)
 {
@@ -295,7 +302,8 @@ static bool is_member(struct server *s, struct client_ctx *c,
     return false;
 }
 
-/* One that has not begun does so with the voters that it was given first. */
+/* Returns whether all shards of the keyspace have started, and replies with an error if
+ * not. The voters of a shard must not change before it starts. */
 static bool has_begun(struct server *s, struct client_ctx *c,
                       const struct meta_keyspace *keyspace)
 {

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* functions - FUNCTION LOAD, RESTORE, DELETE and FLUSH, as the client that asked for them sees them.
+/* Runs FUNCTION LOAD, RESTORE, DELETE and FLUSH on the server that the client is
+ * connected to.
  *
- * FCALL runs the libraries of the server that evaluates it, and asks nobody.  So a change is answered
- * only when the other servers have it, and a server that starts calls none until it has them again. */
+ * FCALL uses the local copy of the libraries and does not contact other servers. So a
+ * change is acknowledged only when the other servers have applied it, and a restarted
+ * server runs no function until it has restored its libraries. */
 #include "controller/controller.h"
 #include "controller/propagation.h"
 #include "script/cache.h"
@@ -17,7 +19,8 @@ static bool change_step(struct server *s, struct task *t)
     struct change *c = (struct change *)(void *)t;
 
     if (t->last.outcome != ERROR_NONE) return task_pass(t);
-    /* An error waits, too: a client that is told "already exists" goes on to call the library. */
+    /* An error reply waits for the other servers too, because a client that receives
+     * "already exists" will go on to call the library. */
     if (t->deadline.ns == 0)
         t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
     if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
@@ -47,7 +50,7 @@ void functions_change(struct server *s, struct client_ctx *c, const struct bytes
                                           .too_late = change_too_late,
                                           .end = change_end};
 
-    /* An older meta leader would take it for KEYSPACE. */
+    /* A meta leader of an older version would treat the request as a KEYSPACE command. */
     if (s->meta.founded && s->meta.cluster.feature < META_FEATURE_FUNCTION) {
         client_ctx_error_code(s, c, ERROR_NO_FUNCTIONS);
         return;

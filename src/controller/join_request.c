@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* admit - a server that asks this member to let it join: the meta shard decides. */
+/* Forwards a new server's join request to the meta leader, and returns the decision to
+ * that server. */
 #include "controller/controller.h"
 
 static void admitted(struct server *s, struct request *r,

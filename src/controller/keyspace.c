@@ -1,30 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* keyspace - KEYSPACE CREATE, ALTER, DROP and SWAPDB, as the client that asked for them sees them.
+/* Runs KEYSPACE CREATE, ALTER, DROP and SWAPDB on the server that the client is connected
+ * to.
  *
- * The meta leader only begins a CREATE or DROP, and answers with the keyspace's id; shards
- * close themselves (keyspace_close.c), and the end shows in the view, here as everywhere.  So a
- * waiting client hears it although leaders change meanwhile.  An ALTER is answered when
- * the others have heard of it, too: each follows READ and MAXLAG by its own view.  A
- * refusal is in the view for an instant only: the last ones are kept for those whose
- * answer comes a little later. */
+ * The meta leader only starts a CREATE or DROP, and replies with the keyspace id. The
+ * affected shards then close (keyspace_close.c), and the result appears in every server's
+ * copy of the cluster metadata. This server watches its own copy, so the client gets the
+ * result even if leaders change meanwhile.
+ *
+ * ALTER also waits for the other servers to apply the change, because each server
+ * enforces READ and MAXLAG from its own copy. A refused CREATE is visible in the metadata
+ * only for an instant, so the latest refusals are remembered in case the meta leader's
+ * reply arrives later. */
 #include "controller/controller.h"
 #include "controller/propagation.h"
 
 enum {
-    WAIT_TIMEOUTS = 4, /* request timeouts that an answer waits for the end */
-    HEAR_MS = 1000,    /* and then for the others to hear of it */
+    WAIT_TIMEOUTS = 4, /* Wait this many request timeouts for the change to complete. */
+    HEAR_MS = 1000, /* Then wait at most this long for the other servers to apply it. */
 };
 
 struct change {
     struct task task;
-    uint32_t keyspace;      /* id; 0: it has not begun */
-    struct log_index begun; /* in the meta shard; an older view tells of no end */
+    uint32_t keyspace; /* Keyspace id, or 0 until the meta leader has replied. */
+    /* Meta shard index of the command. Older metadata cannot show whether the change is
+     * complete. */
+    struct log_index begun;
     enum { CREATE = 1, ALTER, DROP, SWAP } kind;
-    struct hearing hearing; /* of what is settled here */
+    /* Waits for the other servers to apply the completed change. */
+    struct hearing hearing;
     struct instant hearing_end;
 };
 
-/* ---- the end ---- */
+/* ---- detecting completion ---- */
 
 void keyspaces_note(struct server *s, const struct effect *e)
 {
@@ -86,7 +93,8 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
     case CREATE:
         if (k == NULL) return true;
         if (k->state == KEYSPACE_CREATING) return false;
-        /* It is made; one that lacks a majority now is not waited for. */
+        /* The keyspace exists. Wait for its shards to start, but only until the deadline,
+         * because a shard may lack a majority. */
         return !meta_has_unborn(&s->meta, w->keyspace) ||
                s->now.ns >= w->task.deadline.ns;
     case ALTER: return k == NULL || (all_settled(s, w->keyspace) && all_have_heard(s, w));

@@ -1,43 +1,53 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* closing - what the leaders of shards do for keyspaces that come and go (meta/keyspace_state.c), and
- * what the meta leader makes of it.
+/* Closes shards for keyspaces that are being created or dropped, and collects the reports
+ * on the meta leader. meta/keyspace_state.c describes the protocol.
  *
- * The leader of each shard that must close itself (default's for a keyspace that comes, its
- * own for one that goes) does so in its log, counts, and reports to the meta leader, again
- * and again until the view shows that the keyspace is settled.  Nothing here is kept over a
- * start or a change of leaders: the next leader finds in the log what is closed, and
- * begins its count anew.  Each site of a multi-master shard leads, and takes writes: so each
- * closes itself, and all that are there have to report. */
+ * For a CREATE, the shards of keyspace `default` stop accepting keys with the new prefix.
+ * For a DROP, the keyspace's own shards stop accepting all keys. Each shard's leader logs
+ * the closing, counts the affected keys, and repeats its report to the meta leader until
+ * the metadata shows that the change is complete.
+ *
+ * The state in this file does not survive a restart or a leader change. The next leader
+ * finds the closing in the shard's log and counts again. In MODE multi every replica
+ * (site) accepts writes, so each site closes and reports separately. */
 #include "controller/controller.h"
 #include "shard/txn/txn.h"
 
 enum {
-    CHECK_MS = 200,      /* shards led here are compared with the view */
-    REPORT_MS = 200,     /* a report is made again */
-    COUNT_STEPS = 2048,  /* keys looked at in a turn, for one keyspace in one shard */
-    OPENED_AT_ONCE = 32, /* names, in a turn */
+    /* Interval for comparing the shards that this server leads with the metadata. */
+    CHECK_MS = 200,
+    REPORT_MS = 200,    /* Interval for repeating a report. */
+    COUNT_STEPS = 2048, /* Keys examined per iteration, for one keyspace in one shard. */
+    /* Maximum number of prefixes reopened per shard and iteration. */
+    OPENED_AT_ONCE = 32,
     PASS_OVER_MS =
-        10000, /* a shard to be dropped that has no majority is not waited for */
+        /* After this time, a DROP stops waiting for a shard that has no majority. */
+    10000,
 };
 
-struct closing { /* one shard led here closes itself for one keyspace */
+struct closing { /* The closing of one shard that this server leads, for one keyspace. */
     uint32_t keyspace;
-    enum meta_keyspace_state state; /* for which it was begun */
+    enum meta_keyspace_state state; /* The keyspace's state when the closing started. */
     struct group_state *gs;
     struct term term;
     struct shard_count count;
-    struct instant count_at, report_at; /* not before */
-    struct request *report;             /* on its way; NULL: none */
+    /* Earliest times for the next count and the next report. */
+    struct instant count_at, report_at;
+    struct request *report; /* The report in flight, or NULL. */
     struct closing *next;
 };
 
-struct closing_report { /* what the meta leader was told */
+/* A report that the meta leader has received about a closed shard. */
+struct closing_report {
     struct group_id group;
-    struct server_id site; /* 0: it has none, and one report is enough */
+    /* The reporting site, or 0 for a shard with a leader, which needs only one report. */
+    struct server_id site;
     uint64_t keys;
 };
 
-struct settling { /* a keyspace that comes or goes, as the meta leader sees it */
+/* The reports that the meta leader has collected for one keyspace that is being created
+ * or dropped. */
+struct settling {
     uint32_t keyspace;
     enum meta_keyspace_state state;
     struct instant since;
@@ -64,10 +74,10 @@ static void report_done(struct server *s, struct request *r,
     struct closing *c = s->controller->closings;
 
     (void)reply;
-    (void)o; /* if it came to nothing it is told again */
+    (void)o; /* Errors are ignored, because the report is repeated anyway. */
     while (c != NULL && c->report != r)
         c = c->next;
-    if (c == NULL) return; /* settled meanwhile */
+    if (c == NULL) return; /* The closing has ended in the meantime. */
     c->report = NULL;
     c->report_at.ns = s->now.ns + REPORT_MS * MS_NS;
 }
@@ -87,8 +97,10 @@ static void report(struct server *s, struct closing *c)
 
 /* ---- closing and counting ---- */
 
-/* A key past its deadline is none any more, but only once that is logged: then it can't
- * be there again under a leader with another clock. */
+/* Counts some more keys with the prefix `name`. Returns true if more work is ready. If
+ * only expired keys are found, the count restarts later. An expired key is gone for
+ * certain only when its deletion is logged, because a new leader with a different clock
+ * could consider it live. */
 static bool count_step(struct server *s, struct closing *c, struct bytes name)
 {
     if (s->now.ns < c->count_at.ns) return false;
@@ -107,8 +119,10 @@ static void close_shard(struct server *s, struct closing *c, struct bytes name,
         group_state_touch(s, c->gs);
 }
 
-/* Transactions that were prepared before the closing may yet bring a key.  Of a shard that is dropped the others ask
- * no more: by then they must have settled all in which it took part. */
+/* Returns whether the cross-shard transactions that block the closing have finished. For
+ * a CREATE, a transaction prepared before the closing could still add a key. For a DROP,
+ * all transactions must be resolved, because other shards cannot query a dropped
+ * shard. */
 static bool are_transactions_over(const struct shard *shard,
                                   const struct shard_closed *closed, bool creating)
 {
@@ -118,7 +132,7 @@ static bool are_transactions_over(const struct shard *shard,
                     : shard_n_open(shard, &prepared) == 0;
 }
 
-/* One step; true: there is more to do at once. */
+/* Advances one closing. Returns true if more work is ready. */
 static bool closing_step(struct server *s, struct closing *c,
                          const struct meta_keyspace *k)
 {
@@ -128,7 +142,8 @@ static bool closing_step(struct server *s, struct closing *c,
     struct shard_closed closed;
 
     const bool is_closed = shard_closed(shard, name, &closed);
-    if (is_closed && closed.keyspace > k->id) return false; /* our view is an old one */
+    /* This server's metadata is out of date. */
+    if (is_closed && closed.keyspace > k->id) return false;
     if (!is_closed || closed.keyspace != k->id) {
         close_shard(s, c, name, creating ? CLOSING_WRITES : CLOSING_ALL);
         return false;
@@ -137,8 +152,9 @@ static bool closing_step(struct server *s, struct closing *c,
     if (closed.level == CLOSING_WRITES) {
         if (!c->count.done && count_step(s, c, name)) return true;
         if (!c->count.done) return false;
-        /* With none of them here no read has an answer but none, and soon the keys are
-         * another shard's. */
+        /* The shard has no keys with the prefix, so close it for reads too. The prefix
+         * will soon belong to another shard, and an empty reply from this shard would
+         * then be wrong. */
         if (c->count.keys == 0) {
             close_shard(s, c, name, CLOSING_ALL);
             return false;
@@ -149,7 +165,8 @@ static bool closing_step(struct server *s, struct closing *c,
     return false;
 }
 
-/* A site does so that serves nobody yet, or no more. */
+/* Returns whether the local replica leads the group. Unlike group_state_leads(), this
+ * includes a site that is not serving requests. */
 static bool leads(const struct group_state *gs)
 {
     return gs != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
@@ -180,9 +197,10 @@ static bool closings_step(struct server *s)
     return more;
 }
 
-/* ---- opening again ---- */
+/* ---- reopening ---- */
 
-/* A view that is older than the keyspace says nothing about it. */
+/* Returns whether the keyspace has been deleted. A keyspace id that the local metadata
+ * has not yet assigned does not count as deleted. */
 static bool is_gone(const struct server *s, uint32_t keyspace)
 {
     return keyspace < s->meta.cluster.next_keyspace &&
@@ -194,7 +212,8 @@ struct opened {
     uint8_t name[META_NAME_MAX];
 };
 
-/* Names of keyspaces that are gone belong to default again.  True: there may be more. */
+/* Reopens the prefixes of deleted keyspaces in a shard of keyspace `default`. Returns
+ * true if more prefixes may remain. */
 static bool open_step(struct server *s, struct group_state *gs)
 {
     struct opened found[OPENED_AT_ONCE];
@@ -217,7 +236,7 @@ static bool open_step(struct server *s, struct group_state *gs)
     return n == OPENED_AT_ONCE;
 }
 
-/* ---- what the view asks for ---- */
+/* ---- following the metadata ---- */
 
 static void closing_begin(struct server *s, const struct meta_keyspace *k,
                           struct group_state *gs)
@@ -232,7 +251,8 @@ static void closing_begin(struct server *s, const struct meta_keyspace *k,
     s->controller->closings = c;
 }
 
-/* The shards of keyspace `of` that are led here. */
+/* Returns the next shard of keyspace `of` that this server leads, or NULL. Starts at
+ * shard index `*i` and advances it. */
 static struct group_state *led_here(struct server *s, uint32_t of, uint32_t *i)
 {
     const struct meta_shard *shard;
@@ -318,8 +338,8 @@ static struct closing_report *report_of(struct settling *t, struct group_id grou
     return NULL;
 }
 
-/* Only of what the view shows: so there are no more of them than shards to be closed, and their
- * sites. */
+/* Reports that do not match the current metadata are ignored. That limits the stored
+ * reports to one per closing shard or site. */
 void closings_report(struct server *s, struct server_id from,
                      const struct meta_command *o)
 {
@@ -349,8 +369,9 @@ static uint32_t alive(const struct server *s, const struct server_id *ids, uint3
     return there;
 }
 
-/* A majority answers, and as many followers as the keyspace's ACK waits for: learners are such beside a
- * single voter. */
+/* Returns whether enough members of the shard are alive to acknowledge a write: a
+ * majority of the voters, and as many followers as ACK requires. With a single voter, the
+ * learners count as followers. */
 static bool takes_writes(const struct server *s, const struct policy *policy,
                          const struct meta_shard *shard)
 {
@@ -365,7 +386,9 @@ static bool takes_writes(const struct server *s, const struct policy *policy,
     return policy->ack == ACK_ALL ? all == members : all > policy->ack;
 }
 
-/* One that is cut off is not waited for long: it drops its replica when it hears of this. */
+/* Returns whether every site of the shard has reported. Unreachable sites are waited for
+ * only while `patient` is set. Such a site drops its replica when it learns of the
+ * change. */
 static bool all_sites_closed(const struct server *s, struct settling *t,
                              const struct meta_shard *shard, bool patient)
 {
@@ -378,8 +401,9 @@ static bool all_sites_closed(const struct server *s, struct settling *t,
     return true;
 }
 
-/* A shard that is to go and can't write any more would never report; it takes no writes from
- * others either, but from clients that are cut off from us together with it. */
+/* Implements meta_closed_fn. A shard that cannot commit writes would never report, so a
+ * DROP skips it after PASS_OVER_MS. Such a shard accepts no writes, except from clients
+ * on its side of a partition. */
 static bool is_closed(void *ctx, const struct meta_keyspace *k,
                       const struct meta_shard *shard, uint64_t *keys)
 {
@@ -402,7 +426,7 @@ bool closings_settle(struct server *s, struct meta_change *change)
     return meta_settle(&s->meta, &judge, is_closed, s, change);
 }
 
-/* ---- the whole ---- */
+/* ---- entry points ---- */
 
 bool closings_on_iteration(struct server *s)
 {

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Polls the other servers for their applied index in the meta shard. See
+ * propagation.h. */
 #include "controller/propagation.h"
 
 #include "controller/controller.h"
 
 enum {
     AGAIN_MS = 20,
-    OF_META = 0, /* the meta shard's keyspace */
+    OF_META = 0, /* The keyspace id that selects the meta shard. */
 };
 
 static bool has_heard(const struct gather_part *part, struct log_index upto)
@@ -23,7 +25,7 @@ bool hearing_is_done(struct server *s, struct hearing *h)
     if (s->now.ns < h->again.ns) return false;
     if (h->asks == NULL) h->asks = gather_open(s, REPORT_ASK_REPLICAS, OF_META);
     if (!gather_ended(s, h->asks)) return false;
-    for (uint32_t i = 1; i < h->asks->n_parts; i++) /* 0 is this server */
+    for (uint32_t i = 1; i < h->asks->n_parts; i++) /* Part 0 is this server. */
         all &= has_heard(&h->asks->parts[i], h->upto);
     hearing_close(s, h);
     h->again.ns = s->now.ns + AGAIN_MS * MS_NS;

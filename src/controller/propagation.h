@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hearing - waits until the other servers have applied what the meta shard's view shows here.
+/* Waits until the other servers have applied the cluster metadata that this server has.
  *
- *     struct hearing h = {0};
- *     if (!hearing_is_done(s, &h)) return false;       in each step of a task
- *     hearing_close(s, &h);                            at its end
+ *      struct hearing h = {0};
+ *      if (!hearing_is_done(s, &h)) return false;       in each step of a task
+ *      hearing_close(s, &h);                            when the task ends
  *
- * Only those count that answer: a server that is cut off can't hold up a change. */
+ * Only servers that reply are waited for, so a partitioned server cannot block a
+ * change. */
 #pragma once
 
 #include "route/stats/report.h"
 
 struct hearing {
-    struct log_index upto; /* the view at the first call */
-    struct gather *asks;   /* NULL: not now */
+    struct log_index upto; /* The meta shard index to wait for, set by the first call. */
+    struct gather *asks; /* The query to the other servers that is in flight, or NULL. */
     struct instant again;
 };
 
+/* Polls the other servers. Returns true once every server that replies has applied the
+ * metadata that this server had at the first call. */
 bool hearing_is_done(struct server *s, struct hearing *h);
+/* Cancels the query in flight, if there is one. */
 void hearing_close(struct server *s, struct hearing *h);

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* reconcile - the view of the meta shard, the replicas that should be here, and the steps
- * towards what should be.
+/* Keeps this server's copy of the cluster metadata current, and moves the cluster toward
+ * the state that the metadata describes.
  *
- * Every server follows the meta shard and makes the replicas that its records place here.
- * The meta leader writes targets (meta_plan); the leader of each shard moves its own
- * membership towards its target (meta_next_config).  Each acts on what is committed only.
- */
+ * Every server applies the meta shard's log and creates the replicas that the metadata
+ * places on it. The meta leader chooses each shard's target membership (meta_plan()).
+ * Each shard's leader moves the Raft membership toward that target (meta_next_config()).
+ * All of them act only on committed metadata. */
 #include "controller/controller.h"
 #include "meta/functions.h"
 #include "peer/clocks.h"
@@ -14,15 +14,17 @@ enum {
     PLAN_MS = 200,
     ALIVE_MS = 3000,
     CAUGHT_UP_ENTRIES = 1000,
-    /* Leads go back to a server once it has been there for a while, and never many at once: so
-     * a restart is no storm of hand-overs.  With many shards each is a small part of the whole:
-     * thousands are spread as soon as hundreds. */
+    /* Leadership returns to a preferred leader only after that server has been connected
+     * for this long. Only a few shards move per LEAD_EVERY_MS, so that a restart causes
+     * no burst of transfers. */
     LEAD_STEADY_MS = 5000,
     LEAD_EVERY_MS = 1000,
-    SHARDS_EACH_LEAD = 32, /* one more at a time of so many here */
+    /* One more transfer per interval is allowed for every this many shards, so that
+     * thousands of shards are balanced as quickly as hundreds. */
+    SHARDS_EACH_LEAD = 32,
 };
 
-/* ---- the view ---- */
+/* ---- the in-memory metadata ---- */
 
 void reconcile_refuse_newer(struct server *s)
 {
@@ -46,7 +48,6 @@ void reconcile_reset(void *ctx)
     s->controller->meta_rebuild = true;
 }
 
-/* From the committed items of the meta shard's store. */
 void reconcile_rebuild(struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s,
@@ -71,7 +72,7 @@ void reconcile_rebuild(struct server *s)
     }
     s->meta.version += version + 1;
     s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
-    s->controller->meta_seen = 0; /* all of it may be new */
+    s->controller->meta_seen = 0; /* Any record may have changed. */
 }
 
 struct log_index reconcile_known(const struct server *s)
@@ -83,9 +84,9 @@ struct log_index reconcile_known(const struct server *s)
     return shard_applied(gs->shard);
 }
 
-/* ---- replicas here ---- */
+/* ---- local replicas ---- */
 
-/* Of a site: how it deals with the others. */
+/* Returns the replication settings for a replica of a MODE multi shard. */
 static struct causal_config causal_config_of(const struct server *s)
 {
     return (struct causal_config){
@@ -102,7 +103,7 @@ static struct causal_config causal_config_of(const struct server *s)
     };
 }
 
-/* Of an acceptor. */
+/* Returns the settings for a replica of a MODE paxos shard. */
 static struct paxos_config paxos_config_of(struct server *s)
 {
     return (struct paxos_config){
@@ -113,7 +114,8 @@ static struct paxos_config paxos_config_of(struct server *s)
     };
 }
 
-/* For the simulator, which has to notice. */
+/* Enables the deliberate bug `m` in the shard's configuration. The simulator uses such
+ * mutants to test that its checkers detect them. */
 static void break_rule(struct shard_config *c, enum mutant m)
 {
     bool *const bugs[] = {
@@ -204,7 +206,9 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
 {
     const struct server_limits *l = &s->config.limits;
     const bool meta = group.v == META_GROUP;
-    /* A recovery has no log behind its checkpoints, and the meta shard is read as it lies. */
+    /* Write checkpoints in one piece if no log will complete a partial one (sennit
+     * recover), and for the meta shard, whose store is read before the log is
+     * replayed. */
     const bool whole = meta || s->config.recover != RECOVER_NOT;
     s->transfer_rate.bytes_per_s = l->transfer_bytes_per_s;
     struct shard_config c = {
@@ -217,7 +221,8 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .self = s->identity.server,
         .kv = s->config.kv,
         .mem = s->mem,
-        .kept = meta ? NULL : &s->kept, /* its items are in the view */
+        /* The meta shard needs no read cache, because s->meta holds its items. */
+        .kept = meta ? NULL : &s->kept,
         .checkpoint_part_keys = whole ? 0 : l->checkpoint_part_keys,
         .table_bytes_max = l->table_bytes_max,
         .log_keep_bytes = l->wal_keep_bytes,
@@ -285,7 +290,8 @@ const struct policy *reconcile_policy(const struct server *s,
     return k == NULL ? NULL : &k->policy;
 }
 
-/* Of a site: itself, alone. */
+/* Returns the initial Raft membership of a new group. In MODE multi and MODE paxos, this
+ * server is the only member. */
 static struct raft_config first_config(const struct server *s,
                                        const struct meta_shard *target)
 {
@@ -298,7 +304,8 @@ static struct raft_config first_config(const struct server *s,
     return c;
 }
 
-/* A first voter: it begins the group, as the others do, in a state that is the same for all. */
+/* Returns whether this server is an initial voter of a shard that has not started. Each
+ * initial voter creates the group independently, with identical state. */
 static bool begins(const struct server *s, const struct meta_shard *target)
 {
     return target != NULL && meta_unborn(target) &&
@@ -333,8 +340,8 @@ static void learn_servers(struct server *s, const struct meta *view)
     }
 }
 
-/* Nothing is in our log that the view does not show: a server that is not in it is no
- * member. */
+/* Returns whether every entry in the local log of the meta shard has been applied. Only
+ * then is a server that is missing from the metadata known not to be a member. */
 static bool view_is_whole(const struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s,
@@ -344,7 +351,8 @@ static bool view_is_whole(const struct server *s)
     return info.applied.v == info.last.v;
 }
 
-/* The view goes into the checkpoint, so that a start needs no leader to know it. */
+/* Requests a checkpoint of the meta shard, so that after a restart this server knows the
+ * metadata without contacting a leader. */
 static void keep_view(struct server *s)
 {
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
@@ -353,8 +361,9 @@ static void keep_view(struct server *s)
     group_state_touch(s, gs);
 }
 
-/* The level has risen: a server that does not speak it, because an older version was
- * started meanwhile, would not understand the messages from now on. */
+/* Reacts to a higher cluster feature level by disconnecting servers that do not support
+ * it. Such a server, restarted with an older version, would not understand the new
+ * messages. */
 static void follow_level(struct server *s)
 {
     const uint32_t level = s->meta.cluster.feature;
@@ -391,7 +400,8 @@ void reconcile_follow(struct server *s)
         if (meta_has_sites(&s->meta, target)) sites_follow(s, gs, target);
         group_state_retry(s, gs);
     }
-    /* Keys may be another shard's now, or this one's again. */
+    /* The metadata change may have moved keys between shards, so route the waiting
+     * requests again. */
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->route->request_queues != NULL)
             requests_group_on_iteration(s, s->all_groups[i]);
@@ -401,9 +411,9 @@ void reconcile_follow(struct server *s)
     }
 }
 
-/* Where the others are is known before an election, which can't be held without them: from
- * the store, and from entries of which it is not known yet whether they are committed.  A
- * wrong address costs a dial that is refused. */
+/* Learns server addresses from meta shard entries that are not yet known to be committed.
+ * An election needs the addresses, and committing needs an election. A wrong address only
+ * causes a refused connection. */
 static void learn_from_log(struct server *s, const struct group_state *gs)
 {
     struct meta hint;
@@ -423,7 +433,8 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
     meta_free(&hint);
 }
 
-/* The meta shard is here before there is a view that could say so. */
+/* The meta shard's replica is created unconditionally, because there is no metadata yet
+ * that could place it. */
 void reconcile_begin(struct server *s)
 {
     struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
@@ -513,7 +524,8 @@ static void plan(struct server *s)
     }
     if (s->controller->plans_since.ns == 0) s->controller->plans_since = s->now;
     absence_report(s);
-    if (store_has_staged(shard_store(gs->shard))) return; /* one change at a time */
+    /* Make one metadata change at a time. */
+    if (store_has_staged(shard_store(gs->shard))) return;
     const struct meta_judge judge = reconcile_judge(s);
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
@@ -532,14 +544,14 @@ static void plan(struct server *s)
     buf_free(&effects);
 }
 
-/* ---- what the meta leader is told ---- */
+/* ---- reports to the meta leader ---- */
 
 static void told(struct server *s, struct request *r, const struct forward_reply *reply,
                  enum error_code o)
 {
     (void)r;
     (void)reply;
-    (void)o; /* if it came to nothing it is told again */
+    (void)o; /* Errors are ignored, because the report is repeated while it is needed. */
     s->controller->telling = false;
 }
 
@@ -553,7 +565,8 @@ bool reconcile_tell(struct server *s, const struct meta_command *order)
     return true;
 }
 
-/* A server that was started with other addresses. */
+/* Reports this server's addresses and zone to the meta leader if they differ from the
+ * metadata. */
 static void tell_moved(struct server *s)
 {
     struct buf effects = buf_new(s->mem);
@@ -572,8 +585,9 @@ static void tell_moved(struct server *s)
     (void)reconcile_tell(s, &order);
 }
 
-/* A learner is a member before it has anything.  One that is silent and was there before is not
- * waited for.  Of the meta shard all servers are learners, and nobody waits. */
+/* Returns whether all learners have their data, since a learner is a member before it has
+ * received anything. An unreachable learner is waited for only if it is new. The learners
+ * of the meta shard, which are all non-voting servers, are never waited for. */
 static bool learners_are_filled(const struct server *s, const struct group_state *gs,
                                 const struct raft_info *info)
 {
@@ -590,7 +604,8 @@ static bool learners_are_filled(const struct server *s, const struct group_state
     return true;
 }
 
-/* Members that the group here should have: of a site's, itself. */
+/* Sets `out` to the target membership of the local Raft group. In MODE multi and MODE
+ * paxos, this server is the only member. */
 static void target_of(const struct server *s, const struct meta_shard *record,
                       const struct raft_info *info, struct meta_target *out)
 {
@@ -602,8 +617,8 @@ static void target_of(const struct server *s, const struct meta_shard *record,
     out->n_learners = 0;
 }
 
-/* Led here, and its membership is the target: no server outside of it is needed any
- * more. */
+/* Returns whether this server leads the group and the membership matches the target, so
+ * that no server outside the target is still needed. */
 static bool has_arrived(struct server *s, struct group_state *gs,
                         const struct meta_shard *record)
 {
@@ -631,9 +646,9 @@ static void tell_settled(struct server *s)
     if (o.n_rows > 0) (void)reconcile_tell(s, &o);
 }
 
-/* ---- what the meta leader is asked ---- */
+/* ---- requests to the meta leader ---- */
 
-/* Answered with a joined body. */
+/* Evaluates a join request. The reply is an encoded struct joined. */
 static void evaluate_join(struct server *s, const struct meta_command *o,
                           struct meta_change *change, struct reply *reply)
 {
@@ -739,8 +754,9 @@ static bool filling(void *ctx, struct server_id id)
     return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.filling;
 }
 
-/* A leader that is to go hands over to one that stays, if there is one that is ready; else the
- * others elect one when it is out. */
+/* If this leader is not a voter in the target, transfers leadership to a caught-up voter
+ * that stays. Returns whether a transfer was started. If no voter is ready, the others
+ * elect a leader after this server has left. */
 static bool leave_lead(struct server *s, struct group_state *gs,
                        const struct meta_target *target, const struct raft_info *info)
 {
@@ -756,8 +772,8 @@ static bool leave_lead(struct server *s, struct group_state *gs,
     return false;
 }
 
-/* A change that matters here steps the shard or changes its record: so it is enough to
- * look at those that were stepped. */
+/* Any relevant change either steps the shard or changes its record, so callers need to
+ * check only the groups that were stepped. */
 void reconcile_members(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
@@ -789,8 +805,9 @@ static bool can_lead(const struct server *s, const struct group_state *gs,
            raft_members_has_voter(&info->config, id) && caught_up(&c, id);
 }
 
-/* The server that should lead, if that is another that can now; 0: it is well as it is.
- * While the clock here is off any other that can will do. */
+/* Returns the server to which this leader should transfer leadership now, or 0 for none.
+ * Normally that is the preferred leader. While the local clock is wrong, any voter that
+ * is ready qualifies. */
 static struct server_id better_lead(const struct server *s, const struct group_state *gs)
 {
     const struct server_id none = {0}, self = s->identity.server;
@@ -805,6 +822,7 @@ static struct server_id better_lead(const struct server *s, const struct group_s
     return none;
 }
 
+/* Transfers leadership of a few shards to their preferred leaders. */
 static void balance_leads(struct server *s)
 {
     uint32_t left = 1 + s->n_slots / SHARDS_EACH_LEAD;

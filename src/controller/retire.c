@@ -1,26 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* retire - replicas that are not to be here any more.
+/* Retires replicas: removes them from this server when they no longer belong here.
  *
- * Of a keyspace that was dropped: at once, for that is committed in the meta shard.  Of a
- * shard that was placed elsewhere: only once its leader says that a membership without this
- * server is committed, since until then this copy may be needed for a majority.  The one that
- * may have to go asks (a STATUS message, now and then); the leader answers with the index of
- * the membership, and an answer older than what the replica itself knows to be committed does not
- * count: it may have been placed here again.
+ * If the keyspace was dropped, the replica is removed immediately, because the drop is
+ * committed in the meta shard.
  *
- *   STATUS body: u8 kind (1 ask, 2 out), u64 index: of the asker's last entry, or of the
- *                membership; behind an `out` to who named its last entry, if the leader has one
- *                there: u64 its index, u64 the term that it has in the leader's log
+ * If the shard moved to other servers, a majority may still need this replica. So this
+ * server periodically asks the shard's leader with a STATUS message. Once a membership
+ * without this server is committed, the leader replies "out" with that membership's log
+ * index. A reply older than the replica's own committed membership is ignored, because
+ * the shard may have moved back.
  *
- * So a replica that left under load learns which of its entries are committed, and does
- * not put them aside as lost.
+ *    STATUS body: u8 kind (1 ask, 2 out), u64 index (ask: the sender's last entry; out: the
+ *                 membership entry). An "out" may continue with u64 index of the asking
+ *                 replica's last entry, and u64 term of that index in the leader's log.
  *
- * Of a multi-master shard no majority needs this copy, and the record has this server until the other
- * sites have what it wrote, or an operator has removed it.  So the record alone decides, once the view is
- * no older than before the last start; writes that no other site is known to have are kept aside.
+ * The optional fields show a replica that left under load whether its last entries were
+ * committed. It then need not save them in rollback/.
  *
- * A tombstone stays (context/tombstone.h).
- */
+ * A replica of a MODE multi shard (a site) is not needed for any majority. The shard's
+ * record lists the site until the other sites have its writes, or until an operator
+ * removes its server. So the record alone decides, once the metadata is at least as new
+ * as before the last restart. Writes that no other site is known to have are saved in
+ * rollback/.
+ *
+ * A removed replica leaves a tombstone (context/tombstone.h). */
 #include "context/tombstone.h"
 #include "controller/controller.h"
 #include "peer/idle_heartbeat.h"
@@ -88,14 +91,17 @@ static void end(struct server *s, struct group_state *gs)
     gs->controller->keep_from.v = gs->controller->keep_upto.v =
         gs->controller->released.v = 0;
     gs->route->hint.v = 0;
-    pending_replies_check(s, gs); /* clients that wait here hear that it is lost */
+    pending_replies_check(s, gs); /* Tell waiting clients that the replica is gone. */
     requests_replica_gone(s, gs);
-    s->controller->meta_seen = 0; /* it may have been placed here again meanwhile */
+    /* Check the placement again, because the shard may have moved back in the
+     * meantime. */
+    s->controller->meta_seen = 0;
     server_log(s, LOG_INFO, "removed the replica of shard %u from this server",
                gs->group.v);
 }
 
-/* One file after the other, and only when all are there this copy may go. */
+/* Saves the remaining entries in rollback/, one file at a time. When all files are
+ * written, continues with the removal of the replica. */
 static void keep_more(struct server *s, struct group_state *gs)
 {
     gs->controller->retiring = RETIRE_WAIT;
@@ -141,22 +147,22 @@ void retire_loaded(struct server *s, struct group_state *gs,
     keep_more(s, gs);
 }
 
-/* In place of the shard's own step. */
 void retire_step(struct server *s, struct group_state *gs)
 {
     switch (gs->controller->retiring) {
     case RETIRE_NOT: return;
-    case RETIRE_WAIT: /* for the job, the reading and the files that are under way */
+    case RETIRE_WAIT: /* Wait for running jobs, log reads and rollback files. */
         if (!shard_busy(gs->shard) && !gs->loading) keep_more(s, gs);
         return;
-    case RETIRE_KEEP: return; /* retire_loaded() goes on */
-    case RETIRE_KEPT: return; /* retire_all() does */
+    case RETIRE_KEEP: return; /* retire_loaded() continues. */
+    case RETIRE_KEPT: return; /* retire_all() exits the server. */
     case RETIRE_BURY:
-    case RETIRE_DROP: return; /* retire_job_done() goes on */
+    case RETIRE_DROP: return; /* retire_job_done() continues. */
     }
 }
 
-/* The log is kept for so long only (wal-keep). */
+/* Logs that entries up to `upto` cannot be saved in rollback/, because the write-ahead
+ * log retains only a limited amount (wal-keep). */
 static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto)
 {
     s->stats.discarded_unknown++;
@@ -167,7 +173,8 @@ static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto
                gs->group.v, (unsigned long long)upto);
 }
 
-/* With entries of others among them, which were to be passed on. */
+/* Saves the entries of a site that no other site is known to have. These can include
+ * entries from other sites that this site was to pass on. */
 static void keep_unreplicated(struct server *s, struct group_state *gs)
 {
     const struct raft_info info = shard_status(gs->shard);
@@ -175,7 +182,8 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
 
     if (info.base.v > 1 && !shard_told(gs->shard, info.base))
         tell_unknown(s, gs, info.base.v);
-    while (told.v < end.v) { /* who has an entry has those before it */
+    /* Binary search: a site that has an entry also has all earlier entries. */
+    while (told.v < end.v) {
         const struct log_index at = {end.v - (end.v - told.v) / 2};
         if (shard_told(gs->shard, at))
             told = at;
@@ -185,10 +193,10 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
     rollback_keep_behind(s, gs, told);
 }
 
-/* Commands that were answered early and are not known to be committed may exist nowhere
- * else.  Where an epoch has begun that this log never heard of, that is so of committed
- * ones, too: nobody is left to compare them with, so all that the log still holds is
- * kept. */
+/* Saves the entries that may exist only on this replica. Normally these are the entries
+ * that were acknowledged before commit (MODE primary) and are not known to be committed.
+ * If the replica missed the start of a new epoch, even committed entries may be lost and
+ * cannot be compared with another log, so the whole remaining log is saved. */
 static void keep_unconfirmed(struct server *s, struct group_state *gs,
                              const struct meta_shard *target)
 {
@@ -203,7 +211,7 @@ static void keep_unconfirmed(struct server *s, struct group_state *gs,
     rollback_keep_behind(s, gs, left_behind ? info.base : info.commit);
 }
 
-/* Without a target there is nothing to keep. */
+/* Starts removing the replica. If `target` is NULL, no entries are saved in rollback/. */
 static void begin(struct server *s, struct group_state *gs,
                   const struct meta_shard *target)
 {
@@ -249,7 +257,7 @@ bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *jo
     if (gs->controller->retiring == RETIRE_BURY) {
         tombstone_free(s, job);
         if (error != 0)
-            gs->controller->retiring = RETIRE_WAIT; /* and again */
+            gs->controller->retiring = RETIRE_WAIT; /* Retry. */
         else {
             gs->controller->retiring = RETIRE_DROP;
             give_job(s, gs, store_drop(shard_store(gs->shard)));
@@ -271,12 +279,13 @@ void retire_free(struct server *s, struct group_state *gs)
         tombstone_free(s, gs->controller->retire_job);
 }
 
-/* ---- who says that it must go ---- */
+/* ---- deciding that a replica must be removed ---- */
 
 struct status {
     uint8_t kind;
     struct log_index index;
-    struct log_index last; /* 0: nothing is said of it */
+    /* Index of the asking replica's last entry, or 0 if the message omits it. */
+    struct log_index last;
     struct term last_term;
 };
 
@@ -315,11 +324,13 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
     if (info.joint || !info.config_committed || raft_members_has(&info.config, from) ||
         meta_server_has(target, from))
         return;
-    /* Whether that is committed will be known when it asks again. */
+    /* The asking replica's last entry is not committed yet. Reply to a later request
+     * instead. */
     if (last.v > info.commit.v && last.v <= info.last.v) return;
     struct status out = {.kind = STATUS_OUT, .index = info.config_index};
     if (last.v > 0 && last.v <= info.commit.v) {
-        /* Of what lies before the base, too: an entry of the base's term is in the base's log. */
+        /* If the entry is older than the log's base, send the term of the base. An
+         * earlier entry with that term is certain to be in this log. */
         const struct log_index at = last.v > info.base.v ? last : info.base;
         out.last = last;
         out.last_term = raft_term_at(shard_raft(gs->shard), at);
@@ -345,7 +356,8 @@ bool retire_message(struct server *s, const struct heard *heard)
         meta_server_has(target, s->identity.server))
         return true;
     const struct raft_info info = shard_status(gs->shard);
-    /* Where an epoch began without it its own indexes are those of another history. */
+    /* If the replica missed the start of a new epoch, its log indexes cannot be compared
+     * with the leader's. */
     const bool left_behind = term_epoch(info.last_term) < target->epoch;
     const bool is_older = m.index.v < raft_placed_at(shard_raft(gs->shard)).v;
     if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;
@@ -364,7 +376,8 @@ static void ask(struct server *s, struct group_state *gs, const struct meta_shar
         say(s, target->voters[v], gs->group, &ask);
 }
 
-/* An older view may lack the record that has placed it here. */
+/* Returns whether the metadata is at least as new as before the last restart. Older
+ * metadata may lack the record that placed a replica here. */
 static bool view_is_regained(const struct server *s)
 {
     const struct group_state *meta = server_group_state_find(
@@ -373,7 +386,6 @@ static bool view_is_regained(const struct server *s)
     return meta != NULL && meta->shard != NULL && shard_regained(meta->shard);
 }
 
-/* Now and then, for each replica here that its record no longer names. */
 void retire_on_iteration(struct server *s)
 {
     bool all_placed = true;

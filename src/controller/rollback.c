@@ -1,24 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rollback - what another leader's log has taken the place of.
+/* Saves discarded log entries in the rollback/ directory.
  *
- * A shard whose answers leave before the commit (MODE primary) may lose what a client was told
- * of, when its primary is replaced.  It is not lost without a trace: a replica that held
- * such entries writes them to a file as it gives them up.  The name tells group, term and
- * indexes, so that a restart, which meets the same entries in its log again, makes no
- * second one.  But a start meets at once what had given way to several leaders in turn,
- * and it knows less of what is committed when a snapshot comes again: then a second file
- * holds some of it twice.  Behind a snapshot nobody can tell whether it contains them:
- * they are kept all the same.
+ * MODE primary acknowledges writes before they are committed, so a leader change can lose
+ * acknowledged writes. A replica that discards such entries writes them to a file. The
+ * file name contains the group, term and indexes, so a restart that discards the same
+ * entries again writes no second file. Some entries can still appear in two files: a
+ * restart discards the entries of several leader changes together, and may know less
+ * about what was committed. When a snapshot replaces the log, it is unknown whether the
+ * snapshot contains the entries, so they are saved too.
  *
- * The world makes the file, tries until it is there, and says so (server_rollback_done): until then
- * the log of that shard is not cut, no job of it is run (a snapshot may take the place of the log),
- * and a replica that has to go stays.
+ * The host or the simulator writes the file, retries until that succeeds, and calls
+ * server_rollback_done(). Until then the shard's log is not trimmed, the shard runs no
+ * storage job (a snapshot could replace the log), and the replica is not removed.
  *
- *   bytes of a ROLLBACK: u32 shard, then for each entry u64 term, u64 index, u32 length, payload
+ *    SERVER_ROLLBACK bytes: u32 shard, then per entry u64 term, u64 index, u32 length, payload
  *
- * One line for each change: {"shard":7,"epoch":0,"term":3,"index":812,"change":"put","key":"a:1",
- * "value":"42","deadline_ms":0}.  Bytes that are not printable ASCII are written as \u00XX, so a
- * value's bytes are the characters' codes. */
+ * The file has one JSON line per change:
+ *
+ *    {"shard":7,"epoch":0,"term":3,"index":812,"change":"put","key":"a:1","value":"42"}
+ *
+ * Bytes that are not printable ASCII are written as \u00XX, so each character code equals
+ * one byte of the value. */
 #include "controller/rollback.h"
 
 #include <math.h>
@@ -64,7 +66,8 @@ static const char *change_name(const struct effect *e)
     return "unknown";
 }
 
-/* Of an element: a field or member by its name, else the bytes that tell its place. */
+/* Appends the JSON fields for a change to a collection element. Hash fields and members
+ * appear by name, and other elements by the raw bytes of their position. */
 static void put_field(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
@@ -88,7 +91,7 @@ static void put_field(struct buf *out, const struct effect *e)
                  has_value ? (long long)load_u64be(e->value.at) : 0);
     else if (has_value && e->type == ITEM_ZSET && isinf(score_load(e->value.at)))
         buf_putf(out, ",\"score\":\"%g\"",
-                 score_load(e->value.at)); /* no number in JSON */
+                 score_load(e->value.at)); /* JSON has no number for infinity. */
     else if (has_value && e->type == ITEM_ZSET)
         buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));
     else if (has_value)

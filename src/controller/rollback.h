@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rollback - the files of rollback/, for the world that writes them: server/server.h. */
+/* The functions that the host and the simulator use to write the files of rollback/ for a
+ * SERVER_ROLLBACK action. rollback.c describes the files. */
 #pragma once
 
 #include "base/buf.h"
@@ -7,10 +8,14 @@
 
 struct server;
 
-/* A ROLLBACK's file is there.  The world tries again, until it is. */
+/* Reports that the file of a SERVER_ROLLBACK action has been written. After a failure,
+ * the caller must retry the write instead of calling this function. */
 void server_rollback_done(struct server *s, struct group_id group);
 
-/* ---- what a ROLLBACK says; of no server, for any thread ---- */
-MUST_USE bool server_rollback_shard(struct cursor *in, uint32_t *shard); /* first */
-/* Appends the lines of the next entry; false: there is none. */
+/* ---- decoding a SERVER_ROLLBACK action; safe on any thread ---- */
+/* Reads the shard id, which comes first in the action's bytes. Returns false if the input
+ * is too short. */
+MUST_USE bool server_rollback_shard(struct cursor *in, uint32_t *shard);
+/* Appends the JSON lines for the next entry in `in`. Returns false if no entry is
+ * left. */
 MUST_USE bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out);

@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* sites - multi-master shards as this server sees them.
+/* Membership changes of MODE multi and MODE paxos shards.
  *
- * Each server of such a shard has a group of its own with one voter, itself: nobody moves its
- * membership.  In its place there is a list, which all sites follow, and on which the shard's record
- * puts them:
+ * A site is one server's replica of such a shard. Each site is a Raft group with itself
+ * as the only voter, so Raft membership changes do not apply. Instead, all sites follow
+ * the list of sites in the shard's record:
  *
- *   one that comes   begins its group, is sent what the others have, and serves nobody until then
- *   one that goes    is `old` in the record: it serves nobody, and stays on the list until the others
- *                    have all that it wrote.  Then the record is settled without it, and it drops its
- *                    replica (retire.c)
+ *    - A new site creates its group and receives the data of the other sites. It serves
+ *      no requests until it has that data.
+ *    - A leaving site is in the record's `old` list and serves no requests. It stays
+ *      listed until the other sites have all its writes. Then the record is settled
+ *      without it, and the site drops its replica (retire.c).
  *
- * A server that stays and is silent holds up nobody.  One that goes and is silent is waited for, since
- * its last writes may be nowhere else, unless an operator has said that it is removed. */
+ * An unreachable site that stays does not block a change. An unreachable site that is
+ * leaving does, because its last writes may exist nowhere else, unless an operator has
+ * removed its server. */
 #include "controller/controller.h"
 #include "replication/multi/causal.h"
 #include "route/outage.h"
@@ -37,7 +39,8 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     if (!withheld) gs->route->site_left = (struct shard_position){0};
     if (gs->withheld == withheld) return;
     if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, gs);
-    gs->withheld = withheld; /* its requests go to another site meanwhile */
+    /* While the site is withheld, requests go to another site. */
+    gs->withheld = withheld;
     group_state_retry(s, gs);
 }
 
@@ -59,10 +62,12 @@ void sites_follow(struct server *s, struct group_state *gs,
                       record->voters, record->n_voters, record->old,
                       changes ? record->n_old : 0);
     }
-    /* The others' word that it is out would make it forget what they have of its writes. */
+    /* Never give a site a list that omits the site itself. It would forget which of its
+     * writes the other sites have. */
     else if (meta_server_may_have(record, s->identity.server))
         shard_sites(gs->shard, record->version * 2 + record->settled, ids, n);
-    peers_tell(s, gs->shard); /* those that are new on the list */
+    /* Tell the site which of the newly listed servers are connected. */
+    peers_tell(s, gs->shard);
     sites_look(s, gs, record);
 }
 
@@ -92,8 +97,9 @@ static bool is_given_up(const struct server *s, struct server_id id)
     return !outage_hears(s, id) && (server == NULL || server->state == SERVER_LEAVING);
 }
 
-/* One of those that stay takes every bucket once: then the majority of the new members has all that one of the
- * old had. */
+/* Returns whether a MODE paxos membership change is complete. The first reachable new
+ * member must sweep all hash slots once. After that, a majority of the new members has
+ * every value that a majority of the old members had accepted. */
 static bool acceptors_have_settled(struct server *s, struct group_state *gs,
                                    const struct meta_shard *record)
 {

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Changes of the shared state: founding, the KEYSPACE commands, and databases. */
+/* Evaluates changes to the cluster metadata: creating a cluster, the KEYSPACE commands,
+ * and numbered databases. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -61,7 +62,8 @@ static void reply_why(struct reply *reply, struct buf *why)
     reply_error(reply, (const char *)why->at);
 }
 
-/* A promise that this version would not keep is not taken down. */
+/* Returns an error text if the policy needs a feature that this version or the cluster's
+ * feature level lacks. Otherwise returns NULL. */
 static const char *not_yet(const struct meta *m, const struct policy *p)
 {
     if (p->mode == MODE_MULTI && m->cluster.feature < META_FEATURE_MULTI)
@@ -79,7 +81,8 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
     return NULL;
 }
 
-/* The policy that the options make of `p`; false: the reply says what is wrong. */
+/* Applies the options in `args` to `p`. On failure, writes an error reply and returns
+ * false. */
 static bool take_options(const struct meta *m, struct policy *p, bool create,
                          const struct bytes *args, uint32_t n_args, struct reply *reply)
 {
@@ -118,7 +121,7 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
     return true;
 }
 
-/* Alone, not as the value of an option. */
+/* Returns whether ADOPT appears as an option name, as opposed to an option's value. */
 static bool wants_adopt(const struct bytes *options, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i += 2)
@@ -126,7 +129,8 @@ static bool wants_adopt(const struct bytes *options, uint32_t n)
     return false;
 }
 
-/* Those that there will be count, too: each keyspace that is being created gets its own. */
+/* Returns the number of shards, including those of keyspaces that are still being
+ * created. */
 static uint32_t shards_to_be(const struct meta *m)
 {
     uint32_t n = m->n_shards;
@@ -137,7 +141,8 @@ static uint32_t shards_to_be(const struct meta *m)
     return n;
 }
 
-/* `k` has its name and policy. */
+/* Starts the creation of keyspace `k`, whose name and policy are already set. Replies
+ * with the new id, or with an error. */
 static void create(const struct meta *m, const struct meta_judge *judge,
                    struct meta_keyspace *k, struct meta_change *out, struct reply *reply)
 {
@@ -186,7 +191,8 @@ static void on_create(const struct meta *m, const struct meta_judge *judge,
     create(m, judge, &k, out, reply);
 }
 
-/* The keyspace that a command names; NULL: the reply says that there is none. */
+/* Returns the keyspace with this name. If there is none, writes an error reply and
+ * returns NULL. */
 static const struct meta_keyspace *named(const struct meta *m, struct bytes name,
                                          struct reply *reply)
 {
@@ -198,8 +204,8 @@ static const struct meta_keyspace *named(const struct meta *m, struct bytes name
     return k;
 }
 
-/* The memberships of the keyspace's shards must follow such a change before it is in
- * force. */
+/* Returns whether changing policy `a` to `b` affects the Raft membership or rules of the
+ * shards. Such a change takes effect only after each shard has applied it. */
 static bool targets_differ(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
@@ -207,7 +213,8 @@ static bool targets_differ(const struct policy *a, const struct policy *b)
            a->learners != b->learners;
 }
 
-/* Each shard gets a new target, so that it can be told when the shard has arrived there. */
+/* Gives each shard a new target version if the policy change affects membership or rules.
+ * The shard's `settled` flag then shows when the change is complete. */
 static void alter_shards(const struct meta *m, const struct meta_judge *judge,
                          const struct meta_keyspace *old, const struct meta_keyspace *now,
                          struct meta_change *out)
@@ -243,7 +250,8 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
     struct meta_keyspace k = *old;
     if (!take_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
     if (targets_differ(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
-        /* All that begin one do so with the same members and rules. */
+        /* All initial voters of a new shard must create it with the same members and
+         * rules. */
         reply_errorf(
             reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
             shown(args[2]), (const char *)args[2].at);
@@ -267,8 +275,8 @@ static void on_drop(const struct meta *m, const struct meta_judge *judge,
         return;
     }
 
-    /* It will come, or be refused.  Until then keys with its name are default's: a DROP
-     * would leave them, and seem to have taken them. */
+    /* Until the creation completes, keys with this prefix belong to keyspace `default`. A
+     * DROP would appear to delete those keys but would leave them. */
     if (k->state == KEYSPACE_CREATING) {
         reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again",
                      shown(args[2]), (const char *)args[2].at);
@@ -307,7 +315,8 @@ static const char *state_name(enum meta_keyspace_state state)
     return "";
 }
 
-/* Shards whose members or rules are not yet what is asked for. */
+/* Returns the number of shards of `k` whose members or rules do not yet match their
+ * target. */
 static uint32_t unsettled(const struct meta *m, const struct meta_keyspace *k)
 {
     const struct meta_shard *shard;
@@ -447,7 +456,9 @@ void meta_database_make(const struct meta *m, const struct meta_judge *judge,
     create(m, judge, &k, out, reply);
 }
 
-/* A site that is cut off would go on writing under the old number, for as long as that lasts. */
+/* Returns whether `database` can be swapped, and writes an error reply if not. MODE multi
+ * prevents a swap, because a partitioned replica would keep accepting writes under the
+ * old database number. */
 static bool may_swap(const struct meta *m, uint32_t database, struct reply *reply)
 {
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {

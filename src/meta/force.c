@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Leaders that no majority is asked for: FORCE, and the one voter of FAILOVER manual. */
+/* Metadata changes that choose a shard's leader without an election: FAILOVER ... FORCE,
+ * and moving the single voter of a keyspace with FAILOVER manual. */
 #include "meta/meta.h"
 #include "meta/record.h"
 
@@ -10,7 +11,8 @@ static bool holds(const struct server_id *ids, uint8_t n, struct server_id id)
     return false;
 }
 
-/* `voter` alone votes, the members learn; the target is a new one. */
+/* Gives the shard a new target in which `voter` is the only voter and all other members
+ * are learners. */
 static void set_one_voter(struct meta_shard *s, struct server_id voter)
 {
     const struct meta_shard old = *s;
@@ -31,7 +33,7 @@ static void set_one_voter(struct meta_shard *s, struct server_id voter)
     s->settled = false;
 }
 
-/* Every shard is looked at before the first is changed. */
+/* Returns whether server `id` has a replica of every shard of the keyspace. */
 static bool all_have(const struct meta *m, uint32_t keyspace, struct server_id id)
 {
     const struct meta_shard *s;
@@ -72,8 +74,9 @@ static bool is_longer(const struct meta_fenced *a, const struct meta_fenced *b)
     return a->last.v > b->last.v;
 }
 
-/* Replicas that an acknowledged write is on, at least, while the membership is this target; and no more
- * than a lease needs, which those that nobody asked may renew. */
+/* Returns the minimum number of replicas that hold an acknowledged write under this
+ * target. With elections, the result is capped at a majority, because a majority that did
+ * not report could renew the old leader's lease. */
 static uint32_t copies_of(const struct policy *policy, const struct meta_shard *s)
 {
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;
@@ -86,8 +89,9 @@ static uint32_t copies_of(const struct policy *policy, const struct meta_shard *
                                                              : policy->ack + 1u;
 }
 
-/* Any n - c + 1 of n replicas include one of those c that have it [architecture, FORCE].  On its
- * way to its target a membership is not known here: then all of them. */
+/* If c of n replicas hold each acknowledged write, any n - c + 1 replicas include one of
+ * them [architecture, FORCE]. While the shard is not settled its membership is unknown
+ * here, so all possible members must report. */
 uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s)
 {
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Evaluates and applies changes to the function libraries in the meta shard. */
 #include "meta/functions.h"
 
 #include "data/command.h"
@@ -7,7 +8,8 @@
 
 enum { SHOWN_MAX = 128 };
 
-/* Each of the four commands brings some libraries, and has some go. */
+/* A FUNCTION LOAD, RESTORE, DELETE or FLUSH, expressed as libraries to add and libraries
+ * to remove. */
 struct change {
     struct scripts *scripts;
     const struct bytes *args;
@@ -89,7 +91,8 @@ static bool read_change(struct change *c, enum command_id id)
         c->deleted = functions_library(&c->scripts->functions, c->args[2]);
         return c->deleted != NULL || refuse(c, "Library not found");
     }
-    return refuse(c, "syntax error"); /* only another server can have sent it */
+    /* Only a request from another server can get here. */
+    return refuse(c, "syntax error");
 }
 
 static bool is_incoming(const struct change *c, const struct library *l)
@@ -103,7 +106,8 @@ static bool goes(const struct change *c, const struct library *l)
            (c->policy == REPLACE && is_incoming(c, l));
 }
 
-/* Whether the new libraries can stand beside those that stay. */
+/* Returns whether the new libraries fit with the remaining ones: no name conflicts, and
+ * no limit is exceeded. */
 static bool fits(struct change *c)
 {
     const struct functions *now = &c->scripts->functions;
@@ -122,7 +126,8 @@ static bool fits(struct change *c)
     return function_room(n, bytes, &c->why);
 }
 
-/* Removals come first, so that no view holds more than LIBRARIES_MAX on the way. */
+/* Writes the effects of the change. Removals come first, so that no server exceeds
+ * LIBRARIES_MAX while applying them. */
 static void put_effects(const struct change *c, struct buf *effects)
 {
     const struct functions *now = &c->scripts->functions;

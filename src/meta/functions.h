@@ -1,14 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* functions - the libraries of FUNCTION LOAD as items of the meta shard: "f/<name>", with the record of
- * script/functions.h.  Their view is not in struct meta but in struct scripts, where commands find it. */
+/* Stores the libraries of FUNCTION LOAD in the meta shard. Each library is an item
+ * "f/<name>" whose format script/functions.h defines. The in-memory copy is in struct
+ * scripts, where commands look functions up, and not in struct meta. */
 #pragma once
 
 #include "meta/meta.h"
 #include "script/cache.h"
 
-/* FUNCTION LOAD, RESTORE, DELETE and FLUSH at the meta leader: effects and a reply, or only an error. */
+/* Evaluates FUNCTION LOAD, RESTORE, DELETE or FLUSH on the meta leader. Writes effects
+ * and a reply, or only an error reply. */
 void meta_function_command(const struct meta *m, struct scripts *s,
                            const struct bytes *args, uint32_t n_args,
                            struct meta_change *out, struct reply *reply);
-/* For each effect that meta_apply() has taken.  False: a record that this build cannot read. */
+/* Updates the libraries in `s` for an effect that meta_apply() has accepted. Returns
+ * false if this version cannot read the library's record. */
 MUST_USE bool meta_function_apply(struct scripts *s, const struct effect *e);

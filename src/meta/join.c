@@ -1,18 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* join - a server becomes a member, or another life of a member whose disk was lost takes its place.
+/* Evaluates join requests. A joining server is either new, or replaces a member whose
+ * disk was lost. For example, after s2 (id 2) has lost its disk:
  *
- *     s2, server 2, is gone with its disk
- *       SERVER REPLACE s2      its record is open to the next of its name (meta_await())
- *       s2 asks to join        it is server 4.  Server 2 has no name and address any more, is
- *                              leaving, and names 4 as its successor
- *       the planner            gives 4 what 2 held, shard by shard, as with REPLACE old new;
- *                              then 2 is forgotten
+ *    SERVER REPLACE s2    Opens the record: the next server named s2 may replace
+ *                         server 2 (meta_await()).
+ *    s2 asks to join      It gets id 4. Server 2 loses its name and addresses, enters
+ *                         state SERVER_LEAVING, and has server 4 as its successor.
+ *    the planner runs     It moves the replicas of server 2 to server 4, shard by shard.
+ *                         Then it deletes the record of server 2.
  *
- * The new life never has the old id: others count on what that voted and acknowledged.  Should the old
- * disk be found before 2 is forgotten, its server is a member still, and of use.
+ * The replacement never gets the old id, because other servers rely on the votes and
+ * acknowledgements given under that id. If the old disk reappears before server 2 is
+ * deleted, a server started on it is still a useful member.
  *
- * An open record is one whose server is its own successor.  Version 0.1.0 reads it, and makes nothing
- * of it.  It is closed when the server is heard again, and by ACTIVATE. */
+ * An open record has the server's own id as its successor. Version 0.1.0 can read such a
+ * record and ignores the meaning. The record is closed when the server becomes reachable
+ * again, or by SERVER ACTIVATE. */
 #include <stdio.h>
 
 #include "base/buf.h"
@@ -29,7 +32,7 @@ static bool is_open(const struct meta_server *s)
     return s->successor.v == s->id.v;
 }
 
-/* ---- who may come ---- */
+/* ---- checking a join request ---- */
 
 static const char *malformed(const struct meta *m, const struct meta_joiner *j)
 {
@@ -57,7 +60,8 @@ static const char *address_in_use(const struct meta *m, const struct meta_joiner
     return NULL;
 }
 
-/* NULL, or why nothing helps but another start, whoever has the name. */
+/* Returns the reason to refuse the join request permanently, or NULL. `one_more` says
+ * whether the join would increase the number of servers. */
 static const char *refusal_of(const struct meta *m, const struct meta_joiner *j,
                               bool one_more)
 {
@@ -76,7 +80,7 @@ static bool counts_on(const struct meta_shard *shard, struct server_id id)
     return shard->group.v != META_GROUP && meta_server_has(shard, id);
 }
 
-/* Whether anything rests on what this server held or promised. */
+/* Returns whether any shard relies on the data or votes of server `id`. */
 static bool is_counted_on(const struct meta *m, struct server_id id)
 {
     for (uint32_t i = 0; i < m->n_shards; i++)
@@ -84,7 +88,8 @@ static bool is_counted_on(const struct meta *m, struct server_id id)
     return false;
 }
 
-/* A member that can be asked, for the command that is told. */
+/* Returns a live member other than `but`, or NULL. The command suggested to the operator
+ * uses that member's address. */
 static const struct meta_server *somebody(const struct meta *m,
                                           const struct meta_judge *judge,
                                           const struct meta_server *but)
@@ -96,7 +101,8 @@ static const struct meta_server *somebody(const struct meta *m,
     return NULL;
 }
 
-/* True: nothing stands against another life of the member `old`.  Else `why` tells. */
+/* Returns whether the joining server may replace the member `old`, which has the same
+ * name. If not, writes the reason to `why`. */
 static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
                         const struct meta_joiner *j, const struct meta_server *old,
                         struct buf *why)
@@ -170,8 +176,7 @@ bool meta_returned(const struct meta *m, const struct meta_judge *judge,
 
 /* ---- becoming a member ---- */
 
-/* A server that gave way to a life which ended before it held anything gives way to the
- * next. */
+/* Server `to` replaces `from`, so servers whose successor was `from` now get `to`. */
 static void pass_on(const struct meta *m, struct server_id from, struct server_id to,
                     struct meta_change *out)
 {
@@ -183,7 +188,9 @@ static void pass_on(const struct meta *m, struct server_id from, struct server_i
     }
 }
 
-/* Nobody is to dial it where its successor is, nor to mean it by the name. */
+/* Retires the record of `old`, which server `next` replaces. If `old` still holds
+ * replicas, the record stays without its name and addresses, because those now refer to
+ * the successor. */
 static void hand_over(const struct meta *m, const struct meta_server *old,
                       struct server_id next, struct meta_change *out)
 {
@@ -244,7 +251,8 @@ bool meta_update_self(const struct meta *m, struct server_id self, struct bytes 
     const struct meta_server *old = meta_server(m, self);
 
     if (old == NULL || client.len > META_ADDRESS_MAX) return false;
-    /* Another life has its place; it dials the others, and is answered. */
+    /* This server has been replaced and must not get its addresses back. It can still
+     * connect to the other servers, which reply on that connection. */
     if (old->peer.len == 0 && old->state == SERVER_LEAVING) return false;
     if (peer.len > META_ADDRESS_MAX || zone.len > META_ADDRESS_MAX) return false;
     if (bytes_equal(meta_text_bytes(&old->client), client) &&

@@ -1,23 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How a keyspace comes and goes.
+/* The state changes that create and drop a keyspace.
  *
- *     CREATING ──► ACTIVE ──► DROPPING ──► gone
- *         └──► REFUSED, and gone in the same entry
+ *      CREATING ──► ACTIVE ──► DROPPING ──► deleted
+ *          └──► REFUSED, and deleted in the same log entry
  *
- * CREATING: keys with its name still belong to default; each of default's shards closes itself
- * to them, in its own log, counts those it has and reports.  With all reports in, and no key
- * that it would hide, the keyspace gets its shards and is ACTIVE.  DROPPING: each of its own
- * shards closes itself and reports; with all reports in it is gone.  A report stays true,
- * since a shard opens itself again only when the keyspace is gone: so reports need not be
- * kept, and a new meta leader just hears them again.
+ * CREATING: keys with the new keyspace's prefix still belong to keyspace `default`. Each
+ * shard of `default` closes the prefix (it logs that it refuses such keys), counts its
+ * keys with that prefix, and reports the count to the meta leader. If all counts are
+ * zero, the keyspace gets its shards and becomes ACTIVE. Otherwise it would hide existing
+ * keys and is REFUSED.
  *
- * A keyspace with a DATABASE takes keys from nobody, and is ACTIVE at once. */
+ * DROPPING: each shard of the keyspace closes and reports. When all have reported, the
+ * keyspace is deleted.
+ *
+ * A report stays true, because a shard reopens a prefix only after the keyspace is
+ * deleted. Reports therefore need not be stored, and shards repeat them to a new meta
+ * leader.
+ *
+ * A keyspace with the DATABASE option cannot hide keys, so it becomes ACTIVE
+ * immediately. */
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "meta/place.h"
 #include "meta/record.h"
 
-/* Slots in runs of equal length, as far as they divide. */
+/* Creates the shards of keyspace `k`, and divides the hash slots among them as evenly as
+ * possible. */
 static void create_shards(const struct meta *m, const struct meta_judge *judge,
                           const struct meta_keyspace *k, struct meta_change *out)
 {
@@ -54,8 +62,9 @@ void meta_activate(const struct meta *m, const struct meta_judge *judge,
     create_shards(m, judge, &k, out);
 }
 
-/* Only servers that follow the log see it, for an instant: the one that waits to hear it
- * is among them. */
+/* Marks the keyspace as refused and deletes it in the same log entry. A server sees the
+ * refusal only while it applies that entry, which is enough for the server that has the
+ * waiting client. */
 static void refuse(const struct meta_keyspace *old, uint64_t keys,
                    struct meta_change *out)
 {
@@ -89,7 +98,8 @@ uint32_t meta_closes(const struct meta_keyspace *k)
     return 0;
 }
 
-/* Whether every shard that is to be closed is; *keys: what they hold, together. */
+/* Returns whether all shards that must close for keyspace `k` have closed. Sets `keys` to
+ * the sum of their reported key counts. */
 static bool all_closed(const struct meta *m, const struct meta_keyspace *k,
                        meta_closed_fn *closed, void *ctx, uint64_t *keys)
 {

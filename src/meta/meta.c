@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The view: what the items of the meta shard say, kept for looking up.  Items may come
- * in any order, as a rebuild from the store walks them: a shard before its keyspace. */
+/* Maintains the in-memory copy of the cluster metadata, and routes keys to shards.
+ * Records may arrive in any order, for example a shard before its keyspace, because a
+ * rebuild reads them in storage order. */
 #include "meta/meta.h"
 
 #include <stdio.h>
@@ -10,7 +11,7 @@
 
 enum { CAP_MIN = 8 };
 
-/* A keyspace's shards in order of slots. */
+/* The shards of one keyspace, sorted by hash slot. */
 struct range_list {
     struct meta_shard **shards;
     uint32_t n_shards;
@@ -18,7 +19,8 @@ struct range_list {
 
 /* ---- arrays of pointers ---- */
 
-/* The room that n pointers lie in: a power of two, so that none needs to be kept. */
+/* Returns the allocated size in bytes of an array of `n` pointers. The capacity is the
+ * next power of two, so it need not be stored. */
 static size_t room_of(uint32_t n)
 {
     size_t cap = CAP_MIN;
@@ -28,7 +30,8 @@ static size_t room_of(uint32_t n)
     return n == 0 ? 0 : cap * sizeof(void *);
 }
 
-/* A gap for one more pointer at `at`; returns where the array lies now. */
+/* Makes space for one more pointer at index `at`. Returns the array, which may have
+ * moved. */
 static void *gap_open(struct mem *mem, void *array, uint32_t n, uint32_t at)
 {
     uint8_t *p = array;
@@ -49,7 +52,7 @@ static void *gap_close(struct mem *mem, void *array, uint32_t n, uint32_t at)
     return mem_resize(mem, p, room_of(n), room_of(n - 1));
 }
 
-/* The three kinds of record all start with their id. */
+/* Server, keyspace and shard records all start with their id. */
 static_assert(offsetof(struct meta_server, id) == 0, "read by id_at()");
 static_assert(offsetof(struct meta_keyspace, id) == 0, "read by id_at()");
 static_assert(offsetof(struct meta_shard, group) == 0, "read by id_at()");
@@ -64,7 +67,8 @@ static uint32_t id_at(const void *array, uint32_t i)
     return id;
 }
 
-/* Where the record with this id is, or would be. */
+/* Returns the index of the record with this id in a sorted array, or the index at which
+ * to insert it. */
 static uint32_t place_of(const void *array, uint32_t n, uint32_t id)
 {
     uint32_t lo = 0, hi = n;
@@ -81,7 +85,7 @@ static uint32_t place_of(const void *array, uint32_t n, uint32_t id)
 
 /* ---- shards of a keyspace ---- */
 
-/* Where the first shard that starts at `slot` or later is. */
+/* Returns the index of the first shard whose hash slots start at `slot` or later. */
 static uint32_t range_place(const struct range_list *l, uint32_t slot)
 {
     uint32_t lo = 0, hi = l->n_shards;
@@ -170,7 +174,8 @@ static void remove_server(struct meta *m, uint32_t id)
     m->n_servers--;
 }
 
-/* The view's own copy, in place of `old`, which it had. */
+/* Returns a copy of `script` that the metadata owns, and frees the previous copy
+ * `old`. */
 static struct bytes keep_script(struct meta *m, struct bytes old, struct bytes script)
 {
     uint8_t *at = script.len == 0 ? NULL : mem_alloc(m->mem, script.len);
@@ -191,7 +196,8 @@ static void remove_keyspace(struct meta *m, const struct meta_keyspace *k)
     m->keyspaces = gap_close(m->mem, m->keyspaces, m->n_keyspaces, at);
     m->n_keyspaces--;
 
-    /* Another name with the same hash has the cell now. */
+    /* If another keyspace's name has the same hash, that keyspace takes over the map
+     * entry. */
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         if (name_hash(m->keyspaces[i]) == hash)
             hmap_put(&m->by_name, hash, m->keyspaces[i]);
@@ -228,7 +234,7 @@ static bool put_shard(struct meta *m, uint32_t group, struct bytes value)
     struct meta_shard record;
 
     if (!record_shard_decode(value, &record) || record.group.v != group) return false;
-    record.changed = m->version + 1; /* meta_apply() counts it */
+    record.changed = m->version + 1; /* meta_apply() increments m->version afterwards. */
 
     struct meta_shard *s = hmap_find(&m->by_group, group);
     if (s == NULL) {
@@ -268,7 +274,7 @@ static bool apply_put(struct meta *m, const struct record_key *key, struct bytes
     case RECORD_CLUSTER: return put_cluster(m, value);
     case RECORD_SERVER: return put_server(m, key->id, value);
     case RECORD_KEYSPACE: return put_keyspace(m, key->name, value);
-    case RECORD_LIBRARY: return true; /* meta_function_apply() */
+    case RECORD_LIBRARY: return true; /* meta_function_apply() handles libraries. */
     case RECORD_SHARD: return put_shard(m, key->id, value);
     }
     return false;
@@ -279,7 +285,7 @@ static bool apply_clear(struct meta *m, const struct record_key *key)
     const struct meta_keyspace *k;
 
     switch (key->kind) {
-    case RECORD_CLUSTER: return false; /* a cluster does not cease to be one */
+    case RECORD_CLUSTER: return false; /* The cluster record is never deleted. */
     case RECORD_SERVER: remove_server(m, key->id); return true;
     case RECORD_KEYSPACE:
         k = meta_keyspace_named(m, key->name);
@@ -291,7 +297,8 @@ static bool apply_clear(struct meta *m, const struct record_key *key)
     return false;
 }
 
-/* From all records, since two have one number in the middle of a SWAPDB. */
+/* Rebuilds m->databases from all keyspaces. An incremental update would be wrong, because
+ * two keyspaces have the same database number halfway through a SWAPDB. */
 static void index_databases(struct meta *m)
 {
     memset(m->databases, 0, sizeof m->databases);
@@ -318,7 +325,8 @@ bool meta_apply(struct meta *m, const struct effect *e)
     if (key.kind != RECORD_SHARD) m->version_others = m->version;
     if (key.kind != RECORD_KEYSPACE) return true;
     index_databases(m);
-    /* A new database moves no key, and so breaks nobody's WATCH. */
+    /* Creating a numbered database moves no key, so it must not abort any client's
+     * WATCH. */
     if (m->n_keyspaces <= n_keyspaces ||
         !meta_keyspace_named(m, key.name)->policy.numbered)
         m->version_keyspaces = m->version;
@@ -350,7 +358,7 @@ void meta_free(struct meta *m)
     meta_init(m, m->mem, m->speaks);
 }
 
-/* ---- looking up ---- */
+/* ---- lookups ---- */
 
 uint32_t meta_server_place(const struct meta *m, struct server_id id)
 {
@@ -399,7 +407,8 @@ const struct meta_keyspace *meta_keyspace_named(const struct meta *m, struct byt
 
     if (k == NULL || bytes_equal(meta_text_bytes(&k->name), name)) return k;
 
-    /* Two names with one hash: the map holds one of them. */
+    /* Two names have the same hash, and the map holds only one of them. Search all
+     * keyspaces. */
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         if (bytes_equal(meta_text_bytes(&m->keyspaces[i]->name), name))
             return m->keyspaces[i];
@@ -418,7 +427,8 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
     return hmap_find(&m->by_group, group.v);
 }
 
-/* Ids only grow, and the founder gave default the first. */
+/* Returns keyspace `default`, or NULL before it exists. It has the lowest id, so it is
+ * first in the array. */
 static const struct meta_keyspace *keyspace_default(const struct meta *m)
 {
     if (m->n_keyspaces == 0 || m->keyspaces[0]->id != KEYSPACE_DEFAULT) return NULL;

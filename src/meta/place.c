@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses the voters, learners and preferred leader of a shard. place.h describes the
+ * rules. */
 #include "meta/place.h"
 
 #include "base/check.h"
@@ -6,13 +8,13 @@
 
 enum place_role { ROLE_NONE = 0, ROLE_LEARNER, ROLE_VOTER };
 
-/* In which order servers are chosen; the lower the sooner. */
+/* The order in which servers are chosen for a role. Lower tiers are chosen first. */
 enum tier {
-    TIER_VOTER,   /* is one already */
-    TIER_LEARNER, /* holds the data already */
+    TIER_VOTER,   /* Already a voter. */
+    TIER_LEARNER, /* Already has the data. */
     TIER_NEW,
-    TIER_LOST,    /* goes as soon as it can be replaced, and nobody asks for that */
-    TIER_LEAVING, /* goes as soon as it can be replaced */
+    TIER_LOST,    /* A lost server, kept only until a replacement is available. */
+    TIER_LEAVING, /* A draining server, kept only until a replacement is available. */
     TIER_OUT,
 };
 
@@ -31,7 +33,8 @@ static struct place_server *find(const struct place *p, struct server_id id)
                                                                     : NULL;
 }
 
-/* That of the first server there. */
+/* Returns the zone index of a server, which is the index of the first server in the same
+ * zone. */
 static uint32_t zone_of(const struct place *p, uint32_t server)
 {
     const struct bytes zone = meta_text_bytes(&p->servers[server].server->zone);
@@ -85,7 +88,7 @@ void place_free(struct place *p)
     *p = (struct place){.mem = p->mem};
 }
 
-/* ---- who comes into question ---- */
+/* ---- candidates ---- */
 
 static enum tier voter_tier(const struct place *p, const struct place_server *s)
 {
@@ -95,9 +98,9 @@ static enum tier voter_tier(const struct place *p, const struct place_server *s)
     }
     if (s->was == ROLE_VOTER) return s->lost && !p->keep_lost ? TIER_LOST : TIER_VOTER;
 
-    /* A new voter must catch up before the membership moves: a silent one would hold up
-     * the others.  Not so in a group that is to begin: it has nothing to catch up with, and
-     * the fewer voters the fewer copies. */
+    /* A new voter must catch up before the membership can change, so an unreachable
+     * server would block the change. A new shard has no data to catch up on, so it
+     * accepts an unreachable voter instead of starting with fewer replicas. */
     if (!s->alive) return p->begins ? TIER_LOST : TIER_OUT;
     return s->was == ROLE_LEARNER ? TIER_LEARNER : TIER_NEW;
 }
@@ -109,7 +112,7 @@ static enum tier learner_tier(const struct place *p, const struct place_server *
     return s->alive ? TIER_NEW : TIER_OUT;
 }
 
-/* Another than `s` itself. */
+/* Returns whether a server other than `s` is a planned voter in the zone of `s`. */
 static bool zone_has_voter(const struct place *p, const struct place_server *s)
 {
     return p->zones[s->zone].is > (s->is == ROLE_VOTER);
@@ -124,13 +127,15 @@ static void role_set(struct place *p, struct place_server *s, enum place_role ro
     s->is = (uint8_t)role;
 }
 
-/* Whether `a` is to be chosen before `b`, which has the lower id. */
+/* Returns whether server `a` is a better choice than `b`. On a tie `b` wins, because it
+ * has the lower id. */
 static bool goes_before(const struct place *p, const struct place_server *a,
                         const struct place_server *b)
 {
     const bool crowded_a = zone_has_voter(p, a), crowded_b = zone_has_voter(p, b);
 
-    /* Voters that are not there are no majority, however well they are spread. */
+    /* Liveness matters more than zones, because unreachable voters cannot form a
+     * majority. */
     if (a->alive != b->alive) return a->alive;
     if (a->leader != b->leader) return a->leader;
     if (a->named != b->named) return a->named;
@@ -138,7 +143,7 @@ static bool goes_before(const struct place *p, const struct place_server *a,
     return a->replicas < b->replicas;
 }
 
-/* The best server that has no role yet; NULL: none is left. */
+/* Returns the best server that has no planned role yet, or NULL if none is left. */
 static struct place_server *best(const struct place *p,
                                  enum tier (*tier_of)(const struct place *p,
                                                       const struct place_server *s))
@@ -177,7 +182,8 @@ struct place_options place_options_of(const struct policy *policy)
     };
 }
 
-/* One that goes and the one that comes for it have one seat. */
+/* Returns whether `s` is leaving and has a live successor. The two then count as one
+ * voter. */
 static bool has_given_seat(const struct place *p, const struct place_server *s)
 {
     const struct place_server *next = s->active ? NULL : find(p, s->server->successor);
@@ -195,22 +201,24 @@ static uint32_t voters_wanted(const struct place *p, const struct place_options 
         n++;
         alive += p->servers[i].alive;
     }
-    /* One that is silent now would never be given up again, and can come later. */
+    /* Start a MODE multi shard on live servers only. An unreachable site would never be
+     * replaced automatically, and its server can be added later. */
     if (options->sites && p->begins && alive > 0) n = alive;
     uint32_t voters = place_voters(n, options->one_voter ? 1 : options->replicas,
                                    options->sites);
-    while (p->begins && alive > 0 && alive <= voters / 2) /* nobody could be elected */
+    /* The live voters must form a majority. */
+    while (p->begins && alive > 0 && alive <= voters / 2)
         voters -= 2;
     return voters;
 }
 
-/* ---- a shard ---- */
+/* ---- placing one shard ---- */
 
 static bool role_put(struct place *p, struct server_id id, enum place_role role)
 {
     struct place_server *at = find(p, id);
 
-    if (at == NULL) return false; /* it is no server of the cluster any more */
+    if (at == NULL) return false; /* The server has left the cluster. */
     at->was = (uint8_t)role;
     if (role == ROLE_VOTER && p->zones[at->zone].was++ == 0) p->zones_were++;
     struct place_server *next = at->active ? NULL : find(p, at->server->successor);
@@ -225,7 +233,8 @@ static struct server_id leader_of(const struct place *p, const struct meta_shard
     return p->judge == NULL ? unknown : p->judge->leader(p->judge->ctx, s->group);
 }
 
-/* False: a member is no server of the cluster any more. */
+/* Loads the present roles of shard `s` into `p`. Returns false if a member has left the
+ * cluster. */
 static bool roles_of(struct place *p, const struct meta_shard *s)
 {
     const struct server_id leader = leader_of(p, s);
@@ -264,8 +273,9 @@ static void choose(struct place *p, const struct place_options *options)
     }
 }
 
-/* A lost voter is not worth less spread over zones; and with a majority of them lost nobody
- * could move the membership: then they are waited for. */
+/* Returns whether the planned replacement of lost voters should wait. That is so if fewer
+ * zones would have voters, or if so many voters are lost that no majority could commit
+ * the membership change. */
 static bool replacing_harms(const struct place *p)
 {
     uint32_t voters = 0, lost = 0;
@@ -302,13 +312,14 @@ static void choose_founder(struct place *p, struct meta_shard *s)
     s->founder = s->lead = found->server->id;
 }
 
-/* Notes servers that were members, or may still be, and are not to be any more; with `all`, those that stay,
- * too. */
+/* Fills next->old with the servers that may hold a replica according to `before` but are
+ * not members of `next`. If `all` is set, also lists the servers that remain members. */
 static void note_old(const struct place *p, const struct meta_shard *before, bool all,
                      struct meta_shard *next)
 {
     next->n_old = 0;
-    if (next->group.v == META_GROUP) return; /* every server follows it all the same */
+    /* Every server keeps a replica of the meta shard. */
+    if (next->group.v == META_GROUP) return;
     for (uint32_t i = 0; i < p->n_servers && next->n_old < META_REPLICAS_MAX; i++) {
         const struct server_id id = p->servers[i].server->id;
         if (meta_server_may_have(before, id) && (all || !meta_server_has(next, id)))
@@ -316,7 +327,7 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
     }
 }
 
-/* The members that `is` names become the target. */
+/* Writes the planned roles into the record `s` as its new target. */
 static void put_members(struct place *p, const struct place_options *options,
                         struct meta_shard *s)
 {
@@ -341,7 +352,7 @@ static void put_members(struct place *p, const struct place_options *options,
     *s = next;
 }
 
-/* Besides `but`: a site that is there, and is to be one. */
+/* Returns whether a live site other than `but` remains in the current shard. */
 static bool site_stays(const struct place *p, const struct place_server *but)
 {
     for (uint32_t i = 0; i < p->n_servers; i++) {
@@ -379,18 +390,18 @@ bool place_shard(struct place *p, const struct place_options *options,
         voters += p->servers[i].is == ROLE_VOTER;
     }
 
-    /* Nobody to take over at all: replicas stay where they are. */
+    /* If no server can be a voter, the replicas stay where they are. */
     if (!changed || voters == 0 || voters > META_REPLICAS_MAX) return false;
     put_members(p, options, s);
     if (options->sites || options->accepts) s->lead.v = 0;
     return true;
 }
 
-/* ---- moves that nobody has to make ---- */
+/* ---- optional moves ---- */
 
 struct move {
-    struct place_server *from, *to; /* NULL: none found */
-    uint32_t zones;                 /* that hold voters then */
+    struct place_server *from, *to; /* NULL if no move was found. */
+    uint32_t zones;                 /* Number of zones with voters after the move. */
 };
 
 static void swap_roles(struct place *p, struct place_server *a, struct place_server *b)

@@ -1,31 +1,37 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* place - which servers should hold a shard's replicas, and lead it.  Inside src/meta only.
+/* Replica placement: decides which servers should hold the replicas of a shard, and which
+ * server should lead it. Only src/meta uses this header. The "current shard" is the shard
+ * that is being placed.
  *
- * Replicas stay where they are: a voter is given up only when fewer are wanted, or when
- * its server drains or is lost and another can take over; a lost one only if no fewer
- * zones hold voters then.  Where fewer are wanted those stay that are alive, and of these
- * the leader first.  A new replica goes where it adds the most: to the server that is
- * named as successor of one that drains, then to a zone that holds none of the shard's
- * voters, then to the server with the fewest replicas, then to the lowest id.  Servers
- * without a zone are each a zone of their own.
+ * Replicas stay where they are if possible. A voter is removed only if fewer voters are
+ * wanted, or if its server is draining or lost and another server can take over. A lost
+ * voter is replaced only if that does not reduce the number of zones with voters. If
+ * fewer voters are wanted, live servers are kept first, starting with the leader.
  *
- * Moves that nobody has to make: of one voter, so that more zones hold voters; and of one
- * replica to a server that holds at least two fewer, if no fewer zones do then.  Each makes
- * (zones, evenness) strictly better whatever servers are alive, so they come to an end and are
- * never undone by another.
+ * The server for a new replica is chosen by these criteria, in order: it is the named
+ * successor of a draining member; its zone has no voter of the shard; it has the fewest
+ * replicas; it has the lowest id. A server without a zone counts as its own zone.
  *
- * A lead is given to the server with the fewest, and to one that is unfit only when all are.  One
- * that has become unfit keeps what it should lead, until it is fit again: others lead meanwhile.
+ * There are two optional moves. One moves a voter so that more zones have voters. The
+ * other moves a replica to a server that holds at least two replicas fewer, without
+ * reducing the number of zones. Each move strictly improves the pair (zones, evenness),
+ * whichever servers are alive, so the moves terminate and never undo each other.
  *
- * Voters are the largest odd number there is room for, up to 5; the rest of REPLICAS are
- * learners: the second of two servers, the second and fourth of REPLICAS 4.  A server
- * that drains keeps its room until it is replaced, unless an operator said SHRINK.
+ * The preferred leader is the voter that leads the fewest shards. A server is unfit if
+ * its clock is wrong, and is chosen only if all voters are unfit. A server that becomes
+ * unfit remains the preferred leader of its shards, but other servers lead them until the
+ * clock is corrected.
  *
- * Sites (MODE multi) are voters, as many as REPLICAS.  Each leads itself, so the record names no lead.
- * The last writes of a site may be nowhere else, so it is not given up because it is lost or silent: only
- * an operator has a server drained or removed.  And one goes only while another stays that has all: so
- * where all are to be others, these come first, and the old ones go once that is settled.
- */
+ * The number of voters is the largest possible odd number up to 5. The rest of REPLICAS
+ * are learners, for example one of two replicas, or one of four. A draining server still
+ * counts until it is replaced, unless the operator gave SHRINK.
+ *
+ * A site is one server's replica of a MODE multi shard. All REPLICAS sites are voters,
+ * and the record names no preferred leader. A site's latest writes may exist nowhere
+ * else, so a lost or unreachable site is replaced only when an operator drains or removes
+ * its server. A site leaves only while another site with all the data stays. If all sites
+ * must move, the new sites are added first, and the old sites leave once the shard is
+ * settled. */
 #pragma once
 
 #include "meta/meta.h"
@@ -33,53 +39,68 @@
 struct place_server {
     const struct meta_server *server;
     bool active, alive, lost;
-    bool unfit;        /* leads only where no other can */
-    bool named;        /* as successor of a member of the shard at hand that drains */
-    bool leader;       /* of the shard at hand, as far as that is known */
-    uint32_t replicas; /* it holds, over all shards but the meta shard */
-    uint32_t leads;    /* shards that it should lead, or, of a new one, begins */
-    uint32_t zone;     /* where in place.zones; without one each server is its own */
-    uint8_t was, is;   /* in the shard at hand: enum place_role */
+    /* The server's clock is wrong, so it leads only if no other server can. */
+    bool unfit;
+    /* The server is the successor of a draining member of the current shard. */
+    bool named;
+    bool leader;       /* The server is known to lead the current shard. */
+    uint32_t replicas; /* Number of replicas on the server, excluding the meta shard. */
+    uint32_t leads;    /* Number of shards that have this server as preferred leader. */
+    /* Index into place.zones. A server without a zone has its own entry. */
+    uint32_t zone;
+    /* The server's previous and planned role (enum place_role) in the current shard. */
+    uint8_t was, is;
 };
 
-struct place_zone { /* voters of the shard at hand that it holds */
+/* The previous and planned number of the current shard's voters in one zone. */
+struct place_zone {
     uint32_t was, is;
 };
 
 struct place {
     struct mem *mem;
     const struct meta_judge *judge;
-    struct place_server *servers; /* by id */
-    struct place_zone *zones;     /* as many as servers */
+    struct place_server *servers; /* Sorted by server id. */
+    struct place_zone *zones;     /* Has n_servers entries. */
     uint32_t n_servers;
-    uint32_t zones_were, zones_are; /* that hold voters of the shard at hand */
-    bool keep_lost; /* for the shard at hand: nobody can take over without harm */
-    bool begins;    /* the shard at hand is a new one */
+    /* Previous and planned number of zones that have voters of the current shard. */
+    uint32_t zones_were, zones_are;
+    /* Keep the lost servers of the current shard, because replacing them would do
+     * harm. */
+    bool keep_lost;
+    bool begins; /* The current shard is being created. */
 };
 
 struct place_options {
     uint32_t replicas, learners;
-    bool one_voter; /* FAILOVER manual: nobody is elected */
+    bool one_voter; /* FAILOVER manual: a single voter, without elections. */
     bool sites;
     bool
-        accepts; /* MODE paxos: one change at a time, and the record names all who counted before it */
+        /* MODE paxos: make one membership change at a time, and list all previous members
+         * in `old`. */
+        accepts;
 };
+/* Returns the placement options that a keyspace's policy implies. */
 struct place_options place_options_of(const struct policy *policy);
 
-/* `judge` is kept; NULL: all are taken to be alive. */
+/* Returns a placement state with the health and replica count of each server. The state
+ * keeps the pointer `judge`. If `judge` is NULL, all servers count as alive. */
 struct place place_new(const struct meta *m, const struct meta_judge *judge);
+/* Frees the memory of a placement state. */
 void place_free(struct place *p);
-/* Moves the members of `s` to what is wished; true when they changed.  A shard without a
- * founder is a new one: it gets silent voters, too, while they are fewer than the others, and
- * as founder the one of those that are alive that leads the fewest. */
+/* Makes the required changes to the target members of `s`. Returns whether the members
+ * changed. A shard without a founder is new. A new shard may get unreachable servers as a
+ * minority of its voters, and its founder is the live voter that leads the fewest
+ * shards. */
 bool place_shard(struct place *p, const struct place_options *options,
                  struct meta_shard *s);
-/* One move that makes zones or evenness better; true when there is one.  A voter that only an
- * operator moves is left where it is. */
+/* Makes one optional move that improves the spread over zones or servers. Returns whether
+ * such a move exists. Never moves the single voter of a FAILOVER manual keyspace. */
 bool place_improve(struct place *p, const struct place_options *options,
                    struct meta_shard *s);
-/* Another one to lead: the one there is no voter, or drains, or leads two more than another
- * voter; true when it changed. */
+/* Chooses a new preferred leader if the present one is not a voter, is draining, or leads
+ * at least two shards more than another voter and is not pinned. Returns whether the
+ * preferred leader changed. */
 bool place_lead(struct place *p, struct meta_shard *s);
-/* Voters that there would be with so many servers to put them on. */
+/* Returns the number of voters that a shard gets when `servers` servers are available. */
 uint32_t place_voters(uint32_t servers, uint32_t replicas, bool sites);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From what is to what should be: targets of shards, and how memberships follow. */
+/* The planner, which chooses a target membership for each shard (meta_plan()), and the
+ * steps that move a Raft membership toward its target (meta_next_config()). */
 #include "base/check.h"
 #include "base/hash.h"
 #include "meta/meta.h"
@@ -7,15 +8,18 @@
 #include "meta/record.h"
 
 enum {
-    /* Moves that nobody has to make wait while so many shards are on their way to a target: their
-     * bytes are limited elsewhere, this bounds how many are half done.  With many shards each is
-     * a small part of the whole. */
+    /* Optional moves wait while at least this many shards are changing their membership.
+     * This limits the number of unfinished moves. The transfer rate is limited
+     * elsewhere. */
     MOVING_LEAST = 4,
-    SHARDS_EACH_MOVES = 256, /* one more of so many */
-    /* So that losing a server of many shards is no entry, and no storm, without bound. */
+    /* Large clusters may run one optional move per this many shards. */
+    SHARDS_EACH_MOVES = 256,
+    /* Maximum number of shards changed per call, so that losing a server with many shards
+     * causes neither a huge log entry nor a burst of transfers. */
     CHANGES_MAX = 16,
     MOVING_MANY = 64,
-    /* Of one call: servers looked at, each time for a shard.  A few milliseconds. */
+    /* Maximum number of (shard, server) pairs examined per call. This takes a few
+     * milliseconds. */
     PLAN_WORK_MAX = 1 << 18,
 };
 
@@ -29,7 +33,8 @@ static struct place_options options_of_meta(const struct meta *m)
     return (struct place_options){.replicas = n >= 5 ? 5 : 3};
 }
 
-/* False: a shard of no keyspace, as one that was just dropped. */
+/* Sets `out` to the placement options of shard `s`. Returns false if the shard's keyspace
+ * no longer exists. */
 static bool options_of(const struct meta *m, const struct meta_shard *s,
                        struct place_options *out)
 {
@@ -44,7 +49,7 @@ static bool options_of(const struct meta *m, const struct meta_shard *s,
     return true;
 }
 
-/* ---- servers that go ---- */
+/* ---- removing servers ---- */
 
 static bool in_list(const struct server_id *ids, uint32_t n, struct server_id id)
 {
@@ -53,7 +58,8 @@ static bool in_list(const struct server_id *ids, uint32_t n, struct server_id id
     return false;
 }
 
-/* That every server follows the meta shard is no reason to stay. */
+/* Returns whether shard `s` prevents the removal of server `id`. Learners of the meta
+ * shard do not count, because every server has a replica of that shard. */
 static bool holds_back(const struct meta_shard *s, struct server_id id)
 {
     if (in_list(s->old, s->n_old, id)) return true;
@@ -76,7 +82,9 @@ bool meta_was_removed(const struct meta *m, struct server_id id)
            meta_server(m, id) == NULL;
 }
 
-/* A voter of the meta shard that became a learner is one only once that is settled. */
+/* Deletes the record of one leaving server that holds no replicas. Returns true if
+ * effects were written. The meta shard must be settled first, because until then a
+ * demoted voter may still be voting. */
 static bool forget(const struct meta *m, struct meta_change *out)
 {
     const struct meta_shard *root = meta_shard(m, (struct group_id){META_GROUP});
@@ -97,7 +105,7 @@ static bool forget(const struct meta *m, struct meta_change *out)
 
 /* ---- the next step ---- */
 
-/* One look at a shard; true: it is to change. */
+/* One planning step for one shard. Returns true if the step changed `s`. */
 typedef bool plan_step(const struct meta *m, struct place *p, struct meta_shard *s);
 
 static bool step_place(const struct meta *m, struct place *p, struct meta_shard *s)
@@ -120,12 +128,14 @@ static bool step_lead(const struct meta *m, struct place *p, struct meta_shard *
     return s->group.v != META_GROUP && !meta_has_sites(m, s) && place_lead(p, s);
 }
 
-/* A round looks at every shard for what must be, then for what is better, then for leads. */
+/* A planning round makes three passes over all shards: required changes, optional moves,
+ * and preferred leaders. */
 enum { STEP_PLACE = 0, STEP_IMPROVE, STEP_LEAD, STEPS };
 static plan_step *const steps[STEPS] = {step_place, step_improve, step_lead};
 
-/* How many shards a call may change, of which `moving` are on their way to a target.
- * Changes that must be go on although those that are on their way may be stuck. */
+/* Returns how many shards one call may change, given that `moving` shards are already
+ * changing their membership. Required changes always continue, because the moving shards
+ * may be stuck. */
 static uint32_t changes_max(const struct meta *m, uint32_t step, uint32_t moving)
 {
     const uint32_t by_size = m->n_shards / SHARDS_EACH_MOVES;
@@ -139,7 +149,8 @@ static uint32_t changes_max(const struct meta *m, uint32_t step, uint32_t moving
     return 0;
 }
 
-/* How many shards it changed.  The meta shard changes alone. */
+/* Runs the current planning step on the next shards and returns how many of them changed.
+ * Stops after a change to the meta shard. */
 static uint32_t look(const struct meta *m, struct meta_planner *planner, struct place *p,
                      uint32_t max, struct meta_change *out)
 {
@@ -166,7 +177,7 @@ static void begin_step(const struct meta *m, struct meta_planner *planner, uint3
     if (step == STEP_PLACE) planner->version = m->version;
 }
 
-/* True: effects were written. */
+/* Continues the planning round. Returns true if effects were written. */
 static bool go_on(const struct meta *m, struct meta_planner *planner, struct place *p,
                   struct meta_change *out)
 {
@@ -177,7 +188,8 @@ static bool go_on(const struct meta *m, struct meta_planner *planner, struct pla
     for (;;) {
         const uint32_t max = changes_max(m, planner->step, moving);
         if (look(m, planner, p, max, out) > 0) return true;
-        if (planner->left > 0 && max > 0) return false; /* the next call goes on */
+        /* The next call continues this step. */
+        if (planner->left > 0 && max > 0) return false;
         const bool round_ends = planner->step + 1 == STEPS;
         if (round_ends && planner->version == m->version) {
             planner->rests = true;
@@ -246,7 +258,7 @@ bool meta_prefer(const struct meta *m, struct group_id group, struct server_id l
     return true;
 }
 
-/* ---- a group's membership ---- */
+/* ---- Raft membership changes ---- */
 
 static bool same_set(const struct server_id *a, uint32_t n_a, const struct server_id *b,
                      uint32_t n_b)
@@ -267,7 +279,8 @@ static bool in_target(const struct meta_target *t, struct server_id id)
     return in_list(t->voters, t->n_voters, id) || in_list(t->learners, t->n_learners, id);
 }
 
-/* Learners that the target does not know; they go last, or when they take up the room. */
+/* Removes the learners that are not in the target, and returns whether there were any.
+ * This is the last step of a change, unless the group is full. */
 static bool drop_learners(const struct meta_target *target, struct raft_config *c)
 {
     uint32_t kept = 0;
@@ -279,7 +292,8 @@ static bool drop_learners(const struct meta_target *target, struct raft_config *
     return changed;
 }
 
-/* Everyone who is new comes as a learner, as far as there is room. */
+/* Adds each server of `ids` that is not yet a member as a learner, until the group is
+ * full. Returns whether a server was added. */
 static bool add_learners(const struct server_id *ids, uint32_t n, struct raft_config *c)
 {
     bool changed = false;
@@ -304,13 +318,15 @@ struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters)
         .memory = memory,
         .ack = policy->ack == ACK_ALL ? RAFT_ACK_ALL : policy->ack,
     };
-    /* k followers and the primary are fewer than a majority: elections must find one of them. */
+    /* With a small ACK, the leader and its acknowledging followers are fewer than a
+     * majority. An election must then reach enough voters to include one of them. */
     if (policy->ack != ACK_ALL && policy->ack > 0 && policy->ack + 1u < n_voters / 2 + 1)
         r.copies = (uint8_t)(policy->ack + 1);
     return r;
 }
 
-/* The target's voters, and as learners who is one of the target's or was one before. */
+/* Sets the voters of `c` to those of the target. The other learners stay. A former voter
+ * becomes a learner if the target lists it as one. */
 static void move_voters(const struct meta_target *target, struct raft_config *c)
 {
     const struct raft_config old = *c;
@@ -342,7 +358,9 @@ bool meta_config_is(const struct meta_target *target, const struct policy *polic
            now->version == target->version && same_members(target, now);
 }
 
-/* The rules for answers do not wait for voters that are still to come. */
+/* Sets `next` to the present members with the policy's rules, and returns whether the
+ * rules differ. This lets new acknowledgement rules take effect without waiting for new
+ * voters to catch up. */
 static bool next_rules(const struct policy *policy, const struct raft_members *now,
                        struct raft_config *next)
 {
@@ -354,7 +372,9 @@ static bool next_rules(const struct policy *policy, const struct raft_members *n
     return true;
 }
 
-/* The copies beside the one voter's are all that there is. */
+/* Returns whether a member of a single-voter shard is due to leave while a new learner is
+ * still receiving its data. The member must wait, because the learners are the only
+ * redundancy of such a shard. */
 static bool relief_is_filling(const struct meta_target *target,
                               const struct raft_members *now,
                               const struct meta_seen *seen)
@@ -378,7 +398,7 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
 {
     struct raft_config c;
 
-    /* A leader before this one followed a newer target than the one known here. */
+    /* A previous leader followed a newer target than this server knows. */
     if (now->version > target->version) return false;
     if (now->n_old > 0 || target->n_voters == 0) return false;
     raft_members_config(now, &c);
@@ -405,8 +425,8 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
                 return next_rules(policy, now, next);
             ready += is_ready;
         }
-        /* A change that those who are to vote can't commit would stop the shard, without a way
-         * back. */
+        /* A majority of the new voters must be ready. A change that they cannot commit
+         * would stop the shard and could not be undone. */
         if (ready <= target->n_voters / 2) return next_rules(policy, now, next);
         move_voters(target, &c);
         c.rules = meta_rules(policy, c.n_voters);

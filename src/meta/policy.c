@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses, validates, prints and encodes the options of a keyspace. */
 #include "meta/policy.h"
 
 #include "base/text.h"
 #include "meta/place.h"
 #include "script/merge.h"
 
-enum { OPTION_TEXT_MAX = 64 }; /* of what a client sent, as far as errors repeat it */
+/* Maximum number of bytes of client input that an error repeats. */
+enum { OPTION_TEXT_MAX = 64 };
 
 enum option {
     OPTION_MODE,
@@ -52,7 +54,7 @@ static const struct option_row {
 };
 #undef IN
 
-/* Names in the order of their enums, from 1. */
+/* Each array is indexed by enum value, starting at 1. */
 static const char *const mode_names[] = {NULL, "primary", "raft", "paxos", "multi"};
 static const char *const read_names[] = {NULL, "linearizable", "lease", "leader", "any"};
 static const char *const durability_names[] = {NULL, "fsync", "memory"};
@@ -113,21 +115,21 @@ struct policy policy_default(enum policy_mode mode)
     return p;
 }
 
-/* A leader that was paused or cut off has a state as old as that, and does not know.  So
- * a bound for the age of a replica's answers bounds that of the leader's answers too. */
+/* A paused or partitioned leader can have stale data without knowing. MAXLAG must limit
+ * the staleness of the leader's replies too, so the leader needs a lease. */
 enum policy_read policy_read_at_leader(const struct policy *p)
 {
     return p->read == READ_ANY && p->maxlag_ms > 0 ? READ_LEASE : p->read;
 }
 
-/* ---- reading ---- */
+/* ---- parsing ---- */
 
 static int shown(struct bytes b)
 {
     return (int)(b.len < OPTION_TEXT_MAX ? b.len : OPTION_TEXT_MAX);
 }
 
-/* 0: none of the names. */
+/* Returns the index of `value` in `names`, or 0 if it is not there. */
 static uint8_t name_index(const char *const *names, uint8_t n_names, struct bytes value)
 {
     for (uint8_t i = 1; i < n_names; i++)
@@ -215,7 +217,8 @@ static bool take_script(struct policy *p, struct bytes value, struct buf *why)
     return true;
 }
 
-/* MODE is read before all others: it says where the others start from. */
+/* Parses one option into `p`. MODE is skipped, because take_mode() has already used it to
+ * set the defaults of the other options. */
 static bool take_option(struct policy *p, enum option o, struct bytes value,
                         struct buf *why)
 {
@@ -276,7 +279,8 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
     return false;
 }
 
-/* Logs of its servers are their own, so it neither becomes one with a leader nor was one. */
+/* Returns whether each replica in this mode has its own independent log. A keyspace
+ * cannot be altered to or from such a mode. */
 static bool has_no_leader(enum policy_mode mode)
 {
     return mode == MODE_PAXOS || mode == MODE_MULTI;
@@ -298,8 +302,8 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
         return false;
     }
 
-    /* Settings that both modes know stay as they were; the rest start from the new mode's
-     * own. */
+    /* Keep the options that both modes share. The other options take the new mode's
+     * defaults. */
     const struct policy old = *p;
     *p = policy_default(mode);
     if (create) return true;
@@ -319,7 +323,8 @@ static enum option option_named(struct bytes name)
     return OPTION_END;
 }
 
-/* Puts each value at its option's place; a value with no run of bytes was not given. */
+/* Stores each option's value in `values` and sets the option's bit in `given`. Returns
+ * false for an unknown or repeated option, or a missing value. */
 static bool sort_out(const struct bytes *args, uint32_t n_args,
                      struct bytes values[OPTION_END], uint32_t *given, struct buf *why)
 {
@@ -345,8 +350,8 @@ static bool sort_out(const struct bytes *args, uint32_t n_args,
     return true;
 }
 
-/* Replicas that ACK can count, once all are there: the other voters, or, beside a single
- * voter, the learners. */
+/* Returns how many followers ACK can count when all replicas exist: the other voters, or
+ * the learners if there is a single voter. */
 static uint32_t followers_of(const struct policy *p)
 {
     const uint32_t voters = p->failover == FAILOVER_MANUAL
@@ -381,7 +386,8 @@ static bool script_fits(const struct policy *p, struct buf *why)
     return false;
 }
 
-/* Options that are right each for itself may still not fit each other. */
+/* Returns whether the options are consistent with each other. If not, writes the error to
+ * `why`. */
 static bool fit_together(const struct policy *p, struct buf *why)
 {
     if (p->mode == MODE_PRIMARY && p->read == READ_LINEARIZABLE) {
@@ -398,7 +404,9 @@ static bool fit_together(const struct policy *p, struct buf *why)
     return ack_fits(p, why) && script_fits(p, why);
 }
 
-/* The sites' data stay as they are, and each site hears of the change when it can. */
+/* Returns whether CONFLICT can be altered from `from` to `to`. The stored data is not
+ * converted, and replicas learn of the change at different times, so both settings must
+ * keep the same data. */
 static bool conflict_may_become(enum policy_conflict from, enum policy_conflict to,
                                 struct buf *why)
 {
@@ -483,7 +491,7 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args,
     return true;
 }
 
-/* ---- writing ---- */
+/* ---- printing and encoding ---- */
 
 static void print_primary(struct buf *out, const struct policy *p)
 {

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* policy - a keyspace's promises: MODE and its options, as docs/guarantees.md explains
- * them.
+/* A policy is the set of options of a keyspace: MODE, REPLICAS, ACK and so on. This
+ * module parses, validates, prints and encodes policies.
+ * docs/reference/keyspace-options.md explains the options.
  *
- *     struct policy p = policy_default(MODE_RAFT);
- *     if (!policy_parse(&p, true, args, n_args, &why)) ...      `why` is the error's text
- */
+ *      struct policy p = policy_default(MODE_RAFT);
+ *      if (!policy_parse(&p, true, args, n_args, &why)) ...      `why` holds the error text */
 #pragma once
 
 #include "base/buf.h"
@@ -13,8 +13,8 @@ enum policy_mode { MODE_PRIMARY = 1, MODE_RAFT, MODE_PAXOS, MODE_MULTI, MODE_END
 enum policy_read { READ_LINEARIZABLE = 1, READ_LEASE, READ_LEADER, READ_ANY, READ_END };
 enum policy_durability { DURABILITY_FSYNC = 1, DURABILITY_MEMORY, DURABILITY_END };
 enum policy_failover { FAILOVER_AUTO = 1, FAILOVER_MANUAL, FAILOVER_END };
-enum { ACK_ASYNC = 0, ACK_ALL = 255 }; /* else the number of followers */
-/* Of MODE multi; 0 in the others. */
+enum { ACK_ASYNC = 0, ACK_ALL = 255 }; /* Any other ACK value is a number of followers. */
+/* The CONFLICT option of MODE multi. The value is 0 in other modes. */
 enum policy_conflict {
     CONFLICT_CRDT = 1,
     CONFLICT_LWW,
@@ -35,31 +35,42 @@ struct policy {
     uint64_t maxmemory_bytes;
     enum policy_conflict conflict;
     bool strict;
-    /* DATABASE: it holds all keys of that database, and its name is no prefix.  Of the other keyspaces
-     * default has the number for all: meta_database_of(). */
+    /* The DATABASE option was given: the keyspace holds all keys of that database, and
+     * its name is not a key prefix. All other keyspaces share the database number of
+     * keyspace `default` (meta_database_of()). */
     bool numbered;
     uint8_t database;
-    /* Of CONFLICT merge, else empty.  Borrowed: from what the policy was read from; in the view
-     * (meta.h) it is the view's, and good until the next meta_apply(). */
+    /* The Lua source for CONFLICT merge, otherwise empty. The bytes belong to the input
+     * that the policy was read from. In struct meta they belong to the metadata and are
+     * valid until the next meta_apply(). */
     struct bytes script;
 };
 
 enum { POLICY_REPLICAS_MAX = 5, POLICY_LEARNERS_MAX = 8, POLICY_SHARDS_MAX = 1024 };
-#define POLICY_MAXLAG_MAX INT64_C(31536000000) /* ms: a year */
+#define POLICY_MAXLAG_MAX INT64_C(31536000000) /* One year in milliseconds. */
 
+/* Returns the default options of a mode. */
 struct policy policy_default(enum policy_mode mode);
-/* Reads "MODE raft SHARDS 8 ..." into p, which holds what the options change.  On refusal
- * returns false and writes an error reply's text (code first) to `why`. */
+/* Applies options such as "MODE raft SHARDS 8" to `p`. `create` distinguishes KEYSPACE
+ * CREATE from ALTER. On failure, returns false and writes an error text, starting with
+ * the error code, to `why`. */
 MUST_USE bool policy_parse(struct policy *p, bool create, const struct bytes *args,
                            uint32_t n_args, struct buf *why);
-/* As options in the order of the spec: "MODE raft REPLICAS 3 ...". */
+/* Appends the policy as command options, for example "MODE raft REPLICAS 3 ...". */
 void policy_print(struct buf *out, const struct policy *p);
-/* The leader has to prove this before it answers a read. */
+/* Returns the READ level that the leader must satisfy before it replies to a read. */
 enum policy_read policy_read_at_leader(const struct policy *p);
+/* Returns the name of a MODE value. */
 const char *policy_mode_name(enum policy_mode mode);
+/* Returns the name of a READ value. */
 const char *policy_read_name(enum policy_read read);
+/* Returns the name of a DURABILITY value. */
 const char *policy_durability_name(enum policy_durability durability);
+/* Returns the name of a FAILOVER value. */
 const char *policy_failover_name(enum policy_failover failover);
+/* Returns the name of a CONFLICT value. */
 const char *policy_conflict_name(enum policy_conflict conflict);
+/* Appends the binary form of the policy, without the DATABASE option. */
 void policy_encode(struct buf *out, const struct policy *p);
+/* Reads the output of policy_encode(). Returns false if the input is malformed. */
 MUST_USE bool policy_decode(struct cursor *in, struct policy *out);

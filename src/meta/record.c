@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes the keys and values of the meta shard. record.h describes the
+ * format. */
 #include "meta/record.h"
 
 #include "base/hash.h"
 #include "base/text.h"
 
-/* "k/" and the longest name, or "g/" and the longest number. */
+/* The longest key is "k/" followed by the longest keyspace name. */
 enum { RECORD_KEY_MAX = 2 + META_NAME_MAX };
 
 bool meta_name_good(struct bytes name)
@@ -144,7 +146,9 @@ void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, boo
     buf_put_blob(&v, meta_text_bytes(&k->name));
     policy_encode(&v, &k->policy);
     if (k->policy.numbered ||
-        k->policy.database != 0) { /* else as release 0.1.0 reads it */
+        /* Omit these fields when they are unused, so that version 0.1.0 can read the
+         * record. */
+        k->policy.database != 0) {
         buf_put_u8(&v, k->policy.numbered);
         buf_put_u8(&v, k->policy.database);
     }
@@ -335,7 +339,8 @@ static bool are_distinct(const struct server_id *ids, uint32_t n)
     return true;
 }
 
-/* Each server holds at most one replica, and there is a voter. */
+/* Returns whether the shard has a voter, has at most META_REPLICAS_MAX members, and lists
+ * no server twice. */
 static bool members_sound(const struct meta_shard *s)
 {
     struct server_id all[2 * META_REPLICAS_MAX];

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* record - the items of the meta shard as bytes.  Only src/meta writes them.
+/* Encodes and decodes the records of the meta shard. Only src/meta writes them.
  *
- * A value is u8 version (1), then the fields of the struct in order: integers
- * little-endian, texts as blobs, lists as u8 count and u32 ids.
+ * A value is a u8 version (1), followed by the struct's fields in order. Integers are
+ * little-endian, texts are length-prefixed blobs, and lists are a u8 count followed by
+ * u32 ids.
  *
- * Errors    a record that does not decode whole, or whose numbers make no sense, is
- *           refused and the output stays as it was
- */
+ * A decoder returns false and leaves its output unchanged if the record is truncated, has
+ * trailing bytes, or contains invalid values. */
 #pragma once
 
 #include "meta/meta.h"
@@ -22,33 +22,40 @@ enum record_kind {
     RECORD_LIBRARY
 };
 
-/* A key names a kind, and an id or a name. */
+/* A decoded key of the meta shard: the kind of record, and its id or name. */
 struct record_key {
     enum record_kind kind;
-    uint32_t id;       /* SERVER, SHARD */
-    struct bytes name; /* KEYSPACE, LIBRARY */
+    uint32_t id;       /* Set for RECORD_SERVER and RECORD_SHARD. */
+    struct bytes name; /* Set for RECORD_KEYSPACE and RECORD_LIBRARY. */
 };
+/* Decodes a key of the meta shard. Returns false if the key is not valid. */
 MUST_USE bool record_key_decode(struct bytes key, struct record_key *out);
 
+/* Each of these functions decodes one kind of record, and returns false if the record is
+ * malformed. */
 MUST_USE bool record_cluster_decode(struct bytes in, struct meta_cluster *out);
 MUST_USE bool record_server_decode(struct bytes in, struct meta_server *out);
 MUST_USE bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out);
 MUST_USE bool record_shard_decode(struct bytes in, struct meta_shard *out);
 
-/* Effects: the item is this from now on.  `fresh`: it was not there before. */
+/* Each of these functions appends an effect that stores one record. `fresh` says that the
+ * record did not exist before. */
 void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool fresh);
 void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh);
 void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh);
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh);
 void record_put_library(struct buf *effects, const struct library *l, bool fresh);
-/* The item is gone. */
+/* Each of these functions appends an effect that deletes one record. */
 void record_clear_library(struct buf *effects, const struct library *l);
 void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k);
 void record_clear_server(struct buf *effects, const struct meta_server *s);
 void record_clear_shard(struct buf *effects, const struct meta_shard *s);
 
-bool meta_name_good(struct bytes name); /* [A-Za-z0-9_.-]{1,64} */
+/* Returns whether `name` is a valid server or keyspace name: [A-Za-z0-9_.-]{1,64}. */
+bool meta_name_good(struct bytes name);
+/* Copies `text`, which must have at most META_ADDRESS_MAX bytes, into `out`. */
 void meta_text_set(struct meta_text *out, struct bytes text);
+/* Returns the bytes of `t` without the terminating NUL. */
 static inline struct bytes meta_text_bytes(const struct meta_text *t)
 {
     return (struct bytes){(const uint8_t *)t->at, t->len};

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* SERVER DRAIN, REMOVE, REPLACE and ACTIVATE: which server is to go, and whether the
- * others can do without.  The moving itself is meta_plan()'s.  Then the feature level
- * that all of them speak, and what is left after a disaster. */
+/* Evaluates SERVER DRAIN, REMOVE, REPLACE and ACTIVATE. These commands check that the
+ * cluster can do without a server and then change its state. meta_plan() moves the
+ * replicas. This file also raises the feature level and rewrites the metadata for `sennit
+ * recover`. */
 #include "meta/meta.h"
 #include "meta/place.h"
 #include "meta/record.h"
@@ -9,7 +10,7 @@
 struct leaving {
     const struct meta *m;
     const struct meta_judge *judge;
-    struct meta_server server; /* as it is to be */
+    struct meta_server server; /* The server's record after the command. */
     struct reply *reply;
 };
 
@@ -34,7 +35,8 @@ static bool is_alive(const struct leaving *l, struct server_id id)
     return l->judge == NULL || l->judge->health(l->judge->ctx, id) == HEALTH_ALIVE;
 }
 
-/* The others that may hold replicas, and how many of them are there. */
+/* Returns the number of other servers that can take replicas, and sets `alive` to how
+ * many of those are reachable. */
 static uint32_t count_rest(const struct leaving *l, uint32_t *alive)
 {
     uint32_t n = 0;
@@ -49,8 +51,10 @@ static uint32_t count_rest(const struct leaving *l, uint32_t *alive)
     return n;
 }
 
-/* Fewer voters than a shard has now are fewer copies behind an acknowledgement: that is for
- * an operator to say.  The voters that there will be must have a majority that is there. */
+/* Returns whether the server may leave, and writes an error reply if not. A majority of
+ * each shard's future voters must be reachable. A shard may end up with fewer voters only
+ * if the operator gave SHRINK, because fewer replicas would then hold each acknowledged
+ * write. */
 static bool may_leave(const struct leaving *l)
 {
     const char *name = l->server.name.at;
@@ -116,8 +120,9 @@ static void on_drain(struct leaving *l, const struct bytes *args, uint32_t n_arg
     leave(l, removes ? SERVER_LEAVING : SERVER_DRAINING, out);
 }
 
-/* REPLACE old new: as REMOVE, and what it held goes to the new one as far as that can be.
- * REPLACE old: to the next server of that name. */
+/* SERVER REPLACE old new works like SERVER REMOVE, but prefers server `new` for the
+ * replicas. SERVER REPLACE old waits for the next server that joins under the same
+ * name. */
 static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_args,
                        struct meta_change *out)
 {
@@ -140,8 +145,10 @@ static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_a
     leave(l, SERVER_LEAVING, out);
 }
 
-/* The other sites may have given it up, and forgotten since what its last writes rest on.  It hears of
- * that when it is there, and begins those shards anew. */
+/* Returns whether MODE multi shards may already have dropped this leaving, unreachable
+ * server. The other replicas may then have removed tombstones that its last writes depend
+ * on. The server must be started first, so that it learns of this and rebuilds those
+ * replicas. */
 static bool may_be_given_up(const struct leaving *l)
 {
     if (l->server.state != SERVER_LEAVING || is_alive(l, l->server.id)) return false;
@@ -253,7 +260,9 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
         struct meta_shard s = *m->shards[i];
         const uint32_t begins = epoch(ctx, &s);
         if (begins ==
-            0) { /* another group: what was promised in the old one stays there */
+            /* No replica survived. Use a new group id, so that votes and acknowledgements
+             * of the old group cannot count in the new one. */
+            0) {
             record_clear_shard(out->effects, &s);
             s.group.v = cluster.next_group++;
             s.founder = self;
@@ -263,7 +272,7 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
         }
         s.epoch = begins;
         s.settled = s.pinned = false;
-        s.decree = DECREE_NONE; /* the epoch of that one is past */
+        s.decree = DECREE_NONE; /* The new epoch supersedes any forced failover. */
         s.named.v = s.heard = 0;
         s.lead.v = s.group.v == META_GROUP || meta_has_sites(m, &s) ? 0 : self.v;
         s.n_voters = 1;

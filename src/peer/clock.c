@@ -1,14 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Computes the cluster time from the servers' clock readings. clock.h states the rules C1
+ * to C6. */
 #include "peer/clock.h"
 
 enum {
-    WAIT_MS = 3000,         /* for a majority, and then for more if the clocks differ */
-    HALF_WINDOW_MS = 30000, /* the best word of one to two of these counts */
-    SET_MS = 20,            /* a clock that moved so far between two words was set */
-    SLEW = 100,             /* C1: one ms in so many */
-    FAR_MS = 60000,         /* C2 */
-    SETTLE_MS = 10000,      /* C6 */
-    ROUNDING_MS = 2,        /* C6: a smaller difference may come from rounding alone */
+    /* Time to wait for a majority of readings, and again for more readings if the clocks
+     * disagree. */
+    WAIT_MS = 3000,
+    /* The best reading of the current and the previous such period is used. */
+    HALF_WINDOW_MS = 30000,
+    /* A wall clock that shifts more than this between two readings has been set. */
+    SET_MS = 20,
+    SLEW = 100, /* The time is corrected by at most 1 ms per this many ms (C1). */
+    /* Largest difference from the median that the time still follows (C2). */
+    FAR_MS = 60000,
+    /* How long the time may jump forward after the first agreement (C6). */
+    SETTLE_MS = 10000,
+    /* A smaller difference may be a rounding error and causes no jump (C6). */
+    ROUNDING_MS = 2,
 };
 
 static int64_t to_ms(struct instant now)
@@ -39,7 +48,7 @@ void clock_begin(struct clock *c, struct instant now, struct wall wall)
     };
 }
 
-/* ---- words ---- */
+/* ---- readings ---- */
 
 struct clock_word clock_say(const struct clock *c, struct instant now)
 {
@@ -76,7 +85,7 @@ void clock_hear(struct clock_heard *h, struct instant now, const struct clock_wo
     h->off = word->off;
 }
 
-/* ---- the middle ---- */
+/* ---- medians ---- */
 
 static void put_in_order(int64_t *all, uint32_t *n, int64_t v)
 {
@@ -96,7 +105,8 @@ void clock_poll_add(struct clock_poll *p, const struct clock_heard *h)
     if (h->agreed) put_in_order(p->times, &p->n_times, wall_ms + h->time_ms);
 }
 
-/* Of two in the middle the one that is nearer to the time: the other has been set. */
+/* Returns the median wall clock. With an even count, returns the middle value closer to
+ * the cluster time, because the other clock has probably been set. */
 static int64_t middle_wall(const struct clock_poll *p, int64_t time_ms)
 {
     const int64_t low = p->walls[(p->n_walls - 1) / 2], high = p->walls[p->n_walls / 2];
@@ -104,7 +114,8 @@ static int64_t middle_wall(const struct clock_poll *p, int64_t time_ms)
     return apart(low, time_ms) <= apart(high, time_ms) ? low : high;
 }
 
-/* Of two the later: a clock that stood still is behind. */
+/* Returns the median cluster time. With an even count, returns the later middle value,
+ * because a paused server's time is behind. */
 static int64_t middle_time(const struct clock_poll *p)
 {
     return p->times[p->n_times / 2];
@@ -129,7 +140,8 @@ static void leap(struct clock *c, struct instant now, int64_t offset_ms)
     c->turned = now;
 }
 
-/* The earliest wall clock that can be right: a key that is removed late does no harm. */
+/* Returns the earliest wall clock that is not before the last saved cluster time. The
+ * earliest is the safe choice, because expiring a key late is harmless. */
 static int64_t earliest(const struct clock *c, struct instant now,
                         const struct clock_poll *p)
 {
@@ -140,7 +152,8 @@ static int64_t earliest(const struct clock *c, struct instant now,
     return p->walls[i];
 }
 
-/* C4.  Clocks of which no majority shows the same are no reason to wait for ever. */
+/* Attempts the first agreement (C4). If no majority of the clocks match, the agreement is
+ * still made after WAIT_MS. */
 static void agree_first(struct clock *c, struct instant now, const struct clock_poll *p,
                         uint32_t members, int64_t bound_ms)
 {
@@ -176,7 +189,7 @@ static void settle(struct clock *c, struct instant now, const struct clock_poll 
     if (p->n_times > 0) jump_forward(c, now, middle_time(p), bound_ms);
 }
 
-/* C1 */
+/* Moves the cluster time's offset toward `to_ms` by at most `step_ms` (C1). */
 static void follow(struct clock *c, int64_t to_ms, int64_t step_ms)
 {
     const int64_t left = to_ms - c->offset_ms;
@@ -186,7 +199,8 @@ static void follow(struct clock *c, int64_t to_ms, int64_t step_ms)
 
 static void judge(struct clock *c, int64_t middle_ms, int64_t bound_ms, int64_t far_ms)
 {
-    /* A clock at the bound does not come and go with every word. */
+    /* Use hysteresis, so that a clock near the limit does not change state with every
+     * reading. */
     const int64_t off_ms = c->state == CLOCK_OFF ? bound_ms - bound_ms / 4 : bound_ms;
 
     c->ahead_ms = c->wall_ms - middle_ms;
@@ -209,7 +223,7 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     if (most) {
         put_in_order(p->times, &p->n_times, c->offset_ms);
         if (apart(middle_time(p), c->offset_ms) > bound_ms)
-            leap(c, now, middle_time(p)); /* C3 */
+            leap(c, now, middle_time(p)); /* Jump to the other servers' time (C3). */
     }
     const int64_t step_ms = (int64_t)((now.ns - c->turned.ns) / MS_NS / SLEW);
     if (step_ms > 0) c->turned = now;
@@ -218,6 +232,8 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     if (apart(middle_ms, c->offset_ms) <= far_ms)
         follow(c, middle_ms, step_ms);
     else if (most)
-        follow(c, middle_time(p), step_ms); /* C2: so that the servers stay together */
+        /* The wall clocks are too far away, so only keep the servers' times together
+         * (C2). */
+        follow(c, middle_time(p), step_ms);
     if (most || c->state != CLOCK_OFF) judge(c, middle_ms, bound_ms, far_ms);
 }

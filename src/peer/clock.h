@@ -1,101 +1,114 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* clock - the time of day that the servers of a cluster agree on.  Keys expire by it, whoever
- * leads, and TIME tells it.
+/* Computes the cluster time: the time of day that the servers agree on. Keys expire by
+ * the cluster time on every leader, and TIME returns it. This module does no I/O.
  *
- *     time = monotonic clock + offset
+ *      cluster time = monotonic clock + offset
  *
- *     monotonic clock  ──► clock_time(), each turn         ──► the time
- *     own wall clock   ──┐
- *     words of others  ──┴► clock_agree(), once a second   ──► offset, state
+ *      monotonic clock    ──► clock_time(), each iteration      ──► cluster time
+ *      own wall clock     ──┐
+ *      others' readings   ──┴► clock_agree(), once a second     ──► offset, state
  *
- * No wall clock is believed alone: an hour's error of one would remove every key that has a
- * deadline, at all servers.  Each server says what its wall clock shows, and what it takes for
- * the time; what the middle one of them shows is agreed on.
+ * No single wall clock is trusted, because one clock that is an hour ahead would expire
+ * keys early on all servers. Each server sends a reading (struct clock_word) with its
+ * wall clock and its cluster time, and the servers follow the median.
  *
- * C1  Once agreed, the time follows the middle of the wall clocks, by a hundredth of what passes:
- *     clients of locks allow for as much, and half a second is made good within a minute.  So it
- *     does not run back.
- * C2  It does not follow one that is further from it than the bound (--max-clock-skew): then another
- *     is in the middle.  If they are many it follows for up to a minute, which a leap second needs,
- *     or the first word of NTP after a boot; and no further.  Whether they are right only an operator
- *     can know: servers that are all stopped, and started anew, take the time from their wall clocks.
- * C3  It leaps only to the time that others have: as a server starts, or when its monotonic clock
- *     stood still, as that of a virtual machine that was paused.
- * C4  Nothing is agreed before a majority of the members was heard, this server counted; and the
- *     time that one of them knows goes before all wall clocks.  Where no majority of these agree
- *     the earliest counts that is not before what had been agreed on when this server
- *     ended: a key that is removed late does no harm.
- * C5  Without a majority the time goes on, and follows the own wall clock slowly, within the bound.
- * C6  The first messages may have been delayed, so the first agreed time may be too early.  For ten
- *     seconds after that agreement the time jumps forward when faster messages show a later time.
+ *  C1  Once agreed, the cluster time moves toward the median wall clock by at most 1% of
+ *      the elapsed time. Lock clients allow for that much drift, and half a second is
+ *      corrected within a minute. So the time does not run backward.
+ *  C2  A single clock that is off by more than --max-clock-skew is not followed, because it
+ *      is not the median. If the median itself moves, the time follows a difference of up
+ *      to a minute, which covers a leap second or the first NTP update after a boot. A
+ *      larger difference needs an operator: after all servers are stopped and restarted,
+ *      they take the time from their wall clocks.
+ *  C3  The time jumps only to the cluster time of other servers: at startup, or after the
+ *      monotonic clock stood still, as in a paused virtual machine.
+ *  C4  The first agreement needs readings from a majority, counting this server. A cluster
+ *      time that another server already has takes precedence over all wall clocks. If no
+ *      majority of wall clocks agree, the earliest clock that is not before the last saved
+ *      cluster time is used, because expiring a key late is harmless.
+ *  C5  Without a majority the time keeps running, and slowly follows the local wall clock
+ *      if that is within --max-clock-skew.
+ *  C6  The first messages may have been delayed, so the first agreed time may be too early.
+ *      For ten seconds after that agreement the time jumps forward when faster messages
+ *      show a later time.
  *
- * How a word is judged.  It is late when it comes, so the clock seems behind by the time that it
- * was under way: the best one of the last minute counts, which was the fastest.  That a clock was
- * set since then, or that another life speaks, shows in its distance to the monotonic clock there.
+ * Network delay makes a remote clock appear to be behind. So the least delayed reading of
+ * roughly the last minute is used. Older readings are discarded when the difference
+ * between the sender's wall clock and monotonic clock changes, which means that the clock
+ * was set or the server restarted.
  *
- * Units   ms; offsets are to the monotonic clock of this server, which `now` is
- * Limits  CLOCKS_MAX members
- */
+ * All values are in milliseconds. An offset is relative to this server's monotonic clock
+ * (`now`). At most CLOCKS_MAX members are supported. */
 #pragma once
 
 #include "base/ids.h"
 
 enum { CLOCKS_MAX = 512 };
 
-/* A server's word about its clocks; each from 0 to below CLOCK_MS_END. */
+/* A reading of a server's clocks, as sent to other servers. Each value is at least 0 and
+ * less than CLOCK_MS_END. */
 #define CLOCK_MS_END (INT64_C(1) << 50)
 struct clock_word {
-    int64_t now_ms;  /* monotonic */
-    int64_t wall_ms; /* its own wall clock */
-    int64_t time_ms; /* what it takes for the time */
-    bool agreed;     /* ... and that is agreed on */
-    bool off;        /* its wall clock is, in its own eyes: CLOCK_OFF */
+    int64_t now_ms;  /* The sender's monotonic clock. */
+    int64_t wall_ms; /* The sender's wall clock. */
+    int64_t time_ms; /* The sender's cluster time. */
+    bool agreed;     /* The sender's cluster time has been agreed with other servers. */
+    bool off;        /* The sender considers its own wall clock wrong (CLOCK_OFF). */
 };
 
-/* Another server's clocks, by its words. */
+/* An estimate of another server's clocks, based on its readings. */
 struct clock_heard {
-    struct instant at; /* of the last word; 0: none came */
-    /* Offset of its wall clock, at least: the best since `since`, and of the half minute
-     * before. */
+    struct instant at; /* When the last reading arrived, or 0 if none has. */
+    /* Lower bounds for the offset of that server's wall clock. Element 0 is the best
+     * reading since `since`, and element 1 is the best of the preceding 30 seconds. */
     int64_t wall_ms[2];
     struct instant since;
-    int64_t set_ms;  /* how far that is ahead of its own monotonic clock */
-    int64_t time_ms; /* how far its time is ahead of its wall clock */
+    int64_t set_ms;  /* That server's wall clock minus its monotonic clock. */
+    int64_t time_ms; /* That server's cluster time minus its wall clock. */
     bool agreed, off;
 };
 
-/* All clocks of the members, gathered for one clock_agree(). */
+/* The clocks of all members, collected for one call of clock_agree(). */
 struct clock_poll {
-    int64_t walls[CLOCKS_MAX], times[CLOCKS_MAX]; /* offsets */
+    /* Sorted offsets of the wall clocks and of the cluster times. */
+    int64_t walls[CLOCKS_MAX], times[CLOCKS_MAX];
     uint32_t n_walls, n_times;
 };
 
 enum clock_state {
-    CLOCK_UNKNOWN = 0, /* nothing was agreed on yet */
+    CLOCK_UNKNOWN = 0, /* No cluster time has been agreed yet. */
     CLOCK_GOOD,
-    CLOCK_OFF,   /* the own wall clock is further from the middle one than the bound */
-    CLOCK_APART, /* it is not, and the time is so far from it that it does not follow */
+    /* The local wall clock differs from the median by more than --max-clock-skew. */
+    CLOCK_OFF,
+    /* The local wall clock is fine, but the cluster time is too far from the wall clocks
+     * to follow them (C2). */
+    CLOCK_APART,
 };
 
 struct clock {
-    int64_t offset_ms; /* of the time */
-    int64_t wall_ms;   /* of the own wall clock */
-    int64_t last_ms;   /* the time that was told last */
-    int64_t past_ms;   /* it was as late before this server started; 0: not known */
+    int64_t offset_ms; /* Offset of the cluster time. */
+    int64_t wall_ms;   /* Offset of the local wall clock. */
+    int64_t last_ms;   /* The last cluster time that was returned. */
+    /* The cluster time saved before the last restart, or 0 if unknown. */
+    int64_t past_ms;
     struct instant turned;
-    struct instant until;   /* more clocks are waited for; once agreed it means nothing */
-    struct instant settled; /* C6 applies until then; 0: nothing was agreed on yet */
+    /* End of the wait for more readings before the first agreement. */
+    struct instant until;
+    /* Rule C6 applies until this time. 0 before the first agreement. */
+    struct instant settled;
     bool agreed;
     bool from_walls; /* no other server knew the time at the first agreement */
-    bool many;       /* a majority was heard */
+    bool many;       /* Readings from a majority have arrived. */
     enum clock_state state;
-    int64_t ahead_ms; /* the own wall clock, of the middle one */
-    int64_t apart_ms; /* the time, of the same */
+    int64_t ahead_ms; /* The local wall clock minus the median wall clock. */
+    int64_t apart_ms; /* The cluster time minus the median wall clock. */
 };
 
+/* Initializes the clock. The cluster time starts at the local wall clock. */
 void clock_begin(struct clock *c, struct instant now, struct wall wall);
 
-/* Notes what the own wall clock shows, and returns the time.  All that a turn pays. */
+/* Records the local wall clock and returns the cluster time. This is the only clock work
+ * in every event loop iteration. */
 static inline struct wall clock_time(struct clock *c, struct instant now,
                                      struct wall wall)
 {
@@ -106,18 +119,24 @@ static inline struct wall clock_time(struct clock *c, struct instant now,
     return (struct wall){c->last_ms};
 }
 
+/* Returns the reading to send to other servers. */
 struct clock_word clock_say(const struct clock *c, struct instant now);
+/* Updates the estimate `h` of another server's clocks with a received reading. */
 void clock_hear(struct clock_heard *h, struct instant now, const struct clock_word *word);
 
-/* The offset of its wall clock: the truth is later by no more than the fastest word took. */
+/* Returns the estimated offset of another server's wall clock. The true value is later by
+ * at most the delay of the fastest reading. */
 static inline int64_t clock_heard_wall(const struct clock_heard *h)
 {
     return h->wall_ms[0] > h->wall_ms[1] ? h->wall_ms[0] : h->wall_ms[1];
 }
 
-/* Of each other member that was heard lately; then clock_agree().  `members`: all that there
- * are, with this server; 0: there is no cluster yet. */
+/* Adds another member's clocks to the poll. Call this for each member with a recent
+ * reading, then call clock_agree(). */
 void clock_poll_add(struct clock_poll *p, const struct clock_heard *h);
+/* Updates the cluster time and the clock state from the poll. `members` is the cluster
+ * size including this server, or 0 if there is no cluster yet. `bound_ms` is
+ * --max-clock-skew. */
 void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
                  uint32_t members, int64_t bound_ms);
 
@@ -127,7 +146,8 @@ static inline bool clock_settles(const struct clock *c, struct instant now)
     return now.ns < c->settled.ns;
 }
 
-/* Whether it is too early to say that a deadline has passed. */
+/* Returns whether the server is still waiting for the first agreement, and so must not
+ * expire keys yet. */
 static inline bool clock_waits(const struct clock *c, struct instant now)
 {
     return !c->agreed && now.ns < c->until.ns;

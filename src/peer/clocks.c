@@ -1,25 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* clocks - what servers tell each other of their clocks (clock.h), and what follows from it.
+/* Sends and receives clock readings, and feeds them to the algorithm in clock.h.
  *
- * A server whose wall clock is off has the time from the others, so while it leads nothing
- * expires early.  But it has it from them alone: as soon as another can lead, that one does
- * (controller/reconcile.c), and no new lead is placed on it.  Nobody's vote changes.
+ * A server with a wrong wall clock gets the cluster time from the others, so keys do not
+ * expire early while it leads. But it depends on the others for that. It therefore
+ * transfers leadership as soon as another server can lead (controller/reconcile.c), and
+ * is not chosen as a preferred leader. Voting is not affected.
  *
- * Now and then the time is written down (key "C" of the engine: u64 ms).  It is asked for only where
- * servers start together and their clocks differ, so that a clock that has lost its battery does not
- * win.
+ * The cluster time is saved periodically (storage key "C", u64 ms). The saved time is
+ * used only when servers start together with differing clocks, so that a clock that was
+ * reset to the past does not win.
  *
- *   CLOCK body: u8 bits (1 the time is agreed on, 2 the wall clock is off), u64 monotonic clock,
- *               u64 wall clock, u64 time; all in ms
- */
+ *    CLOCK body: u8 bits (1 the time is agreed, 2 the wall clock is wrong),
+ *                u64 monotonic clock, u64 wall clock, u64 cluster time; all in ms */
 #include <stdio.h>
 
 #include "peer/peer_state.h"
 
 enum {
-    CLOCK_FEATURE = 2, /* the level from which on there is such a message */
+    CLOCK_FEATURE = 2, /* Lowest feature level that has the CLOCK message. */
     TELL_MS = 1000,
-    ASK_MS = 100, /* while nothing is agreed on: keys wait for it */
+    /* Shorter send interval before the first agreement, because key expiry is waiting. */
+    ASK_MS = 100,
     LATELY_MS = 10000,
     SAVE_MS = 300000,
     BIT_AGREED = 1,
@@ -46,7 +47,7 @@ static bool get_ms(struct cursor *in, int64_t *out)
     return true;
 }
 
-/* ---- what is written down ---- */
+/* ---- the saved time ---- */
 
 struct wall clocks_time(struct server *s, struct instant now, struct wall wall)
 {
@@ -90,7 +91,8 @@ static void save(struct server *s)
     s->n_jobs++;
 }
 
-/* One that failed for want of room is as good as none: the next is soon enough. */
+/* A save that failed for lack of disk space is not retried, because the next periodic
+ * save is soon enough. */
 bool clocks_job_done(struct server *s, const struct kv_job *job)
 {
     if (s->peer->clock_job == NULL || job != &s->peer->clock_job->job) return false;
@@ -105,7 +107,7 @@ void clocks_free(struct server *s)
     s->peer->clock_job = NULL;
 }
 
-/* ---- words ---- */
+/* ---- readings ---- */
 
 void clocks_tell(struct server *s, struct server_id to)
 {
@@ -137,7 +139,8 @@ static void agree(struct server *s)
     }
     clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers,
                 (int64_t)s->config.limits.max_clock_skew_ms);
-    /* This turn began with what the own wall clock shows. */
+    /* This iteration started with the local wall clock, so switch to the new cluster
+     * time. */
     if (!known) s->wall.ms = clock_say(&s->peer->clock, s->now).time_ms;
 }
 
@@ -158,18 +161,19 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
     clock_hear(&p->clock, s->now, &word);
     const bool agreed = s->peer->clock.agreed;
     if (!agreed || clock_settles(&s->peer->clock, s->now))
-        agree(s); /* before anything is asked that comes behind it */
+        /* Update the time now, before handling any request that follows this message. */
+        agree(s);
     if (agreed && !word.agreed) clocks_tell(s, from);
     return true;
 }
 
-/* ---- what is asked ---- */
+/* ---- queries ---- */
 
 bool clocks_wait(struct server *s)
 {
     if (!clock_waits(&s->peer->clock, s->now)) return false;
     agree(s);
-    /* Servers of an older version say nothing. */
+    /* Do not wait in a cluster whose feature level has no CLOCK message. */
     return clock_waits(&s->peer->clock, s->now) &&
            (are_told(s) || s->meta.n_servers <= 1);
 }
@@ -182,7 +186,7 @@ bool clocks_off(const struct server *s, struct server_id id)
     return p != NULL && p->clock.off;
 }
 
-/* ---- telling people ---- */
+/* ---- messages for operators ---- */
 
 static const char *span(int64_t ms, char out[SPAN_MAX])
 {
@@ -235,7 +239,7 @@ static void say_state(struct server *s)
     }
 }
 
-/* By more than it moves by itself. */
+/* Logs a jump of the cluster time that is larger than --max-clock-skew. */
 static void say_leap(struct server *s, int64_t by_ms)
 {
     const int64_t bound_ms = (int64_t)s->config.limits.max_clock_skew_ms;
@@ -248,7 +252,8 @@ static void say_leap(struct server *s, int64_t by_ms)
                span(-by_ms, text));
 }
 
-/* How far a server's clock is ahead of the middle one, as this server sees it. */
+/* Returns how far a server's wall clock is ahead of the median, as estimated by this
+ * server. */
 static int64_t ahead_of_most(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);
@@ -279,7 +284,7 @@ const struct clock *clocks_own(const struct server *s)
     return &s->peer->clock;
 }
 
-/* ---- time ---- */
+/* ---- periodic work ---- */
 
 void clocks_on_iteration(struct server *s)
 {

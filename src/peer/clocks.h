@@ -1,28 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* clocks - servers tell each other what their clocks show, and each has the time of day
- * from that: C1 to C5, clock.h. */
+/* Exchanges clock readings between servers, and provides the cluster time by which keys
+ * expire. clock.h states the rules. */
 #pragma once
 
 #include "context/context.h"
 
-/* The time at a turn's begin, by what the own wall clock shows. */
+/* Returns the cluster time at the start of an iteration. `wall` is the local wall
+ * clock. */
 struct wall clocks_time(struct server *s, struct instant now, struct wall wall);
-int64_t clocks_own_ms(const struct server *s); /* what that shows now */
+/* Returns the local wall clock in Unix milliseconds. */
+int64_t clocks_own_ms(const struct server *s);
+/* Sends this server's clock reading to server `to`. */
 void clocks_tell(struct server *s, struct server_id to);
-MUST_USE bool clocks_message(struct server *s, struct server_id from,
-                             struct bytes body); /* false: malformed */
-void clocks_on_iteration(struct server *s);      /* now and then */
-void clocks_load(struct server *s);              /* at the start */
-bool clocks_job_done(struct server *s,
-                     const struct kv_job *job); /* false: no job of it */
+/* Handles a CLOCK message. Returns false if the message is malformed. */
+MUST_USE bool clocks_message(struct server *s, struct server_id from, struct bytes body);
+/* Periodically updates and saves the cluster time, logs clock problems, and sends
+ * readings. */
+void clocks_on_iteration(struct server *s);
+/* Loads the saved cluster time at startup. */
+void clocks_load(struct server *s);
+/* Finishes the job that saves the cluster time. Returns false if `job` is a different
+ * job. */
+bool clocks_job_done(struct server *s, const struct kv_job *job);
+/* Frees the job that saves the cluster time, if there is one. */
 void clocks_free(struct server *s);
-/* Whether it is not known yet which deadlines have passed. */
+/* Returns whether the cluster time is not known yet, so that keys must not be expired. */
 bool clocks_wait(struct server *s);
-/* Whether a server's wall clock is outside of --max-clock-skew: it leads only where no other
- * can, and is not to be asked what came first. */
+/* Returns whether a server's wall clock is off by more than --max-clock-skew. Such a
+ * server leads only if no other server can, and its clock must not be used to order
+ * events. */
 bool clocks_off(const struct server *s, struct server_id id);
-/* The same for people, as this server knows it; empty: all is well. */
 enum { CLOCKS_PROBLEM_MAX = 120 };
+/* Writes a description of the server's clock problem for operators, or an empty string if
+ * none is known. */
 void clocks_problem(const struct server *s, struct server_id id,
                     char out[CLOCKS_PROBLEM_MAX]);
-const struct clock *clocks_own(const struct server *s); /* for INFO */
+/* Returns this server's clock state. */
+const struct clock *clocks_own(const struct server *s);

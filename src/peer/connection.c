@@ -1,5 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* connection */
+/* Opens, tracks and closes connections between servers.
+ *
+ * Each server dials (connects to) every other server, and sends on the connection that it
+ * dialed. So each pair has two connections, which can fail independently. While a server
+ * has no dialed connection to a peer, for example just after that peer has joined or
+ * restarted, it sends on the accepted connection, so that the peer's requests still get
+ * replies. When a better connection comes up, messages already queued finish on the old
+ * one. Requests that must not overtake those messages wait (route/request.c).
+ *
+ * A connection that only sends would not notice that the other side is gone, for example
+ * behind a firewall that drops packets. So the dialer pings regularly with an empty BATCH
+ * frame, and the acceptor replies with another.
+ *
+ * If the link between two servers is broken, they connect through a third server
+ * (relay.h). */
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
@@ -7,10 +21,14 @@ enum {
     DIAL_FIRST_MS = 50,
     DIAL_MOST_MS = 1000,
     GREETING_MS = 5000,
-    JOIN_GREETING_MS = 2000, /* an operator waits for it, or for a word */
-    JOINING_MS = 60000,      /* the answer to a joiner may take as long as an election */
-    STRANGERS_MAX = 64,      /* accepted connections of whom no member is known to be */
-    SILENT_MS = 5000, /* a connection whose pings are not answered for so long is dead */
+    /* Shorter handshake timeout for --join, because an operator is waiting for the
+     * result. */
+    JOIN_GREETING_MS = 2000,
+    /* The reply to a join request may have to wait for an election. */
+    JOINING_MS = 60000,
+    /* Maximum number of accepted connections that are not known to be from members. */
+    STRANGERS_MAX = 64,
+    SILENT_MS = 5000, /* A connection that receives nothing for this long is closed. */
 };
 
 static size_t address_len(const char *address)
@@ -19,7 +37,6 @@ static size_t address_len(const char *address)
     return len < META_ADDRESS_MAX ? len : META_ADDRESS_MAX;
 }
 
-/* Returns whether this server sends to `p` on a direct connection that it dialed. */
 bool peer_is_dialed_directly(const struct peer *p)
 {
     return p->way != NULL && p->way->dialed && !peer_conn_is_tunnel(p->way);
@@ -65,7 +82,7 @@ void peer_conn_free(struct server *s, struct peer_conn *c)
 
 struct peer_conn *peer_conn_new(struct server *s, bool dialed)
 {
-    s->peer->next_conn += 2; /* the ids of accepted sockets are odd */
+    s->peer->next_conn += 2; /* Accepted sockets have odd ids, so use even ones. */
     return conn_new(s, (struct conn_id){s->peer->next_conn}, dialed);
 }
 
@@ -99,8 +116,8 @@ static bool is_inbound(const struct peer_conn *c, struct server_id id)
            (!c->dialed || peer_conn_is_tunnel(c));
 }
 
-/* The peer is not to be heard any more over this connection: shards that rest on it are
- * told. */
+/* Informs the local replicas that server `id` is lost, unless that server still has a
+ * connection on which it can send. */
 static void peer_lost(struct server *s, struct server_id id)
 {
     uint64_t at = 0, key;
@@ -110,7 +127,8 @@ static void peer_lost(struct server *s, struct server_id id)
     peer_notify_lost(s, id);
 }
 
-/* Messages that went in pieces and had not arrived are to be sent again. */
+/* Informs the local replicas that large messages to server `to` were dropped and must be
+ * sent again. */
 static void unsent(struct server *s, struct server_id to)
 {
     for (uint32_t i = 0; i < s->n_slots; i++) {
@@ -120,8 +138,6 @@ static void unsent(struct server *s, struct server_id to)
     }
 }
 
-/* There is a connection with it (again): shards of which it is a member go on with it, and
- * requests that wait for a way to it try. */
 void peer_notify_up(struct server *s, struct server_id id)
 {
     s->peer->events->up(s);
@@ -145,8 +161,8 @@ void peers_tell(struct server *s, struct shard *shard)
     }
 }
 
-/* The newest connection that the peer dialed and that still stands, for when ours has
- * broken. */
+/* Returns the newest connection on which server `id` sends to this server, or NULL. It
+ * serves as the fallback for sending when the dialed connection fails. */
 static struct peer_conn *newest_inbound(const struct server *s, struct server_id id)
 {
     struct peer_conn *best = NULL;
@@ -172,7 +188,7 @@ static void conn_lost(struct server *s, struct peer_conn *c)
         s->peer->join_conn = NULL;
         s->peer->join_at.ns = s->now.ns + 500 * MS_NS;
     }
-    /* Half a stream is of no use to another connection. */
+    /* A partly sent large message cannot continue on another connection. */
     const bool lost_bulk = c->bulk != NULL;
     const bool was_way = p != NULL && p->way == c;
     if (was_way) {
@@ -187,7 +203,9 @@ static void conn_lost(struct server *s, struct peer_conn *c)
                                      : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
         p->dial_at.ns = s->now.ns + wait_ms * MS_NS;
         if (p->dial_tries < 16) p->dial_tries++;
-        if (p->recorded.len > 0) p->address = p->recorded; /* another is told again */
+        /* Fall back to the address in the metadata. A server that has moved announces its
+         * address again. */
+        if (p->recorded.len > 0) p->address = p->recorded;
     }
     vouch_conn_lost(s, c);
     peer_conn_free(s, c);
@@ -213,14 +231,16 @@ void peer_conn_close(struct server *s, struct peer_conn *c, const char *why)
 
 /* ---- events ---- */
 
-/* Accepted, and not known to be a member's. */
+/* Returns whether `c` is an accepted connection that is not known to come from a
+ * member. */
 static bool is_stranger(const struct peer_conn *c)
 {
     return !c->dialed && (c->state != PEER_UP || c->id.v == 0);
 }
 
-/* Strangers may connect, but not use up the descriptors: of more than there may be the
- * oldest goes.  A greeting takes a round trip or two. */
+/* Closes the oldest unidentified connection if there are too many, so that such
+ * connections cannot exhaust the file descriptors. A real member identifies itself within
+ * two round trips. */
 static void limit_strangers(struct server *s)
 {
     struct peer_conn *oldest = NULL;
@@ -247,7 +267,7 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
                       bool dialed)
 {
     struct peer_conn *c = dialed ? peer_conn_find(s, conn) : conn_new(s, conn, false);
-    if (c == NULL) { /* given up meanwhile */
+    if (c == NULL) { /* The connection attempt was abandoned in the meantime. */
         server_act(s, SERVER_CLOSE)->conn = conn;
         return;
     }
@@ -262,7 +282,8 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
     peer_conn_accepted(s, c);
 }
 
-/* One of several that is lost, as when a server has joined and dials anew, is no news. */
+/* The loss is logged only if no other connection to that server remains. For example, a
+ * server that has just joined reconnects. */
 void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
 {
     struct peer_conn *c = peer_conn_find(s, conn);
@@ -289,7 +310,8 @@ void peers_dial_due(struct server *s)
         struct peer *p = value;
         if (p->address.len == 0 || s->now.ns < p->dial_at.ns) continue;
         if (peer_is_dialed_directly(p)) continue;
-        p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS; /* conn_lost() sets it sooner */
+        /* conn_lost() schedules an earlier retry if the attempt fails. */
+        p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS;
         dial(s, p->address.at, p->id);
     }
 }
@@ -305,7 +327,6 @@ static bool has_timed_out(const struct server *s, const struct peer_conn *c)
            s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
 }
 
-/* A greeting that never ends is an end, and so is silence. */
 void peers_close_timed_out(struct server *s)
 {
     uint64_t at = 0, key;
@@ -319,7 +340,7 @@ void peers_close_timed_out(struct server *s)
                          "address of a member; retrying",
                          c->address);
         peer_conn_close(s, c, "timed out");
-        at = 0; /* the table has changed */
+        at = 0; /* Restart, because the map has changed. */
     }
 }
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* events - what a world tells a server of connections with other servers: server/server.h. */
+/* The events through which the host or the simulator reports activity on peer
+ * connections. See server/server.h. */
 #pragma once
 
 #include "base/bytes.h"
@@ -7,9 +8,13 @@
 
 struct server;
 
+/* Reports a new connection: either accepted from `address`, or the result of a
+ * SERVER_DIAL action. */
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address,
-                      bool dialed); /* accepted, or a DIAL that succeeded */
+                      bool dialed);
+/* Returns the buffer for the connection's next input, and sets `room` to its size. */
 uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room);
+/* Reports that `len` bytes were received into the buffer from server_peer_space(). */
 void server_peer_data(struct server *s, struct conn_id conn, size_t len);
-void server_peer_closed(struct server *s, struct conn_id conn,
-                        const char *why); /* or DIAL failed */
+/* Reports that a connection has closed, or that a SERVER_DIAL action has failed. */
+void server_peer_closed(struct server *s, struct conn_id conn, const char *why);

@@ -1,36 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* peer - connections between servers.
+/* The handshake of a peer connection, and the reasons to refuse a connection. The dialer
+ * is the server that opened the connection.
  *
- * Each server dials each other one and sends on what it dialed; what it accepted it reads.
- * So a pair has two connections, and either can break without the other.  While none that we
- * dialed stands (it just joined, was just started again, or ours broke) it is answered on the one
- * that it dialed: what it asked there is not to wait in vain.  When there is a better way, what
- * has begun goes on by the old one; and requests that must not pass those sent there wait for
- * them (route/request.c).
+ *    dialer                          acceptor
+ *    HELLO (name, nonce)      ──►
+ *                             ◄──    HELLO (name, nonce)
+ *    PROOF over that nonce    ──►                            only with a cluster secret
+ *                             ◄──    PROOF over the dialer's nonce
+ *    BATCH, PIECE ...         ──►                            or JOIN, from a new server
  *
- *   dialer                          acceptor
- *   HELLO (name, nonce)      ──►
- *                            ◄──    HELLO (name, nonce)
- *   PROOF over its nonce     ──►                            with a cluster secret only
- *                            ◄──    PROOF over its nonce
- *   BATCH, PIECE ...         ──►    JOIN instead, for a server without identity
- *
- * What is dialed only sends, and would not notice that nobody listens any more (a firewall, a
- * cut that swallowed the end): so it pings now and then with an empty BATCH, which the acceptor
- * answers with another.
- *
- * If the link between two servers is broken, they connect through a third server: relay.h.
- *
- * Every frame names cluster, sender, receiver and the sender's incarnation; one that does
- * not fit the connection's HELLO is refused, and a REFUSED frame tells why.
- */
+ * Every frame names the cluster, the sender, the receiver and the sender's incarnation
+ * (process run). If a frame does not match the connection's HELLO, the receiver sends a
+ * REFUSED frame with the reason and closes the connection. */
 #include <stdio.h>
 
 #include "peer/peer_state.h"
 
 enum {
-    TWIN_MS = 3000,       /* heard within it, a server with the same identity is there */
-    TWIN_ENDS_MS = 10000, /* up for so long, the older life's connections have ended */
+    /* A connection that was active within this time shows that a second process has the
+     * same identity. */
+    TWIN_MS = 3000,
+    /* After this uptime, all connections of this server's previous run have timed out. */
+    TWIN_ENDS_MS = 10000,
 };
 
 enum { PEER_LABEL_MAX = META_LABEL_MAX + META_ADDRESS_MAX + 16 };
@@ -51,7 +42,8 @@ static const char *peer_label(const struct server *s, const struct peer_conn *c,
 void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
                      const char *why)
 {
-    /* Each second where a server waits to take a lost member's place; that is told once. */
+    /* A server that waits to replace a lost member is refused every second, so log that
+     * only at debug level. */
     const bool waits = c->dialed && c->joiner;
     char label[PEER_LABEL_MAX];
     s->stats.peer_refused++;
@@ -78,8 +70,10 @@ void peer_refuse(struct server *s, struct peer_conn *c, const char *why)
     peer_refuse_for(s, c, REFUSED_OTHER, why);
 }
 
-/* Every version refuses one that speaks more than one level more than itself.  So an upgrade that
- * passes a level over says less until the others have caught up. */
+/* Every version refuses a server whose feature level is more than one above its own.
+ * After an upgrade that skips a level, a server therefore announces a lower level until
+ * the others are upgraded. Released versions send and compare this exact text, so do not
+ * change it. */
 static const char too_new[] = "its feature level is more than one ahead";
 
 static uint32_t announced_level(const struct server *s)
@@ -87,7 +81,8 @@ static uint32_t announced_level(const struct server *s)
     return s->peer->says != 0 ? s->peer->says : s->config.feature;
 }
 
-/* True: the next HELLO will be taken. */
+/* Adjusts the feature level that this server announces, if a refusal was caused by that
+ * level. Returns true if the next HELLO will use a different level. */
 static bool adjust_announced_level(struct server *s, const struct peer_conn *c,
                                    enum refused_for what, struct bytes why)
 {
@@ -120,7 +115,8 @@ void peer_send_hello(struct server *s, struct peer_conn *c)
     frame_end(&c->out, at);
 }
 
-/* Which side speaks is part of what is signed, so that a proof can't be sent back. */
+/* Computes the proof of the cluster secret for `nonce`. The sender's role is part of the
+ * signed message, so that a proof cannot be reflected back to its sender. */
 static void proof_of(const struct server *s, bool dialer, const uint8_t nonce[16],
                      uint8_t out[32])
 {
@@ -140,7 +136,7 @@ static void send_proof(struct server *s, struct peer_conn *c, const uint8_t nonc
     frame_end(&c->out, at);
 }
 
-/* ---- greeting ---- */
+/* ---- the handshake ---- */
 
 static struct peer_conn *conn_of_other_incarnation(struct server *s,
                                                    const struct peer_conn *c)
@@ -157,8 +153,8 @@ static struct peer_conn *conn_of_other_incarnation(struct server *s,
     return NULL;
 }
 
-/* Another life of that server: what the one before said, or is said to have lost, is over.
- * Its connections may not have heard of its end yet. */
+/* Records the peer's incarnation. If the peer has restarted, closes the connections of
+ * its previous run, which may not have timed out yet, and informs the local replicas. */
 static void incarnation_begins(struct server *s, struct peer *p,
                                const struct peer_conn *c)
 {
@@ -193,15 +189,17 @@ static struct peer_conn *conn_given_up(struct server *s, const struct peer_conn 
     return NULL;
 }
 
-/* A server that dials again has given up the connection that it dialed before: messages
- * sent there, which it takes for lost, are not to come behind those that it sends now. */
+/* Closes the older connections that `c` replaces. The other server considers messages on
+ * those connections lost, so they must not arrive after its newer messages. */
 static void close_given_up(struct server *s, const struct peer_conn *c)
 {
     for (struct peer_conn *old; (old = conn_given_up(s, c)) != NULL;)
         peer_conn_close(s, old, "the server has opened a new connection");
 }
 
-/* A copied data directory, or the next life of one whose connections have not ended yet. */
+/* Returns whether another process with the same server id is connected. That process runs
+ * on a copied data directory, or is a previous run whose connection has not timed out
+ * yet. */
 static bool has_twin(const struct server *s, const struct peer_conn *c)
 {
     uint64_t at = 0, key;
@@ -235,7 +233,8 @@ static void refuse_old(struct server *s, struct peer_conn *c)
     peer_refuse_for(s, c, REFUSED_OLD, why);
 }
 
-/* False: it is not let in, and gone. */
+/* Returns whether the other server is admitted. If not, the connection has been refused
+ * and freed. */
 static bool let_in(struct server *s, struct peer_conn *c)
 {
     if (peer_conn_is_outdated(s, c))
@@ -263,7 +262,7 @@ static bool is_better_way(const struct peer *p, const struct peer_conn *c)
     return !p->way->dialed && (peer_conn_is_tunnel(c) || !peer_conn_is_tunnel(p->way));
 }
 
-/* False: c is gone. */
+/* Completes the handshake. Returns false if the connection was refused and freed. */
 static bool conn_is_up(struct server *s, struct peer_conn *c)
 {
     if (c->claimed) {
@@ -279,32 +278,36 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
         peer_send_join(s, c);
         return true;
     }
-    if (c->id.v == 0) return true; /* it will ask to join */
+    /* The other server has no id yet and will ask to join. */
+    if (c->id.v == 0) return true;
     struct peer *p = peer_get(s, c->id);
     p->heard = s->now;
     if (c->dialed) p->responded = s->now;
     incarnation_begins(s, p, c);
     close_given_up(s, c);
     if (is_better_way(p, c)) {
-        if (p->way != NULL)
-            peer_flush_batch(s, p); /* what is said on it goes out on it */
+        if (p->way != NULL) /* Messages already queued go out on the old connection. */
+            peer_flush_batch(s, p);
         p->way = c;
         if (!peer_conn_is_tunnel(c)) p->dial_tries = 0;
-        clocks_tell(s, c->id); /* before all else that is said on it */
+        /* The clock reading must be the first message on the new connection. */
+        clocks_tell(s, c->id);
         relay_report_closed(s, p);
     }
     peer_notify_up(s, c->id);
     return true;
 }
 
-/* We are alone in our cluster, which may be so young that its first entry is not committed yet. */
+/* Returns whether this server is the only member of its cluster, including a new cluster
+ * whose first entry is not committed yet. */
 static bool is_alone(const struct server *s)
 {
     if (s->meta.founded) return s->meta.n_servers == 1;
     return s->wal_open && s->now.ns < s->keys_at.ns;
 }
 
-/* The server that dials means us. */
+/* Returns whether the dialer belongs to another cluster and addresses this server by name
+ * as a member of that cluster. See server/lost_disk.c. */
 static bool is_claimed(const struct server *s, const struct peer_conn *c,
                        const struct frame *f, const struct hello *h)
 {
@@ -316,16 +319,19 @@ static bool is_claimed(const struct server *s, const struct peer_conn *c,
 static const char *hello_refusal(const struct server *s, const struct peer_conn *c,
                                  const struct frame *f, const struct hello *h)
 {
-    if (h->feature > s->config.feature + 1)
-        return "its feature level is more than one ahead: upgrade one version at a time"; /* too_new */
+    if (h->feature > s->config.feature + 1) /* Must start with the text of too_new. */
+        return "its feature level is more than one ahead: upgrade one version at a time";
     if (h->secret != (s->config.secret.len > 0))
         return h->secret ? "the refusing server has no cluster secret; start all servers "
                            "with the same --cluster-secret-file"
                          : "the refusing server requires a cluster secret; start all "
                            "servers with the same --cluster-secret-file";
-    if (f->cluster.v == 0 && f->from.v == 0) /* a joiner; only we can be asked */
+    /* The other server has no cluster yet. It may dial to join, but must not be the
+     * acceptor. */
+    if (f->cluster.v == 0 && f->from.v == 0)
         return c->dialed ? "the refused server is not a member of a cluster yet" : NULL;
-    if (s->identity.cluster.v == 0) return NULL; /* we want to join its cluster */
+    /* This server is joining and has no cluster id to compare. */
+    if (s->identity.cluster.v == 0) return NULL;
     if (f->cluster.v == s->identity.was.v)
         return "the cluster was recovered without the refused server (sennit recover); "
                "that server can join again with an empty data directory";
@@ -340,8 +346,9 @@ static const char *hello_refusal(const struct server *s, const struct peer_conn 
     return NULL;
 }
 
-/* A member that lost its disk, and began a cluster of its own, hears where it comes
- * back. */
+/* Refuses a server of another cluster that was found at a member's address. The refusal
+ * carries this server's peer address, so that a member that lost its disk and created a
+ * new cluster can rejoin. */
 static void refuse_foreign(struct server *s, struct peer_conn *c, const char *why)
 {
     char address[META_ADDRESS_MAX + 1];
@@ -395,7 +402,8 @@ bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
     proof_of(s, !c->dialed, c->nonce, want);
     for (size_t i = 0; f->body.len == sizeof want && i < sizeof want; i++)
         differs |= (uint8_t)(want[i] ^ f->body.at[i]);
-    /* Before a refusal a server says nothing but its proof that it may refuse. */
+    /* An acceptor that is about to refuse sends a PROOF without a HELLO, to authenticate
+     * the refusal. */
     const bool to_refuse = c->dialed && !c->hello_got;
     if (f->body.len != sizeof want || differs != 0 || (!c->hello_got && !to_refuse)) {
         peer_refuse(s, c, "wrong cluster secret");
@@ -419,11 +427,12 @@ void peers_refuse_old(struct server *s)
             peer_conn_close(s, c, "reconnecting at a higher feature level");
         else
             continue;
-        at = 0; /* the table has changed */
+        at = 0; /* Restart the iteration, because the map has changed. */
     }
 }
 
-/* Said by a member of our cluster, which has proved to be one if that is needed. */
+/* Returns whether the frame comes from a member of this cluster that has completed the
+ * handshake. */
 static bool is_from_member(const struct server *s, const struct peer_conn *c,
                            const struct frame *f)
 {
@@ -431,13 +440,16 @@ static bool is_from_member(const struct server *s, const struct peer_conn *c,
            f->cluster.v == s->identity.cluster.v && f->to.v == s->identity.server.v;
 }
 
-/* Said at the address of a member, in its name, by one that knows the secret if there is one. */
+/* Returns whether the frame comes from a member's address and id but from a different
+ * cluster, as after `sennit recover`. If there is a cluster secret, the sender must have
+ * proved it. */
 static bool is_from_recovered_member(const struct server *s, const struct peer_conn *c,
                                      const struct frame *f)
 {
     return c->dialed && c->id.v != 0 && f->from.v == c->id.v &&
            f->cluster.v != s->identity.cluster.v &&
-           s->config.mutant != MUTANT_outcast_goes_on && /* the simulator's */
+           /* A deliberate bug for the simulator. */
+           s->config.mutant != MUTANT_outcast_goes_on &&
            (s->config.secret.len == 0 || c->proved);
 }
 
@@ -446,7 +458,7 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
     const uint8_t what = f->body.len > 0 ? f->body.at[0] : REFUSED_OTHER;
     const int len = (int)(f->body.len < 200 ? f->body.len : 200);
     const bool waits = s->phase == PHASE_JOINING &&
-                       !c->dialed; /* see peer_refuse_for() */
+                       !c->dialed; /* Expected while waiting to join. */
     char label[PEER_LABEL_MAX];
     const char *sender = peer_label(s, c, label);
     if (f->body.len > 0 &&

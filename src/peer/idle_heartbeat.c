@@ -1,30 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* vouch - servers speak for their groups that have fallen silent.
+/* Sends one heartbeat per connection on behalf of all idle Raft groups.
  *
- * A silent group (src/replication/raft/idle.c) sends nothing, so its followers can't tell a leader with
- * nothing to say from a dead one.  The leader's server says it for all of them at once: a beat
- * with the sum of what it vouches for on this connection, a set of (group, term).
+ * An idle group (src/replication/raft/idle.c) sends no messages, so its followers cannot
+ * tell an idle leader from a dead one. Instead, the leader's server sends a BEAT with a
+ * checksum of the set of (group, term) pairs that it leads idly on this connection. The
+ * code calls this "vouching" for the groups.
  *
- * Both ends keep that set, changed by the same messages of one stream: an append with
- * RAFT_IDLE adds its group in its term, WAKE takes it out.  A beat counts only when its sum is
- * that of the receiver's set.  So a server that began anew, a leader that was deposed in the
- * meantime, or a message that was lost makes the sums differ, and a life alone keeps no leader.
+ * Both ends maintain the set from the same ordered messages: an append with RAFT_IDLE
+ * adds a group, and WAKE removes it. A BEAT counts only if its checksum matches the
+ * receiver's set. A restart, a deposed leader or a lost message makes the checksums
+ * differ, so a live server alone cannot keep a stale leader in place.
  *
- *   leader's server                          follower's server
- *   QUIET append of a group         ──►      (group, term) added
- *   BEAT (sum), now and then        ──►      the same sum: all of the set is led
- *                                   ◄──      an empty batch: the beat's answer
- *   WAKE of a group                 ──►      taken out, and its replica wakes
- *                                   ◄──      DENY: no beat fitted for an election timeout, or
- *                                            none came; my set is empty and all of it awake
- *                                   ◄──      DENY of a group: something else woke it here (who
- *                                            lost its leader, or another one), and its leader is
- *                                            to say whether it leads: WAKE follows
+ *    leader's server                 follower's server
+ *    RAFT_IDLE append        ──►     adds (group, term) to the set
+ *    BEAT (checksum)         ──►     if it matches, all groups in the set have a leader
+ *                            ◄──     an empty batch, as the reply to the BEAT
+ *    WAKE (group)            ──►     removes the group and wakes the replica
+ *                            ◄──     DENY: no matching BEAT for an election timeout; the
+ *                                    follower has emptied its set and woken those groups
+ *                            ◄──     DENY (group): the replica woke for another reason, so
+ *                                    the leader must wake too; it then sends WAKE
  *
- * What a connection vouched for ends with it, on both sides.
+ * When a connection closes, both sides discard its sets.
  *
- *   QUIET body: u8 kind (1 beat, 2 wake, 3 deny), u64 sum (of a beat; 1: a deny of the group; else 0)
- */
+ *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a BEAT,
+ *                       1 in a DENY for one group, otherwise 0) */
 #include "base/hash.h"
 #include "peer/peer_state.h"
 
@@ -32,7 +32,7 @@ enum { VOUCH_BEAT = 1, VOUCH_WAKE, VOUCH_DENY, BEATS_PER_ELECTION = 4 };
 
 /* ---- the sets ---- */
 
-/* A term is never 0, so it is its own place in a map. */
+/* A term is never 0, so the map can store it directly as a non-NULL pointer. */
 static_assert(sizeof(void *) >= sizeof(uint64_t), "a term fits into a pointer");
 
 static void *from_term(struct term term)
@@ -86,7 +86,7 @@ static bool is_empty(const struct vouches *v)
     return v->terms.count == 0;
 }
 
-/* The set, which is empty from here on; the caller frees what it gets. */
+/* Returns the contents of the set and leaves `v` empty. The caller frees the result. */
 static struct vouches take_all(struct vouches *v)
 {
     const struct vouches all = *v;
@@ -95,7 +95,7 @@ static struct vouches take_all(struct vouches *v)
     return all;
 }
 
-/* ---- saying ---- */
+/* ---- sending ---- */
 
 static bool say(struct server *s, struct server_id to, struct group_id group,
                 uint8_t kind, uint64_t sum)
@@ -114,13 +114,13 @@ void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg 
 {
     struct peer *p = peer_find(s, msg->to);
 
-    check(p != NULL && p->way != NULL); /* it was just said to it */
+    /* The append was just queued on this connection. */
+    check(p != NULL && p->way != NULL);
     gs->vouched = true;
     if (is_empty(&p->way->out_vouches)) p->way->beat_at = s->now;
     put_in(&p->way->out_vouches, gs->group, msg->term);
 }
 
-/* The group is silent no more, or not led from here.  Before what it has to say now. */
 void vouch_end(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
@@ -131,11 +131,13 @@ void vouch_end(struct server *s, struct group_state *gs)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (!take_out(&c->out_vouches, gs->group)) continue;
-        (void)say(s, c->id, gs->group, VOUCH_WAKE, 0); /* lost: the next sum tells */
+        /* If this message is lost, the next checksum will not match. */
+        (void)say(s, c->id, gs->group, VOUCH_WAKE, 0);
     }
 }
 
-/* A leader that sends nothing hears nothing, not even that there is another. */
+/* An idle leader sends nothing and so gets no replies. Without this DENY it would not
+ * learn that it has been replaced. */
 void vouch_woken(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
@@ -150,7 +152,7 @@ void vouch_woken(struct server *s, struct group_state *gs)
     }
 }
 
-/* ---- hearing ---- */
+/* ---- receiving ---- */
 
 static struct shard *shard_at(const struct server *s, struct group_id group,
                               struct group_state **gs)
@@ -172,7 +174,8 @@ void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
 {
     if (msg->kind != RAFT_APPEND || !(msg->flags & RAFT_IDLE)) return;
     const void *known = hmap_find(&c->in_vouches.terms, gs->group.v);
-    if (known != NULL && to_term(known).v > msg->term.v) return; /* late */
+    /* A delayed message from an older term. */
+    if (known != NULL && to_term(known).v > msg->term.v) return;
     if (is_empty(&c->in_vouches)) c->vouched_at = s->now;
     put_in(&c->in_vouches, gs->group, msg->term);
     gs->followed = true;
@@ -187,8 +190,8 @@ static void wake(struct server *s, struct peer_conn *c, struct group_id group)
     if (shard != NULL && shard_wake(shard, c->id, s->now)) group_state_touch(s, gs);
 }
 
-/* All that this server vouches for on a connection is awake again; while it stands, the other
- * side is told so for each. */
+/* Wakes all groups in the connection's outgoing idle set and empties the set. If `tell`
+ * is set, also sends WAKE for each group. */
 static void wake_led(struct server *s, struct peer_conn *c, bool tell)
 {
     struct vouches all = take_all(&c->out_vouches);
@@ -249,7 +252,7 @@ void vouch_conn_lost(struct server *s, struct peer_conn *c)
     wake_followed(s, c);
 }
 
-/* ---- time ---- */
+/* ---- timers ---- */
 
 static uint64_t beat_ns(const struct server *s)
 {
@@ -261,7 +264,6 @@ static bool is_stale(const struct server *s, struct instant since)
     return s->now.ns >= since.ns + s->config.limits.election_ns;
 }
 
-/* Before the shards are stepped: a loss wakes them. */
 void vouch_on_iteration(struct server *s)
 {
     uint64_t at = 0, key;
@@ -281,7 +283,6 @@ void vouch_on_iteration(struct server *s)
     }
 }
 
-/* At the end of the turn, so that a beat speaks of all that the turn has said. */
 void vouch_beats(struct server *s)
 {
     uint64_t at = 0, key;
@@ -312,7 +313,6 @@ struct instant vouch_wake(const struct server *s)
     return wake;
 }
 
-/* PS1 */
 void vouch_verify(const struct server *s, const struct group_state *gs)
 {
     uint64_t at = 0, key;

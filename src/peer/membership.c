@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* membership */
+/* The connection side of membership changes: sends and receives join requests, and
+ * disconnects servers that were removed from the cluster. meta/join.c decides whether a
+ * server may join. */
 #include "peer/peer_state.h"
 
-/* ---- members that go ---- */
+/* ---- removed members ---- */
 
 static void refuse_removed(struct server *s)
 {
@@ -14,11 +16,11 @@ static void refuse_removed(struct server *s)
             continue;
         peer_refuse_for(s, c, REFUSED_REMOVED,
                         "the refused server was removed from the cluster");
-        at = 0; /* the table has changed */
+        at = 0; /* Restart, because the map has changed. */
     }
 }
 
-/* Members that the meta shard no longer names, and whose address may be another's by now. */
+/* Former members must not be dialed, because their addresses may have been reused. */
 void peers_forget_strangers(struct server *s)
 {
     uint64_t at = 0, key;
@@ -28,12 +30,12 @@ void peers_forget_strangers(struct server *s)
         const bool known = p->address.len > 0 || meta_was_removed(&s->meta, p->id);
         if (!known || meta_server(&s->meta, p->id) != NULL) continue;
         peer_forget(s, p->id);
-        at = 0; /* the table has changed */
+        at = 0; /* Restart, because the map has changed. */
     }
     refuse_removed(s);
 }
 
-/* ---- joining: the member that was asked ---- */
+/* ---- joining ---- */
 
 void peer_send_join(struct server *s, struct peer_conn *c)
 {
@@ -59,8 +61,8 @@ void peer_joined_reply(struct server *s, struct conn_id conn, const struct joine
     frame_end(&c->out, at);
 }
 
-/* A joiner that waits for an operator asks each second: the log tells of it once for each
- * that comes. */
+/* A waiting server repeats its request every second, so the line is logged only once per
+ * incarnation. */
 void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why)
 {
     const struct peer_conn *c = peer_conn_find(s, conn);

@@ -1,20 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* moved - members that are not where the meta shard says.
+/* Finds members whose address differs from the one in the cluster metadata.
  *
- * A server that was started with another address dials the others, and tells the meta
- * leader (controller/reconcile.c).  When most have moved at once nobody finds anybody, and
- * there is no leader to be told.  Then each looks at its --join; and a server that is
- * reached passes on what it was told:
+ * Normally a server that restarts with a new address connects to the others and reports
+ * the address to the meta leader (controller/reconcile.c). If most servers move at the
+ * same time, they cannot find each other and there is no leader. Each server then
+ * connects to its --join address, and the server there forwards the addresses that it
+ * receives:
  *
- *   a  ── dials b, its --join ──►  b  ◄── dials b, its --join ──  c
- *   a  ── "a is at A" ──►          b  ── "a is at A" ──►          c  ── dials a
+ *    a  ── dials b, its --join ──►  b  ◄── dials b, its --join ──  c
+ *    a  ── "a is at A" ──►          b  ── "a is at A" ──►          c  ── dials a
  *
- * It is told to all who are connected, each second until the meta shard says the same.  Only
- * what a server has said of itself is passed on, so that no old word goes round.  A wrong
- * address costs a dial that is refused.
+ * An address is sent to all connected servers every second until the metadata contains
+ * it. A server forwards only addresses that it received from their owners, so stale
+ * addresses do not circulate. A wrong address only causes a refused connection.
  *
- *   message: u32 server, blob address
- */
+ *    MOVED body: u32 server, blob address */
 #include "meta/record.h"
 #include "peer/peer_state.h"
 
@@ -43,9 +43,9 @@ bool moved_message(struct server *s, struct server_id from, struct bytes body)
         return false;
     struct peer *p = peer_find(s, who);
     if (p == NULL) return true;
-    if (who.v == from.v)
-        p->told = true;
-    else if (p->way != NULL) /* it can say so itself */
+    if (who.v == from.v) p->told = true;
+    /* Ignore a forwarded address if that server is connected and can announce its own. */
+    else if (p->way != NULL)
         return true;
     peer_place(s, p, address);
     return true;
@@ -88,7 +88,8 @@ static bool is_dialed(const struct server *s, struct bytes address)
     return false;
 }
 
-/* Only while there is no leader: an old --join may name a place that is another's by now. */
+/* Connects to the --join address while the meta shard has no leader. At other times the
+ * address is not used, because it may now belong to an unrelated server. */
 static void look_for_others(struct server *s)
 {
     const struct group_state *root = server_group_state_find(
@@ -112,8 +113,10 @@ static const struct meta_server *who_shares(const struct server *s)
     return NULL;
 }
 
-/* A joiner with the address of another member is refused.  A member is not: servers may trade
- * addresses, and each would wait for the other.  That is over in a moment; a wrong flag is not. */
+/* Logs an error if another member has had one of this server's addresses for several
+ * seconds. Unlike a joining server, a member is not refused for this, because two servers
+ * that swap addresses would block each other. A swap resolves quickly, but a wrong flag
+ * persists. */
 static void tell_shared(struct server *s)
 {
     const struct meta_server *other = who_shares(s);

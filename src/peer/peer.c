@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* peer */
+/* The table of known peers, and the module's setup and per-iteration work. peer.h
+ * describes the module. */
 #include "meta/record.h"
 #include "peer/peer_state.h"
 
@@ -95,7 +96,7 @@ void peer_learn(struct server *s, struct server_id id, const char *address)
     meta_text_set(&p->recorded, to);
     if (bytes_equal(meta_text_bytes(&p->address), to)) return;
     peer_place(s, p, to);
-    if (peer_is_dialed_directly(p)) { /* it has moved */
+    if (peer_is_dialed_directly(p)) { /* The connection leads to the old address. */
         peer_conn_close(s, p->way, "the server's address has changed");
     }
 }

@@ -1,50 +1,56 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* peer - connections with the other servers, and the messages that go over them.  Their
- * contents are unknown here: a room listens to its kinds.
+/* Connections to the other servers (peers), and the messages sent over them. This module
+ * does not interpret message bodies. Each higher module registers a handler for its
+ * message kinds.
  *
- *     peers_listen(s, MESSAGE_REPORT, report_message);          once, at the start
+ *      peers_listen(s, MESSAGE_REPORT, report_message);       once, at startup
  *
- *     size_t start;
- *     struct buf *body = peer_say(s, to, group, MESSAGE_REPORT, &start);
- *     if (body != NULL) {                                       NULL: there is no way to it now
- *         report_encode(body, &report);
- *         peer_said(s, to, start);                              leaves with this turn
- *     }
+ *      size_t start;
+ *      struct buf *body = peer_say(s, to, group, MESSAGE_REPORT, &start);
+ *      if (body != NULL) {                                    NULL if it cannot be sent
+ *          report_encode(body, &report);
+ *          peer_said(s, to, start);                           sent in this iteration
+ *      }
  *
- * P1  what is said to a server in one turn leaves in this order, and arrives so as long as one
- *     connection stands; a large message is passed by smaller ones
- * P2  a message arrives once or not at all, and nobody is told of its loss: one that asks
- *     has a deadline
- * P3  only a member of this cluster is listened to, by its HELLO and, if there is one, the secret
- */
+ * A peer's "way" is the connection on which this server currently sends to that peer.
+ *
+ *  P1  Messages to one server are sent in order, and arrive in order as long as the same
+ *      connection stays up. Small messages may overtake a large one.
+ *  P2  A message arrives at most once, and a loss is not reported. A sender that expects
+ *      a reply needs a timeout.
+ *  P3  Messages are accepted only from members of this cluster, as established by HELLO
+ *      and, if configured, the cluster secret. */
 #pragma once
 
 #include "context/context.h"
 #include "peer/clock.h"
 #include "wire/frame.h"
 
-struct peer { /* another server of the cluster */
+struct peer { /* Another server of the cluster. */
     struct server_id id;
-    struct meta_text address;  /* where it is dialed */
-    struct meta_text recorded; /* the same as the meta shard had it last */
-    bool told;                 /* it has said itself where it is */
-    struct peer_conn *way;     /* our connection to it; NULL: none */
-    struct instant dial_at;    /* next try */
+    struct meta_text address;  /* The address to connect to. */
+    struct meta_text recorded; /* The address last seen in the cluster metadata. */
+    bool told;                 /* The server has announced its own address (moved.c). */
+    struct peer_conn *way;  /* The connection used for sending to this server, or NULL. */
+    struct instant dial_at; /* Time of the next connection attempt. */
     uint32_t dial_tries;
-    struct buf batch;     /* messages of this turn, small ones */
-    struct instant heard; /* last frame from it */
+    struct buf batch;     /* Small messages queued in this event loop iteration. */
+    struct instant heard; /* When the last frame from this server arrived. */
     /* The last frame that proves that the link works in both directions.  A HELLO on an
      * accepted connection does not prove that. */
     struct instant responded;
-    struct instant missed;          /* when a gather gave up waiting for it; 0: never */
-    struct incarnation incarnation; /* of its present life */
+    /* When a cluster-wide query last timed out waiting for this server, or 0. */
+    struct instant missed;
+    struct incarnation incarnation; /* Identifies the server's current process run. */
     struct clock_heard clock;
 
-    /* relay.c */
+    /* State for opening tunnels to this server through a relay (relay.c). */
     struct instant known_since, relay_tried;
     uint32_t relay_tries;
-    struct conn_id dialed_tunnel; /* the last tunnel that this server tried to open */
-    uint64_t closed_tunnels[2];   /* ids of the last accepted and dialed ones; 0: none */
+    /* The last tunnel to the peer that this server tried to open. */
+    struct conn_id dialed_tunnel;
+    /* Ids of the last closed incoming and outgoing tunnel, or 0. */
+    uint64_t closed_tunnels[2];
 
     /* links.c: the server's last report of its broken links */
     struct buf links;
@@ -56,70 +62,111 @@ struct peer { /* another server of the cluster */
 struct heard {
     struct server_id from;
     struct group_id group;
-    struct bytes body;   /* borrowed for the call ... */
-    struct block *block; /* ... unless it lies in one, which may be kept; or NULL */
+    struct bytes body; /* Valid only during the handler call, unless `block` is set. */
+    /* The block that contains `body`, or NULL. The handler may keep a reference to it. */
+    struct block *block;
 };
-typedef bool heard_fn(struct server *s, const struct heard *heard); /* false: malformed */
+/* Handles a received message. Returns false if the message is malformed. */
+typedef bool heard_fn(struct server *s, const struct heard *heard);
+/* Registers the handler for one kind of message. */
 void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener);
 
-/* Begins a message to a server in its batch of this turn; body to *out, then peer_said(). */
+/* Starts a message to server `to`, and returns the buffer to which the caller appends the
+ * body before calling peer_said(). Returns NULL if there is no connection or its output
+ * is full. */
 struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
                      enum message_kind kind, size_t *start);
+/* Finishes the message that peer_say() started. */
 void peer_said(struct server *s, struct server_id to, size_t start);
-/* The same, with a part that is not copied; `at` counts as what was written does. */
+/* Like peer_said(), but inserts the bytes of `far` without copying them. far->at is the
+ * insertion offset in the buffer that peer_say() returned. */
 void peer_said_around(struct server *s, struct server_id to, size_t start,
                       const struct far *far);
-/* A large message is on its way, from there or to there. */
+/* Returns whether a large message to or from server `id` is in transit. */
 bool peer_is_moving(const struct server *s, struct server_id id);
 
-/* ---- who is there ---- */
+/* ---- known servers ---- */
 
+/* Returns the peer with this id, or NULL. */
 struct peer *peer_find(const struct server *s, struct server_id id);
+/* Returns the number of known peers. */
 uint32_t peers_known(const struct server *s);
+/* Returns the number of peer connections in any state. */
 uint32_t peers_connections(const struct server *s);
-void peer_learn(struct server *s, struct server_id id, const char *address); /* dial it */
-void peer_place(struct server *s, struct peer *p, struct bytes address); /* likewise */
+/* Records a server's address from the cluster metadata, and connects to that address. */
+void peer_learn(struct server *s, struct server_id id, const char *address);
+/* Changes the address used to connect to `p`, and schedules an immediate attempt if the
+ * address is new. */
+void peer_place(struct server *s, struct peer *p, struct bytes address);
+/* Closes the sending connection to a server and deletes its struct peer. */
 void peer_forget(struct server *s, struct server_id id);
-void peers_forget_strangers(struct server *s); /* not in the view of the meta shard */
-void peers_refuse_old(struct server *s); /* those that do not speak the cluster's level */
-struct instant peer_heard(const struct server *s, struct server_id id); /* 0: never */
-/* The newest feature level that it speaks; 0: it is not connected. */
+/* Drops the peers that are no longer in the cluster metadata, and refuses the connections
+ * of removed servers. */
+void peers_forget_strangers(struct server *s);
+/* Refuses the connections of servers that do not support the cluster's feature level.
+ * Also reconnects where this server had announced a lower level than it supports. */
+void peers_refuse_old(struct server *s);
+/* Returns when the last frame from the server arrived, or 0 if none has. */
+struct instant peer_heard(const struct server *s, struct server_id id);
+/* Returns the highest feature level that the server supports, or 0 if it is not
+ * connected. */
 uint32_t peer_feature(const struct server *s, struct server_id id);
-struct conn_id peer_way(const struct server *s, struct server_id id); /* 0: none */
-struct instant peer_way_since(const struct peer *p); /* of one that there is */
-bool peer_reachable(const struct server *s,
-                    struct server_id id);               /* heard or connected lately */
-void peers_tell(struct server *s, struct shard *shard); /* a new one: who is connected */
+/* Returns the id of the connection used for sending to the server, or 0 if there is
+ * none. */
+struct conn_id peer_way(const struct server *s, struct server_id id);
+/* Returns when the sending connection to `p` was opened. The connection must exist. */
+struct instant peer_way_since(const struct peer *p);
+/* Returns whether there is a connection for sending to the server. */
+bool peer_reachable(const struct server *s, struct server_id id);
+/* Informs a new replica of all servers that are connected. */
+void peers_tell(struct server *s, struct shard *shard);
 
 /* ---- joining ---- */
 
-/* Upper rooms are told by these of what happens here. */
+/* Callbacks through which this module notifies higher modules. */
 struct peers_events {
-    void (*lost)(struct server *s, struct conn_id way); /* a connection that was up */
-    void (*up)(struct server *s); /* there is one, perhaps another than before */
-    /* There is a way (again) to a server that may have a replica of this group. */
+    /* An established connection was lost. */
+    void (*lost)(struct server *s, struct conn_id way);
+    /* A connection to a server was established or replaced. */
+    void (*up)(struct server *s);
+    /* Called for every group when a server becomes reachable, since that server may have
+     * a replica of the group. */
     void (*way)(struct server *s, struct group_state *gs);
-    /* One that is no member asks to be; peer_joined_reply() answers. */
+    /* A server asks to join the cluster. Reply with peer_joined_reply(). */
     void (*asks_to_join)(struct server *s, struct conn_id way,
                          struct incarnation incarnation, const struct join *j);
-    void (*joined)(struct server *s, const struct joined *j); /* the answer to us */
-    /* A member of another cluster takes us for one of it, and will say where that is joined ... */
+    /* The reply to this server's join request has arrived. */
+    void (*joined)(struct server *s, const struct joined *j);
+    /* A server of another cluster treats this server as its member, and will send that
+     * cluster's join address. */
     void (*suspected)(struct server *s);
-    /* ... and has; `join` is empty if it names nothing. */
+    /* That server, at address `by`, has sent the join address. `join` is empty if it sent
+     * none. */
     void (*claimed)(struct server *s, const char *by, struct bytes join);
 };
+/* Sends the reply to a join request. Does nothing if the connection has closed. */
 void peer_joined_reply(struct server *s, struct conn_id conn, const struct joined *j);
-/* It has to wait for an operator, who is told. */
+/* Logs why a joining server has to wait, once per process run of that server. */
 void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why);
-/* Asks whoever is at --join, once a second. */
+/* Connects to the --join address to ask to join, about once a second. */
 void peers_join_on_iteration(struct server *s);
-struct instant peers_join_wake(const struct server *s); /* 0: it waits for an answer */
+/* Returns the time of the next join attempt, or 0 while an attempt is in progress. */
+struct instant peers_join_wake(const struct server *s);
 
-/* ---- its part of a turn ---- */
+/* ---- setup and the event loop ---- */
+/* Allocates the module's state. */
 void peers_begin(struct server *s, const struct peers_events *events);
+/* Opens connections that are due, closes timed-out ones, and sends the queued
+ * messages. */
 void peers_end_iteration(struct server *s);
+/* Returns the time of the next idle heartbeat event or connection attempt, or 0 if there
+ * is none. */
 struct instant peers_wake(const struct server *s);
+/* Frees all peers and connections. */
 void peers_free(struct server *s);
+/* Removes `taken` sent bytes from the connection's output. */
 void peer_sent(struct server *s, struct conn_id conn, size_t taken);
+/* Allows sending again on a connection whose last send was partial. */
 void peer_writable(struct server *s, struct conn_id conn);
-void moved_on_iteration(struct server *s); /* moved.c */
+/* Once a second, announces changed server addresses to the connected peers (moved.c). */
+void moved_on_iteration(struct server *s);

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* peer_state - the inside of the room peer: connections, and what servers vouch for on them.
+/* State and functions that are private to src/peer. A connection is "dialed" if this
+ * server opened it, and "accepted" otherwise. A tunnel is a connection through a third
+ * server (relay.h).
  *
- * PS1  a silent replica follows a leader whose server vouches for it in this term, on a connection
- *      that stands
- */
+ *  PS1  An idle follower's (group, term) is in the idle heartbeat set of an open
+ *       connection from its leader (idle_heartbeat.c). */
 #pragma once
 
 #include "peer/clocks.h"
@@ -14,47 +15,60 @@
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
 
-/* Silent groups and the terms in which they are led, and the sum of them all. */
+/* The set of idle groups, with their terms, that a connection's idle heartbeats cover.
+ * `sum` is a checksum of the set. */
 struct vouches {
-    struct hmap terms; /* group -> term */
+    struct hmap terms; /* Maps a group id to its term. */
     uint64_t sum;
 };
 
 struct
-    peer_conn { /* one connection.  Messages go out on one that we dialed, or for want of
-                 * one on an accepted one; both kinds are read */
+    /* A connection to another server. Messages are sent on a dialed connection, or on an
+     * accepted one if no dialed one is up. Both kinds are read. */
+    peer_conn {
     struct conn_id conn;
     bool dialed;
     enum peer_conn_state state;
-    struct server_id id; /* 0 until HELLO; a joiner keeps 0 */
+    /* The other server's id. 0 while unknown, and for a server that is asking to join. */
+    struct server_id id;
     struct incarnation incarnation;
-    uint32_t feature; /* by its HELLO: the newest level that it speaks */
-    uint32_t said;    /* by ours */
+    uint32_t feature; /* The feature level in the other server's HELLO. */
+    uint32_t said;    /* The feature level in this server's HELLO. */
     uint8_t nonce[16];
-    bool proved; /* the other side knows the secret */
+    bool proved; /* The other server has proved that it knows the cluster secret. */
     bool hello_got, joining;
-    bool joiner; /* it is no member of any cluster yet */
-    bool claims; /* it means us as a member of its cluster, and has proved what it must */
-    bool claimed; /* a member of another cluster takes us for one of it */
+    bool joiner; /* The other server is not yet a member of any cluster. */
+    /* Like `claimed`, and the handshake has completed, including the secret if there is
+     * one. */
+    bool claims;
+    /* The other server belongs to another cluster and treats this server as a member of
+     * that cluster. */
+    bool claimed;
     struct buf in;
-    struct buf out; /* frames */
+    struct buf out; /* Encoded frames waiting to be sent. */
     bool send_busy;
-    struct bulk *bulk, **bulk_end; /* bounded by who speaks: windows, memory */
-    struct buf piece;              /* a stream being assembled */
+    /* Queue of large messages. The senders' flow control and the memory limit keep it
+     * short. */
+    struct bulk *bulk, **bulk_end;
+    struct buf piece; /* The large message that is being reassembled. */
     uint64_t piece_stream, piece_total;
     struct instant opened, heard, ping_at;
-    struct vouches out_vouches, in_vouches; /* said and heard on it: idle_heartbeat.c */
-    struct instant beat_at;                 /* of what is said: the next beat */
-    struct instant vouched_at; /* of what is heard: the last beat with its sum */
+    /* The idle groups covered by sent and by received idle heartbeats
+     * (idle_heartbeat.c). */
+    struct vouches out_vouches, in_vouches;
+    struct instant beat_at; /* When to send the next idle heartbeat. */
+    /* When the last idle heartbeat with a matching checksum arrived. */
+    struct instant vouched_at;
     bool pong_due;
     struct tunnel tunnel;
     char address[META_ADDRESS_MAX + 1];
 };
 
-struct bulk { /* a message larger than a piece, on its way */
+struct bulk { /* A large message that is being sent in pieces. */
     struct buf bytes;
-    uint64_t skip;  /* bytes before it, which are not of it */
-    struct far far; /* a part that is not in bytes */
+    uint64_t skip; /* Offset in `bytes` at which the message starts. */
+    /* A part of the message that is referenced instead of copied into `bytes`. */
+    struct far far;
     uint64_t stream, sent;
     struct bulk *next;
 };
@@ -68,19 +82,25 @@ enum {
 struct peers {
     heard_fn *listeners[MESSAGE_KIND_END];
     const struct peers_events *events;
-    struct hmap conns; /* conn -> struct peer_conn */
-    struct hmap all;   /* server id -> struct peer */
+    struct hmap conns; /* Maps a connection id to its struct peer_conn. */
+    struct hmap all;   /* Maps a server id to its struct peer. */
     struct peer_conn *join_conn;
-    struct instant join_at;         /* --join is dialed again */
-    struct incarnation joiner_told; /* the last one told of, of those that wait to join */
-    struct instant moved_at;        /* moved.c: others are told again */
-    uint32_t shared_turns; /* another member has had an address of ours for so long */
-    uint32_t says;         /* the level that HELLO tells, if it is less than ours */
-    uint8_t *spare;        /* where bytes for a connection that is gone are put */
-    struct raft_entry *entries; /* of the message being decoded */
+    /* Time of the next attempt to connect to the --join address. */
+    struct instant join_at;
+    struct incarnation joiner_told; /* The last waiting joiner that was logged. */
+    /* Time of the next announcement of changed addresses (moved.c). */
+    struct instant moved_at;
+    /* Number of consecutive checks in which another member had one of this server's
+     * addresses. */
+    uint32_t shared_turns;
+    /* A lower feature level to announce in HELLO, or 0 to announce the real level. */
+    uint32_t says;
+    uint8_t *spare; /* Scratch buffer for input on a connection that is already closed. */
+    /* Scratch array for the entries of the Raft message that is being decoded. */
+    struct raft_entry *entries;
     uint64_t next_conn, next_stream;
 
-    /* relay.c */
+    /* Tunnel counters and the time of the last tunnel check (relay.c). */
     uint32_t n_tunnels;
     uint64_t relayed_bytes;
     struct instant relay_checked;
@@ -90,13 +110,15 @@ struct peers {
     size_t links_len;
 
     struct clock clock;
-    struct instant clocks_at;    /* others are told of the clock again */
-    enum clock_state clock_said; /* in the log */
+    struct instant clocks_at;    /* When to send the next CLOCK messages. */
+    enum clock_state clock_said; /* The clock state that was last logged. */
     struct instant clock_saved_at;
-    struct clock_job *clock_job; /* writes the time down; NULL: none is under way */
+    /* The running job that saves the cluster time, or NULL. */
+    struct clock_job *clock_job;
 };
 
-struct conn_id peer_dial_join(struct server *s); /* whichever member is at --join */
+/* Opens a connection to the --join address, and returns the connection's id. */
+struct conn_id peer_dial_join(struct server *s);
 
 /* Returns whether the connection runs through a relay. */
 static inline bool peer_conn_is_tunnel(const struct peer_conn *c)
@@ -114,41 +136,72 @@ void peer_conn_parse(struct server *s, struct peer_conn *c);
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
 
 /* ---- peer.c ---- */
+/* Returns the peer with this id, and creates it if necessary. */
 struct peer *peer_get(struct server *s, struct server_id id);
 
 /* ---- connection.c ---- */
+/* Returns whether this server sends to `p` on a direct connection that it dialed. */
 bool peer_is_dialed_directly(const struct peer *p);
+/* Returns the connection with this id, or NULL. */
 struct peer_conn *peer_conn_find(const struct server *s, struct conn_id id);
+/* Frees a connection without notifying other modules. */
 void peer_conn_free(struct server *s, struct peer_conn *c);
+/* Informs all local replicas that contact with server `id` was lost. */
 void peer_notify_lost(struct server *s, struct server_id id);
+/* Informs all local replicas and waiting requests that server `id` is reachable. */
 void peer_notify_up(struct server *s, struct server_id id);
+/* Connects to each peer that has no direct dialed connection and whose retry time has
+ * come. */
 void peers_dial_due(struct server *s);
+/* Closes connections whose handshake or pings have timed out. */
 void peers_close_timed_out(struct server *s);
 
 /* ---- send.c ---- */
+/* Frees a large message. */
 void peer_bulk_free(struct server *s, struct bulk *b);
+/* Returns the header for a frame of this kind on connection `c`. */
 struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
                              enum frame_kind kind);
+/* Queues a ping, which is an empty BATCH frame. */
 void peer_send_ping(struct server *s, struct peer_conn *c);
+/* Moves the small messages queued for `p` into a BATCH frame on its sending
+ * connection. */
 void peer_flush_batch(struct server *s, struct peer *p);
+/* Sends this iteration's output, either on all tunnels or on all direct connections. */
 void peers_flush(struct server *s, bool tunnels);
 
 /* ---- handshake.c ---- */
+/* Logs the refusal, sends a REFUSED frame with the code `what` and the text `why`, and
+ * closes and frees the connection. */
 void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
                      const char *why);
+/* Like peer_refuse_for(), with the code REFUSED_OTHER. */
 void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
+/* Queues this server's HELLO with a new nonce. */
 void peer_send_hello(struct server *s, struct peer_conn *c);
+/* Returns whether the other server's feature level is below the cluster's. */
 bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c);
+/* Writes the refusal text for a server whose feature level is too low. */
 void peer_outdated_text(const struct server *s, const struct peer_conn *c, char out[160]);
+/* Handles a HELLO frame. Returns false if the connection was closed and freed. */
 bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f);
+/* Checks a PROOF of the cluster secret. Returns false if the connection was closed and
+ * freed. */
 bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f);
+/* Handles a REFUSED frame, which may make this server exit. Closes and frees the
+ * connection, and returns false. */
 bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *f);
 
 /* ---- membership.c ---- */
+/* Queues this server's request to join the cluster. */
 void peer_send_join(struct server *s, struct peer_conn *c);
+/* Handles a request to join. Returns false if the connection was closed and freed. */
 bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f);
+/* Handles the reply to this server's join request. Closes and frees the connection, and
+ * returns false. */
 bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f);
 
 /* ---- moved.c ---- */
-MUST_USE bool moved_message(struct server *s, struct server_id from,
-                            struct bytes body); /* false: malformed */
+/* Handles a MOVED message, which announces a server's new address. Returns false if the
+ * message is malformed. */
+MUST_USE bool moved_message(struct server *s, struct server_id from, struct bytes body);

@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* receive */
+/* Parses incoming frames, reassembles large messages from PIECE frames, and dispatches
+ * each message to the handler for its kind. */
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
-/* A request may be of two largest values, client-query-buffer-limit; what it is read by, and
- * what it goes in, is more than that. */
+/* Maximum size of a reassembled message. A request can hold two values of maximum size
+ * (client-query-buffer-limit). The rest is space for the request's encoding. */
 #define BULK_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
 static_assert(BULK_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
               "errors of an EXEC of FORWARD_COMMANDS_MAX fit, too");
 
-/* ---- messages in ---- */
+/* ---- incoming messages ---- */
 
 static bool on_raft(struct server *s, struct peer_conn *c, const struct message *m,
                     struct block *block)
@@ -22,8 +23,7 @@ static bool on_raft(struct server *s, struct peer_conn *c, const struct message 
             s->peer->entries[i].block = block;
     if (msg.from.v != c->id.v || msg.to.v != s->identity.server.v) return false;
     struct group_state *gs = server_group_state_find(s, m->group);
-    if (group_state_replica(gs) == NULL)
-        return true; /* not placed here yet, or no more */
+    if (group_state_replica(gs) == NULL) return true; /* The shard has no replica here. */
     shard_receive(gs->shard, &msg, s->now);
     vouch_heard(s, c, gs, &msg);
     group_state_touch(s, gs);
@@ -62,7 +62,9 @@ void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener)
     s->peer->listeners[kind] = listener;
 }
 
-/* With a block, the body lies in it, and large entries are kept there. */
+/* Dispatches the messages in `body`. If `block` is not NULL, it contains `body`, and
+ * large entries reference it instead of being copied. Returns false if the connection was
+ * closed. */
 static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body,
                      struct block *block)
 {
@@ -95,7 +97,9 @@ static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
     }
     if (p.stream != c->piece_stream || p.offset != c->piece.len ||
         p.total != c->piece_total)
-        return true; /* of a stream whose beginning we did not see: lost as any message may be */
+        /* The start of this message was missed. Drop the piece, since any message may be
+         * lost. */
+        return true;
     buf_put(&c->piece, p.bytes.at, p.bytes.len);
     if (c->piece.len < p.total) return true;
     struct block *whole = block_take(&c->piece);
@@ -184,7 +188,7 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
             peer_refuse(s, c, frame_result_text(got));
             return;
         }
-        if (!on_frame(s, c, &f)) return; /* c is gone */
+        if (!on_frame(s, c, &f)) return; /* The connection was closed and freed. */
         at += used;
     }
     buf_cut_front(&c->in, at);

@@ -12,12 +12,15 @@ enum relay_kind { RELAY_OPEN = 1, RELAY_ACCEPT, RELAY_DATA, RELAY_ACK, RELAY_CLO
 
 enum {
     CHECK_MS = 100,
-    UNREACHABLE_MS = 1500, /* idle servers ping each other every second */
+    /* Time without a reply before a server counts as unreachable. Idle servers ping every
+     * second. */
+    UNREACHABLE_MS = 1500,
     RETRY_MS = 500,
     OPEN_TIMEOUT_MS = 2000,
     /* The other end needs up to 6 s to give up a hanging dial and dial directly again. */
     LINGER_MS = 8000,
-    CHUNK_BYTES = PIECE_BYTES / 2, /* a larger message could be overtaken: P1 in peer.h */
+    /* Small enough that later messages cannot overtake a chunk (P1 in peer.h). */
+    CHUNK_BYTES = PIECE_BYTES / 2,
     WINDOW_BYTES = 2 << 20,
     ACK_BYTES = WINDOW_BYTES / 8,
 };
@@ -65,7 +68,8 @@ static bool send_msg(struct server *s, struct server_id next, const struct relay
 static bool send_direct(struct server *s, struct server_id next,
                         const struct relay_msg *m)
 {
-    return is_direct(peer_find(s, next)) && send_msg(s, next, m); /* RL1 */
+    /* A tunnel uses only direct connections (RL1). */
+    return is_direct(peer_find(s, next)) && send_msg(s, next, m);
 }
 
 static bool send_in(struct server *s, const struct tunnel *t, enum relay_kind kind,
@@ -303,7 +307,7 @@ void relay_on_iteration(struct server *s)
         const char *why = peer_conn_is_tunnel(value) ? reason_to_close(s, value) : NULL;
         if (why == NULL) continue;
         peer_conn_close(s, value, why);
-        at = 0; /* the table has changed */
+        at = 0; /* Restart, because the map has changed. */
     }
     if (s->meta.cluster.feature < META_FEATURE_RELAY) return;
     if (s->config.without_relay || s->config.mutant == MUTANT_link_not_relayed) return;

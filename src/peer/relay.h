@@ -34,12 +34,13 @@
 struct peer_conn;
 
 struct tunnel {
-    struct server_id relay; /* 0 for a direct connection */
+    struct server_id relay; /* The relaying server, or 0 for a direct connection. */
     struct server_id far;   /* the server at the other end */
-    uint64_t id;            /* chosen by the dialer */
+    uint64_t id; /* The tunnel id, chosen by the server that opened the tunnel. */
     uint64_t sent,
         acked; /* bytes sent, and how many of them the other end has confirmed */
-    uint64_t received, confirmed; /* the same for the opposite direction */
+    /* Bytes received, and how many of them this server has confirmed. */
+    uint64_t received, confirmed;
 };
 
 /* Opens tunnels to unreachable servers, and closes tunnels that are no longer needed. */

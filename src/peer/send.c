@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* send */
+/* Packs outgoing messages into frames. The small messages of one event loop iteration
+ * share a BATCH frame. A large message is sent as a series of PIECE frames, so that it
+ * does not delay the small ones. */
 #include "peer/peer_state.h"
 
 enum {
     PEER_OUT_MAX = 64 << 20,
     BATCH_FRAME_BYTES = 512 * 1024,
-    MESSAGE_HEAD = 9, /* u32 length, u32 group, u8 kind */
+    MESSAGE_HEAD = 9, /* Message header size: u32 length, u32 group, u8 kind. */
 };
 
 void peer_bulk_free(struct server *s, struct bulk *b)
@@ -43,7 +45,7 @@ void peer_flush_batch(struct server *s, struct peer *p)
     p->batch.len = 0;
 }
 
-/* ---- messages out ---- */
+/* ---- outgoing messages ---- */
 
 struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
                      enum message_kind kind, size_t *start)
@@ -55,8 +57,9 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
     return &p->batch;
 }
 
-/* The last message of the batch goes in pieces, so that it holds nothing up.  A large one is
- * not copied: what little lies before it is. */
+/* Moves the last message of the batch, which begins at `start`, to the queue of large
+ * messages. To avoid copying that message, the queue takes over the buffer, and the
+ * smaller messages before it are copied instead. */
 static struct bulk *make_bulk(struct server *s, struct peer *p, size_t start)
 {
     struct bulk *b = mem_zero(s->mem, sizeof *b);
@@ -91,7 +94,8 @@ void peer_said_around(struct server *s, struct server_id to, size_t start,
     block_ref(far->block);
 }
 
-/* The run that goes on at `sent`, as far as it is there. */
+/* Returns the next contiguous unsent bytes of a large message, as far as they are
+ * loaded. */
 static struct bytes bulk_next(const struct bulk *b)
 {
     const struct far *far = &b->far;
@@ -111,7 +115,7 @@ static void flush_bulk(struct server *s, struct peer_conn *c)
         struct bulk *b = c->bulk;
         const uint64_t total = b->bytes.len - b->skip + b->far.len;
         struct bytes run = bulk_next(b);
-        if (run.len == 0) return; /* it is still being read */
+        if (run.len == 0) return; /* The data is still being read from storage. */
         if (run.len > PIECE_BYTES) run.len = PIECE_BYTES;
         const struct frame head = peer_frame_head(s, c, FRAME_PIECE);
         const struct piece piece = {b->stream, b->sent, total, run};
@@ -150,7 +154,6 @@ void peer_writable(struct server *s, struct conn_id conn)
     if (c != NULL) c->send_busy = false;
 }
 
-/* Sends the output of this turn, either on all tunnels or on all direct connections. */
 void peers_flush(struct server *s, bool tunnels)
 {
     uint64_t at = 0, key;

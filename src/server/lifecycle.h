@@ -1,62 +1,89 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* life - how a server starts, and what only its turn knows.
+/* State and functions that are private to src/server: startup, recovery, shutdown and
+ * periodic work.
  *
- *   start.c    identity, founding, joining, recovery of the log
- *   lost_disk.c  a founder that is a member of an older cluster
- *   recover.c  a cluster of one out of a survivor
- *   server.c   events in, actions out, the turn
- */
+ * A sweep is the periodic work that runs every 100 ms. The identity is the stored record
+ * of this server's cluster id, server id and name. */
 #pragma once
 
 #include "client/client.h"
 
 struct lifecycle {
-    bool wal_alive;        /* the disk has done something since the last turn */
-    uint32_t renew_at;     /* the one whose reader is renewed next */
-    uint32_t trim_at;      /* the one that lets go of what it keeps next */
-    uint32_t trim_in_vain; /* so many, one after the other, have nothing to let go */
+    bool wal_alive;        /* A log operation has finished since the last iteration. */
+    uint32_t renew_at;     /* Index of the next group whose storage reader is renewed. */
+    uint32_t trim_at;      /* Index of the next group whose read cache is trimmed. */
+    uint32_t trim_in_vain; /* Number of consecutive groups that had nothing to trim. */
     struct instant wal_wake;
-    struct instant next_sweep; /* of client time-outs and gates */
-    struct wall swept_wall;    /* when the last one was */
-    struct instant expired_at; /* when keys were last removed between sweeps */
+    /* Time of the next sweep, which checks timeouts and expired keys. */
+    struct instant next_sweep;
+    struct wall swept_wall;    /* Cluster time of the last sweep. */
+    struct instant expired_at; /* When expired keys were last removed between sweeps. */
     struct instant stop_at;
     bool stop_noted;
     /* Rate limit of role_log.c: the time at which a full burst of lines is allowed again. */
     struct instant role_lines_refilled;
-    uint64_t join_why; /* a hash of what it waits for, once that is told */
-    struct identity_job *identity_job; /* start.c */
-    uint32_t old_files;      /* of the log, that are being removed: lost_disk.c */
-    struct recover *recover; /* recover.c; NULL: a start like any other */
+    uint64_t join_why; /* Hash of the last logged reason why the join is waiting. */
+    /* The running job that saves the identity, or NULL. */
+    struct identity_job *identity_job;
+    /* Number of log files that are still being removed (lost_disk.c). */
+    uint32_t old_files;
+    struct recover *recover; /* State of `sennit recover`, or NULL in a normal start. */
 };
 
 /* ---- server.c ---- */
+/* Processes the output of a call to the write-ahead log: queues its operations, and
+ * delivers its progress and completed reads. */
 void server_take_wal(struct server *s, const struct wal_out *out);
 
 /* ---- start.c ---- */
+/* Loads or creates the identity, and starts opening the log or joining a cluster. */
 void start_begin(struct server *s);
-void start_wal_out(struct server *s, const struct wal_out *out); /* while opening */
+/* Processes the write-ahead log's output during startup, by restoring the recovered
+ * records. */
+void start_wal_out(struct server *s, const struct wal_out *out);
+/* Keeps asking to join the cluster until this server has an id. */
 void start_join_on_iteration(struct server *s);
+/* Handles the reply to this server's join request. */
 void start_joined(struct server *s, const struct joined *j);
+/* Frees the write-ahead log, the identity job and the storage reader. */
 void start_free(struct server *s);
-void identity_save(struct server *s); /* a job; then start_job_done() */
-/* From feature level 3 on there are shards that older versions can't open. */
+/* Starts a job that saves the identity. start_job_done() is called when the job
+ * finishes. */
+void identity_save(struct server *s);
+/* Raises the identity's format at feature level 3, so that older versions refuse this
+ * data directory. From that level on, it may contain shards that they cannot open. */
 void start_follow_level(struct server *s);
+/* Returns whether `job` is the job that saves the identity. */
 bool start_owns_job(const struct server *s, const struct kv_job *job);
+/* Continues startup or recovery after the identity job has finished. */
 void start_job_done(struct server *s, int error);
 
 /* ---- lost_disk.c ---- */
-/* A member of another cluster means us, and will say where that is joined: no key until then. */
+/* Delays serving keys, because a server of another cluster has addressed this server as a
+ * member and will send that cluster's join address. */
 void claimed_suspect(struct server *s);
-/* It has; `join` is empty if it names nothing.  The end, once that is on disk. */
+/* Records that the server at `by` claims this server as a member of another cluster.
+ * `join` is that cluster's join address, and may be empty. The process exits once the
+ * claim is on disk. */
 void claimed_by(struct server *s, const char *by, struct bytes join);
+/* Exits a claimed server. The process restarts if the join address is known, and
+ * otherwise fails with instructions. */
 void claimed_refuse(struct server *s);
-bool claimed_begin(
-    struct server *s); /* a start; false: it has not been told where to join */
+/* At startup, starts clearing the data directory of a claimed server. Returns false if
+ * the server is not claimed or has no join address. */
+bool claimed_begin(struct server *s);
+/* Handles the result of removing one log file for claimed_begin(). */
 void claimed_file_gone(struct server *s, int error);
-void claimed_join(struct server *s); /* its old life has gone from the disk */
+/* Sets the address to join, after the data directory has been cleared. */
+void claimed_join(struct server *s);
 
 /* ---- recover.c ---- */
-void recover_begin(struct server *s); /* the log is open */
-void recover_saved(struct server *s); /* so is the identity */
+/* Starts `sennit recover`, once the write-ahead log is open. */
+void recover_begin(struct server *s);
+/* Continues the recovery after the identity has been saved. */
+void recover_saved(struct server *s);
+/* Handles a finished checkpoint job of the recovery. Returns false if `job` is not such a
+ * job. */
 bool recover_job_done(struct server *s, struct kv_job *job, int error);
+/* Frees the recovery state. */
 void recover_free(struct server *s);

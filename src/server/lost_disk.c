@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* claimed - a member that lost its disk, and was started without --join.
+/* Handles a member that lost its disk and was restarted without --join.
  *
- * It founds a cluster of its own.  The others of its old one dial it by its name and find that out, and
- * say where their cluster is joined.  As long as it has served no key, what it has begun is worth nothing:
+ * Such a server creates a new cluster. The members of its old cluster still connect to it
+ * by name, notice the different cluster id, and send their join address. The server is
+ * then "claimed". If it has not served any key yet, its new cluster can safely be
+ * discarded:
  *
- *   1  identity: state CLAIMED, with that address.  The process begins again
- *   2  the log's files go, and then all that the engine holds; identity: state JOINS, the address
- *   3  it asks to join there, as if it had been told so by --join
+ *    1  The server saves its identity as IDENTITY_CLAIMED with the join address, and
+ *       restarts.
+ *    2  It removes the log files and all stored data, and saves IDENTITY_JOINS.
+ *    3  It asks to join at that address, as if --join had been given.
  *
- * Ended anywhere in between, it goes on at the next start.  If it has served keys, or nobody names an
- * address (0.1.0 does not), it never serves any more, and an operator says which data count.
- */
+ * If the process stops between these steps, the next start continues. If the server has
+ * already served keys, or gets no address (version 0.1.0 sends none), it refuses to serve
+ * until an operator decides which data to keep. */
 #include "base/file_error.h"
 #include "server/lifecycle.h"
 
-/* The server that dialed has so long to say where to join: peer/peer.c. */
+/* Time for the other server to send its join address. Matches GREETING_MS in
+ * peer/connection.c. */
 enum { WORD_MS = 5000 };
 
 void claimed_suspect(struct server *s)
@@ -39,7 +43,9 @@ void claimed_by(struct server *s, const char *by, struct bytes join)
                    "belong to that member",
                    by, s->identity.name);
     s->identity.state = IDENTITY_CLAIMED;
-    s->keys_at = s->now; /* never: serves_keys() */
+    /* serves_keys() refuses all keys from now on, because the state is
+     * IDENTITY_CLAIMED. */
+    s->keys_at = s->now;
     identity_save(s);
 }
 
@@ -65,7 +71,8 @@ void claimed_refuse(struct server *s)
 
 /* ---- the next start ---- */
 
-/* All that the engine holds goes with it; then start_job_done(). */
+/* Saves the identity as IDENTITY_JOINS. The same job deletes everything else in the
+ * storage engine. Continues in start_job_done(). */
 static void forget(struct server *s)
 {
     s->identity.state = IDENTITY_JOINS;

@@ -1,28 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* recover - what `sennit recover` makes of a stopped survivor: a cluster of one.
+/* Implements `sennit recover`, which turns a stopped server into a single-server cluster
+ * after a majority is permanently lost. The server opens its data as usual. Then, instead
+ * of serving:
  *
- * For when a majority is lost for good.  The server opens as always, and then, instead of
- * beginning:
+ *    1  It reports for each shard where the local log ends and what may be lost. A dry
+ *       run (RECOVER_LOOK) ends here.
+ *    2  It saves the identity as IDENTITY_BEGUN, which prevents a normal start.
+ *    3  It applies each replica's whole log to the store, including uncommitted entries,
+ *       because those may have been acknowledged. The checkpoint has this server as the
+ *       only member, and starts a new epoch.
+ *    4  It rewrites the cluster metadata, placing every shard on this server. A shard
+ *       without a local replica is recreated empty under a new group id.
+ *    5  It saves the identity as IDENTITY_LOG_VOID with a new cluster id, so that no
+ *       member of the old cluster is accepted. The caller then removes the log files.
+ *    6  The next start finds IDENTITY_LOG_VOID and no log, and proceeds normally.
  *
- *   1  tells, for each shard, how far its replica here goes, and what may be lost
- *      (RECOVER_LOOK ends here)
- *   2  identity: state BEGUN; no server starts on it any more
- *   3  each replica's log goes into its store, committed or not: what was acknowledged may be
- *      in it; the checkpoint's membership is this server alone, its term begins a new epoch
- *   4  the meta shard: this server alone, every shard here; a shard without a replica here
- *      begins anew, under a new number, empty
- *   5  identity: a new cluster, so that no member of the old one is ever taken for one of
- *      this; state LOG_VOID.  The caller removes the log's files
- *   6  the next start finds LOG_VOID and no log, and is a start like any other
- *
- * Ended anywhere in between it can be run again.
- */
+ * An interrupted recovery can be run again. */
 #include "base/file_error.h"
 #include "context/out_of_space.h"
 #include "server/lifecycle.h"
 
 struct recover {
-    uint32_t n_jobs; /* checkpoints under way */
+    uint32_t n_jobs; /* Number of checkpoint jobs that are still running. */
 };
 
 static bool has_replica(const struct group_state *gs)
@@ -32,7 +31,7 @@ static bool has_replica(const struct group_state *gs)
     return info.last.v > 0;
 }
 
-/* ---- telling ---- */
+/* ---- the report ---- */
 
 static void put_servers(struct server *s, const struct raft_members *c, struct buf *out)
 {
@@ -92,7 +91,8 @@ static void tell(struct server *s)
         tell_shard(s, s->meta.shards[i]);
 }
 
-/* The epoch that a group's next term begins; 0: there is no replica here. */
+/* Returns the epoch in which the shard continues after the recovery, or 0 if this server
+ * has no replica of the shard. */
 static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(ctx, shard->group);
@@ -115,7 +115,7 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
     shard_save(gs->shard, &alone, &extra);
     const struct store_base base = {at, term_of_epoch(epoch), buf_bytes(&extra)};
     struct kv_job *job = store_checkpoint(shard_store(gs->shard), &base);
-    check(job != NULL); /* nothing else runs */
+    check(job != NULL); /* No other job runs during a recovery. */
     job->id = ++s->next_job;
     gs->controller->retire_job = job;
     server_act(s, SERVER_JOB)->job = job;
@@ -140,7 +140,7 @@ static void rewrite(struct server *s)
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
     struct buf effects = buf_new(s->mem);
 
-    /* A new id first: the cluster's record holds it. */
+    /* Choose the new cluster id first, because the cluster record contains it. */
     s->identity.was = s->identity.cluster;
     do
         s->identity.cluster.v = prng_next(&s->prng) | 1;
@@ -186,7 +186,7 @@ void recover_begin(struct server *s)
         return;
     }
     s->identity.state = IDENTITY_BEGUN;
-    identity_save(s); /* goes on in recover_saved() */
+    identity_save(s); /* Continues in recover_saved(). */
 }
 
 void recover_saved(struct server *s)

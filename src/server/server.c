@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* server - events in, actions out, and the turn that derives them. */
+/* Connects the modules of a server, and runs the event loop iteration that turns events
+ * into actions. A sweep is the periodic work that runs every SWEEP_MS. A group is
+ * "stepped" at the end of each iteration in which it was touched. */
 #include "server/server.h"
 
 #include <stdio.h>
@@ -16,25 +18,37 @@
 #include "txn/transact.h"
 
 enum {
-    STORE_ROOM_MS = 3000, /* three times what a shard waits before it tries a job again */
-    TRIM_LOOKS = 64,      /* at shards, a turn, for one that keeps something */
-    SWEEP_MS = 100,       /* gates past their deadline, waiting requests, dead clients */
+    /* How long the store has priority for disk space after a failed job. Three times a
+     * shard's retry delay. */
+    STORE_ROOM_MS = 3000,
+    /* Maximum number of shards examined per iteration for a read cache to trim. */
+    TRIM_LOOKS = 64,
+    /* Interval for checking reply timeouts, waiting requests and dead clients. */
+    SWEEP_MS = 100,
     PASSES_PER_ITERATION =
-        4,               /* steps of the shards until nothing more follows from a turn */
-    EXPIRE_ENTRY_MS = 1, /* an entry's worth of keys is removed in so long */
-    EXPIRE_PER_ITERATION = 4, /* entries, after a long turn */
-    STOP_MS = 3000,           /* to hand leadership over at the end */
-    STOP_QUIET_MS = 50,       /* ... and to tell those who have not heard of it */
+        4, /* Maximum number of passes over the touched groups in one iteration. */
+    /* Between sweeps, one log entry of expired keys is written per this interval. */
+    EXPIRE_ENTRY_MS = 1,
+    /* Maximum number of such expiry entries in one iteration. */
+    EXPIRE_PER_ITERATION = 4,
+    STOP_MS = 3000, /* Maximum time for transferring leadership at shutdown. */
+    /* Shutdown waits until no forwarded request has arrived for this long. */
+    STOP_QUIET_MS = 50,
     TICKS_PER_ITERATION =
-        512,             /* of shards: thousands of elections leave room for clients */
-    TABLES_PART = 4,     /* of free memory, that may be logged between checkpoints */
-    LOG_PART = 2,        /* of the data in memory */
-    RENEW_PER_JOB = 256, /* readers of shards that have nothing to do with it */
+        /* Maximum number of shard timers per iteration, so that thousands of elections do
+         * not starve clients. */
+    512,
+    /* Between checkpoints, the log may grow by at most free memory divided by this. */
+    TABLES_PART = 4,
+    /* Divides the size of the data in memory to scale the log growth between
+     * checkpoints. */
+    LOG_PART = 2,
+    RENEW_PER_JOB = 256, /* Number of storage readers renewed after each job. */
 };
 
-/* ---- life ---- */
+/* ---- setup and teardown ---- */
 
-/* A slot, and beside it the parts of the rooms above the reactor. */
+/* A group's state and the per-group state of higher modules, in one allocation. */
 struct group_allocation {
     struct group_state gs;
     struct route_group route;
@@ -107,7 +121,8 @@ void server_free(struct server *s)
     pubsub_free(s);
     route_free(s);
     peers_free(s);
-    heap_free(&s->group_state_timers); /* before the slots: their nodes lie in them */
+    /* Free the heaps first, because their nodes are inside the groups. */
+    heap_free(&s->group_state_timers);
     heap_free(&s->due);
     groups_free(s);
     start_free(s);
@@ -125,7 +140,7 @@ void server_time(struct server *s, struct instant now, struct wall wall)
     s->now = now;
     s->wall = clocks_time(s, now, wall);
     if (s->config.mutant == MUTANT_deadlines_by_wall)
-        s->wall = wall; /* the simulator's */
+        s->wall = wall; /* A deliberate bug for the simulator. */
 }
 
 void server_iteration_took(struct server *s, uint64_t ns)
@@ -150,7 +165,6 @@ void server_writable(struct server *s, struct conn_id conn)
     if (!client_writable(s, conn)) peer_writable(s, conn);
 }
 
-/* Takes the log's output, from whichever call. */
 void server_take_wal(struct server *s, const struct wal_out *out)
 {
     for (uint32_t i = 0; i < out->n_ops; i++) {
@@ -201,8 +215,9 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
     server_take_wal(s, &out);
 }
 
-/* Until no job has failed for so long, the room that comes is for the store: what it writes lets
- * the log be cut, and the log's own room can't help the store. */
+/* Gives the store priority over the log for disk space, until no job has failed for
+ * STORE_ROOM_MS. A successful store write lets the log be trimmed, whereas space used by
+ * the log does not help the store. */
 static void store_lacks_room(struct server *s, int error)
 {
     out_of_space_in_store(s, error);
@@ -218,8 +233,9 @@ static void store_room_on_iteration(struct server *s)
     wal_make_way(s->wal, false);
 }
 
-/* A reader keeps the pages that were in use when it was renewed.  That of a shard that does
- * nothing is renewed in turn with others, as often as something is written. */
+/* Renews the storage readers of the next few shards. A reader prevents reuse of the pages
+ * that were live when it was last renewed. An idle shard never renews its reader, so
+ * every finished job renews some readers in rotation. */
 static void renew_some(struct server *s)
 {
     for (uint32_t i = 0; i < RENEW_PER_JOB && i < s->n_slots; i++) {
@@ -239,9 +255,9 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
         start_job_done(s, error);
         return;
     }
-    /* Room, quota and their like are waited for.  Any other error may have been a sync's,
-     * and a second sync that succeeds proves nothing: like the log, the engine is then
-     * given up. */
+    /* Transient errors such as a full disk or quota are retried. Any other error may come
+     * from a failed sync, and a later successful sync would not prove that the data is on
+     * disk. The server therefore exits, as it does for the log. */
     if (error != 0 && !file_error_is_transient(error)) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1,
@@ -256,14 +272,15 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     renew_some(s);
     if (clocks_job_done(s, job)) return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
-    check(gs != NULL); /* a job that nobody gave out */
+    check(gs != NULL); /* Every other job belongs to a group. */
     if (retire_job_done(s, gs, job, error)) return;
     check(gs->shard != NULL && shard_owns_job(gs->shard, job));
     shard_job_done(gs->shard, job, error, s->now);
-    group_state_retry(s, gs); /* writes may wait for the memory */
+    /* Writes may be waiting for the memory that the job freed. */
+    group_state_retry(s, gs);
 }
 
-/* Leaders first hand over; a server alone just ends. */
+/* Starts a graceful shutdown. A server that is not yet running exits immediately. */
 static void stop_begin(struct server *s)
 {
     if (s->phase == PHASE_ENDED || s->phase == PHASE_STOPPING) return;
@@ -273,7 +290,7 @@ static void stop_begin(struct server *s)
     }
     s->phase = PHASE_STOPPING;
     s->lifecycle->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
-    s->lifecycle->stop_noted = false; /* an earlier stop may have been aborted */
+    s->lifecycle->stop_noted = false; /* An earlier shutdown may have been aborted. */
     server_log(s, LOG_INFO, "stopping: transferring leadership");
 }
 
@@ -283,8 +300,9 @@ void server_stop(struct server *s)
     stop_begin(s);
 }
 
-/* False: there is nothing to hand over.  Asked again until it is done: a hand-over is given up when the
- * other does not answer, and at first there may be nobody to take it. */
+/* Starts transferring leadership of the group. Returns false if this server is not the
+ * leader or is the only voter. Called repeatedly during shutdown, because a transfer can
+ * time out, and at first no follower may be ready. */
 static bool transfer_leadership(struct server *s, struct group_state *gs)
 {
     struct raft_info before, after;
@@ -298,8 +316,10 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
     return true;
 }
 
-/* Else what only this site has would be nowhere until the next start.  Sites that can't be reached are not
- * waited for, nor what is written in the last moment. */
+/* Returns whether a reachable replica of a MODE multi shard still lacks writes from this
+ * server. Shutdown waits for that replica, because the writes would otherwise be
+ * unavailable until the restart. Writes from the last STOP_QUIET_MS are not waited
+ * for. */
 static bool has_lagging_site(struct server *s, struct group_state *gs)
 {
     struct causal_site other;
@@ -329,13 +349,16 @@ static void stop_on_iteration(struct server *s)
         if (gs->shard == NULL) continue;
         if (transfer_leadership(s, gs) || has_lagging_site(s, gs)) leads = true;
     }
-    /* Requests that others have sent here meanwhile are to be refused, not lost: they
-     * would have to call them uncertain. */
+    /* Keep running while other servers still forward requests here, so that the requests
+     * get an explicit refusal. If the connection just closed, their outcome would be
+     * UNCERTAIN. */
     const bool asked = s->route->forwarded_at.ns != 0 &&
                        s->now.ns < s->route->forwarded_at.ns + STOP_QUIET_MS * MS_NS;
     if ((leads || asked) && s->now.ns < s->lifecycle->stop_at.ns) return;
     if (!s->lifecycle
-             ->stop_noted) { /* so that the next start can read it without the others */
+             /* Log the commit indexes, so that the next start can apply the logs without
+              * the other servers. */
+             ->stop_noted) {
         note_commits(s);
         return;
     }
@@ -343,7 +366,7 @@ static void stop_on_iteration(struct server *s)
     server_exit(s, 0, "stopped");
 }
 
-/* ---- the turn ---- */
+/* ---- the event loop iteration ---- */
 
 static void syncing_on_iteration(struct server *s)
 {
@@ -365,7 +388,7 @@ static void syncing_on_iteration(struct server *s)
     s->lifecycle->wal_alive = false;
 }
 
-/* Those who wait to ask again where their leader is. */
+/* Retries the requests that are waiting to ask again for their shard's leader. */
 static void asks_on_iteration(struct server *s)
 {
     if (s->route->ask_at.ns == 0 || s->now.ns < s->route->ask_at.ns) return;
@@ -401,7 +424,7 @@ static void send_messages(struct server *s, const struct shard_out *out,
     for (uint32_t i = 0; i < out->n_msgs; i++) {
         size_t start;
         struct buf *body = peer_say(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
-        if (body == NULL) continue; /* lost, as any message may be */
+        if (body == NULL) continue; /* Drop the message. Raft tolerates message loss. */
         size_t at;
         const struct raft_entry *e = raft_msg_encode_around(body, &out->msgs[i], &at);
         if (e == NULL)
@@ -418,7 +441,8 @@ static void send_messages(struct server *s, const struct shard_out *out,
     }
 }
 
-/* Likewise, between the sites of a multi-master shard. */
+/* Sends the messages of a MODE multi or MODE paxos replica to the shard's other
+ * replicas. */
 static void send_multi_messages(struct server *s, const struct shard_out *out,
                                 const struct group_state *gs)
 {
@@ -443,14 +467,14 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
     struct group_state *gs = server_group_state_find(s, heard->group);
     const bool has_room = s->wal_full == 0 && wal_room(s->wal) && mem_room(s->mem, 0);
 
-    if (gs == NULL || gs->shard == NULL) return true; /* not here yet, or no more */
+    if (gs == NULL || gs->shard == NULL) return true; /* The shard has no replica here. */
     group_state_touch(s, gs);
     return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room,
                       s->now);
 }
 
-/* Entries that another log took the place of stay in ours until they are kept
- * elsewhere. */
+/* Lets the write-ahead log drop the group's released entries, but only after all
+ * discarded entries have been saved in rollback/. */
 static void release(struct server *s, struct group_state *gs)
 {
     if (gs->controller->released.v == 0 || gs->controller->n_keeping > 0) return;
@@ -458,7 +482,8 @@ static void release(struct server *s, struct group_state *gs)
     gs->controller->released.v = 0;
 }
 
-/* Likewise: a start finds only what lies behind the state that a job has written. */
+/* Starts the shard's pending storage job once all discarded entries have been saved in
+ * rollback/. After the job, a restart could no longer find those entries. */
 static void run_job(struct server *s, struct group_state *gs)
 {
     if (gs->job == NULL || gs->controller->n_keeping > 0) return;
@@ -547,8 +572,9 @@ static void group_state_step(struct server *s, struct group_state *gs)
         heap_remove(&s->group_state_timers, &gs->timer);
 }
 
-/* Steps what this turn touched.  A step may touch others, or the same again (a commit lets
- * a waiting request in): a few passes, then the rest in the next turn, at once. */
+/* Steps the groups that this iteration touched. A step can touch groups again, for
+ * example when a commit unblocks a request, so there are several passes. Returns true if
+ * groups remain, in which case the next iteration starts immediately. */
 static bool step_dirty_groups(struct server *s)
 {
     for (uint32_t pass = 0; pass < PASSES_PER_ITERATION && s->n_dirty > 0; pass++) {
@@ -565,7 +591,8 @@ static bool step_dirty_groups(struct server *s)
     return s->n_dirty > 0;
 }
 
-/* Deadlines of keys are the leader's to act on. */
+/* Removes expired keys of the shard if this server leads it, and schedules the next
+ * check. */
 static void expire(struct server *s, struct group_state *gs)
 {
     struct wall first;
@@ -577,16 +604,19 @@ static void expire(struct server *s, struct group_state *gs)
         return;
     }
     const bool expired = shard_expire(gs->shard, s->wall, s->now);
-    /* A site asks the others how far they are for as long as it has something to forget. */
+    /* Also step a MODE multi replica, which polls the other replicas while it has
+     * tombstones to remove. */
     if (expired || shard_is_site(gs->shard)) group_state_touch(s, gs);
-    /* Ids of requests grow old without a deadline: looked at again in the next sweep. */
+    /* Deduplication records have no expiry timer, so check them again in the next
+     * sweep. */
     if (shard_remembered(gs->shard) > 0) group_state_watch(s, gs);
     if (shard_is_tidying(gs->shard)) {
         heap_set(&s->due, &gs->due, (uint64_t)s->lifecycle->swept_wall.ms - 1);
         return;
     }
     if (!store_next_deadline(shard_store(gs->shard), &first)) return;
-    if (!expired && first.ms < s->wall.ms) first = s->wall; /* nor can more be done now */
+    /* Nothing could be removed now, so wait for the next sweep. */
+    if (!expired && first.ms < s->wall.ms) first = s->wall;
     heap_set(&s->due, &gs->due, first.ms > 0 ? (uint64_t)first.ms : 0);
 }
 
@@ -596,8 +626,9 @@ static bool expiry_goes_on(const struct server *s)
     return node != NULL && (int64_t)node->key < s->lifecycle->swept_wall.ms;
 }
 
-/* An entry of each shard is all that a sweep does.  The rest goes on from turn to turn,
- * the longest due first, with so much for each millisecond that clients hardly notice. */
+/* Continues key expiry between sweeps, because a sweep writes only one log entry per
+ * shard. The most overdue shard goes first, and the rate is limited so that clients are
+ * barely delayed. */
 static void expiry_on_iteration(struct server *s)
 {
     uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) /
@@ -625,8 +656,9 @@ static void sweep_group(struct server *s, struct group_state *gs)
     if (gs->route->awaiting != NULL) group_state_watch(s, gs);
 }
 
-/* Memory that stores keep gives way to all else that needs it: nobody is refused for it.  It gets
- * three quarters of what the others leave, so that there is room while it gives way. */
+/* Sets the size limit of the read cache to at most three quarters of the memory that is
+ * otherwise free. The cache must never cause a request to be refused, and the remaining
+ * quarter leaves space for other uses while the cache shrinks. */
 static void update_read_cache_limit(struct server *s)
 {
     const uint64_t others = s->mem->used - s->kept.bytes;
@@ -637,8 +669,9 @@ static void update_read_cache_limit(struct server *s)
     s->kept.bytes_max = room < most ? room : most;
 }
 
-/* One shard a turn gives back some.  True: there is more.  If no shard has any, they are asked again after the
- * next sweep. */
+/* Trims the read cache of one shard if the cache is too large or has unused items.
+ * Returns true if more work remains. If no shard can free anything, trimming pauses until
+ * the next sweep. */
 static bool read_cache_on_iteration(struct server *s)
 {
     const struct store_read_cache *k = &s->kept;
@@ -673,7 +706,8 @@ static void sweep_on_iteration(struct server *s)
         heap_remove(&s->due, &gs->due);
         group_state_watch(s, gs);
     }
-    /* Sweeping may ask for another look, which is for the next sweep. */
+    /* Work on a copy of the list, because sweep_group() may add groups for the next
+     * sweep. */
     const uint32_t n = s->n_watched;
     for (uint32_t i = 0; i < n; i++)
         s->watched[i]->watched = false;
@@ -692,9 +726,9 @@ static void sweep_on_iteration(struct server *s)
     if (s->wal_full) wal_retry(s->wal);
 }
 
-/* How far the log may grow between two rounds of checkpoints.  The tables hold what was
- * logged since the last one, so this bounds all of them together, and the closer the less
- * memory is free. */
+/* Returns how many bytes the log may grow between two rounds of checkpoints. The
+ * memtables hold everything logged since the last checkpoint, so this also limits their
+ * total size. The limit shrinks as free memory shrinks. */
 static uint64_t log_growth_max(const struct server *s)
 {
     const uint64_t most = checkpoint_bound(s->config.limits.log_bytes_checkpoint,
@@ -705,8 +739,8 @@ static uint64_t log_growth_max(const struct server *s)
     return share < most ? share : most;
 }
 
-/* The log has grown, or has no room to, or memory is short: checkpoints of all shards that have
- * moved let log and tables be cut. */
+/* Requests a checkpoint of every changed shard when the log has grown enough, the disk is
+ * full, or memory is short. The checkpoints free log space and memtables. */
 static void checkpoints_on_iteration(struct server *s)
 {
     const uint64_t grown = s->durable.v - s->checkpoint_lsn.v;
@@ -751,7 +785,8 @@ static struct instant wake_of(struct server *s, bool more)
     return wake;
 }
 
-/* Lets the scripts run that had to wait, but only after the messages that they would delay were sent. */
+/* Resumes scripts that had to yield, but only after the messages that the scripts would
+ * delay have been sent. */
 static void scripts_resume(struct server *s)
 {
     struct scripts *scripts = s->scripts;
@@ -775,12 +810,14 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         asks_on_iteration(s);
         expiry_on_iteration(s);
         reconcile_on_iteration(s);
-        /* Pops go into the log with the pushes of this turn, and so does what follows them in a pipeline. */
+        /* Run blocked pops now, so that they share a log write with this iteration's
+         * pushes. So do the commands pipelined after them. */
         if (blocked_turn(s)) clients_go_on(s);
         more = step_dirty_groups(s);
-        (void)blocked_turn(s); /* those whose gates have opened are answered */
-        /* Before another command is routed: waiting requests go first where their keys
-         * are now. */
+        /* Reply to blocked clients whose reply conditions are now met. */
+        (void)blocked_turn(s);
+        /* Apply metadata changes before any new command is routed, so that waiting
+         * requests reach their keys' new shards first. */
         reconcile_follow(s);
         start_follow_level(s);
         if (s->removed) retire_all(s);
@@ -801,7 +838,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     if (s->phase != PHASE_ENDED) {
         more = clients_end_iteration(s) || more;
         pubsub_end_iteration(s);
-        more = s->route->dirty != NULL || more; /* monitors have received lines */
+        more = s->route->dirty != NULL || more; /* MONITOR clients may have new output. */
         peers_end_iteration(s);
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
@@ -810,7 +847,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     out->wake = wake;
 }
 
-/* ---- looking in ---- */
+/* ---- inspection ---- */
 
 struct cluster_id server_cluster(const struct server *s)
 {
@@ -851,7 +888,8 @@ void server_verify(const struct server *s)
         if (gs->shard != NULL) vouch_verify(s, gs);
         request_queues_verify(gs);
         for (const struct request *r = gs->route->rounds; r != NULL; r = r->next)
-            check(r->timer.place != 0); /* R1 */
+            /* Invariant R1 of src/route: every waiting request has a timeout. */
+            check(r->timer.place != 0);
     }
     if (s->wal != NULL) wal_verify(s->wal);
 }

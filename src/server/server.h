@@ -1,27 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* server - one reactor of a server as one core: clients, routing, forwarding, shards, log,
- * peers.  It performs nothing itself; a world (src/host, src/sim) drives it:
+/* The core of a server: clients, routing, shards, the write-ahead log and peer
+ * connections, combined into one state machine without I/O. The host (src/host) or the
+ * simulator (src/sim) drives the core by passing in events and performing the actions
+ * that it returns.
  *
- *     events in:   server_client_*()  server_peer_*()  server_wal_done()  server_job_done()
- *     once a turn: server_end_iteration()  ──►  struct server_action list, performed by the world
+ *      events:   server_client_*()  server_peer_*()  server_wal_done()  server_job_done()
+ *      actions:  server_end_iteration()  ──►  a list of struct server_action
  *
- * A turn: the world hands in everything that has arrived, then calls server_end_iteration() once
- * and performs the actions in order.  Events only change state; nothing leaves but through
- * actions.  So one turn makes one log write, one frame per peer and one send per client.
+ * In each event loop iteration, the caller passes in all events that have arrived, calls
+ * server_end_iteration() once, and performs the actions in order. Events only change
+ * state, and all output leaves through actions. One iteration therefore makes one log
+ * write, one frame per peer and one send per client.
  *
- *     server_time(s, now, wall);
- *     server_client_data(s, conn, len);            and all else that has arrived
- *     server_end_iteration(s, &actions);
- *     for (uint32_t i = 0; i < actions.n; i++) perform(&actions.at[i]);
+ *      server_time(s, now, wall);
+ *      server_client_data(s, conn, len);            and all other events
+ *      server_end_iteration(s, &actions);
+ *      for (uint32_t i = 0; i < actions.n; i++) perform(&actions.at[i]);
  *
- * Units     now: ns since this server started (monotonic, never back); wall: Unix ms
- * Owner     events borrow; the data of actions are good until the next call of any
- *           function here, except WAL ops and jobs, which are good until they are
- *           reported done, and SEND bytes, which are good until server_sent() tells how
- *           many were taken
- * Limits    server_config; every queue has one
- * Errors    SERVER_EXIT actions end the process: code 1 at run time, 2 for wrong use
- */
+ * `now` is monotonic time in nanoseconds since the server started. `wall` is Unix time in
+ * milliseconds.
+ *
+ * Data passed with an event is borrowed only for that call. The data of an action is
+ * valid until the next call of any function in this header, with two exceptions. Log
+ * operations and jobs are valid until they are reported done. The bytes of a SERVER_SEND
+ * are valid until server_sent() is called.
+ *
+ * Every queue has a limit in struct server_config. A fatal error produces a SERVER_EXIT
+ * action, with exit code 1 for a runtime failure and 2 for a usage error. */
 #pragma once
 
 #include "client/events.h"
@@ -32,42 +37,58 @@
 
 struct server;
 
-/* Reads the identity from kv, begins recovery of the log.  Clients may connect only after
- * SERVER_READY.  NULL never: trouble comes as SERVER_EXIT from the first turn. */
+/* Creates a server, reads its identity from the storage engine, and starts recovering the
+ * write-ahead log. Clients may connect only after the SERVER_READY action. Never returns
+ * NULL: a startup failure produces a SERVER_EXIT action in the first iteration. */
 struct server *server_new(const struct server_config *config, struct instant now,
                           struct wall wall);
-void server_free(struct server *s); /* after EXIT or at the end of a simulated life */
+/* Frees the server, after SERVER_EXIT or a simulated crash. */
+void server_free(struct server *s);
 
-/* ---- events; each to be followed by server_end_iteration() in the same turn ---- */
+/* ---- events; call server_end_iteration() afterwards in the same iteration ---- */
 
-/* Connection ids are drawn by the world for what it accepts (odd) and by the server for
- * what it dials (even); never reused in a life.
- * client/events.h and peer/events.h have what is told of them, controller/rollback.h what is told of a
- * ROLLBACK's file. */
+/* The caller assigns odd ids to accepted connections, and the server assigns even ids to
+ * outgoing connections. Ids are not reused while the process runs. client/events.h and
+ * peer/events.h declare the connection events, and controller/rollback.h declares the
+ * event for rollback files. */
 
-/* `taken` bytes of the last SEND of this connection are on their way; if fewer than given,
- * the world calls server_writable() once more can be taken. */
-/* How long a turn has taken, with its actions. */
+/* Records the duration of an event loop iteration, including its actions. */
 void server_iteration_took(struct server *s, uint64_t ns);
-/* True: the turn is to be ended soon; so it is if the SEND had `more`. */
+/* Reports that `taken` bytes of the connection's last SERVER_SEND were sent. If that was
+ * not all of them, the caller must call server_writable() when more can be sent. Returns
+ * true if server_end_iteration() should be called again soon, which is the case if the
+ * action had `more` set. */
 bool server_sent(struct server *s, struct conn_id conn, size_t taken);
+/* Reports that the connection can accept more output. */
 void server_writable(struct server *s, struct conn_id conn);
 
+/* Reports that the log operation `op` has finished. `error` is 0 or an errno value. */
 void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got);
+/* Reports that a storage job has finished. `error` is 0 or an errno value. */
 void server_job_done(struct server *s, struct kv_job *job, int error);
-void server_stop(struct server *s); /* SIGTERM: hand leadership over, flush, EXIT 0 */
+/* Starts a graceful shutdown, as on SIGTERM: transfers leadership, syncs the log, and
+ * exits with code 0. */
+void server_stop(struct server *s);
 
-void server_time(struct server *s, struct instant now,
-                 struct wall wall); /* first in a turn */
+/* Sets the current time. Must be the first call of each iteration. */
+void server_time(struct server *s, struct instant now, struct wall wall);
+/* Finishes the iteration, and returns in `out` the actions that the caller must
+ * perform. */
 void server_end_iteration(struct server *s, struct server_actions *out);
 
-/* ---- looking in: checkers of the simulator, tests ---- */
+/* ---- inspection, for the simulator's checkers and for tests ---- */
 struct shard;
+/* Returns the id of the server's cluster. */
 struct cluster_id server_cluster(const struct server *s);
+/* Returns the server's own id. */
 struct server_id server_self(const struct server *s);
-uint32_t server_feature(const struct server *s); /* the cluster's level, as it knows */
-/* The next shard that has a replica here, NULL past the last; `at` begins at 0. */
+/* Returns the cluster's feature level as this server knows it. */
+uint32_t server_feature(const struct server *s);
+/* Returns the next local replica, or NULL after the last one. Set `*at` to 0 before the
+ * first call. */
 struct shard *server_shard(const struct server *s, uint32_t *at);
-/* Whether a keyspace that this server knows of is still being created or dropped. */
+/* Returns whether this server knows of a keyspace that is still being created or
+ * dropped. */
 bool server_unsettled(const struct server *s);
+/* Checks the server's internal invariants, and aborts if one is violated. */
 void server_verify(const struct server *s);

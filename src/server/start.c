@@ -1,19 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* start - who this server is, and how it comes to what it had.
+/* Starts a server: loads or creates its identity, and recovers its replicas from the
+ * store and the write-ahead log. There are three cases:
  *
- *   no identity, no --join   a new cluster of one: draws its id, founds the meta shard
- *   no identity, --join      asks a member for an identity, then follows the meta shard
- *   identity                 recovers its log; --join is where to look for the others, if
- *                            they are not where they were (peer/moved.c)
+ *    no identity, no --join   Creates a single-server cluster with a random cluster id.
+ *    no identity, --join      Asks a member for an identity, then follows the meta shard.
+ *    identity                 Recovers the log. --join is only used to find the other
+ *                             servers if their addresses changed (peer/moved.c).
  *
- * The identity is one record of the engine, written before anything else: key "I", value
- * u8 format 1, u64 cluster, u32 server, blob name, u8 state, u64 the cluster that it was of
- * before it was recovered (0: none), and where it is to join, if it was told so: a blob.
- * Format 2 is the same, for versions that would look into shards which they do not know.
+ * The identity is a record in the storage engine, written before anything else:
  *
- * A member whose disk was lost, and that is started without --join, founds a cluster, too.  The
- * others of its old one dial it and say so (lost_disk.c).  Until they would have, it serves no key.
- */
+ *    key "I": u8 format, u64 cluster, u32 server, blob name, u8 state,
+ *             u64 cluster id before `sennit recover` (0 if never recovered),
+ *             optional blob join address
+ *
+ * Formats 1 and 2 have the same layout. Format 2 makes older versions refuse the data
+ * directory, because it may contain shards that they cannot read.
+ *
+ * A member that lost its disk and is started without --join also creates a new cluster.
+ * Its old cluster then connects and claims it (lost_disk.c). So a new cluster serves no
+ * keys until such a claim would have arrived. */
 #include "base/file_error.h"
 #include "base/hash.h"
 #include "context/out_of_space.h"
@@ -26,7 +31,7 @@ struct identity_job {
     struct kv_job job;
     uint8_t value[48 + META_NAME_MAX + META_ADDRESS_MAX];
     size_t len;
-    bool alone; /* nothing else is kept */
+    bool alone; /* Delete everything else in the storage engine. */
 };
 
 static int clear_all(const struct kv_ops *ops, struct kv_txn *txn)
@@ -128,8 +133,10 @@ static void name_take(struct server *s)
 
 /* ---- the log ---- */
 
-/* In the log there may be kinds of entries that only a newer version knows.  So the level is
- * looked at before the log is; the store has it since shortly after it rose. */
+/* Returns whether this version supports the feature level in the stored cluster record.
+ * This is checked before the log is read, because the log may contain entries that only a
+ * newer version understands. A higher level reaches the store shortly after it takes
+ * effect. */
 static bool level_is_known(struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s,
@@ -181,7 +188,8 @@ static struct group_state *group_state_with_shard(struct server *s, struct group
     return gs;
 }
 
-/* The shards that the engine knows: roots are 'R', u32be group (store/store.h). */
+/* Opens every shard in the storage engine. A shard's root key is 'R' followed by the
+ * u32be group id (store/store.h). */
 static void load_shards(struct server *s)
 {
     const struct kv_ops *ops = s->config.kv.ops;
@@ -202,10 +210,12 @@ static void load_shards(struct server *s)
 static void restore(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_MARK) return;
-    if (r->kind == WAL_FORGET) { /* what came before belongs to a life that has ended */
+    /* The group's earlier records belong to a replica that was removed. */
+    if (r->kind == WAL_FORGET) {
         struct group_state *gs = server_group_state_find(s, r->group);
         if (gs == NULL || gs->shard == NULL) return;
-        const bool kept = shard_applied(gs->shard).v > 0; /* it was placed here again */
+        /* The store has data, so the shard was later placed on this server again. */
+        const bool kept = shard_applied(gs->shard).v > 0;
         shard_free(gs->shard);
         gs->shard = NULL;
         if (kept) group_state_with_shard(s, r->group);
@@ -214,8 +224,9 @@ static void restore(struct server *s, const struct wal_record *r)
     shard_restore(group_state_with_shard(s, r->group)->shard, r);
 }
 
-/* A shard that is past its founding shows that there was a log.  Without a file of it no shard
- * can be relied on, those least of all that had not yet been checkpointed. */
+/* Logs each stored shard that the write-ahead log should contain but does not. Returns
+ * true if there is such a shard and no log file at all. No replica can be trusted then,
+ * least of all those without a checkpoint. */
 static bool log_is_gone(struct server *s)
 {
     bool gone = false;
@@ -274,7 +285,7 @@ void start_wal_out(struct server *s, const struct wal_out *out)
     if (out->opened) opened(s, out);
 }
 
-/* ---- the three ways to begin ---- */
+/* ---- creating, joining or reopening a cluster ---- */
 
 static void found(struct server *s)
 {
@@ -282,11 +293,11 @@ static void found(struct server *s)
     s->identity.cluster.v = prng_next(&s->prng) | 1;
     s->identity.server.v = 1;
     if (s->config.claim_ns > 0) s->keys_at.ns = s->now.ns + s->config.claim_ns;
-    identity_save(s); /* goes on in start_job_done() */
+    identity_save(s); /* Continues in start_job_done(). */
 }
 
-/* A directory that is not to be served as it is: another cluster has claimed it, or sennit
- * recover has had it in its hands.  True: there is no more to do here. */
+/* Handles a data directory that another cluster has claimed, or that `sennit recover` has
+ * changed. Returns true if the normal startup must not continue. */
 static bool is_unsound(struct server *s)
 {
     const bool recovers = s->config.recover != RECOVER_NOT;
@@ -307,7 +318,8 @@ static bool is_unsound(struct server *s)
                     "recover --data DIR --yes again");
         return true;
     }
-    if (recovers) { /* what is left is to remove the log */
+    /* The recovery is complete, except that the caller must remove the log files. */
+    if (recovers) {
         server_exit(s, 0, "this server is now a single-server cluster");
         return true;
     }
@@ -378,8 +390,9 @@ void start_join_on_iteration(struct server *s)
         peers_join_on_iteration(s);
 }
 
-/* A refusal by rule is final.  That the leader is away is not, nor that an operator has to say
- * something first. */
+/* Handles a refused join request. A reason that starts with "ERR " is permanent and ends
+ * the process. Other reasons, such as a missing leader or a required operator command,
+ * are logged once while the server retries. */
 static void not_joined(struct server *s, struct bytes why)
 {
     const uint64_t hash = hash64(why);
@@ -420,7 +433,8 @@ void start_job_done(struct server *s, int error)
     mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     s->lifecycle->identity_job = NULL;
     if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_SOUND &&
-        (error == 0 || file_error_is_transient(error))) { /* start_follow_level() */
+        /* The job came from start_follow_level(). */
+        (error == 0 || file_error_is_transient(error))) {
         if (error != 0) s->identity.format = FORMAT_FIRST;
         return;
     }

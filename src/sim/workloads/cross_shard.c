@@ -290,7 +290,8 @@ static enum deed_state state_of_error(const struct one *c, const struct deed *d,
                                       struct bytes text)
 {
     if (d->form == FORM_KEYSPACE) return DEED_REFUSED;
-    if (d->lacks && bytes_equal(text, BYTES_OF("ERR no such key"))) return DEED_REFUSED;
+    if (d->lacks && bytes_equal(text, bytes_of_str(error_row(ERROR_NO_SUCH_KEY)->text)))
+        return DEED_REFUSED;
     for (enum error_code o = ERROR_NONE + 1; o < ERROR_END; o++) {
         const struct error_row *row = error_row(o);
         const size_t len = strlen(row->code);

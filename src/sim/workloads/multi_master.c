@@ -264,7 +264,7 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
     if (starts(text, "UNCERTAIN ")) return ASK_UNKNOWN;
     /* The merge script concatenates numbers, and the result may be too long for an
      * integer. */
-    if (starts(text, "ERR value is not an integer") &&
+    if (starts(text, error_row(ERROR_NOT_INT)->text) &&
         strstr(clients_policy(c->all->world), "merge") != NULL)
         return ASK_REFUSED;
     for (uint32_t i = 0; i < sizeof no / sizeof no[0]; i++)

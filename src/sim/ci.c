@@ -50,7 +50,7 @@ static void print_schedule(const struct run_options *order)
     schedule_draw(&schedule, order->plan, order->seed);
     for (uint32_t i = 0; i < schedule.n; i++) {
         if (order->left_out[i]) continue;
-        fault_tell(&text, i, &schedule.faults[i]);
+        fault_describe(&text, i, &schedule.faults[i]);
         told++;
     }
     if (told == 0) buf_putf(&text, "  (no fault is needed)\n");

@@ -50,8 +50,8 @@ static void wait_converged(struct world *w, uint64_t limit_ns, const char *when)
     if (world_run(w, w->time.now_ns + limit_ns, converged)) return;
     if (checks_converged(w, &why) && sites_converged(w, &why)) return;
     buf_putf(&why, "\n");
-    checks_tell(w, &why);
-    sites_tell(w, &why);
+    checks_describe(w, &why);
+    sites_describe(w, &why);
     world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / SEC_NS, (int)why.len,
                (const char *)why.at);
 }
@@ -64,7 +64,7 @@ static void wait_clients(struct world *w, bool (*until)(struct world *w),
     if (world_run(w, w->time.now_ns + limit_ns, until)) return;
     clients_describe(w, &why);
     buf_putf(&why, "\n");
-    checks_tell(w, &why);
+    checks_describe(w, &why);
     world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / SEC_NS, (int)why.len,
                (const char *)why.at);
 }
@@ -111,7 +111,7 @@ static void set_up(struct world *w)
     wait_converged(w, setup_ns, "after creating keyspaces");
 }
 
-static void storm(struct world *w)
+static void run_fault_phase(struct world *w)
 {
     clients_begin(w);
     session_clients_begin(w);
@@ -136,7 +136,7 @@ static void storm(struct world *w)
     world_heal(w);
 }
 
-static void calm(struct world *w)
+static void run_quiet_period(struct world *w)
 {
     wait_clients(w, lost_disk_all_back, calm_ns,
                  "a server that lost its disk has not rejoined");
@@ -206,8 +206,8 @@ _Noreturn void run_here(const struct run_options *order)
     memcpy(w->schedule.left_out, order->left_out, sizeof order->left_out);
     if (order->seconds_max > 0) (void)alarm(order->seconds_max);
     set_up(w);
-    storm(w);
-    calm(w);
+    run_fault_phase(w);
+    run_quiet_period(w);
     checks_digests(w);
     expiry_client_check(w);
     clients_check(w);

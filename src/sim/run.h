@@ -2,8 +2,7 @@
 /* Executes runs. A run is one plan with one seed, and has four phases:
  *
  *   setup         The servers start and join, and every shard gets its replicas.
- *   faults        Clients send requests while the fault schedule is injected
- *                 (`storm` in the code).
+ *   faults        Clients send requests while the fault schedule is injected.
  *   quiet period  All faults have ended, and every workload must make progress
  *                 again (`calm` in the code).
  *   final checks  Every key is read once more. The checkers then verify the

@@ -1123,7 +1123,7 @@ static void tell_replica(struct buf *out, const struct machine *m, const struct 
     buf_putf(out, "\n");
 }
 
-void checks_tell(struct world *w, struct buf *out)
+void checks_describe(struct world *w, struct buf *out)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];

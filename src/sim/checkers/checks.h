@@ -61,4 +61,4 @@ uint32_t checks_epoch(const struct world *w, struct group_id group);
 /* Checks K5 by comparing hashes of the replicas' stores. */
 void checks_digests(struct world *w);
 /* Appends a status line for each server and each replica. */
-void checks_tell(struct world *w, struct buf *out);
+void checks_describe(struct world *w, struct buf *out);

@@ -19,7 +19,7 @@ static void tell_history(struct world *w, const struct object *o, struct linear_
     struct buf text = buf_new(&w->mem);
 
     for (uint32_t i = 0; i < n; i++)
-        linear_tell(&text, &w->clients->values, &ops[i]);
+        linear_describe(&text, &w->clients->values, &ops[i]);
     world_fail(w,
                "the history of %s is not linearizable (at most %u of %u placed):\n%.*s",
                o->key, placed, n, (int)(text.len < 5200 ? text.len : 5200),

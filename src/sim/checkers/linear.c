@@ -596,8 +596,8 @@ static void log_reply(struct buf *out, const struct linear_values *v,
     }
 }
 
-void linear_tell(struct buf *out, const struct linear_values *values,
-                 const struct linear_op *op)
+void linear_describe(struct buf *out, const struct linear_values *values,
+                     const struct linear_op *op)
 {
     buf_putf(out, "%10.3f ", (double)op->call / 1e6);
     if (op->unknown)

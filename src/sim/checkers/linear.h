@@ -95,5 +95,5 @@ enum linear_result linear_check(struct linear_values *values, struct linear_op *
                                 uint32_t n, uint32_t initial, uint64_t budget,
                                 uint32_t *stuck_at);
 /* Appends a line that describes the operation. */
-void linear_tell(struct buf *out, const struct linear_values *values,
-                 const struct linear_op *op);
+void linear_describe(struct buf *out, const struct linear_values *values,
+                     const struct linear_op *op);

@@ -30,15 +30,14 @@ static void check_segment(struct world *w, struct machine *m,
     uint64_t lsn = segment->base;
 
     while (lsn < upto && head_read(m, segment, lsn, head)) {
-        const uint32_t process = load_u32le(head + AT_KIND) >> 8;
-        if (process != (segment->seq & INCARNATION_MASK))
-            world_fail(w,
-                       "%s read a stale record from wal-%08" PRIx32 " at %" PRIu64
-                       ": it is from "
-                       "segment %" PRIu32 ", but the file now holds segment %" PRIu64
-                       " (K16)",
-                       m->name, segment->file, wal_offset_of(segment, lsn), process,
-                       segment->seq);
+        const uint32_t seq = load_u32le(head + AT_KIND) >> 8;
+        if (seq != (segment->seq & INCARNATION_MASK))
+            world_fail(
+                w,
+                "%s read a stale record from wal-%08" PRIx32 " at %" PRIu64
+                ": it is from "
+                "segment %" PRIu32 ", but the file now holds segment %" PRIu64 " (K16)",
+                m->name, segment->file, wal_offset_of(segment, lsn), seq, segment->seq);
         lsn += wal_record_size(load_u32le(head + AT_LENGTH));
     }
 }

@@ -466,7 +466,7 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
         struct buf text = buf_new(&s->world->mem);
         sites_tell_sight(s, &says, &text);
         buf_putf(&text, "\n");
-        sites_tell(s->world, &text);
+        sites_describe(s->world, &text);
         world_fail(s->world,
                    "the version vector of s%" PRIu32 " does not match its log:%.*s (Y1)",
                    machine + 1, (int)text.len, (const char *)text.at);
@@ -677,7 +677,7 @@ static void tell_due(struct shard *shard, struct buf *out)
              due.ms);
 }
 
-void sites_tell(struct world *w, struct buf *out)
+void sites_describe(struct world *w, struct buf *out)
 {
     const struct sites *s = w->sites;
 

@@ -122,4 +122,4 @@ bool sites_converged(struct world *w, struct buf *why);
 /* Checks every key and every acknowledged write at every site, at the end of a run. */
 void sites_check(struct world *w);
 /* Appends a status line for each site. */
-void sites_tell(struct world *w, struct buf *out);
+void sites_describe(struct world *w, struct buf *out);

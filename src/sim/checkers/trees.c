@@ -143,7 +143,7 @@ static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
     return tidy;
 }
 
-bool trees_audit(struct world *w, struct hmap *states, struct bytes evict_first)
+bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key)
 {
     bool tidy = true;
 
@@ -155,7 +155,7 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes evict_first)
         if (m->process == NULL) continue;
         for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
             tidy &= audit(m, s, states) &&
-                    !store_find(shard_store(s), evict_first, &item);
+                    !store_find(shard_store(s), expiring_key, &item);
     }
     return tidy;
 }

@@ -13,5 +13,5 @@
 #include "sim/world/world.h"
 
 /* Checks E4 to E7 on every replica. `states` starts empty and keeps hashes between calls.
- * Returns true if no replica has trees to sweep, and none has the key `evict_first`. */
-bool trees_audit(struct world *w, struct hmap *states, struct bytes evict_first);
+ * Returns true if no replica has trees to sweep, and none has the key `expiring_key`. */
+bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key);

@@ -549,7 +549,7 @@ static void say_fault(struct world *w, uint64_t number, const char *what)
 {
     if (!w->verbose) return;
     struct buf text = buf_new(&w->mem);
-    fault_tell(&text, (uint32_t)number, &w->schedule.faults[number]);
+    fault_describe(&text, (uint32_t)number, &w->schedule.faults[number]);
     world_log(w, "---- %s%.*s", what, (int)text.len - 1, (const char *)text.at);
     buf_free(&text);
 }

@@ -282,4 +282,4 @@ uint32_t plan_victim(const struct plan *plan, uint64_t seed);
 /* Fills `schedule` with the faults that the seed draws from the plan. */
 void schedule_draw(struct schedule *schedule, const struct plan *plan, uint64_t seed);
 /* Appends a line that describes the fault with index `number`. */
-void fault_tell(struct buf *out, uint32_t number, const struct fault *f);
+void fault_describe(struct buf *out, uint32_t number, const struct fault *f);

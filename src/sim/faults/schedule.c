@@ -125,12 +125,12 @@ static void schedule_put(struct schedule *schedule, const struct fault *f)
  * and the other servers should be as busy as possible. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
-    const uint64_t faults_began_ns = plan->faults_ms * MS_NS;
+    const uint64_t faults_ns = plan->faults_ms * MS_NS;
 
-    if (f->kind == FAULT_DISASTER) f->at_ns = faults_began_ns / 4 + f->at_ns / 8;
+    if (f->kind == FAULT_DISASTER) f->at_ns = faults_ns / 4 + f->at_ns / 8;
     if (f->kind == FAULT_CUT_BOTH || f->kind == FAULT_PAUSE) f->at_ns = f->at_ns * 3 / 8;
-    if (f->kind == FAULT_CUT_BOTH && f->at_ns + f->lasts_ns > faults_began_ns * 3 / 8)
-        f->lasts_ns = faults_began_ns * 3 / 8 - f->at_ns;
+    if (f->kind == FAULT_CUT_BOTH && f->at_ns + f->lasts_ns > faults_ns * 3 / 8)
+        f->lasts_ns = faults_ns * 3 / 8 - f->at_ns;
 }
 
 uint32_t plan_victim(const struct plan *plan, uint64_t seed)
@@ -223,7 +223,7 @@ static void tell_mask(struct buf *out, uint32_t mask)
         if ((mask & (1u << i)) != 0) buf_putf(out, "s%" PRIu32, i + 1);
 }
 
-void fault_tell(struct buf *out, uint32_t number, const struct fault *f)
+void fault_describe(struct buf *out, uint32_t number, const struct fault *f)
 {
     buf_putf(out, "  %3" PRIu32 "  at %9.3f ms  %s", number, (double)f->at_ns / 1e6,
              fault_name(f->kind));

@@ -95,14 +95,14 @@ static uint32_t n_news(const struct queue_clients *all)
     return (uint32_t)(all->news.len / sizeof(struct notice));
 }
 
-static struct notice *notifications_of(const struct queue_clients *all, uint32_t id)
+static struct notice *stream_entry(const struct queue_clients *all, uint32_t id)
 {
     return (struct notice *)(void *)all->news.at + id - 1;
 }
 
-static void notifications_is(struct queue_clients *all, uint32_t id, enum job state)
+static void note_stream_entry(struct queue_clients *all, uint32_t id, enum job state)
 {
-    struct notice *entry = notifications_of(all, id);
+    struct notice *entry = stream_entry(all, id);
 
     if (entry->state != JOB_SENT && entry->state != state)
         world_fail(all->world, "entry %u exists, but was skipped or rejected (Q7)", id);
@@ -117,7 +117,7 @@ static void notifications_is(struct queue_clients *all, uint32_t id, enum job st
 
 /* Writes the id for XREAD to `from`, either $ or a number. The time at which the server
  * resolves $ is known only in plans without faults. */
-static void notifications_begin(struct queue_client *p, char *from, size_t size)
+static void choose_read_id(struct queue_client *p, char *from, size_t size)
 {
     const struct queue_clients *all = p->all;
     const uint64_t now_ns = all->world->time.now_ns;
@@ -135,7 +135,7 @@ static void notifications_begin(struct queue_client *p, char *from, size_t size)
 
 /* Checks the entries in an XREAD reply (Q7). The parsed reply has four leading parts, and
  * then five parts per entry. Each entry's field name is its id. */
-static void notifications_got(struct queue_client *p, const struct parsed_reply *a)
+static void check_stream_reply(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
     int64_t id;
@@ -145,15 +145,15 @@ static void notifications_got(struct queue_client *p, const struct parsed_reply 
             world_fail(all->world, "worker %u reads an entry that is not new (Q7)",
                        number_of(p));
         while (++p->read < id)
-            if (notifications_of(all, p->read)->sent_ns >= p->reads_from_ns)
-                notifications_is(all, p->read, JOB_REFUSED);
-        notifications_is(all, p->read, JOB_PUSHED);
+            if (stream_entry(all, p->read)->sent_ns >= p->reads_from_ns)
+                note_stream_entry(all, p->read, JOB_REFUSED);
+        note_stream_entry(all, p->read, JOB_PUSHED);
         p->reads_from_ns = 0;
         all->world->report.marks[MARK_news_read]++;
     }
 }
 
-static void notifications_add(struct queue_client *p)
+static void add_stream_entry(struct queue_client *p)
 {
     struct queue_clients *all = p->all;
     const struct notice entry = {JOB_SENT, all->world->time.now_ns};
@@ -196,7 +196,7 @@ static void pop(struct queue_client *p)
     p->hangs_up_ns = hangs_up ? now_ns + prng_below(&p->prng, 200 * MS_NS) : 0;
     p->passed_ns = 0;
     if (p->task == TASK_NEWS) {
-        notifications_begin(p, from, sizeof from);
+        choose_read_id(p, from, sizeof from);
         snprintf(text, sizeof text, "XREAD COUNT 5 BLOCK %u STREAMS news %s\r\n", ms,
                  from);
     } else if (p->task == TASK_MOVE) {
@@ -250,7 +250,7 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
     all->n_unsure += is_uncertain(a) && p->task == TASK_POP;
     if (a->parts[0].type == '-') return;
     if (a->parts[0].type != '_') {
-        (p->task == TASK_NEWS ? notifications_got : got)(p, a);
+        (p->task == TASK_NEWS ? check_stream_reply : got)(p, a);
         return;
     }
     if (!all->drains && (p->timeout_ns == 0 || waited_ns < p->timeout_ns / 100 * 99))
@@ -341,8 +341,8 @@ static void answered(void *ctx, const struct parsed_reply *a)
     else if (p->task == TASK_POP)
         pushed(all, a);
     else if (!is_uncertain(a))
-        notifications_is(all, n_news(all),
-                         a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
+        note_stream_entry(all, n_news(all),
+                          a->parts[0].type == '$' ? JOB_PUSHED : JOB_REFUSED);
     p->waits = false;
     if (!all->drains)
         p->next_ns = all->world->time.now_ns +
@@ -383,7 +383,7 @@ static void ask(struct queue_client *p)
     else if (pops(p))
         pop(p);
     else
-        (p->task == TASK_NEWS ? notifications_add : push)(p);
+        (p->task == TASK_NEWS ? add_stream_entry : push)(p);
 }
 
 static void on_tick(void *ctx, uint64_t number, uint64_t unused)

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* absence - how long each server has been unreachable, which decides when it is replaced (replace-after).
+/* absence - how long each server has been unreachable, which decides when the server is
+ * replaced (replace-after).
  *
- * A new meta leader cannot rely on its own observations, because the previous leader may have reached a
- * server that the new one could not.  If each leader counted from its election, frequent leader changes
- * would postpone a replacement forever.  So the meta leader reports its counts to all servers, and a new
- * leader continues from a recent report.  Without a recent report it counts from its election.
+ * A new meta leader cannot rely on its own observations, because the previous leader may
+ * have reached a server that the new one could not.  If each leader counted from its
+ * election, frequent leader changes would postpone a replacement forever.  So the meta
+ * leader reports its counts to all servers, and a new leader continues from a recent
+ * report.  Without a recent report, a new leader counts from the election.
  *
- *   ABSENCE body: for each unreachable server, u32 id and u32 milliseconds
- */
+ *   ABSENCE body: for each unreachable server, u32 id and u32 milliseconds */
 #include "controller/controller.h"
 
 enum {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The controller makes this server match the cluster metadata. It creates and removes
- * local replicas, changes Raft memberships, transfers leadership, and completes commands
- * that change keyspaces. README.md lists the files.
+/* The controller makes this server match the cluster metadata. The controller creates and
+ * removes local replicas, changes Raft memberships, transfers leadership, and completes
+ * commands that change keyspaces. README.md lists the files.
  *
  * The cluster metadata (meta/meta.h) is stored in the meta shard, whose leader is the
  * meta leader. Each event loop iteration compares the metadata with the local replicas.
@@ -14,9 +14,9 @@
  *      failover_begin(s, client, args, n_args);               replies when complete
  *      reconcile_on_iteration(s);                             in every iteration
  *
- *  S1  A replica is removed only after a membership without it is committed, or its
- *      keyspace is dropped. A site is removed only when the shard's record no longer
- *      lists it at all.
+ *  S1  A replica is removed only after a membership without the replica is committed,
+ *      or the keyspace is dropped. A site is removed only when the shard's record no
+ *      longer lists the site at all.
  *  S2  Before a replica is removed, entries that only this replica has, and that may
  *      have been acknowledged to a client, are saved in the rollback/ directory.
  *  S3  A server creates a group's initial state at most once. A removed replica leaves a
@@ -56,8 +56,8 @@ struct controller_group { /* The controller's state for one Raft group. */
          * deleted keyspaces (keyspace_close.c). */
         opened_version;
     struct term opened_term; /* The leader term in which `opened_version` was recorded. */
-    /* MODE paxos: the id of the last sweep over all hash slots, and the target version
-     * for which it was started (sites.c). */
+    /* MODE paxos: the id of the last sweep over all hash slots, and the target version of
+     * that sweep (sites.c). */
     uint64_t sweep, swept_version;
     struct force_reports
         /* On the meta leader: the replicas' reports for a forced failover, or NULL. */
@@ -78,7 +78,7 @@ struct controller {
     /* The feature level that peer connections were last checked against. */
     uint32_t feature_seen;
     struct instant plan_at, retire_at;
-    /* When this server became the meta leader, or 0 if it is not the meta leader. */
+    /* When this server became the meta leader, or 0 on any other server. */
     struct instant plans_since;
     /* The last report of unreachable servers from another meta leader (absence.c). */
     struct buf absences;
@@ -149,7 +149,8 @@ const struct policy *reconcile_policy(const struct server *s,
 /* ---- absence.c ---- */
 /* Returns for how long no meta leader has received anything from a server.  Only the meta leader knows. */
 uint64_t absence_ns(const struct server *s, struct server_id id);
-/* Sends the absences to the other servers, if a report is due.  The meta leader calls it regularly. */
+/* Sends the absences to the other servers, if a report is due.  The meta leader calls
+ * this function regularly. */
 void absence_report(struct server *s);
 /* Stores a received report.  Returns false if the report is malformed. */
 bool absence_message(struct server *s, const struct heard *heard);
@@ -241,8 +242,8 @@ void retire_free(struct server *s, struct group_state *gs);
 
 /* ---- rollback.c ---- */
 /* Saves discarded log entries, which may have been acknowledged to a client, as JSON
- * lines in a file in rollback/. The group's n_keeping counts the file until it is
- * written. */
+ * lines in a file in rollback/. The group's n_keeping counts the file until the write
+ * completes. */
 void rollback_keep(struct server *s, struct group_state *gs,
                    const struct raft_entry *entries, uint32_t n);
 /* Saves the command entries after index `from` in rollback/. Entries that are no longer

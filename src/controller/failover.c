@@ -4,8 +4,8 @@
  *
  * Any server accepts the command. That server sends a FORWARD_LEAD request to the leader
  * of each shard, one shard at a time. The leader pauses writes, lets the new leader catch
- * up, and transfers leadership (RAFT_TRANSFER_TO). It replies when it learns of its
- * successor, or when the transfer is abandoned, which loses no data.
+ * up, and transfers leadership (RAFT_TRANSFER_TO). The old leader replies once the
+ * successor is known, or when the transfer is abandoned, which loses no data.
  * route/leader_transfer.h describes the leader's side.
  *
  * After each transfer, META_COMMAND_PREFER pins the new leader, so that leader balancing

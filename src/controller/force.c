@@ -6,7 +6,7 @@
  *    2. Each server fences its replicas, which then refuse messages of older epochs. Once
  *       that is on disk, the server reports where their logs end (META_COMMAND_FENCED).
  *    3. When all live members have reported, or after a timeout, the meta leader chooses
- *       the replica with the longest log (meta_decree()). It first waits until any lease
+ *       the replica with the longest log (meta_decree()), after waiting until any lease
  *       of an old leader that missed the fencing has expired.
  *    4. The chosen replica becomes leader and the only voter. The planner adds voters
  *       later. A replica whose log conflicts with the new leader's is rebuilt, and saves
@@ -303,7 +303,7 @@ static bool is_member(struct server *s, struct client_ctx *c,
 }
 
 /* Returns whether all shards of the keyspace have started, and replies with an error if
- * not. The voters of a shard must not change before it starts. */
+ * not. The voters of a shard must not change before the shard starts. */
 static bool has_begun(struct server *s, struct client_ctx *c,
                       const struct meta_keyspace *keyspace)
 {

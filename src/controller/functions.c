@@ -3,8 +3,8 @@
  * connected to.
  *
  * FCALL uses the local copy of the libraries and does not contact other servers. So a
- * change is acknowledged only when the other servers have applied it, and a restarted
- * server runs no function until it has restored its libraries. */
+ * change is acknowledged only when the other servers have applied the change, and a
+ * restarted server runs no function until it has restored its libraries. */
 #include "controller/controller.h"
 #include "controller/propagation.h"
 #include "script/cache.h"

@@ -16,7 +16,8 @@
 
 enum {
     WAIT_TIMEOUTS = 4, /* Wait this many request timeouts for the change to complete. */
-    HEAR_MS = 1000, /* Then wait at most this long for the other servers to apply it. */
+    /* Then wait at most this long for the other servers to apply the change. */
+    HEAR_MS = 1000,
 };
 
 struct change {

@@ -100,7 +100,7 @@ static void report(struct server *s, struct closing *c)
 /* Counts some more keys with the prefix `name`. Returns true if more work is ready. If
  * only expired keys are found, the count restarts later. An expired key is gone for
  * certain only when its deletion is logged, because a new leader with a different clock
- * could consider it live. */
+ * could consider the key live. */
 static bool count_step(struct server *s, struct closing *c, struct bytes name)
 {
     if (s->now.ns < c->count_at.ns) return false;
@@ -152,9 +152,9 @@ static bool closing_step(struct server *s, struct closing *c,
     if (closed.level == CLOSING_WRITES) {
         if (!c->count.done && count_step(s, c, name)) return true;
         if (!c->count.done) return false;
-        /* The shard has no keys with the prefix, so close it for reads too. The prefix
-         * will soon belong to another shard, and an empty reply from this shard would
-         * then be wrong. */
+        /* The shard has no keys with the prefix, so close the prefix for reads too. The
+         * prefix will soon belong to another shard, and an empty reply from this shard
+         * would then be wrong. */
         if (c->count.keys == 0) {
             close_shard(s, c, name, CLOSING_ALL);
             return false;
@@ -387,7 +387,7 @@ static bool takes_writes(const struct server *s, const struct policy *policy,
 }
 
 /* Returns whether every site of the shard has reported. Unreachable sites are waited for
- * only while `patient` is set. Such a site drops its replica when it learns of the
+ * only while `patient` is set. Such a site drops the replica on learning of the
  * change. */
 static bool all_sites_closed(const struct server *s, struct settling *t,
                              const struct meta_shard *shard, bool patient)
@@ -402,8 +402,8 @@ static bool all_sites_closed(const struct server *s, struct settling *t,
 }
 
 /* Implements meta_closed_fn. A shard that cannot commit writes would never report, so a
- * DROP skips it after PASS_OVER_MS. Such a shard accepts no writes, except from clients
- * on its side of a partition. */
+ * DROP skips the shard after PASS_OVER_MS. Such a shard accepts no writes, except from
+ * clients on its side of a partition. */
 static bool is_closed(void *ctx, const struct meta_keyspace *k,
                       const struct meta_shard *shard, uint64_t *keys)
 {

@@ -362,7 +362,7 @@ static void keep_view(struct server *s)
 }
 
 /* Reacts to a higher cluster feature level by disconnecting servers that do not support
- * it. Such a server, restarted with an older version, would not understand the new
+ * the level. Such a server, restarted with an older version, would not understand the new
  * messages. */
 static void follow_level(struct server *s)
 {
@@ -434,7 +434,7 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
 }
 
 /* The meta shard's replica is created unconditionally, because there is no metadata yet
- * that could place it. */
+ * that could place the replica. */
 void reconcile_begin(struct server *s)
 {
     struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
@@ -551,7 +551,8 @@ static void told(struct server *s, struct request *r, const struct forward_reply
 {
     (void)r;
     (void)reply;
-    (void)o; /* Errors are ignored, because the report is repeated while it is needed. */
+    /* Errors are ignored, because the report is repeated as long as necessary. */
+    (void)o;
     s->controller->telling = false;
 }
 

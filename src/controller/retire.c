@@ -15,7 +15,7 @@
  *                 replica's last entry, and u64 term of that index in the leader's log.
  *
  * The optional fields show a replica that left under load whether its last entries were
- * committed. It then need not save them in rollback/.
+ * committed. Committed entries need not be saved in rollback/.
  *
  * A replica of a MODE multi shard (a site) is not needed for any majority. The shard's
  * record lists the site until the other sites have its writes, or until an operator
@@ -284,7 +284,7 @@ void retire_free(struct server *s, struct group_state *gs)
 struct status {
     uint8_t kind;
     struct log_index index;
-    /* Index of the asking replica's last entry, or 0 if the message omits it. */
+    /* Index of the asking replica's last entry, or 0 if the message omits the index. */
     struct log_index last;
     struct term last_term;
 };

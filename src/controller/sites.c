@@ -5,9 +5,9 @@
  * as the only voter, so Raft membership changes do not apply. Instead, all sites follow
  * the list of sites in the shard's record:
  *
- *    - A new site creates its group and receives the data of the other sites. It serves
+ *    - A new site creates its group and receives the data of the other sites, and serves
  *      no requests until it has that data.
- *    - A leaving site is in the record's `old` list and serves no requests. It stays
+ *    - A leaving site is in the record's `old` list and serves no requests. The site stays
  *      listed until the other sites have all its writes. Then the record is settled
  *      without it, and the site drops its replica (retire.c).
  *
@@ -62,8 +62,8 @@ void sites_follow(struct server *s, struct group_state *gs,
                       record->voters, record->n_voters, record->old,
                       changes ? record->n_old : 0);
     }
-    /* Never give a site a list that omits the site itself. It would forget which of its
-     * writes the other sites have. */
+    /* Never give a site a list that omits the site itself. The site would forget which of
+     * its writes the other sites have. */
     else if (meta_server_may_have(record, s->identity.server))
         shard_sites(gs->shard, record->version * 2 + record->settled, ids, n);
     /* Tell the site which of the newly listed servers are connected. */

@@ -205,7 +205,7 @@ static const struct meta_keyspace *named(const struct meta *m, struct bytes name
 }
 
 /* Returns whether changing policy `a` to `b` affects the Raft membership or rules of the
- * shards. Such a change takes effect only after each shard has applied it. */
+ * shards. Such a change takes effect only after each shard has applied the change. */
 static bool targets_differ(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
@@ -250,8 +250,8 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
     struct meta_keyspace k = *old;
     if (!take_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
     if (targets_differ(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
-        /* All initial voters of a new shard must create it with the same members and
-         * rules. */
+        /* All initial voters of a new shard must create the shard with the same members
+         * and rules. */
         reply_errorf(
             reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
             shown(args[2]), (const char *)args[2].at);

@@ -4,10 +4,10 @@
  *
  *    SERVER REPLACE s2    Opens the record: the next server named s2 may replace
  *                         server 2 (meta_await()).
- *    s2 asks to join      It gets id 4. Server 2 loses its name and addresses, enters
+ *    s2 asks to join      s2 gets id 4. Server 2 loses its name and addresses, enters
  *                         state SERVER_LEAVING, and has server 4 as its successor.
- *    the planner runs     It moves the replicas of server 2 to server 4, shard by shard.
- *                         Then it deletes the record of server 2.
+ *    the planner runs     The planner moves the replicas of server 2 to server 4, shard
+ *                         by shard. Then the record of server 2 is deleted.
  *
  * The replacement never gets the old id, because other servers rely on the votes and
  * acknowledgements given under that id. If the old disk reappears before server 2 is
@@ -251,8 +251,8 @@ bool meta_update_self(const struct meta *m, struct server_id self, struct bytes 
     const struct meta_server *old = meta_server(m, self);
 
     if (old == NULL || client.len > META_ADDRESS_MAX) return false;
-    /* This server has been replaced and must not get its addresses back. It can still
-     * connect to the other servers, which reply on that connection. */
+    /* This server has been replaced and must not get its addresses back. The server can
+     * still connect to the other servers, which reply on that connection. */
     if (old->peer.len == 0 && old->state == SERVER_LEAVING) return false;
     if (peer.len > META_ADDRESS_MAX || zone.len > META_ADDRESS_MAX) return false;
     if (bytes_equal(meta_text_bytes(&old->client), client) &&

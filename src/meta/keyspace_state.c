@@ -7,8 +7,8 @@
  * CREATING: keys with the new keyspace's prefix still belong to keyspace `default`. Each
  * shard of `default` closes the prefix (it logs that it refuses such keys), counts its
  * keys with that prefix, and reports the count to the meta leader. If all counts are
- * zero, the keyspace gets its shards and becomes ACTIVE. Otherwise it would hide existing
- * keys and is REFUSED.
+ * zero, the keyspace gets its shards and becomes ACTIVE. Otherwise the keyspace would
+ * hide existing keys and is REFUSED.
  *
  * DROPPING: each shard of the keyspace closes and reports. When all have reported, the
  * keyspace is deleted.

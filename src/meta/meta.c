@@ -20,7 +20,7 @@ struct range_list {
 /* ---- arrays of pointers ---- */
 
 /* Returns the allocated size in bytes of an array of `n` pointers. The capacity is the
- * next power of two, so it need not be stored. */
+ * next power of two, so the capacity need not be stored. */
 static size_t room_of(uint32_t n)
 {
     size_t cap = CAP_MIN;
@@ -68,7 +68,7 @@ static uint32_t id_at(const void *array, uint32_t i)
 }
 
 /* Returns the index of the record with this id in a sorted array, or the index at which
- * to insert it. */
+ * to insert the record. */
 static uint32_t place_of(const void *array, uint32_t n, uint32_t id)
 {
     uint32_t lo = 0, hi = n;
@@ -325,7 +325,7 @@ bool meta_apply(struct meta *m, const struct effect *e)
     if (key.kind != RECORD_SHARD) m->version_others = m->version;
     if (key.kind != RECORD_KEYSPACE) return true;
     index_databases(m);
-    /* Creating a numbered database moves no key, so it must not abort any client's
+    /* Creating a numbered database moves no key, and so must not abort any client's
      * WATCH. */
     if (m->n_keyspaces <= n_keyspaces ||
         !meta_keyspace_named(m, key.name)->policy.numbered)
@@ -427,8 +427,8 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
     return hmap_find(&m->by_group, group.v);
 }
 
-/* Returns keyspace `default`, or NULL before it exists. It has the lowest id, so it is
- * first in the array. */
+/* Returns keyspace `default`, or NULL if there is none yet. That keyspace has the lowest
+ * id and comes first in the array. */
 static const struct meta_keyspace *keyspace_default(const struct meta *m)
 {
     if (m->n_keyspaces == 0 || m->keyspaces[0]->id != KEYSPACE_DEFAULT) return NULL;

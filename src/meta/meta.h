@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Cluster metadata: the servers, keyspaces and shards of the cluster, and where the
- * replicas of each shard should be. This module does no I/O. It builds the metadata from
- * stored items and plans changes to it.
+ * replicas of each shard should be. This module does no I/O. The module builds the
+ * metadata from stored items and plans metadata changes.
  *
  * The metadata is stored in the meta shard, which is Raft group 0. The meta shard works
- * like any other shard: its state is a set of items, its log entries contain effects
- * (logged state changes), and it uses the same snapshots and digests. Its keys are:
+ * like any other shard: the state is a set of items, log entries contain effects (logged
+ * state changes), and snapshots and digests are the same. The keys are:
  *
  *    "c"         struct meta_cluster          "s/<id>"   struct meta_server
  *    "k/<name>"  struct meta_keyspace         "g/<id>"   struct meta_shard
@@ -27,7 +27,7 @@
  * shard's own leader moves the Raft membership toward the target, one safe step at a time
  * (meta_next_config()), and reports when the two match (meta_arrived()). The shard is
  * then settled. Until then, servers of earlier targets stay in the record's `old` list. A
- * server is removed from the cluster only when no shard lists it.
+ * server is removed from the cluster only when no shard lists that server.
  *
  * A site is one server's replica of a MODE multi or MODE paxos shard. */
 #pragma once
@@ -96,7 +96,7 @@ enum meta_server_state {
     SERVER_ACTIVE = 1,
     /* Like SERVER_DRAINING, but the server is removed once it has no replicas. */
     SERVER_LEAVING,
-    /* The server gets no new replicas, and its replicas move to other servers. */
+    /* The server gets no new replicas, and existing replicas move to other servers. */
     SERVER_DRAINING,
     SERVER_STATE_END
 };
@@ -168,7 +168,8 @@ struct meta_shard {
     /* The shard's leader has reported that the membership matches this target. */
     bool settled;
     struct server_id lead; /* The preferred leader, or 0 for no preference. */
-    bool pinned; /* An operator chose `lead`, so leader balancing does not change it. */
+    /* An operator chose `lead`, so leader balancing does not change the field. */
+    bool pinned;
     enum meta_decree decree; /* Progress of the forced failover to `epoch`. */
     struct server_id named;  /* In state DECREE_NAMED: the first leader of the epoch. */
     /* In state DECREE_NAMED: the number of replicas that had reported when the leader was
@@ -251,7 +252,8 @@ const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t datab
 const struct meta_shard *meta_route(const struct meta *m, uint8_t database,
                                     struct bytes key);
 /* Returns the database number of keyspace `k`. Keyspaces that are selected by key prefix
- * share the database of keyspace `default`, which is 0 unless SWAPDB changed it. */
+ * share the database of keyspace `default`, which is 0 unless SWAPDB changed the
+ * number. */
 uint8_t meta_database_of(const struct meta *m, const struct meta_keyspace *k);
 /* Returns the database number of the shard's keyspace, or 0 if the shard has no
  * keyspace. */
@@ -268,9 +270,9 @@ bool meta_server_has(const struct meta_shard *s, struct server_id id);
  * hold a replica. */
 bool meta_server_may_have(const struct meta_shard *s, struct server_id id);
 /* Returns whether the shard is MODE multi or MODE paxos. Each voter of such a shard is a
- * site: it runs its own single-voter Raft group under the shard's group id. In MODE multi
- * each site accepts writes independently. A site in `old` accepts no more writes, and
- * remains until the other sites have all its writes. */
+ * site, which runs a separate single-voter Raft group under the shard's group id. In MODE
+ * multi each site accepts writes independently. A site in `old` accepts no more writes,
+ * and remains until the other sites have all its writes. */
 bool meta_has_sites(const struct meta *m, const struct meta_shard *s);
 /* Returns whether the shard is MODE paxos, in which a majority of the sites must agree on
  * each write and read. */
@@ -304,7 +306,7 @@ struct meta_joiner {
     bool bug_same_id;
 };
 
-/* The health of a server as the meta leader sees it. */
+/* The health of a server as seen by the meta leader. */
 enum meta_health {
     HEALTH_ALIVE = 1, /* Recently received a message from the server. */
     HEALTH_SILENT,
@@ -368,11 +370,11 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge,
  * that begins with "ERR " is permanent. After any other reason the joining server
  * retries.
  *
- * If the same incarnation asks again because the reply was lost, it gets the same id. A
- * server that lost its disk never gets its old id back, because it has lost the votes and
- * acknowledgements that it gave under that id. It gets a new id immediately if the old id
- * was only a learner of the meta shard. Otherwise it must wait until an operator runs
- * SERVER REPLACE. */
+ * If the same incarnation asks again because the reply was lost, the id is the same. A
+ * server that lost its disk never gets its old id back, because the votes and
+ * acknowledgements given under that id are lost. Such a server gets a new id immediately
+ * if the old id was only a learner of the meta shard. Otherwise the server must wait
+ * until an operator runs SERVER REPLACE. */
 bool meta_join(const struct meta *m, const struct meta_judge *judge,
                const struct meta_joiner *joiner, struct meta_change *out,
                struct server_id *id, struct buf *why);
@@ -434,9 +436,9 @@ bool meta_arrived(const struct meta *m, struct group_id group, uint64_t version,
 bool meta_prefer(const struct meta *m, struct group_id group, struct server_id lead,
                  struct meta_change *out);
 /* Starts a forced failover by fencing every shard of the keyspace. `lead` becomes the
- * preferred leader, unless it is 0. Returns false and changes nothing if the keyspace
- * does not exist, a shard has no replica on `lead`, or all shards have exhausted their
- * epoch numbers. */
+ * preferred leader, if nonzero. Returns false and changes nothing if the keyspace does
+ * not exist, a shard has no replica on `lead`, or all shards have exhausted their epoch
+ * numbers. */
 bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
                 struct meta_change *out);
 /* The report of one replica of a fenced shard: where its log ends. */
@@ -466,8 +468,8 @@ void meta_server_command(const struct meta *m, const struct meta_judge *judge,
                          const struct bytes *args, uint32_t n_args,
                          struct meta_change *out, struct reply *reply);
 /* Writes the metadata for `sennit recover`: a new cluster `id` whose only server is
- * `self`. `epoch` returns the new epoch of a shard, or 0 if `self` has no replica of it.
- * Shards without a replica are recreated empty. */
+ * `self`. `epoch` returns the new epoch of a shard, or 0 if `self` has no replica of the
+ * shard. Shards without a replica are recreated empty. */
 void meta_recover(const struct meta *m, struct server_id self, struct cluster_id id,
                   uint32_t (*epoch)(void *ctx, const struct meta_shard *shard), void *ctx,
                   struct meta_change *out);

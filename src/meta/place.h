@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replica placement: decides which servers should hold the replicas of a shard, and which
- * server should lead it. Only src/meta uses this header. The "current shard" is the shard
- * that is being placed.
+ * server should be the leader. Only src/meta uses this header. The "current shard" is the
+ * shard that is being placed.
  *
  * Replicas stay where they are if possible. A voter is removed only if fewer voters are
  * wanted, or if its server is draining or lost and another server can take over. A lost
  * voter is replaced only if that does not reduce the number of zones with voters. If
  * fewer voters are wanted, live servers are kept first, starting with the leader.
  *
- * The server for a new replica is chosen by these criteria, in order: it is the named
- * successor of a draining member; its zone has no voter of the shard; it has the fewest
- * replicas; it has the lowest id. A server without a zone counts as its own zone.
+ * The server for a new replica is chosen by these criteria, in order: the named successor
+ * of a draining member; a zone without a voter of the shard; the fewest replicas; the
+ * lowest id. A server without a zone counts as its own zone.
  *
  * There are two optional moves. One moves a voter so that more zones have voters. The
  * other moves a replica to a server that holds at least two replicas fewer, without
@@ -39,7 +39,7 @@
 struct place_server {
     const struct meta_server *server;
     bool active, alive, lost;
-    /* The server's clock is wrong, so it leads only if no other server can. */
+    /* The server's clock is wrong, so the server leads only if no other server can. */
     bool unfit;
     /* The server is the successor of a draining member of the current shard. */
     bool named;
@@ -90,7 +90,7 @@ struct place place_new(const struct meta *m, const struct meta_judge *judge);
 void place_free(struct place *p);
 /* Makes the required changes to the target members of `s`. Returns whether the members
  * changed. A shard without a founder is new. A new shard may get unreachable servers as a
- * minority of its voters, and its founder is the live voter that leads the fewest
+ * minority of its voters, and the founder is the live voter that leads the fewest
  * shards. */
 bool place_shard(struct place *p, const struct place_options *options,
                  struct meta_shard *s);

@@ -326,7 +326,7 @@ struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters)
 }
 
 /* Sets the voters of `c` to those of the target. The other learners stay. A former voter
- * becomes a learner if the target lists it as one. */
+ * becomes a learner if the target lists that server as a learner. */
 static void move_voters(const struct meta_target *target, struct raft_config *c)
 {
     const struct raft_config old = *c;

@@ -129,7 +129,7 @@ static int shown(struct bytes b)
     return (int)(b.len < OPTION_TEXT_MAX ? b.len : OPTION_TEXT_MAX);
 }
 
-/* Returns the index of `value` in `names`, or 0 if it is not there. */
+/* Returns the index of `value` in `names`, or 0 if there is no match. */
 static uint8_t name_index(const char *const *names, uint8_t n_names, struct bytes value)
 {
     for (uint8_t i = 1; i < n_names; i++)
@@ -217,8 +217,8 @@ static bool take_script(struct policy *p, struct bytes value, struct buf *why)
     return true;
 }
 
-/* Parses one option into `p`. MODE is skipped, because take_mode() has already used it to
- * set the defaults of the other options. */
+/* Parses one option into `p`. MODE is skipped, because take_mode() has already used that
+ * option to set the defaults of the other options. */
 static bool take_option(struct policy *p, enum option o, struct bytes value,
                         struct buf *why)
 {

@@ -147,7 +147,7 @@ static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_a
 
 /* Returns whether MODE multi shards may already have dropped this leaving, unreachable
  * server. The other replicas may then have removed tombstones that its last writes depend
- * on. The server must be started first, so that it learns of this and rebuilds those
+ * on. The server must be started first, in order to learn of this and rebuild those
  * replicas. */
 static bool may_be_given_up(const struct leaving *l)
 {

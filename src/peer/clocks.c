@@ -2,9 +2,10 @@
 /* Sends and receives clock readings, and feeds them to the algorithm in clock.h.
  *
  * A server with a wrong wall clock gets the cluster time from the others, so keys do not
- * expire early while it leads. But it depends on the others for that. It therefore
- * transfers leadership as soon as another server can lead (controller/reconcile.c), and
- * is not chosen as a preferred leader. Voting is not affected.
+ * expire early under its leadership. But the server depends on the others for that, and
+ * therefore transfers leadership as soon as another server can lead
+ * (controller/reconcile.c), and is not chosen as a preferred leader. Voting is not
+ * affected.
  *
  * The cluster time is saved periodically (storage key "C", u64 ms). The saved time is
  * used only when servers start together with differing clocks, so that a clock that was

@@ -161,8 +161,8 @@ void peers_tell(struct server *s, struct shard *shard)
     }
 }
 
-/* Returns the newest connection on which server `id` sends to this server, or NULL. It
- * serves as the fallback for sending when the dialed connection fails. */
+/* Returns the newest connection on which server `id` sends to this server, or NULL. That
+ * connection serves as the fallback for sending when the dialed connection fails. */
 static struct peer_conn *newest_inbound(const struct server *s, struct server_id id)
 {
     struct peer_conn *best = NULL;

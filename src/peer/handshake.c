@@ -73,7 +73,7 @@ void peer_refuse(struct server *s, struct peer_conn *c, const char *why)
 /* Every version refuses a server whose feature level is more than one above its own.
  * After an upgrade that skips a level, a server therefore announces a lower level until
  * the others are upgraded. Released versions send and compare this exact text, so do not
- * change it. */
+ * change the text. */
 static const char too_new[] = "its feature level is more than one ahead";
 
 static uint32_t announced_level(const struct server *s)
@@ -253,9 +253,10 @@ static bool let_in(struct server *s, struct peer_conn *c)
     return false;
 }
 
-/* Returns whether messages to `p` go out on the new connection `c` from now on.  An accepted
- * connection is used only while no dialed one is up, for example because the server's address
- * is unknown.  It does not replace a tunnel, because it may work in one direction only. */
+/* Returns whether messages to `p` go out on the new connection `c` from now on.  An
+ * accepted connection is used only while no dialed one is up, for example because the
+ * server's address is unknown. An accepted connection does not replace a tunnel, because
+ * the direct link may work in one direction only. */
 static bool is_better_way(const struct peer *p, const struct peer_conn *c)
 {
     if (c->dialed || p->way == NULL) return true;
@@ -326,8 +327,8 @@ static const char *hello_refusal(const struct server *s, const struct peer_conn 
                            "with the same --cluster-secret-file"
                          : "the refusing server requires a cluster secret; start all "
                            "servers with the same --cluster-secret-file";
-    /* The other server has no cluster yet. It may dial to join, but must not be the
-     * acceptor. */
+    /* The other server has no cluster yet. Such a server may dial to join, but must not
+     * be the acceptor. */
     if (f->cluster.v == 0 && f->from.v == 0)
         return c->dialed ? "the refused server is not a member of a cluster yet" : NULL;
     /* This server is joining and has no cluster id to compare. */
@@ -442,7 +443,7 @@ static bool is_from_member(const struct server *s, const struct peer_conn *c,
 
 /* Returns whether the frame comes from a member's address and id but from a different
  * cluster, as after `sennit recover`. If there is a cluster secret, the sender must have
- * proved it. */
+ * proved knowledge of the secret. */
 static bool is_from_recovered_member(const struct server *s, const struct peer_conn *c,
                                      const struct frame *f)
 {

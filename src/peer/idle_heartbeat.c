@@ -7,7 +7,7 @@
  * code calls this "vouching" for the groups.
  *
  * Both ends maintain the set from the same ordered messages: an append with RAFT_IDLE
- * adds a group, and WAKE removes it. A BEAT counts only if its checksum matches the
+ * adds a group, and WAKE removes a group. A BEAT counts only if its checksum matches the
  * receiver's set. A restart, a deposed leader or a lost message makes the checksums
  * differ, so a live server alone cannot keep a stale leader in place.
  *
@@ -136,8 +136,8 @@ void vouch_end(struct server *s, struct group_state *gs)
     }
 }
 
-/* An idle leader sends nothing and so gets no replies. Without this DENY it would not
- * learn that it has been replaced. */
+/* An idle leader sends nothing and so gets no replies. Without this DENY a replaced
+ * leader would not learn of the new term. */
 void vouch_woken(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;

@@ -34,7 +34,7 @@ void vouch_conn_lost(struct server *s, struct peer_conn *c);
  * stepped. */
 void vouch_on_iteration(struct server *s);
 /* Sends the idle heartbeats that are due. Call this at the end of the iteration, so that
- * each checksum covers all messages sent before it. */
+ * each checksum covers all messages sent earlier. */
 void vouch_beats(struct server *s);
 /* Returns the time of the next idle heartbeat or timeout, or 0 if there is none. */
 struct instant vouch_wake(const struct server *s);

@@ -11,8 +11,8 @@
  *    a  ── "a is at A" ──►          b  ── "a is at A" ──►          c  ── dials a
  *
  * An address is sent to all connected servers every second until the metadata contains
- * it. A server forwards only addresses that it received from their owners, so stale
- * addresses do not circulate. A wrong address only causes a refused connection.
+ * that address. A server forwards only addresses that it received from their owners, so
+ * stale addresses do not circulate. A wrong address only causes a refused connection.
  *
  *    MOVED body: u32 server, blob address */
 #include "meta/record.h"

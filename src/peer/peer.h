@@ -63,7 +63,8 @@ struct heard {
     struct server_id from;
     struct group_id group;
     struct bytes body; /* Valid only during the handler call, unless `block` is set. */
-    /* The block that contains `body`, or NULL. The handler may keep a reference to it. */
+    /* The block that contains `body`, or NULL. The handler may keep a reference to the
+     * block. */
     struct block *block;
 };
 /* Handles a received message. Returns false if the message is malformed. */
@@ -108,8 +109,8 @@ void peers_forget_strangers(struct server *s);
 void peers_refuse_old(struct server *s);
 /* Returns when the last frame from the server arrived, or 0 if none has. */
 struct instant peer_heard(const struct server *s, struct server_id id);
-/* Returns the highest feature level that the server supports, or 0 if it is not
- * connected. */
+/* Returns the highest feature level that the server supports, or 0 without a
+ * connection. */
 uint32_t peer_feature(const struct server *s, struct server_id id);
 /* Returns the id of the connection used for sending to the server, or 0 if there is
  * none. */
@@ -140,8 +141,8 @@ struct peers_events {
     /* A server of another cluster treats this server as its member, and will send that
      * cluster's join address. */
     void (*suspected)(struct server *s);
-    /* That server, at address `by`, has sent the join address. `join` is empty if it sent
-     * none. */
+    /* That server, at address `by`, has sent the join address. `join` is empty if no
+     * address was sent. */
     void (*claimed)(struct server *s, const char *by, struct bytes join);
 };
 /* Sends the reply to a join request. Does nothing if the connection has closed. */

@@ -47,8 +47,8 @@ struct
     struct buf in;
     struct buf out; /* Encoded frames waiting to be sent. */
     bool send_busy;
-    /* Queue of large messages. The senders' flow control and the memory limit keep it
-     * short. */
+    /* Queue of large messages. The senders' flow control and the memory limit keep the
+     * queue short. */
     struct bulk *bulk, **bulk_end;
     struct buf piece; /* The large message that is being reassembled. */
     uint64_t piece_stream, piece_total;
@@ -136,7 +136,7 @@ void peer_conn_parse(struct server *s, struct peer_conn *c);
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
 
 /* ---- peer.c ---- */
-/* Returns the peer with this id, and creates it if necessary. */
+/* Returns the peer with this id, created if necessary. */
 struct peer *peer_get(struct server *s, struct server_id id);
 
 /* ---- connection.c ---- */

@@ -62,9 +62,9 @@ void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener)
     s->peer->listeners[kind] = listener;
 }
 
-/* Dispatches the messages in `body`. If `block` is not NULL, it contains `body`, and
- * large entries reference it instead of being copied. Returns false if the connection was
- * closed. */
+/* Dispatches the messages in `body`. If `block` is not NULL, the block contains `body`,
+ * and large entries reference the block instead of being copied. Returns false if the
+ * connection was closed. */
 static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body,
                      struct block *block)
 {

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* relay - connections between two servers that run through a third server.
  *
- * When only the link between two servers is broken, Raft elects no new leader, because the
- * old leader still has a majority.  A leadership transfer would repair one shard at a time,
- * would fight the controller's leader balancing, and would not help pub/sub.  So the two
- * servers connect through a server that reaches both of them, the *relay*.
+ * When only the link between two servers is broken, Raft elects no new leader, because
+ * the old leader still has a majority.  A leadership transfer would repair one shard at a
+ * time, would fight the controller's leader balancing, and would not help pub/sub.  So
+ * the two servers connect through a server that reaches both of them, the *relay*.
  *
- * Such a connection is a *tunnel*: a byte stream that travels in RELAY messages on the direct
- * connections to the relay.  A tunnel is a struct peer_conn like any other, with the same
- * handshake, frames and pings, so the modules above need not know about it.
+ * Such a connection is a *tunnel*: a byte stream that travels in RELAY messages on the
+ * direct connections to the relay.  A tunnel is a struct peer_conn like any other, with
+ * the same handshake, frames and pings, so the modules above need not know about it.
  *
  *     dialer                  relay                  acceptor
  *     OPEN          ──►                ──►
@@ -16,17 +16,17 @@
  *     DATA, ACK     ◄─►                ◄─►           DATA, ACK
  *     CLOSE         ◄─►                ◄─►           CLOSE
  *
- * The relay keeps no state.  It forwards each message, or replies CLOSE if it cannot.  DATA
- * carries its offset in the stream, so the receiver detects a lost message and closes the
- * tunnel.  ACK limits how many bytes of a tunnel can wait at the relay.
+ * The relay keeps no state, and forwards each message, or replies CLOSE if it cannot.
+ * DATA carries its offset in the stream, so the receiver detects a lost message and
+ * closes the tunnel.  ACK limits how many bytes of a tunnel can wait at the relay.
  *
- * RL1  A tunnel uses only direct connections, so it has exactly one relay.
- * RL2  A new tunnel closes the direct connections of the pair.  Both servers keep dialing
+ * RL1  A tunnel uses only direct connections, so it has exactly one relay. RL2  A new
+ * tunnel closes the direct connections of the pair.  Both servers keep dialing
  *      directly.  When that succeeds, the tunnel stays open for a few seconds, so that
  *      requests in flight get their replies.
- * RL3  A server that has closed a tunnel reports that before it sends anything else to the
- *      other end.  So old requests that a slow relay still holds cannot run after newer ones.
- */
+ * RL3  A server that has closed a tunnel reports that before it sends anything else to
+ * the
+ *      other end.  So old requests that a slow relay still holds cannot run after newer ones. */
 #pragma once
 
 #include "peer/peer.h"

@@ -59,7 +59,7 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
 
 /* Moves the last message of the batch, which begins at `start`, to the queue of large
  * messages. To avoid copying that message, the queue takes over the buffer, and the
- * smaller messages before it are copied instead. */
+ * smaller preceding messages are copied instead. */
 static struct bulk *make_bulk(struct server *s, struct peer *p, size_t start)
 {
     struct bulk *b = mem_zero(s->mem, sizeof *b);

@@ -51,7 +51,8 @@ void start_free(struct server *s);
  * finishes. */
 void identity_save(struct server *s);
 /* Raises the identity's format at feature level 3, so that older versions refuse this
- * data directory. From that level on, it may contain shards that they cannot open. */
+ * data directory. From that level on, the directory may contain shards that they cannot
+ * open. */
 void start_follow_level(struct server *s);
 /* Returns whether `job` is the job that saves the identity. */
 bool start_owns_job(const struct server *s, const struct kv_job *job);

@@ -8,8 +8,8 @@
  *
  *    1  The server saves its identity as IDENTITY_CLAIMED with the join address, and
  *       restarts.
- *    2  It removes the log files and all stored data, and saves IDENTITY_JOINS.
- *    3  It asks to join at that address, as if --join had been given.
+ *    2  The server removes the log files and all stored data, and saves IDENTITY_JOINS.
+ *    3  The server asks to join at that address, as if --join had been given.
  *
  * If the process stops between these steps, the next start continues. If the server has
  * already served keys, or gets no address (version 0.1.0 sends none), it refuses to serve

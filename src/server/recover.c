@@ -3,15 +3,15 @@
  * after a majority is permanently lost. The server opens its data as usual. Then, instead
  * of serving:
  *
- *    1  It reports for each shard where the local log ends and what may be lost. A dry
+ *    1  Report for each shard where the local log ends and what may be lost. A dry
  *       run (RECOVER_LOOK) ends here.
- *    2  It saves the identity as IDENTITY_BEGUN, which prevents a normal start.
- *    3  It applies each replica's whole log to the store, including uncommitted entries,
+ *    2  Save the identity as IDENTITY_BEGUN, which prevents a normal start.
+ *    3  Apply each replica's whole log to the store, including uncommitted entries,
  *       because those may have been acknowledged. The checkpoint has this server as the
  *       only member, and starts a new epoch.
- *    4  It rewrites the cluster metadata, placing every shard on this server. A shard
+ *    4  Rewrite the cluster metadata, placing every shard on this server. A shard
  *       without a local replica is recreated empty under a new group id.
- *    5  It saves the identity as IDENTITY_LOG_VOID with a new cluster id, so that no
+ *    5  Save the identity as IDENTITY_LOG_VOID with a new cluster id, so that no
  *       member of the old cluster is accepted. The caller then removes the log files.
  *    6  The next start finds IDENTITY_LOG_VOID and no log, and proceeds normally.
  *
@@ -140,7 +140,7 @@ static void rewrite(struct server *s)
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
     struct buf effects = buf_new(s->mem);
 
-    /* Choose the new cluster id first, because the cluster record contains it. */
+    /* Choose the new cluster id first, because the cluster record contains the id. */
     s->identity.was = s->identity.cluster;
     do
         s->identity.cluster.v = prng_next(&s->prng) | 1;

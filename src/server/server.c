@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects the modules of a server, and runs the event loop iteration that turns events
  * into actions. A sweep is the periodic work that runs every SWEEP_MS. A group is
- * "stepped" at the end of each iteration in which it was touched. */
+ * "stepped" at the end of each iteration that touched the group. */
 #include "server/server.h"
 
 #include <stdio.h>
@@ -234,8 +234,8 @@ static void store_room_on_iteration(struct server *s)
 }
 
 /* Renews the storage readers of the next few shards. A reader prevents reuse of the pages
- * that were live when it was last renewed. An idle shard never renews its reader, so
- * every finished job renews some readers in rotation. */
+ * that were live at the last renewal. An idle shard never renews its reader, so every
+ * finished job renews some readers in rotation. */
 static void renew_some(struct server *s)
 {
     for (uint32_t i = 0; i < RENEW_PER_JOB && i < s->n_slots; i++) {
@@ -257,7 +257,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     }
     /* Transient errors such as a full disk or quota are retried. Any other error may come
      * from a failed sync, and a later successful sync would not prove that the data is on
-     * disk. The server therefore exits, as it does for the log. */
+     * disk. The server therefore exits, as after a log error. */
     if (error != 0 && !file_error_is_transient(error)) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1,
@@ -591,7 +591,7 @@ static bool step_dirty_groups(struct server *s)
     return s->n_dirty > 0;
 }
 
-/* Removes expired keys of the shard if this server leads it, and schedules the next
+/* Removes expired keys of the shard if this server is the leader, and schedules the next
  * check. */
 static void expire(struct server *s, struct group_state *gs)
 {

@@ -82,7 +82,7 @@ struct shard;
 struct cluster_id server_cluster(const struct server *s);
 /* Returns the server's own id. */
 struct server_id server_self(const struct server *s);
-/* Returns the cluster's feature level as this server knows it. */
+/* Returns the cluster's feature level as known to this server. */
 uint32_t server_feature(const struct server *s);
 /* Returns the next local replica, or NULL after the last one. Set `*at` to 0 before the
  * first call. */

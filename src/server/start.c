@@ -135,7 +135,7 @@ static void name_take(struct server *s)
 
 /* Returns whether this version supports the feature level in the stored cluster record.
  * This is checked before the log is read, because the log may contain entries that only a
- * newer version understands. A higher level reaches the store shortly after it takes
+ * newer version understands. A higher level reaches the store shortly after taking
  * effect. */
 static bool level_is_known(struct server *s)
 {

@@ -382,7 +382,7 @@ def test_what_only_a_lost_disk_could_go_on_with_is_named(make_cluster):
                           text=True) as renewal:
         line = renewal.stderr.readline()
         force = re.search(r"sennit (cluster failover hand --force)", line)
-        assert force and "is lost" in line, line
+        assert force and "loses acknowledged writes" in line, line
         assert sennit(cluster, *force.group(1).split(), asked=other).returncode == 0
         out, _ = renewal.communicate(timeout=60)
         assert renewal.returncode == 0 and "has rejoined the cluster" in out, out

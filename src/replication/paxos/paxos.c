@@ -8,7 +8,7 @@
 bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
 {
     struct cursor in = cursor_of(saved);
-    struct paxos_kept k;
+    struct paxos_kept k = {0};
     uint64_t epoch;
 
     if (!get_varint(&in, &epoch) || !get_varint(&in, &k.promised) ||

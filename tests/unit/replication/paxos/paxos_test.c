@@ -140,6 +140,33 @@ static void a_server_that_is_no_member_gets_no_promise(void **state)
     assert_int_equal(promise_for(removed, round_after(0, removed), true), 0);
 }
 
+/* Leaves nonzero bytes in the stack area that the next call will use. */
+static __attribute__((noinline)) void dirty_the_stack(void)
+{
+    volatile uint8_t bytes[4096];
+
+    for (size_t i = 0; i < sizeof bytes; i++)
+        bytes[i] = 0x55;
+}
+
+/* A survey counts `previous` as accepted, and checkpoints do not store that ballot. */
+static void a_slot_from_a_checkpoint_reports_no_previous_ballot(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct paxos *p = paxos_new(&(struct paxos_config){.mem = &mem, .self = {1}});
+    struct buf saved = buf_new(&mem);
+
+    (void)state;
+    paxos_bucket(p, 7)->now.accepted = (struct ballot){.round = 9};
+    paxos_save(p, 7, &saved);
+    dirty_the_stack();
+    assert_true(paxos_load(p, 8, buf_bytes(&saved)));
+    assert_int_equal(paxos_bucket(p, 8)->disk.accepted.round, 9);
+    assert_int_equal(paxos_bucket(p, 8)->disk.previous.round, 0);
+    paxos_free(p);
+    buf_free(&saved);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -148,6 +175,7 @@ int main(void)
         cmocka_unit_test(stories_end_well_with_their_rule_alone),
         cmocka_unit_test(the_last_round_is_not_given_away_and_has_no_next),
         cmocka_unit_test(a_server_that_is_no_member_gets_no_promise),
+        cmocka_unit_test(a_slot_from_a_checkpoint_reports_no_previous_ballot),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -34,7 +34,8 @@ struct route_group {
     /* `leaderless` is the time since which the group has had no leader, or 0 if it has
      * one. `looked_at` is the time of the last outage_look(). */
     struct instant leaderless, looked_at;
-    struct term led; /* The last term in which this server was the leader. */
+    struct term
+        led; /* The term that this server led, or 0 once the step-down is recorded. */
     /* Set by outage_deposed(): most voters have been unreachable since this time. 0 if
      * that never happened. */
     struct instant alone;

@@ -501,6 +501,7 @@ static void role_changed(struct server *s, struct group_state *gs)
     if (leader.v == s->identity.server.v) {
         gs->route->led = term;
     } else if (leader.v == 0 && gs->route->led.v == term.v) {
+        gs->route->led.v = 0; /* Later role changes in this term are not step-downs. */
         outage_deposed(s, gs);
     }
 }

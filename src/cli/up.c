@@ -523,7 +523,12 @@ static bool make_keyspace(const struct up *up, size_t which)
         client_close(&c);
         if (made) return true;
         if (refused) break;
-        wait_signal(up, UP_POLL_MS * 10);
+        const int number = wait_signal(up, UP_POLL_MS * 10);
+        if (is_stop(number)) {
+            raise(
+                number); /* The signal is blocked, so it stays pending for the caller. */
+            return false;
+        }
         if (has_keyspace(up, example_keyspaces[which].name)) return true;
     }
     return false;

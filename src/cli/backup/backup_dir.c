@@ -116,7 +116,7 @@ static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manif
         snprintf(d->error, sizeof d->error,
                  "%s has a newer backup format than this version supports (%d); use the "
                  "sennit version that made the backup, or a newer one",
-                 d->path, MANIFEST_FORMAT);
+                 d->path, MANIFEST_FORMAT_FUNCTIONS);
         return false;
     case MANIFEST_BROKEN: break;
     }

@@ -166,9 +166,9 @@ bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
                     struct key_place *place, struct bytes *key, struct item *out);
 /* Returns the number of keys, including staged changes. */
 uint64_t store_count(const struct store *s);
-/* Looks up a system item (data/item.h) and returns true if it exists. To iterate over
- * system items, start store_walk() at a system item's place. A walk never crosses from
- * user keys to system items. */
+/* Looks up a system item (data/item.h) and returns true if the item exists. To iterate
+ * over system items, start store_walk() at a system item's place. A walk never crosses
+ * from user keys to system items. */
 bool store_find_system(struct store *s, struct bytes key, struct item *out);
 /* Returns the number of system items, including staged changes. */
 uint64_t store_count_system(const struct store *s);
@@ -324,8 +324,8 @@ struct cells;
 struct digest {
     struct log_index index; /* Log index of the checkpoint, or 0 if there is none yet. */
     /* Replicas with the same position must have the same hash. The position is normally
-     * the log index. In MODE multi and MODE paxos it is a hash of the replica's progress,
-     * cut to 53 bits because some clients cannot represent larger integers. */
+     * the log index. In MODE multi and MODE paxos the position is a hash of the replica's
+     * progress, cut to 53 bits because some clients cannot represent larger integers. */
     uint64_t position;
     uint64_t hash, keys;
 };

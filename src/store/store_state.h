@@ -64,7 +64,7 @@ struct job {
     struct group_id group;
     uint32_t gen; /* The shard's generation when the job was created. */
     /* The generation of the snapshot being received, or 0. INSTALL writes there, and
-     * SWEEP must leave it alone. */
+     * SWEEP must leave the generation alone. */
     uint32_t gen_spared;
     uint32_t gen_new; /* CHECKPOINT, INSTALL: the generation that the job writes to. */
     const struct memtable *frozen;
@@ -273,7 +273,7 @@ static inline void hand_forget(struct at_hand *h)
     memset(h->known, 0, sizeof h->known);
 }
 
-/* Returns the cache of collection nodes, and allocates it if necessary. */
+/* Returns the cache of collection nodes, and allocates the cache if necessary. */
 struct hand *hand_open(struct store *s);
 /* Frees the cache of collection nodes. */
 void hand_close(struct store *s);
@@ -306,8 +306,8 @@ bool engine_find_item(struct store *s, uint64_t place, struct bytes key,
 /* Like store_read(), for any kind of item whose place is already known. */
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out);
-/* Stages a node with the given content and returns it. A collection record or page that
- * the same log entry has already staged is overwritten if possible. */
+/* Stages a node with the given content and returns the node. A collection record or page
+ * that the same log entry has already staged is overwritten if possible. */
 struct node *stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
@@ -422,7 +422,7 @@ struct stream_spot {
     /* For ITEM, the record. For PIECE, the piece's number and bytes. */
     struct bytes rest;
 };
-/* Decodes the body of an ITEM or PIECE record. Returns false if it is malformed. */
+/* Decodes the body of an ITEM or PIECE record. Returns false if the body is malformed. */
 MUST_USE bool stream_spot_decode(struct bytes body, struct stream_spot *out);
 
 /* ---- writing inside a job (disk/batch.c); each function returns 0 or an errno ---- */

@@ -82,9 +82,9 @@
  *
  * WRITE ORDER
  *
- * A segment's header is durable before any of its records is written. A whole segment is
- * durable before the next segment's header is written. Therefore only the last segment
- * can be torn, and a seq that any record uses is never assigned again.
+ * A segment's header is durable before any of the segment's records is written. A whole
+ * segment is durable before the next segment's header is written. Therefore only the last
+ * segment can be torn, and a seq that any record uses is never assigned again.
  *
  * RECOVERY
  *
@@ -128,8 +128,8 @@
  * A STATE record stores a group's term and vote atomically. Every segment starts with the
  * latest STATE and BASE record of every group (the "opening records"), so that older
  * segments can be dropped. wal_release() declares which entries a group no longer needs,
- * and a segment is retired when no group needs it. wal_read() fetches entries that are no
- * longer in memory. It never blocks and holds at most `read_bytes_max`.
+ * and a segment is retired when no group needs the segment. wal_read() fetches entries
+ * that are no longer in memory. It never blocks and holds at most `read_bytes_max`.
  *
  * ERRORS
  *

@@ -26,8 +26,8 @@ enum wal_head_verdict {
 
 /* Encodes a segment header. Returns the `chain` value for the segment's first record. */
 uint32_t wal_head_put(uint8_t at[WAL_SEGMENT_HEAD], const struct wal_head *head);
-/* Decodes a segment header. If it is valid, sets *chain_out to the `chain` value that the
- * first record must have. */
+/* Decodes a segment header. If the header is valid, sets *chain_out to the `chain` value
+ * that the first record must have. */
 MUST_USE enum wal_head_verdict wal_head_get(const uint8_t at[WAL_SEGMENT_HEAD],
                                             struct wal_head *out, uint32_t *chain_out);
 

@@ -839,7 +839,7 @@ static void scan_window(struct wal *wal, const struct wal_op *op, uint64_t got)
     }
 }
 
-/* Advances the scan until it needs another read or has finished. */
+/* Advances the scan until the scan needs another read or has finished. */
 static void scan_next(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -945,8 +945,8 @@ static void on_again(struct wal *wal, const struct wal_flying *done, int error,
     if (--rec->left == 0 && rec->pos >= rec->again_upto) open_now(wal);
 }
 
-/* Returns whether a read failed for lack of a resource or a permission.  Such an error says
- * nothing about the file, so the unread records must not be treated as corrupt. */
+/* Returns whether a read failed for lack of a resource or a permission.  Such an error
+ * says nothing about the file, so the unread records must not be treated as corrupt. */
 static bool is_environment_error(int error)
 {
     return file_error_is_transient(error) || error == EACCES || error == EPERM ||

@@ -58,10 +58,10 @@ struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *f
     return segment;
 }
 
-/* Returns the index that the group must release before it stops needing the segment.
- * Truncated entries are needed only until the entry that replaced them is released.
- * Otherwise a group whose log never regains its old length would keep the segment
- * forever. */
+/* Returns the index that the group must release before the group stops needing the
+ * segment. Truncated entries are needed only until the entry that replaced them is
+ * released. Otherwise a group whose log never regains its old length would keep the
+ * segment forever. */
 static uint64_t needed_upto(const struct wal_segment *segment,
                             const struct wal_need *need, const struct wal_group *group)
 {
@@ -72,8 +72,8 @@ static uint64_t needed_upto(const struct wal_segment *segment,
 
 bool wal_segment_pinned(const struct wal *wal, struct wal_segment *segment)
 {
-    /* A group never needs a finished segment again after releasing it, so continue where
-     * the last call stopped. */
+    /* A group never needs a finished segment again after releasing the entries, so
+     * continue where the last call stopped. */
     for (; segment->satisfied < segment->n_needs; segment->satisfied++) {
         const struct wal_need *need = &segment->needs[segment->satisfied];
         const struct wal_group *group = wal_group_find(wal, need->group);

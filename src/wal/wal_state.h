@@ -276,7 +276,7 @@ struct wal {
     /* The errno of a write or sync that failed for lack of a resource. Reset to 0 when a
      * file is created successfully. */
     int tight;
-    /* The errno of the last attempt to create a spare, or 0 if it succeeded. */
+    /* The errno of the last attempt to create a spare, or 0 if that succeeded. */
     int spare_refused;
     struct instant spare_at; /* When to try again to create a spare. */
     /* The `first` fields of the two most recently written segment headers. */
@@ -336,7 +336,7 @@ void *wal_grow(struct wal *wal, void *at, size_t n, size_t *cap, size_t size);
     ((at) = wal_grow((wal), (at), (n), &(cap), sizeof *(at)), &(at)[(n)++])
 
 /* ---- wal.c: ops ---- */
-/* Issues a new op for `job` and returns it for the caller to fill in. */
+/* Issues a new op for `job` and returns the op for the caller to fill in. */
 struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg);
 /* Records a fatal error of `op`. The log issues no further ops. */
 void wal_fail(struct wal *wal, const struct wal_op *op, int error);
@@ -399,8 +399,8 @@ void wal_create_done(struct wal *wal, const struct wal_op *op, int error);
 void wal_retire_done(struct wal *wal, int error);
 /* Handles the completion of a REMOVE op. */
 void wal_remove_done(struct wal *wal, const struct wal_op *op, int error);
-/* Keeps an unused file as a spare, or queues it for removal if it has an unusual size or
- * there are enough spares. */
+/* Keeps an unused file as a spare, or queues the file for removal if it has an unusual
+ * size or there are enough spares. */
 void wal_idle_add(struct wal *wal, struct wal_idle_file idle);
 /* Frees the lists of segments and unused files. */
 void wal_segments_free(struct wal *wal);

@@ -255,7 +255,7 @@ static bool put_dump(struct store_export *x, struct buf *out)
 }
 
 /* Appends the next `len` bytes of a long string that is stored as a tree of chunks. The
- * backup contains it as a plain string. */
+ * backup contains the value as a plain string. */
 static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
 {
     chunks_read(&x->dump.c.tree, x->given, len, out);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Receives and installs a snapshot from another server. The records are untrusted, so the
- * event loop validates each record before a job writes it. An invalid record fails the
- * install, not the process. store/store_state.h describes the stream. */
+ * event loop validates each record before a job writes the record. An invalid record
+ * fails the install, not the process. store/store_state.h describes the stream. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "data/collection/hash_order.h"
@@ -160,8 +160,8 @@ static bool take_record(struct install *in, struct bytes body)
     }
 }
 
-/* Validates the next record and returns false if it is invalid. Sets *more to false if
- * the record has not arrived completely. */
+/* Validates the next record and returns false if the record is invalid. Sets *more to
+ * false if the record has not arrived completely. */
 static bool check_next(struct install *in, bool *more)
 {
     const uint8_t *at = in->in.at + in->checked;

@@ -7,7 +7,7 @@
  *               u64 system items, blob extra.
  *               Format 2 appends the u64 index and u64 term of a partly written
  *               checkpoint.
- *    record     u8 type, u8 flags, i64 deadline, u64 change (log index of the last write),
+ *    record     u8 type, u8 flags, i64 deadline, u64 change (last write's index),
  *               with LONG_KEY: blob key,
  *               with META: blob meta (not empty; replication metadata),
  *               with PIECES: u64 length; otherwise the value's bytes

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Encodes a shard's last checkpoint as a snapshot stream for another server. The snapshot
- * has its own reader, so later checkpoints do not affect it. store/store_state.h
+ * has its own reader, so later checkpoints do not affect the stream. store/store_state.h
  * describes the stream. */
 #include "base/check.h"
 #include "base/hash.h"

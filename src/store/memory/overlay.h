@@ -26,7 +26,7 @@ void overlay_wipe(struct overlay *o);
 
 /* Returns the key's latest staged node, or NULL. */
 struct node *overlay_find(const struct overlay *o, uint64_t place, struct bytes key);
-/* Adds a node. Returns the node of the same key that it replaces, or NULL. */
+/* Adds a node. Returns the node of the same key that `n` replaces, or NULL. */
 struct node *overlay_put(struct overlay *o, struct node *n);
 /* Removes `n`. Does nothing if another node has replaced `n`. */
 void overlay_remove(struct overlay *o, const struct node *n);

@@ -32,8 +32,8 @@ void spares_release(struct spares *s)
         s->of[i].free = s->of[i].n;
 }
 
-/* Only one node is tried. If that node has a different size, it is dropped from the list
- * and left to compaction. */
+/* Only one node is tried. If that node has a different size, the node is dropped from the
+ * list and left to compaction. */
 struct node *spares_take(struct spares *s, size_t size)
 {
     struct spares_of *of = s->of != NULL ? kind_of(s, size) : NULL;

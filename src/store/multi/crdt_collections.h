@@ -29,9 +29,9 @@ struct store_crdt_collection {
 void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
                                 struct bytes key, struct log_index index,
                                 struct wall now);
-/* Stages the changed collection and closes it. */
+/* Stages the changed collection and closes `sb`. */
 void store_crdt_collection_stage(struct store_crdt_collection *sb);
-/* Opens an item that is a CRDT collection, for reading only. Close it with
+/* Opens an item that is a CRDT collection, for reading only. Close `sb` with
  * crdt_collection_close(). */
 void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
                                 const struct item *item);

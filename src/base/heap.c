@@ -33,7 +33,7 @@ static void set_place(struct heap *h, struct heap_node *node, uint32_t place)
 
 /* The node goes to the place that is free, or to where the order wants it above or below:
  * only one of the two loops can run. */
-static void settle(struct heap *h, struct heap_node *node, uint32_t place)
+static void sift(struct heap *h, struct heap_node *node, uint32_t place)
 {
     for (; place > 1; place /= 2) {
         struct heap_node *parent = h->nodes[place / 2 - 1];
@@ -69,7 +69,7 @@ void heap_set(struct heap *h, struct heap_node *node, uint64_t key)
     }
     node->key = key;
     node->seq = ++h->seq;
-    settle(h, node, node->place);
+    sift(h, node, node->place);
 }
 
 void heap_remove(struct heap *h, struct heap_node *node)
@@ -81,7 +81,7 @@ void heap_remove(struct heap *h, struct heap_node *node)
     const uint32_t place = node->place;
     struct heap_node *last = h->nodes[--h->count];
     node->place = 0;
-    if (last != node) settle(h, last, place);
+    if (last != node) sift(h, last, place);
 }
 
 struct heap_node *heap_min(const struct heap *h)

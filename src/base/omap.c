@@ -215,7 +215,8 @@ static struct branch *branch_split(struct omap *map, struct branch *left,
 
 /* A node was split under the path: hang its right part into the branches above, which may
  * split in turn, up to a new root. */
-static void hang(struct omap *map, const struct path *path, uint64_t key, void *right)
+static void insert_into_parents(struct omap *map, const struct path *path, uint64_t key,
+                                void *right)
 {
     for (uint32_t level = map->height; level-- > 0;) {
         struct branch *branch = path->branch[level];
@@ -269,7 +270,7 @@ static void **slot_by_split(struct omap *map, const struct path *path, struct le
         at -= keep;
     }
     leaf_insert(leaf, at, key);
-    hang(map, path, right->keys[0], right);
+    insert_into_parents(map, path, right->keys[0], right);
     return &leaf->values[at];
 }
 
@@ -316,7 +317,7 @@ static void branch_drop(struct branch *branch, uint32_t at)
 }
 
 /* Two neighbouring leaves, one too empty: one leaf if they fit, or else evenly filled. */
-static void mend_leaves(struct omap *map, struct branch *parent, uint32_t at)
+static void rebalance_leaves(struct omap *map, struct branch *parent, uint32_t at)
 {
     struct leaf *left = parent->kids[at];
     struct leaf *right = parent->kids[at + 1];
@@ -347,7 +348,7 @@ static void mend_leaves(struct omap *map, struct branch *parent, uint32_t at)
 
 /* The same for branches, where the parent's key between the two takes part: it lies above
  * the last kid of the left one and below the first kid of the right one. */
-static void mend_branches(struct omap *map, struct branch *parent, uint32_t at)
+static void rebalance_branches(struct omap *map, struct branch *parent, uint32_t at)
 {
     struct branch *left = parent->kids[at];
     struct branch *right = parent->kids[at + 1];
@@ -385,7 +386,7 @@ static void mend_branches(struct omap *map, struct branch *parent, uint32_t at)
 }
 
 /* The leaf at the end of the path lost a key: mend what is too empty, upward. */
-static void mend(struct omap *map, const struct path *path, uint32_t left_in_leaf)
+static void rebalance(struct omap *map, const struct path *path, uint32_t left_in_leaf)
 {
     uint32_t left = left_in_leaf;
 
@@ -394,9 +395,9 @@ static void mend(struct omap *map, const struct path *path, uint32_t left_in_lea
         const uint32_t at = path->kid[level] > 0 ? path->kid[level] - 1 : 0;
 
         if (level == map->height - 1)
-            mend_leaves(map, parent, at);
+            rebalance_leaves(map, parent, at);
         else
-            mend_branches(map, parent, at);
+            rebalance_branches(map, parent, at);
         left = parent->count;
     }
 
@@ -426,7 +427,7 @@ void *omap_remove(struct omap *map, uint64_t key)
         mem_free(map->mem, leaf, sizeof *leaf);
         map->root = NULL;
     } else {
-        mend(map, &path, leaf->count);
+        rebalance(map, &path, leaf->count);
     }
     return value;
 }

@@ -38,7 +38,7 @@ static void link_newest(struct scripts *s, struct script *script)
     s->newest = script;
 }
 
-static void unlink_it(struct scripts *s, struct script *script)
+static void unlink_script(struct scripts *s, struct script *script)
 {
     *(script->older != NULL ? &script->older->newer : &s->oldest) = script->newer;
     *(script->newer != NULL ? &script->newer->older : &s->newest) = script->older;
@@ -46,10 +46,10 @@ static void unlink_it(struct scripts *s, struct script *script)
 
 static void drop(struct scripts *s, struct script *script)
 {
-    unlink_it(s, script);
+    unlink_script(s, script);
     hmap_remove(&s->by_sha, key_of(script->sha));
-    for (uint32_t i = 0; script->sandbox != NULL && i < SCRIPT_BOXES_MAX; i++)
-        if (s->boxed[i] == script) s->boxed[i] = NULL;
+    for (uint32_t i = 0; script->sandbox != NULL && i < SCRIPT_SANDBOXES_MAX; i++)
+        if (s->sandboxed[i] == script) s->sandboxed[i] = NULL;
     sandbox_free(script->sandbox);
     s->bytes -= bytes_of(script);
     mem_free(s->mem, (void *)(uintptr_t)script->text.at, script->text.len);
@@ -60,7 +60,7 @@ static void drop(struct scripts *s, struct script *script)
 static void take_sandbox(struct scripts *s, struct script *script,
                          struct sandbox *sandbox)
 {
-    struct script **place = &s->boxed[s->next_sandbox++ % SCRIPT_BOXES_MAX];
+    struct script **place = &s->sandboxed[s->next_sandbox++ % SCRIPT_SANDBOXES_MAX];
 
     if (*place != NULL) {
         sandbox_free((*place)->sandbox);
@@ -101,7 +101,7 @@ struct script *scripts_find(struct scripts *s, struct bytes sha)
         lower[i] = (char)(sha.at[i] | 0x20);
     struct script *script = hmap_find(&s->by_sha, key_of(lower));
     if (script == NULL || memcmp(script->sha, lower, sizeof lower) != 0) return NULL;
-    unlink_it(s, script);
+    unlink_script(s, script);
     link_newest(s, script);
     return script;
 }

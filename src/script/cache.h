@@ -6,7 +6,7 @@
  *     sandbox_run(script_sandbox(scripts, script), bound, f, &job, &why)      f() finds it as SCRIPT_NAME
  *
  * Limits    SCRIPT_TEXT_MAX for one; SCRIPTS_BYTES_MAX for all, of which those go that were not used
- *           for longest; SCRIPT_BOXES_MAX boxes, of 0.2 MB mostly
+ *           for longest; SCRIPT_SANDBOXES_MAX boxes, of 0.2 MB mostly
  * Owner     a script is good until the next call of scripts_keep() or scripts_forget()
  * Threads   the loop's alone */
 #pragma once
@@ -22,7 +22,7 @@
 enum {
     SCRIPT_TEXT_MAX = 128 * 1024,
     SCRIPT_SHA_LEN = 40,
-    SCRIPT_BOXES_MAX = 64,
+    SCRIPT_SANDBOXES_MAX = 64,
     SCRIPTS_BYTES_MAX = 32 << 20,
 };
 
@@ -52,7 +52,7 @@ struct scripts {
     struct hmap by_sha;
     struct script *oldest, *newest;
     size_t bytes;
-    struct script *boxed[SCRIPT_BOXES_MAX]; /* a ring */
+    struct script *sandboxed[SCRIPT_SANDBOXES_MAX]; /* a ring */
     uint32_t next_sandbox;
     struct functions functions; /* the meta shard's: scripts_forget() leaves them */
     bool functions_stale; /* they may be older than before this server's last start */

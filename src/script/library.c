@@ -18,7 +18,7 @@ enum {
 #define SORT "table.sort" /* in the registry */
 
 /* Ours lie over Lua's own function of the same name, which is their first upvalue. */
-static int of_lua(lua_State *L)
+static int call_original(lua_State *L)
 {
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
@@ -26,7 +26,7 @@ static int of_lua(lua_State *L)
 /* Calls Lua's own function, and counts its arguments and results. */
 static int count_values(lua_State *L)
 {
-    const int n_args = lua_gettop(L), n_results = of_lua(L);
+    const int n_args = lua_gettop(L), n_results = call_original(L);
 
     sandbox_count_unless_legacy(L, (size_t)(n_args + n_results) / VALUES_PER_STEP);
     return n_results;
@@ -144,13 +144,13 @@ static void count_shifts(lua_State *L)
 static int insert(lua_State *L)
 {
     if (lua_gettop(L) > 2) count_shifts(L);
-    return of_lua(L);
+    return call_original(L);
 }
 
-static int take_out(lua_State *L)
+static int remove_element(lua_State *L)
 {
     if (lua_gettop(L) > 1) count_shifts(L);
-    return of_lua(L);
+    return call_original(L);
 }
 
 /* Lua's loop cannot be interrupted.  The memory limit ends it, unless the string is empty. */
@@ -159,7 +159,7 @@ static int repeat(lua_State *L)
     count_moves(L, lua_tonumber(L, 2));
     count_parsing(L, 2);
     if (lua_type(L, 1) != LUA_TSTRING || lua_objlen(L, 1) > 0 || !lua_isnumber(L, 2))
-        return of_lua(L);
+        return call_original(L);
     lua_settop(L, 1);
     return 1;
 }
@@ -176,13 +176,13 @@ static int format(lua_State *L)
 /* Counts one step for each element, because empty strings add nothing to the result. */
 static int concat(lua_State *L)
 {
-    if (!lua_istable(L, 1)) return of_lua(L); /* it raises the error */
+    if (!lua_istable(L, 1)) return call_original(L); /* it raises the error */
 
     const lua_Number first = lua_isnoneornil(L, 3) ? 1 : lua_tonumber(L, 3);
     const lua_Number last = lua_isnoneornil(L, 4) ? (lua_Number)lua_objlen(L, 1)
                                                   : lua_tonumber(L, 4);
     count_parsing(L, 3);
-    const int n_results = of_lua(L);
+    const int n_results = call_original(L);
 
     if (last > first && last - first < MOVES_MAX)
         sandbox_count_unless_legacy(L, (size_t)(last - first));
@@ -209,7 +209,7 @@ static int sort(lua_State *L)
         lua_settop(L, 2);
         lua_pushcclosure(L, compare_in_c, 1);
     }
-    return of_lua(L);
+    return call_original(L);
 }
 
 /* Lua's own writes an address where a value has no text. */
@@ -221,7 +221,7 @@ static int to_text(lua_State *L)
         lua_pushstring(L, luaL_typename(L, 1));
         return 1;
     }
-    return of_lua(L);
+    return call_original(L);
 }
 
 /* Lua's own does not see a range of more than 2^31, and writes beyond its stack. */
@@ -271,7 +271,7 @@ static const luaL_Reg string[] = {
     {NULL, NULL},
 };
 static const luaL_Reg table[] = {
-    {"concat", concat}, {"insert", insert}, {"remove", take_out},
+    {"concat", concat}, {"insert", insert}, {"remove", remove_element},
     {"sort", sort},     {NULL, NULL},
 };
 
@@ -363,7 +363,7 @@ static int next(lua_State *L)
     return 2;
 }
 
-static int pairs_as_they_lie(lua_State *L)
+static int pairs_unsorted(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_pushvalue(L, lua_upvalueindex(1));
@@ -438,7 +438,7 @@ int library_open_rest(lua_State *L)
     lua_pushcclosure(L, next, 1);
     lua_pushvalue(L, -1);
     lua_setglobal(L, "next");
-    lua_pushcclosure(L, pairs_as_they_lie, 1);
+    lua_pushcclosure(L, pairs_unsorted, 1);
     lua_setglobal(L, "pairs");
     lua_register(L, "xpcall", sandbox_xpcall);
     lua_register(L, "collectgarbage", collect);

@@ -159,7 +159,7 @@ static bool match_repeated(struct match *m, const char **s, const char **p)
 }
 
 /* Goes back to the last choice, and takes the next possibility there. */
-static bool match_otherwise(struct match *m, const char **s, const char **p)
+static bool backtrack(struct match *m, const char **s, const char **p)
 {
     while (m->n_choices > 0) {
         struct choice *c = &m->choices[m->n_choices - 1];
@@ -276,7 +276,7 @@ static bool match_at(struct match *m, const char *s)
     m->from = s;
     m->n_captures = m->n_choices = m->open = 0;
     while (p < m->pattern_end)
-        if (!match_item(m, &s, &p) && !match_otherwise(m, &s, &p)) return false;
+        if (!match_item(m, &s, &p) && !backtrack(m, &s, &p)) return false;
     m->to = s;
     return true;
 }

@@ -204,7 +204,7 @@ int sandbox_xpcall(lua_State *L)
     return lua_gettop(L);
 }
 
-static void keep(struct sandbox *b)
+static void save_state(struct sandbox *b)
 {
     meter_keep(&b->meter);
     for (struct piece *p = b->top; p != NULL; p = p->below) {
@@ -223,7 +223,7 @@ static void drop_top(struct sandbox *b)
     mem_free(b->mem, p, sizeof *p + p->size);
 }
 
-static void put_back(struct sandbox *b)
+static void restore_state(struct sandbox *b)
 {
     while (b->top->kept == 0)
         drop_top(b);
@@ -234,7 +234,7 @@ static void put_back(struct sandbox *b)
 }
 
 /* Nothing here may raise an error: nobody would catch it. */
-static void tell(lua_State *L, struct buf *why)
+static void append_error(lua_State *L, struct buf *why)
 {
     size_t len;
 
@@ -261,7 +261,7 @@ static bool call(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
     if (b->allocation_timed_out)
         buf_putf(why, TIMED_OUT, (int)(b->meter.timer.limit_ns / MS_NS));
     else
-        tell(b->lua, why);
+        append_error(b->lua, why);
     return false;
 }
 
@@ -269,23 +269,23 @@ bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
                  void *arg, struct buf *why)
 {
     const bool done = call(b, bound, f, arg, why);
-    put_back(b);
+    restore_state(b);
     return done;
 }
 
-static bool keep_if(struct sandbox *b, bool done)
+static bool save_or_restore(struct sandbox *b, bool done)
 {
     if (done)
-        keep(b);
+        save_state(b);
     else
-        put_back(b);
+        restore_state(b);
     return done;
 }
 
 bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
                      void *arg, struct buf *why)
 {
-    return keep_if(b, call(b, bound, f, arg, why));
+    return save_or_restore(b, call(b, bound, f, arg, why));
 }
 
 struct load {
@@ -338,7 +338,7 @@ bool sandbox_load(struct sandbox *b, const char *name, struct bytes text, struct
 {
     struct load l = {name, text};
 
-    return keep_if(
+    return save_or_restore(
         b, call(b, (struct sandbox_bound){SIZE_MAX, LOAD_BYTES_MAX}, load, &l, why));
 }
 
@@ -362,7 +362,7 @@ static struct sandbox *create(struct mem *mem, bool legacy)
     check(lua_cpcall(b->lua, internals_verify, NULL) == 0);
     check(lua_cpcall(b->lua, library_open, NULL) == 0);
     b->meter.lua = b->lua;
-    keep(b);
+    save_state(b);
     return b;
 }
 
@@ -385,7 +385,7 @@ void sandbox_add(struct sandbox *b, lua_CFunction f)
 {
     begin(b, (struct sandbox_bound){SIZE_MAX, LOAD_BYTES_MAX});
     check(lua_cpcall(b->lua, f, NULL) == 0);
-    keep(b);
+    save_state(b);
 }
 
 void sandbox_free(struct sandbox *b)

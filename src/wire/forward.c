@@ -14,7 +14,7 @@
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 
 /* Both ends refuse what the one that carries it out could not make sense of. */
-static bool is_sound(const struct forward *f)
+static bool is_valid(const struct forward *f)
 {
     if (f->kind < FORWARD_COMMANDS || f->kind >= FORWARD_KIND_END) return false;
     if (f->n_watches > FORWARD_COMMANDS_MAX) return false;
@@ -53,7 +53,7 @@ static bool get_position(struct cursor *in, struct forward_position *out)
 
 void forward_encode(struct buf *out, const struct forward *f)
 {
-    check(is_sound(f));
+    check(is_valid(f));
 
     buf_put_u64(out, f->id);
     buf_put_u8(out, (uint8_t)f->kind);
@@ -136,7 +136,7 @@ static bool get_head(struct cursor *in, struct forward *f)
     f->database = f->resp >> RESP_BITS;
     f->resp &= RESP_MASK;
     f->kind = (enum forward_kind)kind;
-    return is_sound(f);
+    return is_valid(f);
 }
 
 bool forward_decode(struct bytes in, struct forward *out)

@@ -28,7 +28,7 @@ static uint64_t frame_crc(const uint8_t *frame, size_t length)
 
 /* The first eight bytes are judged before the rest is waited for, so that a client of
  * another protocol is refused at once and announces no length to us. */
-static enum frame_result judge_start(const uint8_t *p)
+static enum frame_result validate_start(const uint8_t *p)
 {
     const uint32_t length = load_u32le(p);
 
@@ -48,7 +48,7 @@ enum frame_result frame_decode(struct bytes in, size_t *used, size_t *want,
         *want = FRAME_HEAD;
         return FRAME_SHORT;
     }
-    const enum frame_result start = judge_start(p);
+    const enum frame_result start = validate_start(p);
     if (start != FRAME_OK) return start;
 
     const size_t length = load_u32le(p);

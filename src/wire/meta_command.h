@@ -14,7 +14,7 @@
 #include "base/buf.h"
 #include "base/ids.h"
 
-enum order_kind {
+enum meta_command_kind {
     META_COMMAND_NONE = 0, /* a client's command: KEYSPACE, SERVER */
 #define META_COMMAND(name_, ...) META_COMMAND_##name_,
 #include "wire/meta_command.def"
@@ -33,7 +33,7 @@ struct meta_command_row {
 };
 
 struct meta_command { /* of a kind with these fields; the others are 0 */
-    enum order_kind kind;
+    enum meta_command_kind kind;
     struct bytes name, client, peer, zone;
     struct incarnation incarnation;
     struct server_id server;

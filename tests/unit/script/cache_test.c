@@ -69,18 +69,18 @@ static void a_script_is_found_by_the_sha1_of_its_text(void **state)
 static void boxes_are_few_and_come_back(void **state)
 {
     struct fixture f;
-    int boxed = 0;
+    int sandboxed = 0;
 
     (void)state;
     begin(&f);
     struct script *first = keep(&f, 0, 0);
-    for (int i = 1; i <= SCRIPT_BOXES_MAX; i++)
+    for (int i = 1; i <= SCRIPT_SANDBOXES_MAX; i++)
         keep(&f, i, 0);
     assert_null(first->sandbox);
     assert_non_null(script_sandbox(f.scripts, first));
     for (const struct script *s = f.scripts->oldest; s != NULL; s = s->newer)
-        boxed += s->sandbox != NULL;
-    assert_int_equal(boxed, SCRIPT_BOXES_MAX);
+        sandboxed += s->sandbox != NULL;
+    assert_int_equal(sandboxed, SCRIPT_SANDBOXES_MAX);
     end(&f);
 }
 

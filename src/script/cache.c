@@ -111,7 +111,7 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     char sha[SCRIPT_SHA_LEN + 1];
 
     if (text.len > SCRIPT_TEXT_MAX) {
-        buf_putf(why, "it is longer than %d bytes", SCRIPT_TEXT_MAX);
+        buf_putf(why, "script too long: at most %d bytes", SCRIPT_TEXT_MAX);
         return NULL;
     }
     script_sha(text, sha);

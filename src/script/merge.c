@@ -24,7 +24,7 @@ static struct merge *create(struct mem *mem, struct bytes text, bool legacy,
                             struct buf *why)
 {
     if (text.len > MERGE_TEXT_MAX) {
-        buf_putf(why, NAME ": it is longer than %d bytes", MERGE_TEXT_MAX);
+        buf_putf(why, NAME ": script too long: at most %d bytes", MERGE_TEXT_MAX);
         return NULL;
     }
     struct merge *m = mem_alloc(mem, sizeof *m);
@@ -78,7 +78,7 @@ static int run(lua_State *L)
     lua_getfield(L, LUA_REGISTRYINDEX, NAME);
     lua_call(L, 0, 1);
     if (!lua_isstring(L, -1))
-        return luaL_error(L, NAME ": it returns a %s, not a string or a number",
+        return luaL_error(L, NAME ": must return a string or a number, not %s",
                           luaL_typename(L, -1));
     const char *text = lua_tolstring(L, -1, &len);
     buf_put(r->out, text, len);

@@ -20,7 +20,7 @@ enum {
 };
 
 #define TIMED_OUT                                                                        \
-    "it ran for more than %d ms; split the work, or raise busy-reply-threshold"
+    "the script ran for more than %d ms; split the work, or raise busy-reply-threshold"
 
 /* The state's memory, taken from the front to the back and never given back singly. */
 struct piece {
@@ -239,7 +239,8 @@ static void append_error(lua_State *L, struct buf *why)
     size_t len;
 
     if (lua_type(L, -1) != LUA_TSTRING) {
-        buf_putf(why, "the error is a %s, not a text", lua_typename(L, lua_type(L, -1)));
+        buf_putf(why, "the script raised a non-string error (%s)",
+                 lua_typename(L, lua_type(L, -1)));
         return;
     }
     const char *text = lua_tolstring(L, -1, &len);
@@ -322,11 +323,13 @@ static int load(lua_State *L)
 
     /* Lua trusts compiled programs, which can break out. */
     if (l->text.len > 0 && text[0] == LUA_SIGNATURE[0])
-        return luaL_error(L, "%s: it is compiled; give its text", l->name);
+        return luaL_error(L, "%s: Lua bytecode is not accepted; send the source code",
+                          l->name);
     if (l->text.len > 0 && count_jumps(l->text) > JUMPS_MAX)
-        return luaL_error(
-            L, "%s: more than %d of the words and, or, elseif and break; split it",
-            l->name, (int)JUMPS_MAX);
+        return luaL_error(L,
+                          "%s: script too complex: at most %d uses of 'and', 'or', "
+                          "'elseif' and 'break'; split the script",
+                          l->name, (int)JUMPS_MAX);
     lua_pushfstring(L, "=%s", l->name);
     if (luaL_loadbuffer(L, text, l->text.len, lua_tostring(L, -1)) != 0)
         return lua_error(L);
@@ -345,7 +348,7 @@ bool sandbox_load(struct sandbox *b, const char *name, struct bytes text, struct
 static int on_panic(lua_State *L)
 {
     (void)L;
-    check_failed("an error of Lua is caught", __FILE__, __LINE__);
+    check_failed("every Lua error is caught", __FILE__, __LINE__);
 }
 
 static struct sandbox *create(struct mem *mem, bool legacy)

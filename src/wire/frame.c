@@ -73,14 +73,12 @@ enum frame_result frame_decode(struct bytes in, size_t *used, size_t *want,
 const char *frame_result_text(enum frame_result r)
 {
     switch (r) {
-    case FRAME_OK: return "a whole frame";
-    case FRAME_SHORT: return "the frame is not whole yet";
-    case FRAME_LENGTH: return "the frame's length is out of bounds";
-    case FRAME_MAGIC: return "what arrived is not a frame of sennit";
-    case FRAME_VERSION_OTHER:
-        return "the frame has another version than this build speaks";
-    case FRAME_KIND_UNKNOWN:
-        return "the frame is of a kind that this build does not know";
+    case FRAME_OK: return "the frame is complete";
+    case FRAME_SHORT: return "the frame is incomplete";
+    case FRAME_LENGTH: return "the frame's length is out of range";
+    case FRAME_MAGIC: return "the data received is not a sennit peer frame";
+    case FRAME_VERSION_OTHER: return "the frame has an unsupported format version";
+    case FRAME_KIND_UNKNOWN: return "the frame has an unknown kind";
     case FRAME_CRC: return "the frame's checksum does not match its content";
     }
     return "unknown";

@@ -141,10 +141,10 @@ static void only_a_string_or_a_number_is_an_answer(void **state)
     expect(f, "return 2 ^ 40", "", "1099511627776");
     expect(f, "return 0.1 + 0.2, {}", "", "0.3");
     expect(f, "return ''", "", "");
-    expect_error(f, "", "merge: it returns a nil, not a string or a number");
-    expect_error(f, "return {}", "merge: it returns a table, not a string or a number");
+    expect_error(f, "", "merge: must return a string or a number, not nil");
+    expect_error(f, "return {}", "merge: must return a string or a number, not table");
     expect_error(f, "return true",
-                 "merge: it returns a boolean, not a string or a number");
+                 "merge: must return a string or a number, not boolean");
 }
 
 static void errors_name_the_line(void **state)
@@ -158,8 +158,8 @@ static void errors_name_the_line(void **state)
     expect_error(f, "\nerror('not ours')", "merge:2: not ours");
     expect_error(f, "\n\nreturn ('x'):rep({})",
                  "merge:3: bad argument #1 to 'rep' (number expected, got table)");
-    expect_error(f, "error({})", "the error is a table, not a text");
-    expect_error(f, "error()", "the error is a nil, not a text");
+    expect_error(f, "error({})", "the script raised a non-string error (table)");
+    expect_error(f, "error()", "the script raised a non-string error (nil)");
 }
 
 static void programs_that_cannot_be_judged_are_refused(void **state)
@@ -167,10 +167,11 @@ static void programs_that_cannot_be_judged_are_refused(void **state)
     struct fixture *f = *state;
     char text[MERGE_TEXT_MAX + 1];
 
-    expect_refused(f, BYTES_OF("\x1bLuaQ"), "merge: it is compiled; give its text");
+    expect_refused(f, BYTES_OF("\x1bLuaQ"),
+                   "merge: Lua bytecode is not accepted; send the source code");
     memset(text, ' ', sizeof text);
     expect_refused(f, (struct bytes){(uint8_t *)text, sizeof text},
-                   "merge: it is longer than 16384 bytes");
+                   "merge: script too long: at most 16384 bytes");
     text[MERGE_TEXT_MAX] = 0;
     merge_free(rule(f, text));
 }

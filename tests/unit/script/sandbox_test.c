@@ -139,7 +139,7 @@ static void a_text_that_takes_too_long_to_compile_is_refused(void **state)
     buf_putf(&text, " or(1)");
     assert_false(sandbox_load(f.sandbox, "more", buf_bytes(&text), &f.why));
     buf_put_u8(&f.why, 0);
-    assert_non_null(strstr((const char *)f.why.at, "more than 8192"));
+    assert_non_null(strstr((const char *)f.why.at, "at most 8192"));
     buf_free(&text);
     end(&f);
 }

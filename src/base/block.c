@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Reference counting for shared byte buffers; see block.h. */
 #include "base/block.h"
 
 #include "base/check.h"

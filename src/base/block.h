@@ -1,49 +1,62 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* block - bytes that several keep alive: a large value lies in memory once, and the log, the
- * table, the write to disk and the messages to other servers all refer to it.
+/* A block is a reference-counted byte buffer. A large value is stored in memory once, and
+ * the log, the memtable, the disk write and the messages to other servers all refer to
+ * that block.
  *
- * Its maker may append to `bytes` until it is shared.  The bytes may move meanwhile, so
- * references into them are offsets.  After that nothing of it changes.
+ * The creator of a block may append to `bytes` until the block is shared. Appending may
+ * move the bytes, so references into a block are offsets. A shared block never changes.
  *
- *     struct block *b = block_take(&bytes);        the buf is empty then
- *     entry->block = block_ref(b);                 one for each that keeps it
- *     block_unref(b);
+ *      struct block *b = block_take(&bytes);        leaves the buf empty
+ *      entry->block = block_ref(b);                 one reference for each holder
+ *      block_unref(b);                              the last call frees the block
  *
- * Owner     each reference; the last one that goes frees it
- * Threads   references are counted by the loop only; other threads read what the loop keeps
- */
+ * Only the event loop thread changes reference counts. Another thread may read a block
+ * while the event loop holds a reference to that block. */
 #pragma once
 
 #include "base/buf.h"
 
-enum { BLOCK_BYTES_MIN = 256 * 1024 }; /* below this a copy is cheaper than the care */
+/* Values below this size are copied, which is cheaper than sharing them in a block. */
+enum { BLOCK_BYTES_MIN = 256 * 1024 };
 
 struct block {
     struct buf bytes;
     uint32_t refs;
 };
 
-struct block *block_take(struct buf *bytes); /* one reference; *bytes is empty then */
-struct block *block_ref(struct block *b);    /* NULL stays NULL, in both of these */
+/* Moves the contents of `*bytes` into a new block with one reference, and returns the
+ * block. Leaves `*bytes` empty. */
+struct block *block_take(struct buf *bytes);
+/* Adds a reference to `b` and returns `b`. Accepts NULL. */
+struct block *block_ref(struct block *b);
+/* Releases a reference, and frees the block if that was the last reference. Accepts
+ * NULL. */
 void block_unref(struct block *b);
-/* The bytes as they were, if nobody else refers to them; false: somebody does. */
+/* Moves the block's buffer to `*bytes`, frees the block and returns true. Returns false
+ * and changes nothing if the block has other references. */
 bool block_untake(struct block *b, struct buf *bytes);
-void block_trim(struct block *b); /* gives back what is behind len; bytes may move */
+/* Frees the unused capacity of the block's buffer. The bytes may move. */
+void block_trim(struct block *b);
 
-/* A large part of some bytes that is not copied: it belongs at `at` of the rest.  The block may
- * still be filled; far_there() tells how much of it is there already. */
+/* A "far" part is a large section of a message that stays in a block instead of being
+ * copied into the message's buffer. The block may still be filling up; far_there()
+ * returns how much of the section is present. */
 struct far {
-    struct block *block; /* NULL: there is none */
-    uint64_t from, len;  /* in the block's bytes */
+    /* The block that holds the section, or NULL if there is no section. */
+    struct block *block;
+    uint64_t from, len; /* Offset and length of the section in the block. */
+    /* Offset in the message's buffer at which the section belongs. */
     size_t at;
 };
 
+/* Returns how many bytes of the section are already in the block. */
 static inline uint64_t far_there(const struct far *f)
 {
     const uint64_t there = f->block->bytes.len - f->from;
     return there < f->len ? there : f->len;
 }
 
+/* Releases the reference to the block and resets `*f` to "no section". */
 static inline void far_drop(struct far *f)
 {
     block_unref(f->block);

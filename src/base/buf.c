@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Growth and append functions of the byte buffer; see buf.h. */
 #include "base/buf.h"
 
 #include <stdarg.h>
@@ -10,7 +11,9 @@
 
 enum {
     BUF_CAP_MIN = 64,
-    BUF_DOUBLES_TO = 16 << 20, /* then it grows by a quarter: memory is counted by cap */
+    /* The capacity doubles up to this size and then grows by a quarter, because unused
+     * capacity counts against the memory limit. */
+    BUF_DOUBLES_TO = 16 << 20,
 };
 
 void buf_grow(struct buf *b, size_t more)
@@ -53,7 +56,9 @@ void buf_put_varint_long(struct buf *b, uint64_t v)
         b->len += store_varint(b->at + b->len, v);
         return;
     }
-    uint8_t text[VARINT_MAX]; /* room that was reserved to the byte must do */
+    /* Encode into a temporary array, so that a buffer whose size was reserved exactly
+     * does not grow. */
+    uint8_t text[VARINT_MAX];
     buf_put(b, text, store_varint(text, v));
 }
 

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Comparison of byte slices, and the cursor readers that are not inline; see bytes.h. */
 #include "base/bytes.h"
 
 int bytes_compare(struct bytes a, struct bytes b)
@@ -35,7 +36,8 @@ bool get_varint_long(struct cursor *c, uint64_t *out)
         v |= (uint64_t)(byte & 0x7f) << (7 * i);
         if (byte & 0x80) continue;
 
-        /* One form per number, so that what is decoded encodes to the same bytes. */
+        /* Reject padded and overflowing varints. Each number then has exactly one
+         * encoding, so decoding and encoding again gives the same bytes. */
         if (byte == 0 && i > 0) return false;
         if (byte > 1 && i == VARINT_MAX - 1) return false;
         c->at += i + 1;

@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* bytes - a borrowed run of bytes, little-endian loads and stores, varints.
+/* Byte slices, integer loads and stores, and a cursor for decoding untrusted input.
  *
- *     struct cursor in = cursor_of(body);
- *     return get_u32(&in, &id) && get_blob(&in, &name) && cursor_left(&in) == 0;
+ *      struct cursor in = cursor_of(body);
+ *      return get_u32(&in, &id) && get_blob(&in, &name) && cursor_left(&in) == 0;
  *
- * Owner    a struct bytes never owns: what it points to is borrowed for the call, or for
- *          as long as the function that returned it says.
- * Errors   the get_* readers return false at the end of input or on a malformed varint
- *          and leave both the cursor and the output untouched.
- */
+ * A struct bytes is a slice that never owns its memory. The memory is borrowed for the
+ * duration of the call, or for as long as the function that returned the slice documents.
+ *
+ * A varint is an unsigned LEB128 number: seven bits per byte, low bits first. A blob is a
+ * varint length followed by that many bytes.
+ *
+ * The get_* functions read a value and advance the cursor. They return false if the input
+ * is too short or a varint is malformed, and then change neither the cursor nor the
+ * output. */
 #pragma once
 
 #include <stdbool.h>
@@ -23,25 +27,32 @@ struct bytes {
     size_t len;
 };
 
+/* Makes a slice of a string literal, without the terminating zero. */
 #define BYTES_OF(literal)                                                                \
     ((struct bytes){(const uint8_t *)(literal), sizeof(literal) - 1})
 
+/* Returns a slice of the C string `s`, without the terminating zero. */
 static inline struct bytes bytes_of_str(const char *s)
 {
     return (struct bytes){(const uint8_t *)s, strlen(s)};
 }
 
+/* Returns whether two slices have the same contents. */
 static inline bool bytes_equal(struct bytes a, struct bytes b)
 {
     return a.len == b.len && (a.len == 0 || memcmp(a.at, b.at, a.len) == 0);
 }
 
-/* Lexicographic, shorter first: < 0, 0, > 0 as memcmp. */
+/* Compares two slices lexicographically and returns a negative number, 0 or a positive
+ * number, like memcmp(). A prefix sorts before the longer slice. */
 int bytes_compare(struct bytes a, struct bytes b);
 
-/* ASCII case-insensitive, for command and option names. */
+/* Returns whether `a` equals `name`, ignoring ASCII case. Used for command and option
+ * names. */
 bool bytes_equal_nocase(struct bytes a, const char *name);
 
+/* The load_*le() and store_*le() functions read and write little-endian integers at
+ * addresses that need not be aligned. */
 static inline uint16_t load_u16le(const uint8_t *p)
 {
     uint16_t v;
@@ -78,7 +89,8 @@ static inline void store_u64le(uint8_t *p, uint64_t v)
     memcpy(p, &v, sizeof v);
 }
 
-/* Big-endian forms order as their bytes do; store keys use them. */
+/* The *be() functions read and write big-endian integers. Keys in the storage engine use
+ * them, because the bytes then sort in numeric order. */
 static inline void store_u64be(uint8_t *p, uint64_t v)
 {
     v = __builtin_bswap64(v);
@@ -103,7 +115,7 @@ static inline uint32_t load_u32be(const uint8_t *p)
 
 enum { VARINT_MAX = 10 };
 
-/* As get_varint() reads it; returns how many bytes it took. */
+/* Writes `v` as a varint and returns the number of bytes written, at most VARINT_MAX. */
 static inline size_t store_varint(uint8_t *p, uint64_t v)
 {
     size_t len = 0;
@@ -114,7 +126,8 @@ static inline size_t store_varint(uint8_t *p, uint64_t v)
     return len;
 }
 
-/* Of bytes that were found to be sound; *p moves behind it. */
+/* Returns the varint at `*p` and advances `*p` past the varint. Checks no bounds, so the
+ * bytes must have been validated before. */
 static inline uint64_t load_varint(const uint8_t **p)
 {
     uint64_t v = *(*p)++;
@@ -131,23 +144,27 @@ static inline uint64_t load_varint(const uint8_t **p)
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__,
               "formats are stored as the machine holds them; port bytes.h first");
 
-/* A cursor over bytes from outside. */
+/* A read position in untrusted input. The unread bytes are [at, end). */
 struct cursor {
     const uint8_t *at;
     const uint8_t *end;
 };
 
+/* Returns a cursor at the start of `b`. */
 static inline struct cursor cursor_of(struct bytes b)
 {
-    /* Nothing may lie at NULL, and adding even 0 to NULL is undefined. */
+    /* An empty slice may point to NULL, and adding even 0 to NULL is undefined. */
     return (struct cursor){b.at, b.len > 0 ? b.at + b.len : b.at};
 }
 
+/* Returns the number of unread bytes. */
 static inline size_t cursor_left(const struct cursor *c)
 {
     return (size_t)(c->end - c->at);
 }
 
+/* get_u8() to get_u64() read a little-endian integer. They return false if the input is
+ * too short. */
 static inline MUST_USE bool get_u8(struct cursor *c, uint8_t *out)
 {
     if (cursor_left(c) < sizeof *out) return false;
@@ -179,8 +196,10 @@ static inline MUST_USE bool get_u64(struct cursor *c, uint64_t *out)
     return true;
 }
 
+/* Reads a varint of any size. This is the slow path of get_varint(). */
 MUST_USE bool get_varint_long(struct cursor *c, uint64_t *out);
-/* LEB128, at most 10 bytes; only the shortest form of a number is well-formed.  Most take one byte. */
+/* Reads a varint of at most 10 bytes. Returns false unless the number is in its shortest
+ * form. The common one-byte case is handled inline. */
 static inline MUST_USE bool get_varint(struct cursor *c, uint64_t *out)
 {
     if (c->at == c->end || *c->at >= 0x80) return get_varint_long(c, out);
@@ -188,6 +207,9 @@ static inline MUST_USE bool get_varint(struct cursor *c, uint64_t *out)
     return true;
 }
 
+/* Reads `len` bytes as a slice that points into the input. Returns false if the input is
+ * too short. */
 MUST_USE bool get_bytes(struct cursor *c, size_t len, struct bytes *out);
-MUST_USE bool get_blob(struct cursor *c,
-                       struct bytes *out); /* varint length, then bytes */
+/* Reads a blob (a varint length, then the bytes) as a slice that points into the input.
+ * Returns false if the blob is malformed or incomplete. */
+MUST_USE bool get_blob(struct cursor *c, struct bytes *out);

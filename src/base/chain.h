@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* chain - a doubly linked list whose links are embedded in its members.  Zeroed, a chain is empty
- * and a link is in none.
+/* A chain is an intrusive doubly linked list: each member embeds a struct chain_link. A
+ * zeroed chain is empty, and a zeroed link is in no chain. A link that is passed to the
+ * functions below must be in the given chain or in no chain.
  *
- *     chain_add(&queue, &job->link);
- *     struct job *oldest = OWNER_OF(queue.first, struct job, link);
- */
+ *      chain_add(&queue, &job->link);
+ *      struct job *oldest = OWNER_OF(queue.first, struct job, link); */
 #pragma once
 
 #include <stdbool.h>
 #include <stddef.h>
 
+/* Returns the struct of type `type_` whose member `field_` is at address `at_`. */
 #define OWNER_OF(at_, type_, field_)                                                     \
     ((type_ *)(void *)((char *)(at_)-offsetof(type_, field_)))
 
@@ -21,13 +22,13 @@ struct chain {
     struct chain_link *first, *last;
 };
 
-/* The link is in this chain or in none, here and below. */
+/* Returns whether `link` is in the chain. The link must not be in a different chain. */
 static inline bool chain_has(const struct chain *c, const struct chain_link *link)
 {
     return link->before != NULL || c->first == link;
 }
 
-/* At the end; a member keeps its place. */
+/* Appends `link` to the chain. A link that is already in the chain keeps its position. */
 static inline void chain_add(struct chain *c, struct chain_link *link)
 {
     if (chain_has(c, link)) return;
@@ -36,6 +37,7 @@ static inline void chain_add(struct chain *c, struct chain_link *link)
     c->last = link;
 }
 
+/* Removes `link` from the chain. Does nothing if the link is in no chain. */
 static inline void chain_remove(struct chain *c, struct chain_link *link)
 {
     if (!chain_has(c, link)) return;

@@ -1,10 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* check - our own mistakes end the process, in every build.
+/* Assertions that are active in every build, and common compiler attributes.
  *
- * A failed check calls check_failed(), which each world (host, sim, the unit tests)
- * defines for itself: it tells the place, and what it knows of the last steps, and
- * aborts.  It never returns.  Input from outside (sockets, files, peers) is decoded and
- * refused, never checked. */
+ * check() is for bugs in sennit. Invalid input from sockets, files or other servers must
+ * be rejected with an error, never with check(). */
 #pragma once
 
 #include <assert.h>
@@ -13,18 +11,22 @@
 #if defined(__GNUC__)
 #define LIKELY(x) (__builtin_expect(!!(x), 1))
 #define UNLIKELY(x) (__builtin_expect(!!(x), 0))
-#define NOT_INLINED __attribute__((noinline)) /* the rare part of a hot function */
+/* Keeps the rare path of a hot function out of line. */
+#define NOT_INLINED __attribute__((noinline))
 #define MUST_USE __attribute__((warn_unused_result))
 #define PRINTF_LIKE(f, a) __attribute__((format(printf, f, a)))
 #endif
 
 #define check(x) (LIKELY(x) ? (void)0 : check_failed(#x, __FILE__, __LINE__))
 
-/* For what costs more than a few cache lines: debug builds and the simulator only. */
+/* check_slow() is for assertions that read more than a few cache lines. Only debug builds
+ * and the simulator evaluate them. */
 #ifdef SENNIT_CHECK_SLOW
 #define check_slow(x) check(x)
 #else
 #define check_slow(x) ((void)0)
 #endif
 
+/* Reports a failed assertion, with its location and any recent history, and aborts. The
+ * host, the simulator and the unit tests each define this function. */
 _Noreturn void check_failed(const char *what, const char *file, int line);

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Wrappers around xxHash, and the CRC16 that maps keys to hash slots. */
 #include "base/hash.h"
 
-/* All of xxHash is compiled into this file, so that the core needs nothing at link
- * time. */
+/* Compile xxHash into this file, so that no xxHash library is needed at link time. */
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
 #include "base/check.h"
 
-/* Below this a copy to the stack is cheaper than setting up a streaming state. */
+/* Up to this total size, hash64_pair() copies both inputs to the stack, which is cheaper
+ * than setting up a streaming hash state. */
 enum { PAIR_COPY_MAX = 512 };
 
 uint64_t hash64(struct bytes b)
@@ -49,8 +50,10 @@ struct hash128 hash128(struct bytes b)
     return (struct hash128){h.low64, h.high64};
 }
 
-/* The polynomial x^16 + x^12 + x^5 + 1 (0x1021) on four bytes at a time: each has a table of what it does to
- * the sum, by how many bytes follow it.  A table is the sum of what its eight bits do. */
+/* Lookup tables for CRC16 with the polynomial x^16 + x^12 + x^5 + 1 (0x1021), processing
+ * four bytes at a time. crc16_table[k][b] is the contribution of byte b when k bytes
+ * follow. The macros compute each entry as the XOR of the contributions of the bits set
+ * in b. */
 /* clang-format off */
 #define OF(i, b0, b1, b2, b3, b4, b5, b6, b7) \
     (((i) & 1 ? (b0) : 0) ^ ((i) & 2 ? (b1) : 0) ^ ((i) & 4 ? (b2) : 0) ^ ((i) & 8 ? (b3) : 0) ^ \

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* A binary min-heap with intrusive nodes; see heap.h. */
 #include "base/heap.h"
 
 #include <stdbool.h>
@@ -31,8 +32,8 @@ static void set_place(struct heap *h, struct heap_node *node, uint32_t place)
     node->place = place;
 }
 
-/* The node goes to the place that is free, or to where the order wants it above or below:
- * only one of the two loops can run. */
+/* Stores `node` at the vacant position `place`, then sifts the node up or down to restore
+ * the heap order. At most one of the two loops moves the node. */
 static void sift(struct heap *h, struct heap_node *node, uint32_t place)
 {
     for (; place > 1; place /= 2) {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Converts bytes to and from lowercase hexadecimal text. */
 #include "base/hex.h"
 
 void hex_put(struct buf *out, struct bytes in)

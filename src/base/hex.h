@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hex - bytes as hexadecimal digits, for what clients carry about and nobody reads. */
+/* Hexadecimal encoding for binary data that must travel as text, such as session
+ * tokens. */
 #pragma once
 
 #include "base/buf.h"
 
+/* Appends `in` to `out` as lowercase hexadecimal digits. */
 void hex_put(struct buf *out, struct bytes in);
-/* Appends; false: it is no such text, and `out` may have some of it. */
+/* Decodes lowercase hexadecimal `text` and appends the bytes to `out`. Returns false if
+ * the text is malformed; `out` may then hold a partial result. */
 MUST_USE bool hex_get(struct bytes text, struct buf *out);

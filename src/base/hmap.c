@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* A hash map with open addressing and linear probing; see hmap.h. */
 #include "base/hmap.h"
 
 #include "base/check.h"
@@ -16,8 +17,9 @@ void hmap_free(struct hmap *map)
     *map = hmap_new(map->mem);
 }
 
-/* Where a key wants to be: ids are dense and hashes may share low bits, so the high
- * bits of a product choose the cell. */
+/* Returns the key's home cell, where probing starts. Ids are consecutive and hashes may
+ * share their low bits, so the index comes from the high bits of a multiplicative
+ * hash. */
 static uint64_t home(const struct hmap *map, uint64_t key)
 {
     const uint64_t mixed = (key ^ key >> 32) * UINT64_C(0x9e3779b97f4a7c15);
@@ -25,7 +27,8 @@ static uint64_t home(const struct hmap *map, uint64_t key)
     return mixed >> (__builtin_clzll(map->cap) + 1);
 }
 
-/* The cell of the key, or the free one where it would go.  There is always a free one. */
+/* Returns the cell that holds `key`, or the free cell where the key would be inserted.
+ * The loop ends because the table is never full. */
 static struct hmap_cell *cell_of(const struct hmap *map, uint64_t key)
 {
     const uint64_t mask = map->cap - 1;
@@ -74,8 +77,9 @@ void *hmap_remove(struct hmap *map, uint64_t key)
     void *old = cell->value;
     if (old == NULL) return NULL;
 
-    /* Close the gap: every later cell of the run that may lie in the hole moves there,
-     * that is, whose home is not strictly between the hole and itself. */
+    /* Backward-shift deletion: move later entries of the probe sequence into the hole. An
+     * entry must stay if its home cell lies after the hole, because a lookup would not
+     * find the entry before its home cell. */
     const uint64_t mask = map->cap - 1;
     uint64_t hole = (uint64_t)(cell - map->cells);
     for (uint64_t i = (hole + 1) & mask; map->cells[i].value != NULL;

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* ids - one-field structs for what must not be mixed, and the instants that cores see.
+/* Types for ids, log positions and times. Each type is a struct with one field, so that
+ * the compiler rejects a mix-up.
  *
- * A group's term is the pair (epoch, term), packed so that plain comparison orders it:
- * the epoch in the high 20 bits, the election term in the low 44.  Elections raise the
- * low part only; only the meta shard raises the epoch (FORCE, recovery, restore).
- * term_next() checks that the low part does not run into the epoch.
- */
+ * A Raft group's term is a pair (epoch, election term), packed so that integer comparison
+ * orders terms: the epoch is in the high 20 bits and the election term in the low 44
+ * bits. Elections increase only the election term. Only the meta shard (the Raft group
+ * that stores cluster metadata) increases the epoch, for a forced failover, a recovery or
+ * a restore. */
 #pragma once
 
 #include <stdint.h>
@@ -13,30 +14,45 @@
 #include "base/check.h"
 
 /* clang-format off */
-struct cluster_id { uint64_t v; };  /* drawn once by the founder; 0: none yet */
-struct server_id { uint32_t v; };   /* given by the meta shard, from 1, never reused */
-struct incarnation { uint64_t v; }; /* drawn at every start of a server, never 0 */
-struct group_id { uint32_t v; };    /* one replicated shard; 0 is the meta shard */
-struct term { uint64_t v; };        /* epoch << 44 | election term; 0: before any */
-struct log_index { uint64_t v; };   /* position in a group's log, from 1; 0: none */
-struct instant { uint64_t ns; };    /* monotonic, since this server started */
-struct wall { int64_t ms; };        /* Unix time in ms; may jump; for deadlines only */
-struct conn_id { uint64_t v; };     /* a client or peer connection, never reused */
+/* Identifies a cluster. The first server picks the id at random. 0 means no cluster
+ * yet. */
+struct cluster_id { uint64_t v; };
+/* Identifies a server. The meta shard assigns ids from 1 and never reuses them. */
+struct server_id { uint32_t v; };
+/* Identifies one run of a server process. Chosen at random at each start, and never 0. */
+struct incarnation { uint64_t v; };
+/* Identifies the Raft group of one shard. Group 0 is the meta shard. */
+struct group_id { uint32_t v; };
+/* A Raft term, packed as epoch << 44 | election term. 0 means before the first term. */
+struct term { uint64_t v; };
+/* An index in a group's log, counted from 1. 0 means no entry. */
+struct log_index { uint64_t v; };
+/* Monotonic time in nanoseconds since this server started. */
+struct instant { uint64_t ns; };
+/* Unix time in milliseconds. This clock may jump, so use it for expiry times and not for
+ * timeouts. */
+struct wall { int64_t ms; };
+/* Identifies a connection to a client or another server. Never reused. */
+struct conn_id { uint64_t v; };
 /* clang-format on */
 
 enum { TERM_EPOCH_SHIFT = 44 };
 
+/* Returns the epoch of `t`. */
 static inline uint32_t term_epoch(struct term t)
 {
     return (uint32_t)(t.v >> TERM_EPOCH_SHIFT);
 }
 
-/* Without its epoch: what a person calls the term. */
+/* Returns the election term of `t` without the epoch. This is the number shown to
+ * users. */
 static inline uint64_t term_number(struct term t)
 {
     return t.v & ((UINT64_C(1) << TERM_EPOCH_SHIFT) - 1);
 }
 
+/* Returns the term after `t`. Aborts if the election term would overflow into the
+ * epoch. */
 static inline struct term term_next(struct term t)
 {
     struct term next = {t.v + 1};
@@ -44,6 +60,7 @@ static inline struct term term_next(struct term t)
     return next;
 }
 
+/* Returns the lowest term of `epoch`, whose election term is 0. */
 static inline struct term term_of_epoch(uint32_t epoch)
 {
     return (struct term){(uint64_t)epoch << TERM_EPOCH_SHIFT};

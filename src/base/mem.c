@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Memory accounting on top of the allocator callback; see mem.h. */
 #include "base/mem.h"
 
 #include <stdint.h>

@@ -1,43 +1,53 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* mem - the allocator that a module is given.  Accounted, so that every growing thing
- * has a bound that can be asked for before the work is done.
+/* The allocator that every module receives. A struct mem counts the bytes in use, so that
+ * a caller can check the memory limit before starting work.
  *
- * Limits   `limit` is a soft bound: mem_room() tells whether n more bytes fit under it,
- *          and a caller asks before it takes on work from outside.  mem_alloc() itself
- *          never refuses: a step that was begun is carried through.
- * Errors   none: when the machine itself has no memory the world aborts.
- * Owner    the caller frees what it allocated, with the size that it asked for.
- */
+ * The limit is soft. A caller checks mem_room() before accepting work from a client or
+ * another server. mem_alloc() never fails, so work that has started always completes. If
+ * the machine runs out of memory, the process ends.
+ *
+ * The caller frees each allocation, and must pass the size that was requested. */
 #pragma once
 
 #include <stdbool.h>
 #include <stddef.h>
 
-/* A piece of exactly this size is one large page, where the machine has such: the first touch of 512
- * small ones costs up to 40 times as much. */
+/* An allocation of exactly this size is one huge page, if the machine supports them.
+ * Touching 512 normal pages for the first time costs up to 40 times as much. */
 enum { MEM_HUGE = 2 << 20 };
-/* One of exactly this size is a part of such a page, and of use for what grows and shrinks by hundreds of
- * MB: the heap gives back at once what has become free at its end, which takes milliseconds. */
+/* An allocation of exactly this size is cut from a huge page. Use this size for
+ * structures that grow and shrink by hundreds of MB. malloc() would immediately return
+ * free memory at the end of its heap to the kernel, which takes milliseconds. */
 enum { MEM_PART = (64 << 10) - 64 };
 
 struct mem {
-    void *(*resize)(void *ctx, void *old, size_t size_old, size_t size_new); /* 0: free */
+    /* Allocates, resizes or (if `size_new` is 0) frees memory. */
+    void *(*resize)(void *ctx, void *old, size_t size_old, size_t size_new);
     void *ctx;
     size_t used;
-    size_t limit; /* 0: none */
-    size_t spare; /* of `used`: what is let go as soon as others need it */
+    size_t limit; /* Soft limit in bytes, or 0 for no limit. */
+    /* The part of `used` that is released on demand, such as caches. These bytes do not
+     * count against the limit. */
+    size_t spare;
 };
 
-void *mem_alloc(struct mem *mem, size_t size); /* not zeroed */
+/* Returns `size` uninitialized bytes, or NULL if `size` is 0. */
+void *mem_alloc(struct mem *mem, size_t size);
+/* Returns `size` zeroed bytes, or NULL if `size` is 0. */
 void *mem_zero(struct mem *mem, size_t size);
+/* Resizes an allocation like realloc() and returns the new address, or NULL if `size_new`
+ * is 0. */
 void *mem_resize(struct mem *mem, void *old, size_t size_old, size_t size_new);
-void mem_free(struct mem *mem, void *old, size_t size); /* NULL with size 0 is allowed */
+/* Frees an allocation of `size` bytes. Accepts NULL with size 0. */
+void mem_free(struct mem *mem, void *old, size_t size);
+/* Returns whether `size` more bytes fit under the limit. */
 bool mem_room(const struct mem *mem, size_t size);
-size_t mem_left(
-    const struct mem *mem); /* the most that mem_room() has; SIZE_MAX: no bound */
+/* Returns how many more bytes fit under the limit, or SIZE_MAX if there is no limit. */
+size_t mem_left(const struct mem *mem);
 
-/* The processor fetches this line, which may be nobody's.  GCC drops the call of a function that does nothing but
- * that; the empty instruction is an effect in its eyes. */
+/* Prefetches the cache line at `at`, which need not be a valid address. The empty asm
+ * statement is a side effect that stops GCC from removing calls to a function that only
+ * prefetches. */
 static inline void mem_prefetch(const void *at)
 {
     __builtin_prefetch(at);

@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* minute - how often something happened in the last minute, without a note of each time. */
+/* Estimates how many events occurred in the last 60 seconds. Two counters, for the
+ * current and the previous clock minute, replace a timestamp per event. */
 #pragma once
 
 #include <stdint.h>
 
 enum { MINUTE_MS = 60000 };
 
-struct minute { /* zeroed at first */
+struct minute { /* A zeroed struct is a counter without events. */
+    /* The current clock minute: time in ms / MINUTE_MS. */
     int64_t number;
-    uint64_t in_it, in_last; /* this minute of the clock, and the one before */
+    uint64_t in_it, in_last; /* Events in the current and in the previous minute. */
 };
 
+/* Returns `m` advanced to the clock minute that contains `now_ms`. */
 static inline struct minute minute_at(struct minute m, int64_t now_ms)
 {
     const int64_t number = now_ms / MINUTE_MS;
@@ -20,13 +23,15 @@ static inline struct minute minute_at(struct minute m, int64_t now_ms)
                            .in_last = number == m.number + 1 ? m.in_it : 0};
 }
 
+/* Counts one event at time `now_ms`. */
 static inline void minute_count(struct minute *m, int64_t now_ms)
 {
     *m = minute_at(*m, now_ms);
     m->in_it++;
 }
 
-/* Those of the minute before are taken to be spread evenly. */
+/* Returns the estimated number of events in the last 60 seconds. The estimate assumes
+ * that the events of the previous clock minute were evenly spread. */
 static inline uint64_t minute_lately(struct minute m, int64_t now_ms)
 {
     m = minute_at(m, now_ms);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The B+tree that implements the ordered map in omap.h. */
 #include "base/omap.h"
 
 #include <assert.h>
@@ -7,23 +8,25 @@
 
 #include "base/check.h"
 
-/* A node is 512 bytes: large enough that a million keys are four or five levels, the
- * upper ones in cache, small enough that a shift within a node is a short memmove.
+/* A node has 512 bytes. That is large enough to hold a million keys in four or five
+ * levels, and small enough that shifting keys within a node is a short memmove().
  *
- * Nodes are mended below a third of their fill, not below half, so that a map whose size
- * swings around a boundary does not merge and split by turns.  The one node that may hold
- * less is the last leaf: an append to a full last leaf opens a new leaf for the one key
- * alone, which packs logs and other rising keys densely.
+ * A node is rebalanced when less than a third full, rather than half full, so that
+ * alternating insertions and removals do not keep merging and splitting the same nodes.
+ * The last leaf may hold fewer keys: appending to a full last leaf starts a new leaf with
+ * only the new key, which packs ascending keys such as log indexes densely.
  *
- * O1  keys rise strictly within a node and from leaf to leaf along `next`
- * O2  every key under kids[i] is in [keys[i - 1], keys[i]) of its branch
- * O3  every leaf lies at depth `height`; branches above hold 1 .. KEYS_MAX keys
- * O4  nodes but the root and the last leaf hold KEYS_MIN keys or more; no leaf is empty
- * O5  the leaves hold `count` keys in all; no tree without a key has a node */
+ * Invariants:
+ *  O1  Keys increase strictly within a node, and from leaf to leaf along `next`.
+ *  O2  Every key under kids[i] of a branch is in [keys[i - 1], keys[i]).
+ *  O3  Every leaf is at depth `height`. Every branch holds 1 to KEYS_MAX keys.
+ *  O4  Every node except the root and the last leaf holds at least KEYS_MIN keys.
+ *      No leaf is empty.
+ *  O5  The leaves hold `count` keys in total. An empty tree has no nodes. */
 enum {
     KEYS_MAX = 31,
     KEYS_MIN = 10,
-    HEIGHT_MAX = 20, /* (KEYS_MIN + 1)^19 > 2^64 */
+    HEIGHT_MAX = 20, /* No tree can be this high, because (KEYS_MIN + 1)^19 > 2^64. */
 };
 
 struct leaf {
@@ -35,20 +38,22 @@ struct leaf {
 static_assert(sizeof(struct leaf) == 512, "a leaf fills its 512 bytes");
 
 struct branch {
-    uint32_t count; /* of keys; there is one kid more */
+    uint32_t count; /* Number of keys. The branch has count + 1 children. */
     uint64_t keys[KEYS_MAX];
     void *kids[KEYS_MAX + 1];
 };
 static_assert(sizeof(struct branch) == 512, "a branch fills its 512 bytes");
 
 struct omap {
-    void *root;      /* a leaf if height is 0; NULL: no key */
-    uint32_t height; /* levels of branches above the leaves */
+    /* A leaf if `height` is 0, otherwise a branch. NULL if the map is empty. */
+    void *root;
+    uint32_t height; /* Number of branch levels above the leaves. */
     uint64_t count;
     struct mem *mem;
 };
 
-/* The way from the root to a leaf: at each level the branch and the kid taken. */
+/* The path from the root to a leaf: for each level, the branch and the index of the child
+ * that was followed. */
 struct path {
     struct branch *branch[HEIGHT_MAX];
     uint32_t kid[HEIGHT_MAX];
@@ -69,10 +74,9 @@ uint64_t omap_count(const struct omap *map)
 
 /* ---- search ---- */
 
-/* How many keys are < key.  Counted over all of them and not by halving: the loads do
- * not wait for one another, so that the cache lines of a node arrive together, and
- * there is nothing for the branch predictor to miss.  At a million keys this finds a
- * third faster. */
+/* Returns how many of the `n` keys are less than `key`. A full scan is a third faster
+ * than binary search in a map of a million keys: the loads are independent, so the node's
+ * cache lines arrive in parallel, and there are no branches to mispredict. */
 static uint32_t count_below(const uint64_t *keys, uint32_t n, uint64_t key)
 {
     uint32_t below = 0;
@@ -82,7 +86,8 @@ static uint32_t count_below(const uint64_t *keys, uint32_t n, uint64_t key)
     return below;
 }
 
-/* How many keys are <= key: the kid of a branch under which key belongs. */
+/* Returns the index of the child whose subtree covers `key`. This equals the number of
+ * the branch's keys that are at most `key`. */
 static uint32_t kid_for(const struct branch *branch, uint64_t key)
 {
     if (key == UINT64_MAX) return branch->count;
@@ -153,7 +158,7 @@ bool omap_seek(const struct omap *map, uint64_t from, uint64_t *key, void **valu
     return omap_walk_next(&walk, key, value);
 }
 
-/* ---- moving runs of keys ---- */
+/* ---- copying ranges of keys ---- */
 
 static void leaf_copy(struct leaf *to, uint32_t to_at, const struct leaf *from,
                       uint32_t from_at, uint32_t n)
@@ -186,7 +191,7 @@ static void leaf_insert(struct leaf *leaf, uint32_t at, uint64_t key)
     leaf->count++;
 }
 
-/* Key and the kid to its right become number `at` and `at + 1` of the branch. */
+/* Inserts `key` at index `at` of the branch, and the child `right` at index `at + 1`. */
 static void branch_insert(struct branch *branch, uint32_t at, uint64_t key, void *right)
 {
     check(branch->count < KEYS_MAX);
@@ -198,7 +203,8 @@ static void branch_insert(struct branch *branch, uint32_t at, uint64_t key, void
     branch->count++;
 }
 
-/* The upper half of a full branch moves to a new one; the key between goes up. */
+/* Moves the upper half of the full branch `left` to a new branch, and returns the new
+ * branch. Stores the separator key for the parent in `*between`. */
 static struct branch *branch_split(struct omap *map, struct branch *left,
                                    uint64_t *between)
 {
@@ -213,8 +219,9 @@ static struct branch *branch_split(struct omap *map, struct branch *left,
     return right;
 }
 
-/* A node was split under the path: hang its right part into the branches above, which may
- * split in turn, up to a new root. */
+/* After a leaf split, inserts the new node `right` and its separator `key` into the
+ * parent on `path`. Splits full branches upward as needed, and adds a new root if the old
+ * root splits. */
 static void insert_into_parents(struct omap *map, const struct path *path, uint64_t key,
                                 void *right)
 {
@@ -306,7 +313,8 @@ void **omap_slot(struct omap *map, uint64_t key)
 
 /* ---- removal ---- */
 
-/* Kid at + 1 is gone into kid at: drop it and the key before it. */
+/* Removes child `at + 1` and its separator key, after that child was merged into child
+ * `at`. */
 static void branch_drop(struct branch *branch, uint32_t at)
 {
     const uint32_t after = branch->count - at - 1;
@@ -316,7 +324,9 @@ static void branch_drop(struct branch *branch, uint32_t at)
     branch->count--;
 }
 
-/* Two neighbouring leaves, one too empty: one leaf if they fit, or else evenly filled. */
+/* Rebalances the leaves `at` and `at + 1` of `parent`, one of which has too few keys.
+ * Merges the leaves if they fit in one node, and otherwise distributes the keys
+ * evenly. */
 static void rebalance_leaves(struct omap *map, struct branch *parent, uint32_t at)
 {
     struct leaf *left = parent->kids[at];
@@ -346,8 +356,9 @@ static void rebalance_leaves(struct omap *map, struct branch *parent, uint32_t a
     parent->keys[at] = right->keys[0];
 }
 
-/* The same for branches, where the parent's key between the two takes part: it lies above
- * the last kid of the left one and below the first kid of the right one. */
+/* Merges or evenly refills the branches `at` and `at + 1` of `parent`. The parent's
+ * separator key moves too: that key sorts between the last child of the left branch and
+ * the first child of the right branch. */
 static void rebalance_branches(struct omap *map, struct branch *parent, uint32_t at)
 {
     struct branch *left = parent->kids[at];
@@ -385,7 +396,8 @@ static void rebalance_branches(struct omap *map, struct branch *parent, uint32_t
     right->count = total - keep;
 }
 
-/* The leaf at the end of the path lost a key: mend what is too empty, upward. */
+/* Rebalances nodes with too few keys, from the leaf at the end of `path` upward, after a
+ * removal from that leaf. Removes a root that has only one child left. */
 static void rebalance(struct omap *map, const struct path *path, uint32_t left_in_leaf)
 {
     uint32_t left = left_in_leaf;
@@ -439,7 +451,7 @@ void omap_free(struct omap *map)
     struct path path = {.branch = {map->root}};
     uint32_t level = 0;
 
-    /* Depth first: free the kids of a branch one after the other, then the branch. */
+    /* Traverse depth first, and free each branch after all of its children. */
     for (bool more = map->height > 0; more;) {
         struct branch *branch = path.branch[level];
         const uint32_t kid = path.kid[level];
@@ -463,7 +475,7 @@ void omap_free(struct omap *map)
 }
 
 struct bounds {
-    uint64_t first, last; /* both in */
+    uint64_t first, last; /* The allowed range of keys, inclusive. */
 };
 
 static void verify_keys(const uint64_t *keys, uint32_t n, struct bounds in)
@@ -484,8 +496,8 @@ static struct bounds kid_bounds(const struct branch *branch, uint32_t kid,
     };
 }
 
-/* Checks a leaf and that it is the one its left neighbour names; the next one to
- * expect. */
+/* Checks the invariants of `leaf`, including that the previous leaf links to this leaf
+ * (`expected`). Returns the leaf that must come next. */
 static const struct leaf *verify_leaf(const struct omap *map, const struct leaf *leaf,
                                       const struct leaf *expected, struct bounds in)
 {
@@ -541,5 +553,5 @@ void omap_verify(const struct omap *map)
             in[level] = below;
         }
     }
-    check(next == NULL); /* O1: no leaf that no branch names */
+    check(next == NULL); /* O1: every linked leaf is reachable from the root. */
 }

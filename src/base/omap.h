@@ -1,19 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* omap - an ordered map from 64-bit keys to pointers: a B+tree with linked leaves.
+/* An ordered map from 64-bit keys to pointers, implemented as a B+tree with linked
+ * leaves. Each key has one pointer. A caller that needs several values per key, such as
+ * for colliding hashes, must chain them.
  *
- * One pointer per key; a caller that needs several (equal hashes) chains them behind it.
+ *      *omap_slot(map, hash) = node;
+ *      struct omap_walk walk = omap_walk_from(map, 0);
+ *      while (omap_walk_next(&walk, &hash, &value)) ...
  *
- *     *omap_slot(map, hash) = node;
- *     struct omap_walk walk = omap_walk_from(map, 0);
- *     while (omap_walk_next(&walk, &hash, &value)) ...
+ * Lookup, insertion and removal take O(log n). With a million keys, they visit four or
+ * five nodes of 512 bytes, of which the top two or three stay in the CPU cache.
  *
- * Cost     find, put, remove O(log n): four or five nodes of 512 bytes at a million keys,
- *          of which the upper two or three stay in cache; walking O(1).
- * Cursors  are values and hold no pointers: omap_seek() finds the first key >= k, so a
- *          walk (seek to last key + 1) survives any change in between.  The _from form
- *          keeps the leaf between two steps and is good until the next change.
- * Owner    the map owns its nodes, never what the pointers point to.
- */
+ * There are two ways to iterate. Calling omap_seek() with the last key + 1 works even if
+ * the map changes between calls. A struct omap_walk takes O(1) per step, but is valid
+ * only until the map changes.
+ *
+ * The map owns its nodes, but not the values. */
 #pragma once
 
 #include <stdbool.h>
@@ -21,26 +22,35 @@
 
 #include "base/mem.h"
 
-struct omap; /* opaque: allocated by omap_new() from mem */
+struct omap;
 
+/* Returns a new, empty map that allocates from `mem`. */
 struct omap *omap_new(struct mem *mem);
+/* Frees the map, but not the values. */
 void omap_free(struct omap *map);
+/* Returns the number of keys. */
 uint64_t omap_count(const struct omap *map);
 
-void *omap_find(const struct omap *map, uint64_t key); /* NULL: not there */
-/* The place of the value at key, made (as NULL) if it is not there; good until the next
- * change of the map.  The caller must store something other than NULL there. */
+/* Returns the value for `key`, or NULL if the key is absent. */
+void *omap_find(const struct omap *map, uint64_t key);
+/* Returns the address of the value for `key`. If the key is absent, inserts the key with
+ * a NULL value, which the caller must replace with a non-NULL pointer. The address is
+ * valid until the map changes. */
 void **omap_slot(struct omap *map, uint64_t key);
-void *omap_remove(struct omap *map, uint64_t key); /* the old value, or NULL */
-/* First key >= from; false at the end. */
+/* Removes `key`. Returns the removed value, or NULL if the key was absent. */
+void *omap_remove(struct omap *map, uint64_t key);
+/* Gets the first entry whose key is at least `from`. Returns false if there is none. */
 bool omap_seek(const struct omap *map, uint64_t from, uint64_t *key, void **value);
 
 struct omap_walk {
     const void *leaf;
     uint32_t at;
 };
+/* Returns an iterator that starts at the first key that is at least `from`. */
 struct omap_walk omap_walk_from(const struct omap *map, uint64_t from);
+/* Gets the iterator's next entry in key order. Returns false at the end. */
 bool omap_walk_next(struct omap_walk *walk, uint64_t *key, void **value);
 
-/* Every invariant of the tree (order, fill, leaf links); for tests and check_slow. */
+/* Aborts unless all invariants of the tree hold (key order, node fill, leaf links). Meant
+ * for tests and slow checks. */
 void omap_verify(const struct omap *map);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The xoshiro256** pseudorandom number generator; see prng.h. */
 #include "base/prng.h"
 
 #include "base/check.h"
@@ -22,7 +23,8 @@ struct prng prng_seed(uint64_t seed)
 {
     struct prng p;
 
-    /* Four outputs of splitmix64 in a row are never all zero, the one forbidden state. */
+    /* The all-zero state is invalid for xoshiro. Four consecutive outputs of splitmix64
+     * are never all zero. */
     for (int i = 0; i < 4; i++)
         p.s[i] = splitmix64(&seed);
     return p;
@@ -43,7 +45,8 @@ uint64_t prng_next(struct prng *p)
     return result;
 }
 
-/* Mask and reject: no bias and no division, and less than two draws on average. */
+/* Uses rejection sampling with a bit mask, which has no bias, needs no division and takes
+ * fewer than two draws on average. */
 uint64_t prng_below(struct prng *p, uint64_t bound)
 {
     check(bound > 0);

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses and formats numbers, and matches Redis glob patterns; see text.h. */
 #include "base/text.h"
 
-/* Leading digits of b: how many there are, 0 also on overflow. */
+/* Parses the leading decimal digits of `b`. Returns the number of digits, or 0 if there
+ * are none or the number overflows. */
 static size_t parse_digits(struct bytes b, uint64_t *out)
 {
     uint64_t v = 0;
@@ -34,7 +36,8 @@ struct unit {
     uint64_t scale;
 };
 
-/* A number and one of the named units, case aside; the table ends with scale 0. */
+/* Parses a number followed by a case-insensitive unit name, and stores the number times
+ * the unit's scale. The `units` table ends with an entry whose scale is 0. */
 static bool parse_scaled(struct bytes b, const struct unit *units, uint64_t *out)
 {
     uint64_t v;
@@ -85,9 +88,9 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v)
     return len;
 }
 
-/* A class [...] that starts after its '[' at p.  Redis' reading: ']' always closes,
- * even as the first; a range may be written backwards; the end of the pattern closes
- * too. */
+/* Returns whether `c` matches the character class [...], and advances `*p` from after the
+ * '[' to after the class. As in Redis, ']' closes the class even as the first character,
+ * a range may be reversed, and the end of the pattern also closes the class. */
 static bool class_match(const uint8_t **p, const uint8_t *end, uint8_t c)
 {
     const uint8_t *at = *p;
@@ -113,7 +116,8 @@ static bool class_match(const uint8_t **p, const uint8_t *end, uint8_t c)
     return hit != negate;
 }
 
-/* One element other than '*' against one byte; p moves past the element if it matches. */
+/* Returns whether `c` matches the pattern element at `*p`, which must not be '*'.
+ * Advances `*p` past the element on a match. */
 static bool element_match(const uint8_t **p, const uint8_t *end, uint8_t c)
 {
     const uint8_t *at = *p;
@@ -138,8 +142,8 @@ static bool element_match(const uint8_t **p, const uint8_t *end, uint8_t c)
     return hit;
 }
 
-/* Every element but '*' takes exactly one byte, so that of several '*' only the last one
- * seen need ever be tried with one byte more. */
+/* Every element except '*' matches exactly one byte. After a mismatch, it is therefore
+ * enough to backtrack to the most recent '*' and let that '*' match one more byte. */
 bool glob_match(struct bytes pattern, struct bytes text)
 {
     if (text.len == 0) {

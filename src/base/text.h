@@ -1,23 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* text - numbers and patterns in text that comes from outside. */
+/* Parses numbers, sizes and durations from untrusted text, formats integers, and matches
+ * glob patterns. */
 #pragma once
 
 #include "base/bytes.h"
 
-/* The whole of `b` as a decimal number, in Redis' strict form (string2ll): no spaces,
- * no leading zeros or plus, no "-0".  False, and *out untouched, otherwise or on
- * overflow. */
+/* Parses all of `b` as a decimal integer in Redis' strict form (string2ll): no spaces,
+ * leading zeros, plus sign or "-0". Returns false and leaves `*out` unchanged if the text
+ * is malformed or the number overflows. */
 MUST_USE bool parse_i64(struct bytes b, int64_t *out);
 
-/* A size as operators write it: 512, 64k, 64kb, 1m, 1mb, 2g, 2gb (powers of 1024). */
+/* Parses a size in bytes, such as 512, 64k, 64kb, 1m, 1mb, 2g or 2gb (powers of 1024).
+ * Returns false if the text is malformed or the size overflows. */
 MUST_USE bool parse_size(struct bytes b, uint64_t *out);
 
-/* A time as operators write it: 250ms, 5s, 10m, 1h, 0; a bare number is in seconds. */
+/* Parses a duration such as 250ms, 5s, 10m or 1h into nanoseconds. A number without a
+ * unit means seconds. Returns false if the text is malformed or the duration
+ * overflows. */
 MUST_USE bool parse_duration(struct bytes b, uint64_t *ns_out);
 
 enum { I64_TEXT_MAX = 21 };
-size_t format_i64(char text[I64_TEXT_MAX], int64_t v); /* length, no terminator */
+/* Writes `v` in decimal, without a terminating zero, and returns the length. */
+size_t format_i64(char text[I64_TEXT_MAX], int64_t v);
 
-/* Redis' glob: * ? [abc] [^a] [a-z] \x.  Iterative over '*', so that a hostile pattern
- * costs O(pattern * text) and never recursion. */
+/* Returns whether `text` matches the Redis glob `pattern` (* ? [abc] [^a] [a-z] \x). The
+ * matcher does not recurse, and even a hostile pattern takes only O(pattern * text)
+ * time. */
 bool glob_match(struct bytes pattern, struct bytes text);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The incremental parser for RESP and inline commands; see parse.h. */
 #include "resp/parse.h"
 
 #include <stdint.h>
@@ -10,9 +11,11 @@
 
 enum {
     ARGS_CAP_MIN = 16,
-    ARGS_CAP_KEPT = 1024,      /* more is given back once the command is done */
-    LINE_CAP_KEPT = 16 * 1024, /* likewise for the arguments of an inline command */
-    LENGTH_DIGITS_FAST = 18,   /* so many digits cannot overflow */
+    /* An argument array with more elements than this is freed after the command. */
+    ARGS_CAP_KEPT = 1024,
+    /* An inline command buffer with more bytes than this is freed after the command. */
+    LINE_CAP_KEPT = 16 * 1024,
+    LENGTH_DIGITS_FAST = 18, /* A number with this many digits cannot overflow int64_t. */
 };
 
 void resp_parser_init(struct resp_parser *p, struct mem *mem)
@@ -44,7 +47,8 @@ static enum resp_result more(struct resp_parsed *out, size_t want)
     return RESP_MORE;
 }
 
-/* The parser stands between two commands again; the caller drops `used` bytes. */
+/* Returns the completed command and resets the parser for the next command. The caller of
+ * resp_parse() must drop `used` bytes of input. */
 static enum resp_result finish(struct resp_parser *p, struct resp_parsed *out,
                                size_t used)
 {
@@ -59,8 +63,9 @@ static enum resp_result finish(struct resp_parser *p, struct resp_parsed *out,
     return p->n_args > 0 ? RESP_COMMAND : RESP_NOTHING;
 }
 
-/* Slots grow with the arguments that came, not with the number that was announced: ten
- * bytes from a stranger must not cost 16 MB. */
+/* Records an argument by its offset. The array grows with the arguments received, not
+ * with the count that the client announced. Otherwise ten bytes of input could allocate
+ * 16 MB. */
 static void add_arg(struct resp_parser *p, size_t offset, size_t len)
 {
     if (UNLIKELY(p->n_args == p->args_cap)) {
@@ -90,13 +95,13 @@ static void begin(struct resp_parser *p)
     if (UNLIKELY(p->line.cap > LINE_CAP_KEPT)) buf_free(&p->line);
 }
 
-/* ---- length lines: a sign byte, a number, CR LF ---- */
+/* ---- length lines: a type byte ('*' or '$'), a number, CR LF ---- */
 
 enum length_result { LENGTH_OK, LENGTH_MORE, LENGTH_BAD, LENGTH_LONG };
 
-/* Everything that is not a plain number followed by CR LF: a line that has not wholly
- * come, a negative number, nonsense.  The answer depends only on the bytes up to the one
- * that decides, so it is the same however the stream was cut. */
+/* Parses a length line that the fast path in length_read() did not accept: an incomplete
+ * line, a negative number or malformed input. The result depends only on the bytes up to
+ * the deciding byte, and so not on how the input was split into reads. */
 static enum length_result length_slow(struct resp_parser *p, uint32_t line_max,
                                       struct bytes line, int64_t *v, size_t *len)
 {
@@ -249,8 +254,10 @@ static uint8_t unescape(uint8_t c)
     }
 }
 
-/* A quoted run whose opening quote is just before *at; *at moves behind the closing one,
- * which must end the argument.  "..." knows \n \r \t \b \a \xHH \c, '...' only \'. */
+/* Appends the unquoted contents of a quoted string to `out`. The cursor starts after the
+ * opening quote and ends after the closing quote. Returns false if the closing quote is
+ * missing or does not end the argument. Double quotes support the escapes \n \r \t \b \a
+ * and \xHH, and a backslash before any other character. Single quotes support only \'. */
 static bool quoted_read(struct cursor *in, uint8_t quote, struct buf *out)
 {
     while (in->at < in->end && *in->at != quote) {
@@ -277,7 +284,8 @@ static bool quoted_read(struct cursor *in, uint8_t quote, struct buf *out)
     return in->at == in->end || is_space(*in->at);
 }
 
-/* One argument; false: its quotes do not pair. */
+/* Appends one argument of an inline command to `out`. Returns false if the argument's
+ * quotes are unbalanced. */
 static bool inline_arg_read(struct cursor *in, struct buf *out)
 {
     while (in->at < in->end) {
@@ -355,7 +363,8 @@ enum resp_result resp_parse(struct resp_parser *p, const struct resp_limits *lim
 
 /* ---- looking ahead ---- */
 
-/* A length line with up to six digits, as most have.  0: another one. */
+/* Parses the length line at offset `at`, which must have the type byte `first` and at
+ * most six digits. Returns the offset after the line, or 0 for any other input. */
 static size_t peek_line(struct bytes in, size_t at, uint8_t first, uint32_t *length)
 {
     enum { DIGITS_MAX = 6 };

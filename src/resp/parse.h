@@ -1,84 +1,90 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* parse - commands out of the bytes of a client: RESP arrays of bulk strings, and inline
- * commands with Redis' quoting.
+/* An incremental parser for client commands. The parser accepts RESP arrays of bulk
+ * strings, and inline commands with Redis' quoting rules.
  *
- *     bytes so far ──► resp_parse() ──► RESP_COMMAND with arguments that point into them
+ *      switch (resp_parse(&parser, &limits, unread, &parsed)) {
+ *      case RESP_COMMAND:   execute parsed.args, then drop parsed.used bytes
+ *      case RESP_NOTHING:   drop parsed.used bytes
+ *      case RESP_MORE:      receive until `unread` has parsed.want bytes
+ *      case RESP_BROKEN:    reply with parsed.error and close the connection
+ *      }
  *
- *     switch (resp_parse(&parser, &limits, unread, &parsed)) {
- *     case RESP_COMMAND:      run parsed.args, go on behind parsed.used bytes
- *     case RESP_NOTHING:      go on likewise
- *     case RESP_MORE:         receive until `unread` has parsed.want bytes
- *     case RESP_BROKEN:       answer parsed.error, and close
- *     }
+ * The caller keeps all unconsumed input in one contiguous buffer and passes the whole
+ * buffer to each call. The parser remembers its position, so no byte is parsed twice.
+ * After RESP_MORE, `want` is the minimum input length with which the next call can
+ * succeed, so the caller can allocate space for a large value in one step.
  *
- * The caller keeps the unconsumed bytes in one run and hands in the whole run each time;
- * the parser remembers how far it has looked, so no byte is read twice.  After
- * RESP_COMMAND the first `used` bytes belong to the command: the next call starts behind
- * them.  After RESP_MORE the caller appends what it receives; `want` says how long the run
- * must get at least before another call can succeed, so that one reservation serves a
- * large value.
- *
- * Limits   in struct resp_limits; an unauthenticated connection is given small ones
- * Errors   anything malformed ends the stream: the error text is for the client, then the
- *          connection is closed, as Redis does
- * Memory   what a large command took is given back at the next call, on an empty run too
- * Owner    the arguments are borrowed from `in` (inline: from the parser) and are good
- *          until the bytes move or the next call
- * Source   Redis serialization protocol specification; texts as in Redis 7.2
- */
+ * Malformed input ends the connection, as in Redis. The parser follows the Redis
+ * serialization protocol specification and uses the error texts of Redis 7.2. */
 #pragma once
 
 #include "base/buf.h"
 
-/* Limits of a client that has not authenticated, as in Redis.  Limits as small as these
- * are named in the error, so that the reason is seen. */
+/* Limits for a client that has not authenticated, as in Redis. When a limit this small is
+ * exceeded, the error text says "unauthenticated" to show the reason. */
 enum { RESP_UNAUTH_ARGS_MAX = 10, RESP_UNAUTH_BULK_MAX = 16384 };
 
 struct resp_limits {
-    uint64_t bulk_max;   /* bytes of one argument; 512 MB */
-    uint32_t args_max;   /* arguments of one command; 1024 * 1024 */
-    uint32_t inline_max; /* bytes of one inline line or length line; 64 KB */
+    uint64_t bulk_max; /* Maximum bytes in one argument; normally 512 MB. */
+    uint32_t args_max; /* Maximum arguments in one command; normally 1024 * 1024. */
+    /* Maximum bytes in an inline command or a length line; normally 64 KB. */
+    uint32_t inline_max;
 };
 
 enum resp_result {
-    RESP_MORE = 1, /* nothing whole yet */
-    RESP_COMMAND,  /* args filled, `used` bytes consumed */
-    RESP_NOTHING,  /* `used` bytes consumed that hold no command (empty line, *0) */
-    RESP_BROKEN,   /* `error` says why; the stream cannot be read further */
+    RESP_MORE = 1, /* The input does not hold a complete command yet. */
+    RESP_COMMAND,  /* `args` holds a command, which consumed `used` bytes. */
+    /* `used` bytes were consumed but held no command (an empty line, or "*0"). */
+    RESP_NOTHING,
+    RESP_BROKEN, /* Protocol error, described by `error`. Parsing cannot continue. */
 };
 
 struct resp_parser {
-    size_t looked;     /* bytes of the run already understood */
-    size_t scanned;    /* of the line that starts at `looked`: bytes without its end */
-    int64_t args_left; /* -1: between commands */
-    int64_t bulk_len;  /* -1: a length line comes next */
-    struct bytes
-        *args; /* args_cap slots; while a command is not whole, `at` is an offset */
+    size_t looked; /* Number of input bytes already parsed. */
+    /* Number of bytes after `looked` that were already searched for the end of the
+     * line. */
+    size_t scanned;
+    int64_t args_left; /* Arguments still to be read, or -1 between commands. */
+    /* Length of the current argument, or -1 if a length line comes next. */
+    int64_t bulk_len;
+    /* The arguments so far, in an array of `args_cap` elements. Until the command is
+     * complete, each `at` is an offset, because the input buffer may move. */
+    struct bytes *args;
     uint32_t n_args, args_cap;
-    struct buf line; /* the unquoted arguments of an inline command */
-    char error[48];  /* the text that names a byte of the client's */
+    struct buf line; /* Storage for the unquoted arguments of an inline command. */
+    char error[48];  /* Storage for an error text that quotes a byte of the input. */
     struct mem *mem;
 };
 
 struct resp_parsed {
     size_t used;
-    size_t want;        /* RESP_MORE: the run must grow to at least this length */
-    struct bytes *args; /* RESP_COMMAND */
+    size_t want;        /* With RESP_MORE, the minimum input length for the next call. */
+    struct bytes *args; /* With RESP_COMMAND, the command's name and arguments. */
     uint32_t n_args;
-    const char *error; /* RESP_BROKEN: without the leading "-ERR " */
+    const char *error; /* With RESP_BROKEN, the error text without the leading "-ERR ". */
 };
 
 struct resp_peeked {
-    struct bytes key;        /* the argument behind the name */
-    struct bytes next, last; /* of those behind that one; empty: there are none */
+    struct bytes key; /* The first argument after the command name. */
+    /* The first and last of the arguments after `key`. Both are empty if there are
+     * none. */
+    struct bytes next, last;
 };
 
-/* Of a command that will be parsed later.  Returns the bytes that it takes; 0: it is not whole, or in another form,
- * of which nothing is to be known before its time. */
+/* Extracts a few arguments of the command at the start of `in`, so that the caller can
+ * prefetch data before the command is parsed. Returns the command's size in bytes.
+ * Returns 0 if the command is incomplete, has no key, or is not a RESP array with short
+ * length lines. */
 size_t resp_peek(struct bytes in, struct resp_peeked *out);
 
+/* Initializes a parser that allocates from `mem`. */
 void resp_parser_init(struct resp_parser *p, struct mem *mem);
+/* Frees the parser's memory and resets the parser. */
 void resp_parser_free(struct resp_parser *p);
+/* Parses the next command from `in` and returns the result; the file header shows how to
+ * handle each result. The arguments point into `in`, or into the parser for an inline
+ * command. They are valid until the input moves or until the next call. The next call
+ * also frees the memory that a large command needed, even if `in` is empty. */
 MUST_USE enum resp_result resp_parse(struct resp_parser *p,
                                      const struct resp_limits *limits, struct bytes in,
                                      struct resp_parsed *out);

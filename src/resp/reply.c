@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes RESP2 and RESP3 replies; see reply.h. */
 #include "resp/reply.h"
 
 #include <math.h>
@@ -11,19 +12,21 @@
 #include "base/text.h"
 
 enum {
-    HEAD_MAX = 1 + I64_TEXT_MAX + 2, /* a sign byte, a number, CR LF */
+    /* Size of a header line: a type byte, a number, CR LF. */
+    HEAD_MAX = 1 + I64_TEXT_MAX + 2,
     ERROR_TEXT_MAX = 1024,
-    DIGITS_LEAST = 15, /* all that such numbers have are right */
-    DIGITS_MAX = 17,   /* enough for any double */
+    DIGITS_LEAST = 15, /* A double preserves any decimal number with this many digits. */
+    DIGITS_MAX = 17,   /* This many digits identify any double exactly. */
 };
-#define WHOLE_MAX 4611686018427387903.0 /* to here Redis writes whole numbers as such */
+/* Redis prints a whole-numbered double as an integer up to this magnitude. */
+#define WHOLE_MAX 4611686018427387903.0
 
 static void put_str(struct reply *r, const char *text)
 {
     buf_put(r->out, text, strlen(text));
 }
 
-/* Room for the head must have been reserved. */
+/* Appends a header line: the RESP type byte `sign`, the number `v`, and CR LF. */
 static void put_head(struct buf *out, char sign, int64_t v)
 {
     char text[HEAD_MAX];
@@ -65,7 +68,8 @@ void reply_error(struct reply *r, const char *text)
     put_line(r, '-', text, strlen(text));
 }
 
-/* Errors name what the client sent; a text longer than a line should be is cut. */
+/* An error may quote client input of any length, so the text is truncated to fit
+ * ERROR_TEXT_MAX. */
 void reply_errorf(struct reply *r, const char *format, ...)
 {
     char text[ERROR_TEXT_MAX];
@@ -164,7 +168,8 @@ void reply_push(struct reply *r, uint64_t n)
     put_head(r->out, r->version >= 3 ? '>' : '*', (int64_t)n);
 }
 
-/* The fewest digits that read back as the same number; *point: how many of them stand before the point. */
+/* Stores the fewest decimal digits that parse back to `v`, and returns their count.
+ * `*point` receives the position of the decimal point, counted from the first digit. */
 static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
 {
     char text[DOUBLE_TEXT_MAX];
@@ -186,7 +191,8 @@ static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
     return n;
 }
 
-/* As Redis 7.2: in full while that is not much longer than the digits are, else with an exponent. */
+/* As in Redis 7.2, uses plain decimal notation unless that would be much longer than the
+ * significant digits, and otherwise uses an exponent. */
 void double_format(char text[DOUBLE_TEXT_MAX], double v)
 {
     char digits[DIGITS_MAX + 1];
@@ -205,7 +211,9 @@ void double_format(char text[DOUBLE_TEXT_MAX], double v)
         return;
     }
     const int n = shortest_digits(fabs(v), digits, &point);
-    const int zeros = point - n; /* behind the digits */
+    /* Number of zeros between the digits and the decimal point. Negative if `v` has a
+     * fractional part. */
+    const int zeros = point - n;
     if (zeros >= 0 && point < n + 8 - (v < 0))
         snprintf(text, DOUBLE_TEXT_MAX, "%s%s%.*s", sign, digits, zeros, "0000000");
     else if (zeros < 0 && point > 0 && (zeros > -7 || point <= 4))
@@ -279,7 +287,9 @@ bool reply_read_int(struct bytes reply, int64_t *out)
     return reply_read_head(&in, ':', out) && cursor_left(&in) == 0;
 }
 
-/* One head with its bytes; `more` grows by the replies that belong to it. */
+/* Skips one scalar reply, or the header of an aggregate. For an aggregate, adds the
+ * number of nested replies to `*more`. Returns false if the input is incomplete or
+ * malformed. */
 static bool read_part(struct cursor *in, uint64_t *more)
 {
     const char type = cursor_left(in) > 0 ? (char)in->at[0] : 0;

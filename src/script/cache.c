@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The least-recently-used cache of Lua scripts; see cache.h. */
 #include "script/cache.h"
 
-/* The functions that replace these take memory, and locks, of their own. */
+/* Use the deprecated SHA1_*() functions, because their replacements allocate memory and
+ * take locks. */
 #define OPENSSL_SUPPRESS_DEPRECATED
 #include <openssl/sha.h>
 #include <stdio.h>
@@ -56,7 +58,8 @@ static void drop(struct scripts *s, struct script *script)
     mem_free(s->mem, script, sizeof *script);
 }
 
-/* The place of the box that was made first is its own. */
+/* Assigns `sandbox` to `script`. If the ring of sandboxes is full, frees the oldest
+ * sandbox to make space. */
 static void take_sandbox(struct scripts *s, struct script *script,
                          struct sandbox *sandbox)
 {
@@ -86,7 +89,7 @@ struct sandbox *script_sandbox(struct scripts *s, struct script *script)
     if (script->sandbox != NULL) return script->sandbox;
     struct buf why = buf_new(s->mem);
     struct sandbox *sandbox = sandbox_of_text(s, script->text, &why);
-    check(sandbox != NULL); /* scripts_keep() has seen to it */
+    check(sandbox != NULL); /* scripts_keep() has already compiled this text once. */
     buf_free(&why);
     take_sandbox(s, script, sandbox);
     return sandbox;
@@ -122,7 +125,9 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     struct sandbox *sandbox = sandbox_of_text(s, text, why);
     if (sandbox == NULL) return NULL;
     struct script *other = hmap_find(&s->by_sha, key_of(sha));
-    if (other != NULL) drop(s, other); /* somebody has looked for two with one key */
+    /* Two different SHA1 digests have the same 64-bit map key, which happens only by a
+     * deliberate collision. Keep the newer script. */
+    if (other != NULL) drop(s, other);
 
     script = mem_zero(s->mem, sizeof *script);
     uint8_t *copy = mem_alloc(s->mem, text.len);

@@ -1,14 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* texts - the scripts that a server was given, by the SHA1 of their text, each in a box of its own.
+/* A server's cache of the Lua scripts for EVAL and EVALSHA, indexed by the SHA1 of their
+ * text. Each script runs in its own sandbox (sandbox.h).
  *
- *     struct script *script = scripts_keep(scripts, text, &why);      it is Lua
- *     ... scripts_find(scripts, sha) ...                              later
- *     sandbox_run(script_sandbox(scripts, script), bound, f, &job, &why)      f() finds it as SCRIPT_NAME
+ *      struct script *script = scripts_keep(scripts, text, &why);    compile and cache
+ *      script = scripts_find(scripts, sha);                          look up later
+ *      sandbox_run(script_sandbox(scripts, script), bound, f, &job, &why);
  *
- * Limits    SCRIPT_TEXT_MAX for one; SCRIPTS_BYTES_MAX for all, of which those go that were not used
- *           for longest; SCRIPT_SANDBOXES_MAX boxes, of 0.2 MB mostly
- * Owner     a script is good until the next call of scripts_keep() or scripts_forget()
- * Threads   the loop's alone */
+ * The callback f() finds the compiled script in the Lua registry under SCRIPT_NAME.
+ *
+ * A script has at most SCRIPT_TEXT_MAX bytes. When all scripts together exceed
+ * SCRIPTS_BYTES_MAX, the least recently used scripts are evicted. At most
+ * SCRIPT_SANDBOXES_MAX scripts have a sandbox, which typically takes 0.2 MB. The other
+ * scripts are compiled again when needed.
+ *
+ * A pointer to a script is valid until the next call of scripts_keep() or
+ * scripts_forget(). Only the event loop thread may use the cache. */
 #pragma once
 
 #include "base/buf.h"
@@ -17,7 +23,9 @@
 #include "script/functions.h"
 #include "script/shebang.h"
 
-#define SCRIPT_NAME "user_script" /* errors begin with it, and the line */
+/* The Lua chunk name of a script. Error messages start with this name and a line
+ * number. */
+#define SCRIPT_NAME "user_script"
 
 enum {
     SCRIPT_TEXT_MAX = 128 * 1024,
@@ -31,47 +39,65 @@ enum {
 struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
-    uint8_t flags;                /* enum script_flag */
-    struct sandbox *sandbox;      /* NULL until it is needed again */
-    struct script *older, *newer; /* by their last use */
+    uint8_t flags; /* Bits of enum script_flag. */
+    /* NULL if the sandbox was evicted. script_sandbox() then creates a new sandbox. */
+    struct sandbox *sandbox;
+    struct script *older, *newer; /* Links in the list ordered by last use. */
 };
 
 struct scripts {
     struct mem *mem;
-    lua_CFunction open; /* sets up what they find beside Lua's own functions */
-    /* redis.log(), with one of its levels; NULL: nobody listens. */
+    lua_CFunction open; /* Adds further globals, such as `redis`, to each new sandbox. */
+    /* Receives the level and text of each redis.log() call. May be NULL. */
     void (*log)(void *ctx, int level, struct bytes text);
-    /* Receives each command that a script executes.  NULL: no server has a monitor. */
+    /* Receives each command that a script executes, for MONITOR. NULL if no server has a
+     * MONITOR client. */
     void (*monitor)(void *ctx, uint8_t database, const struct bytes *args,
                     uint32_t n_args);
     void *ctx;
-    uint64_t (*run_time_ns)(void); /* NULL in the simulator, where steps stand for time */
-    const uint64_t *limit_ns;      /* the run time that one script may use */
-    uint64_t spent_ns; /* by all scripts since the event loop last sent its messages */
-    bool has_yielded;  /* scripts_must_yield(), and the messages have been sent since */
+    /* The clock for the run time limit. NULL in the simulator, which limits scripts by
+     * counted steps instead. */
+    uint64_t (*run_time_ns)(void);
+    const uint64_t *limit_ns; /* Maximum run time of one script. */
+    /* Total run time of scripts since the event loop last sent its messages. */
+    uint64_t spent_ns;
+    /* scripts_must_yield() became true, and the event loop has sent its messages since
+     * then. */
+    bool has_yielded;
     struct hmap by_sha;
     struct script *oldest, *newest;
     size_t bytes;
-    struct script *sandboxed[SCRIPT_SANDBOXES_MAX]; /* a ring */
+    /* Ring of the scripts that have a sandbox, in order of sandbox creation. */
+    struct script *sandboxed[SCRIPT_SANDBOXES_MAX];
     uint32_t next_sandbox;
-    struct functions functions; /* the meta shard's: scripts_forget() leaves them */
-    bool functions_stale; /* they may be older than before this server's last start */
+    /* The FUNCTION libraries, which come from the meta shard. scripts_forget() does not
+     * remove them. */
+    struct functions functions;
+    /* After a restart, `functions` may be older than the libraries that this server had
+     * before. True until the server has caught up. */
+    bool functions_stale;
 };
 
+/* Returns an empty cache. `open` is called in each new sandbox to add globals. */
 struct scripts *scripts_new(struct mem *mem, lua_CFunction open);
+/* Frees the cache with all scripts and function libraries. */
 void scripts_free(struct scripts *s);
-/* NULL: it is too long, or no Lua; `why` says where. */
+/* Returns the cached script with this text, compiling and adding the script if necessary.
+ * Returns NULL and appends the reason to `why` if the text is too long or invalid. */
 struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *why);
-struct script *scripts_find(struct scripts *s, struct bytes sha); /* or NULL */
+/* Returns the script with this hexadecimal SHA1 and marks the script as recently used.
+ * Returns NULL if the script is not cached. */
+struct script *scripts_find(struct scripts *s, struct bytes sha);
+/* Returns the script's sandbox, compiling the script again if the sandbox was evicted. */
 struct sandbox *script_sandbox(struct scripts *s, struct script *script);
-void scripts_forget(struct scripts *s); /* all */
+void scripts_forget(struct scripts *s); /* Removes all scripts from the cache. */
 
-/* Returns whether further scripts must wait for the next event loop iteration.  Otherwise many slow
- * scripts in a row would delay the heartbeats, and cause an election. */
+/* Returns whether further scripts must wait for the next event loop iteration. Without
+ * this pause, many slow scripts in a row would delay heartbeats and cause an election. */
 static inline bool scripts_must_yield(const struct scripts *s)
 {
     return s->spent_ns >= 50 * MS_NS;
 }
 
-/* SHA1, in hexadecimal digits. */
+/* Writes the SHA1 of `text` as a zero-terminated string of hexadecimal digits. */
 void script_sha(struct bytes text, char out[SCRIPT_SHA_LEN + 1]);

@@ -1,9 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes library records and maintains the set of FUNCTION libraries; see
+ * functions.h. */
 #include "script/functions.h"
 
 #include "base/hash.h"
 
-enum { RECORD_VERSION = 1, LOWER = 0x20 /* makes no two other bytes of names equal */ };
+/* Setting the bit LOWER converts a letter to lowercase. Among the bytes allowed in names,
+ * only the two cases of a letter become equal that way. */
+enum { RECORD_VERSION = 1, LOWER = 0x20 };
 
 bool function_name_good(struct bytes name)
 {
@@ -87,9 +91,10 @@ static void library_free(struct mem *mem, struct library *l)
     mem_free(mem, l, sizeof *l);
 }
 
-/* ---- the set ---- */
+/* ---- the set of libraries ---- */
 
-/* Where the library of this name is, or would be. */
+/* Returns the index of the library with this name in the sorted array, or the index at
+ * which such a library would be inserted. */
 static uint32_t place_of(const struct functions *set, struct bytes name)
 {
     uint32_t at = 0;

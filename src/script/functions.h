@@ -1,17 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* functions - a set of the libraries of FUNCTION LOAD, and their functions by name.
+/* A set of Lua libraries from FUNCTION LOAD, with lookup of their functions by name.
  *
- *     if (functions_put(set, record)) ...                   in place of the library of that name
- *     if (functions_find(set, name, &function)) ...
+ * Each library is stored as a record. The record lists the functions that the code
+ * registers, so a server runs no Lua until a function is called. The format is:
  *
- * A record says what its code registers, so a server runs no Lua until a function is called:
+ *    u8 version (1), blob name, blob code, then for each function:
+ *    blob name, u8 flags (shebang.h), u8 has_description, blob description
  *
- *   u8 version (1), blob name, blob code, and for each function
- *   blob name, u8 flags (shebang.h), u8 whether it has a description, blob description
- *
- * As in Redis, names of functions are compared without case, and those of libraries with it.
- *
- * Owner     a library and its functions are good until the set is changed */
+ * As in Redis, function names are case-insensitive and library names are case-sensitive.
+ * Pointers to a library and its functions are valid until the set changes. */
 #pragma once
 
 #include "base/hmap.h"
@@ -19,46 +16,60 @@
 
 enum {
     LIBRARIES_MAX = 128,
-    LIBRARIES_BYTES_MAX = 4 << 20,  /* of their records */
-    LIBRARY_BYTES_MAX = 512 * 1024, /* of one */
+    LIBRARIES_BYTES_MAX = 4 << 20,  /* Maximum total size of all library records. */
+    LIBRARY_BYTES_MAX = 512 * 1024, /* Maximum size of one library record. */
     LIBRARY_FUNCTIONS_MAX = 512,
-    FUNCTION_NAME_MAX = 128, /* a library's too */
+    FUNCTION_NAME_MAX = 128, /* Maximum length of a function name or library name. */
 };
 
 struct library {
     struct buf record;
     struct bytes name, code;
-    struct cursor functions; /* for function_next() */
-    struct hmap by_name;     /* where each lies in the record */
-    struct sandbox *sandbox; /* NULL until the first call */
+    struct cursor functions; /* The encoded function list; read with function_next(). */
+    /* Maps function_name_hash() to the function's entry in `record`. */
+    struct hmap by_name;
+    struct sandbox *sandbox; /* NULL until a function of the library is first called. */
 };
 
 struct function {
-    struct library *library; /* set by functions_find() */
+    /* The function's library. Only functions_find() sets this field. */
+    struct library *library;
     struct bytes name;
-    struct bytes description; /* `at` is NULL: it has none */
+    struct bytes description; /* `description.at` is NULL if there is no description. */
     uint8_t flags;
 };
 
 struct functions {
     struct mem *mem;
-    struct library *libraries[LIBRARIES_MAX]; /* in the order of their names */
+    struct library *libraries[LIBRARIES_MAX]; /* Sorted by name. */
     uint32_t n;
-    size_t bytes; /* of the records */
+    size_t bytes; /* Total size of the library records. */
 };
 
-bool function_name_good(struct bytes name);     /* letters, digits and '_' */
-uint64_t function_name_hash(struct bytes name); /* of a good one, whatever its case */
+/* Returns whether `name` consists of 1 to FUNCTION_NAME_MAX letters, digits and
+ * underscores. */
+bool function_name_good(struct bytes name);
+/* Returns a case-insensitive hash of `name`, which must pass function_name_good(). */
+uint64_t function_name_hash(struct bytes name);
 
+/* Appends the start of a library record. The caller must then call function_encode() for
+ * each function. */
 void library_encode(struct buf *record, struct bytes name, struct bytes code);
+/* Appends one function to a library record. */
 void function_encode(struct buf *record, const struct function *f);
+/* Reads the next function of a record. Returns false at the end or on malformed input. */
 MUST_USE bool function_next(struct cursor *in, struct function *out);
 
-/* False, and nothing is changed: the record is damaged, or the set has LIBRARIES_MAX others. */
+/* Adds a copy of the library in `record`, replacing any library with the same name.
+ * Returns false and changes nothing if the record is corrupt or the set already has
+ * LIBRARIES_MAX other libraries. */
 MUST_USE bool functions_put(struct functions *set, struct bytes record);
+/* Removes the library with this name, if there is one. */
 void functions_remove(struct functions *set, struct bytes library);
+/* Removes all libraries. */
 void functions_clear(struct functions *set);
-struct library *functions_library(const struct functions *set,
-                                  struct bytes name); /* or NULL */
+/* Returns the library with this name, or NULL if there is none. */
+struct library *functions_library(const struct functions *set, struct bytes name);
+/* Looks up a function by name in all libraries. Returns false if there is none. */
 MUST_USE bool functions_find(const struct functions *set, struct bytes name,
                              struct function *out);

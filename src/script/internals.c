@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The private layouts of Lua 5.1; see internals.h.  Each struct ends after the last field that we use. */
+/* Mirrors the private structs of Lua 5.1; see internals.h. Each struct here ends after
+ * the last field that sennit uses. */
 #include "script/internals.h"
 
 #include <string.h>
@@ -9,28 +10,28 @@
 
 static_assert(LUA_VERSION_NUM == 501, "the layouts are those of Lua 5.1");
 
-struct vm_string {          /* TString */
-    struct vm_string *next; /* in its bucket of the string table */
+struct vm_string {          /* Mirrors Lua's TString. */
+    struct vm_string *next; /* Next string in the same bucket of the string table. */
     uint8_t type, color, keyword;
     unsigned hash;
     size_t len;
     char text[];
 };
 
-struct vm_table { /* Table */
+struct vm_table { /* Mirrors Lua's Table. */
     void *next;
     uint8_t type, color, flags, log2_hash_slots;
     void *metatable, *array, *hash, *free_slot, *gray_list;
     int array_slots;
 };
 
-struct vm_string_table { /* the first member of global_State */
+struct vm_string_table { /* Mirrors the first member of Lua's global_State. */
     struct vm_string **buckets;
     uint32_t n_strings;
-    int n_buckets; /* a power of two */
+    int n_buckets; /* Always a power of two. */
 };
 
-struct vm_state { /* lua_State */
+struct vm_state { /* Mirrors lua_State. */
     void *next;
     uint8_t type, color, status;
     void *top, *base;
@@ -51,7 +52,9 @@ static struct vm_string **bucket_of(lua_State *L, unsigned hash)
     return &strings->buckets[hash & ((unsigned)strings->n_buckets - 1)];
 }
 
-/* Lua reads the stored hash when it resizes the string table or uses the string as a key. */
+/* Replaces the string's stored hash and moves the string to the matching bucket. Lua
+ * reads the stored hash when resizing the string table or using the string as a table
+ * key. */
 static void change_hash(lua_State *L, struct vm_string *string, unsigned hash)
 {
     struct vm_string **link = bucket_of(L, string->hash);

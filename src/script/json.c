@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The JSON encoder and decoder of the Lua `cjson` library; see json.h. Neither recurses:
+ * nested tables are tracked on the Lua stack. */
 #include "script/json.h"
 
 #include <lauxlib.h>
@@ -16,13 +18,16 @@ enum { BYTES_PER_STEP = 8, STEPS_PER_VALUE = 16 };
 /* ---- settings ---- */
 
 enum setting {
-    SPARSE_CONVERT, /* a list with too many holes becomes an object, and no error */
-    SPARSE_RATIO,   /* places for each value that are not too many; 0: any number */
-    SPARSE_SAFE,    /* a list of this length may have any holes */
+    /* Encode an excessively sparse array as an object instead of raising an error. */
+    SPARSE_CONVERT,
+    /* An array is excessively sparse if its largest index exceeds this multiple of its
+     * number of values. 0 disables the check. */
+    SPARSE_RATIO,
+    SPARSE_SAFE, /* An array up to this length is never excessively sparse. */
     ENCODE_DEPTH,
     DECODE_DEPTH,
     PRECISION,
-    KEEP_BUFFER, /* without effect */
+    KEEP_BUFFER, /* Accepted for compatibility, but has no effect. */
     ENCODE_INVALID,
     DECODE_INVALID,
     SETTINGS,
@@ -30,7 +35,9 @@ enum setting {
 enum { OFF, ON, AS_NULL };
 
 static const struct {
-    const char *function; /* NULL: a further argument of the one above */
+    /* Name of the Lua function that changes the setting. NULL if the setting is a further
+     * argument of the previous row's function. */
+    const char *function;
     int at_first, least, most;
     bool is_switch;
 } settings[SETTINGS] = {
@@ -45,8 +52,8 @@ static const struct {
     [DECODE_INVALID] = {"decode_invalid_numbers", ON, OFF, ON, true},
 };
 
-/* The values are the first upvalue of all functions of one `cjson`.  They lie in the box, which puts
- * them back after each run. */
+/* Returns the address of a setting. The settings are the first upvalue of every function
+ * of one `cjson` table. They are in sandbox memory, so they are reset after each run. */
 static int *setting(lua_State *L, enum setting which)
 {
     return (int *)lua_touserdata(L, lua_upvalueindex(1)) + which;
@@ -62,7 +69,7 @@ static int setting_read(lua_State *L, enum setting which, int at)
                                     : luaL_checkoption(L, at, NULL, words);
     const lua_Number n = trunc(luaL_checknumber(L, at));
     if (n >= least && n <= most) return (int)n;
-    /* Redis blames the first argument, whichever it was. */
+    /* As in Redis, the error names argument 1 regardless of which argument was wrong. */
     return luaL_argerror(
         L, 1, lua_pushfstring(L, "expected integer between %d and %d", least, most));
 }
@@ -79,7 +86,9 @@ static void setting_push(lua_State *L, enum setting which)
         lua_pushboolean(L, value);
 }
 
-/* Sets those that are given, and answers all.  Its second upvalue names the first of them. */
+/* Implements the settings functions, such as cjson.encode_max_depth(). Changes each
+ * setting whose argument is not nil, and returns the current values. The second upvalue
+ * is the function's first enum setting. */
 static int configure(lua_State *L)
 {
     const enum setting first = (enum setting)lua_tointeger(L, lua_upvalueindex(2));
@@ -147,7 +156,7 @@ static void put_number(struct output *t, int at)
     if (!isfinite(n) && invalid == AS_NULL)
         output_put(t, "null", 4);
     else if (isnan(n))
-        output_put(t, "nan", 3); /* printf() would show its sign */
+        output_put(t, "nan", 3); /* printf() could print "-nan". */
     else
         output_put(t, text, (size_t)snprintf(text, sizeof text, "%.*g", digits, n));
 }
@@ -170,7 +179,8 @@ static void put_plain(struct output *t)
         refuse(t->L, type, "type not supported");
 }
 
-/* The largest key of a list; 0: the table on top is none. */
+/* Returns the largest index of the table on top of the stack if the table is to be
+ * encoded as a JSON array. Returns 0 if the table is to be encoded as an object. */
 static uint32_t list_length(lua_State *L)
 {
     lua_Number most = 0, n = 0;
@@ -194,7 +204,8 @@ static uint32_t list_length(lua_State *L)
     return 0;
 }
 
-/* A table that is being written has its length as a list and the last key above it on the stack. */
+/* Begins encoding the table on top of the stack. Pushes two values that track the
+ * progress: the array length (0 for an object), and the last key that was encoded. */
 static void begin_table(struct output *t, int depth)
 {
     if (depth > *setting(t->L, ENCODE_DEPTH))
@@ -225,7 +236,8 @@ static void put_key(struct output *t)
     output_put(t, ":", 1);
 }
 
-/* Pushes the next value of the innermost table, or ends that and takes it off. */
+/* Pushes the next value of the innermost table and returns true. If no value is left,
+ * writes the closing bracket, pops the table and returns false. */
 static bool next_value(struct output *t)
 {
     lua_State *L = t->L;
@@ -293,8 +305,10 @@ enum token {
 
 struct source {
     lua_State *L;
-    const char *text, *at, *end; /* a 0 is at the end */
-    const char *token;           /* where it begins, or what is wrong in it */
+    /* Start, current position and end of the input. `*end` is a zero byte. */
+    const char *text, *at, *end;
+    /* Start of the current token, or the position of the error in it. */
+    const char *token;
     const char *broken;
 };
 
@@ -317,7 +331,7 @@ static int fail(const struct source *s, const char *expected, enum token found)
                       (int)(s->token - s->text) + 1);
 }
 
-/* Four digits; -1: it is none. */
+/* Returns the value of the four hexadecimal digits at `at`, or -1 if they are invalid. */
 static int32_t unit(const char *at)
 {
     int32_t v = 0;
@@ -342,7 +356,8 @@ static char *put_utf8(char *to, uint32_t c)
     return to;
 }
 
-/* `\u` and its digits, of which a pair stands for one letter beyond 16 bits; NULL: it is none. */
+/* Decodes the `\uXXXX` escape or surrogate pair at `*at` into UTF-8 at `to`. Returns the
+ * end of the output, or NULL if the escape is invalid. */
 static char *take_unit(const char **at, char *to)
 {
     int32_t c = unit(*at + 2);
@@ -368,7 +383,7 @@ static enum token take_string(struct source *s)
 
     while (quote < s->end && *quote != '"')
         quote += *quote == '\\' ? 2 : 1;
-    /* Its meaning is never longer. */
+    /* The unescaped string is never longer than the escaped string. */
     char *whole = lua_newuserdata(s->L, (size_t)(quote - at) + 1), *to = whole;
     while (*at != '"') {
         if (at == s->end) return breaks(s, at, "unexpected end of string");
@@ -404,14 +419,16 @@ static bool is_digit(char c)
     return c >= '0' && c <= '9';
 }
 
-/* JSON has no words for numbers, no hexadecimal ones, and no zeros in front. */
+/* Returns whether the text starts like a strict JSON number. JSON does not allow words
+ * such as NaN, hexadecimal numbers or leading zeros. */
 static bool begins_as_json(const char *at)
 {
     at += *at == '-';
     return is_digit(*at) && (*at != '0' || (!is_digit(at[1]) && (at[1] | 0x20) != 'x'));
 }
 
-/* As Lua reads numbers: `NaN` and `0x10` are some for lua-cjson too, unless it is told otherwise. */
+/* Reads a number by Lua's rules and pushes the number. As in lua-cjson, `NaN` and `0x10`
+ * are accepted unless decode_invalid_numbers is off. */
 static enum token take_number(struct source *s)
 {
     const char *at = s->at;
@@ -432,7 +449,8 @@ static enum token take_number(struct source *s)
     return NUMBER;
 }
 
-/* Pushes what a value stands for. */
+/* Reads the next token and returns its kind. For a string, number, boolean or null, also
+ * pushes the Lua value. */
 static enum token take(struct source *s)
 {
     static const char marks[] = "{}[]:,";
@@ -465,8 +483,9 @@ static void take_key(struct source *s, enum token key)
     if (colon != COLON) fail(s, "colon", colon);
 }
 
-/* A table that is being read has the key of its next value above it on the stack: a number in a
- * list, else a text.  True: it is empty, and whole. */
+/* Pushes a new table for a JSON array or object. Returns true if the array or object is
+ * empty, and thus complete. Otherwise also pushes the key for the first value: 1 for an
+ * array, or a string for an object. */
 static bool open_table(struct source *s, bool is_list, int depth)
 {
     if (depth > *setting(s->L, DECODE_DEPTH))
@@ -486,7 +505,8 @@ static bool open_table(struct source *s, bool is_list, int depth)
     return false;
 }
 
-/* Puts the value on top into its table.  True: that is whole now. */
+/* Stores the value on top of the stack in the table being decoded. Returns true if the
+ * table is now complete. Otherwise pushes the key for the next value. */
 static bool add_value(struct source *s)
 {
     lua_State *L = s->L;
@@ -530,9 +550,9 @@ static int decode(lua_State *L)
     return t == END ? 1 : fail(&s, "the end", t);
 }
 
-/* ---- the table ---- */
+/* ---- the `cjson` table ---- */
 
-/* cjson.new(): a `cjson` with settings of its own. */
+/* Implements cjson.new(): returns a `cjson` table with its own default settings. */
 static int create(lua_State *L)
 {
     static const luaL_Reg functions[] = {

@@ -1,11 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* json - `cjson` as scripts of Redis use it: encode(), decode(), null, the settings, and new().
+/* The `cjson` library for Lua scripts: encode(), decode(), null, the settings functions
+ * and new().
  *
- * It answers and refuses in the words of lua-cjson, which Redis has.  That one is not used here: it
- * takes memory that the box can neither count nor put back, and writes a table that is in itself many
- * times over until there is none left. */
+ * Results and error texts match lua-cjson, the library that Redis uses. sennit cannot use
+ * lua-cjson itself, because lua-cjson allocates memory that the sandbox can neither count
+ * nor reset. On a table that contains itself many times, lua-cjson keeps writing until
+ * the machine runs out of memory. */
 #pragma once
 
 #include <lua.h>
 
-int json_open(lua_State *L); /* a lua_CFunction: sets the global `cjson` */
+/* Sets the Lua global `cjson`. This is a lua_CFunction that returns no values. */
+int json_open(lua_State *L);

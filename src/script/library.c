@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the Lua standard library of a sandbox; see library.h. Most functions here wrap
+ * Lua's original function in order to count its work as steps (meter.h) or to make its
+ * result deterministic. */
 #include "script/library.h"
 
 #include <lauxlib.h>
@@ -10,20 +13,24 @@
 
 enum {
     MOVES_PER_STEP = 8,
-    MOVES_MAX = 1 << 23, /* in one call; no list that fits in a sandbox is longer */
-    VALUES_PER_STEP = 8, /* passed to a function, or returned by it */
-    UNPACKED_MAX = 8000, /* Lua's own bound */
+    /* Maximum elements that one call may shift. No array that fits in a sandbox is
+     * longer. */
+    MOVES_MAX = 1 << 23,
+    /* Number of arguments or results of a call that count as one step. */
+    VALUES_PER_STEP = 8,
+    UNPACKED_MAX = 8000, /* Lua's own limit on the results of unpack(). */
 };
 
-#define SORT "table.sort" /* in the registry */
+#define SORT "table.sort" /* The Lua registry key of the original table.sort(). */
 
-/* Ours lie over Lua's own function of the same name, which is their first upvalue. */
+/* Calls Lua's original function from one of the wrappers in this file. Each wrapper has
+ * the original function as its first upvalue. */
 static int call_original(lua_State *L)
 {
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
-/* Calls Lua's own function, and counts its arguments and results. */
+/* Calls Lua's original function, and counts steps for the arguments and results. */
 static int count_values(lua_State *L)
 {
     const int n_args = lua_gettop(L), n_results = call_original(L);
@@ -32,7 +39,8 @@ static int count_values(lua_State *L)
     return n_results;
 }
 
-/* Counts the conversion of string arguments to numbers, from argument `first` on. */
+/* Counts steps for converting string arguments to numbers, starting at argument
+ * `first`. */
 static void count_parsing(lua_State *L, int first)
 {
     for (int i = lua_gettop(L); i >= first; i--)
@@ -77,7 +85,8 @@ static int less_as_key(lua_State *L)
     return 1;
 }
 
-/* The iterator of pairs().  Its upvalues: the table, its keys, and how many of them are done. */
+/* The iterator that the sorted pairs() returns. The upvalues are the table, the sorted
+ * array of keys, and the number of keys already visited. */
 static int next_pair(lua_State *L)
 {
     int i = (int)lua_tointeger(L, lua_upvalueindex(3));
@@ -88,15 +97,17 @@ static int next_pair(lua_State *L)
         if (lua_isnil(L, 1)) return 1;
         lua_pushvalue(L, 1);
         lua_rawget(L, lua_upvalueindex(1));
-    } while (lua_isnil(L, 2)); /* the loop took it away */
+    } while (lua_isnil(L, 2)); /* Skip keys that the loop body has deleted. */
     lua_pushinteger(L, i);
     lua_replace(L, lua_upvalueindex(3));
     return 2;
 }
 
-/* Pairs come in the order of their keys.  Lua's own order depends on how the table was filled, and if
- * it has tables or functions as keys, on their addresses.  Texts alone it orders the same in each
- * process, as 5.1 hashes them without a seed; but a union should not depend on who wrote first. */
+/* Implements pairs() for merge functions, iterating in sorted key order. Lua's own order
+ * depends on the order of insertion, and on memory addresses if tables or functions are
+ * keys. Lua 5.1 hashes strings without a seed, so string keys alone would be
+ * deterministic. But the result of a merge, such as a set union, should also not depend
+ * on which value was written first. */
 static int pairs(lua_State *L)
 {
     int n = 0;
@@ -109,6 +120,8 @@ static int pairs(lua_State *L)
     for (lua_pushnil(L); lua_next(L, 1) != 0;) {
         const int type = lua_type(L, 4);
         if (type != LUA_TSTRING && type != LUA_TNUMBER && type != LUA_TBOOLEAN)
+            /* A merge function can catch this error and return the text, so the text must
+             * be the same in all versions of sennit. */
             return luaL_error(L, "a %s as a key has no order", lua_typename(L, type));
         lua_pushvalue(L, 4);
         lua_rawseti(L, 3, ++n);
@@ -153,7 +166,8 @@ static int remove_element(lua_State *L)
     return call_original(L);
 }
 
-/* Lua's loop cannot be interrupted.  The memory limit ends it, unless the string is empty. */
+/* Wraps string.rep(), whose loop cannot be interrupted. The memory limit ends that loop
+ * only if the string is not empty, so the empty string is handled here. */
 static int repeat(lua_State *L)
 {
     count_moves(L, lua_tonumber(L, 2));
@@ -164,7 +178,8 @@ static int repeat(lua_State *L)
     return 1;
 }
 
-/* Each argument may be a number, whose conversion to text is slow. */
+/* Wraps string.format(). Each argument costs extra steps, because converting a number to
+ * text is slow. */
 static int format(lua_State *L)
 {
     enum { STEPS_PER_ARGUMENT = 4 };
@@ -173,10 +188,11 @@ static int format(lua_State *L)
     return on_range(L);
 }
 
-/* Counts one step for each element, because empty strings add nothing to the result. */
+/* Wraps table.concat(). Each element costs one step, because the memory limit does not
+ * restrict the joining of empty strings. */
 static int concat(lua_State *L)
 {
-    if (!lua_istable(L, 1)) return call_original(L); /* it raises the error */
+    if (!lua_istable(L, 1)) return call_original(L); /* Let Lua raise the type error. */
 
     const lua_Number first = lua_isnoneornil(L, 3) ? 1 : lua_tonumber(L, 3);
     const lua_Number last = lua_isnoneornil(L, 4) ? (lua_Number)lua_objlen(L, 1)
@@ -189,7 +205,8 @@ static int concat(lua_State *L)
     return n_results;
 }
 
-/* Wraps a comparison function that is written in C, and so executes no instructions. */
+/* Wraps a comparison function that is written in C, and counts one step per call. Such a
+ * function executes no Lua instructions, so its calls would otherwise be free. */
 static int compare_in_c(lua_State *L)
 {
     sandbox_count(L, 1);
@@ -199,7 +216,8 @@ static int compare_in_c(lua_State *L)
     return 1;
 }
 
-/* Quicksort can be made to take a step for each pair of values. */
+/* Wraps table.sort() so that every comparison counts as a step. Crafted input can make
+ * Lua's quicksort compare every pair of values. */
 static int sort(lua_State *L)
 {
     if (lua_isnoneornil(L, 2)) {
@@ -212,7 +230,8 @@ static int sort(lua_State *L)
     return call_original(L);
 }
 
-/* Lua's own writes an address where a value has no text. */
+/* Wraps tostring(). For a table or function, returns only the type name, because Lua's
+ * original would reveal a memory address. */
 static int to_text(lua_State *L)
 {
     luaL_checkany(L, 1);
@@ -224,7 +243,8 @@ static int to_text(lua_State *L)
     return call_original(L);
 }
 
-/* Lua's own does not see a range of more than 2^31, and writes beyond its stack. */
+/* Wraps unpack() with a range check. Lua's original overflows on a range of more than
+ * 2^31 elements and writes beyond the Lua stack. */
 static int unpack(lua_State *L)
 {
     const lua_Number first = luaL_optnumber(L, 2, 1);
@@ -236,7 +256,8 @@ static int unpack(lua_State *L)
     return on_range(L);
 }
 
-/* All that programs find: name, and NULL for Lua's own function. */
+/* The following tables list everything that a merge function can use. Each row has a name
+ * and a replacement function, or NULL to keep Lua's original. */
 static const luaL_Reg base[] = {
     {"assert", count_values}, {"error", NULL},
     {"getmetatable", NULL},   {"ipairs", NULL},
@@ -247,7 +268,8 @@ static const luaL_Reg base[] = {
     {"tostring", to_text},    {"type", NULL},
     {"unpack", unpack},       {NULL, NULL},
 };
-/* Not sin(), log() and the like: their last digit depends on the processor. */
+/* sin(), log() and similar functions are omitted, because their last digit depends on the
+ * processor. */
 static const luaL_Reg math[] = {
     {"abs", on_numbers},  {"ceil", on_numbers}, {"floor", on_numbers},
     {"fmod", on_numbers}, {"huge", NULL},       {"max", on_numbers},
@@ -275,7 +297,8 @@ static const luaL_Reg table[] = {
     {"sort", sort},     {NULL, NULL},
 };
 
-/* Pushes a table with these of what the one on top has. */
+/* Pushes a new table with the entries listed in `e`, taken from the Lua library on top of
+ * the stack. A replacement function gets the original function as its upvalue. */
 static void choose(lua_State *L, const luaL_Reg *e)
 {
     const int all = lua_gettop(L);
@@ -311,7 +334,9 @@ int library_open(lua_State *L)
     lua_setfield(L, LUA_REGISTRYINDEX, SORT);
     lua_settop(L, 1);
     open_part(L, LUA_STRLIBNAME, luaopen_string, string);
-    lua_pushliteral(L, ""); /* its methods are those of all texts */
+    /* All strings share one metatable. Point its __index to the restricted string
+     * library. */
+    lua_pushliteral(L, "");
     lua_getmetatable(L, -1);
     lua_pushvalue(L, -3);
     lua_setfield(L, -2, "__index");
@@ -320,14 +345,16 @@ int library_open(lua_State *L)
 
     lua_settop(L, 1);
     lua_replace(L, LUA_GLOBALSINDEX);
-    /* Lua makes this text where it catches nothing, so there must be no need for memory. */
+    /* Lua creates this string outside of any protected call, where a failed allocation
+     * would be fatal. Create the string now, so that no allocation is needed then. */
     lua_pushliteral(L, "error in error handling");
     return 0;
 }
 
-/* ---- the rest ---- */
+/* ---- additional functions for EVAL and FCALL ---- */
 
-struct place { /* of a walk: what next() gave last */
+/* A position in a table traversal: the table and the key that next() last returned. */
+struct place {
     const void *table, *text;
     lua_Number number;
 };
@@ -344,7 +371,9 @@ static struct place place_of(lua_State *L, int key)
     };
 }
 
-/* One walk passes over what was taken out once.  Another, or one that begins in its middle, pays. */
+/* Implements next() with step counting. A traversal may have to skip many empty slots, so
+ * starting one costs steps for the whole table. A call that continues from the previously
+ * returned key costs nothing extra. Any other call counts as a new traversal. */
 static int next(lua_State *L)
 {
     struct place *last = lua_touserdata(L, lua_upvalueindex(1));
@@ -372,7 +401,7 @@ static int pairs_unsorted(lua_State *L)
     return 3;
 }
 
-/* Lua's own counts no steps. */
+/* Implements table.maxn(), because Lua's original would count no steps. */
 static int largest_index(lua_State *L)
 {
     lua_Number most = 0;
@@ -394,7 +423,8 @@ static int kilobytes_used(lua_State *L)
     return 1;
 }
 
-/* A box has no collector, so this only answers as if there had been nothing to collect. */
+/* Implements collectgarbage(). A sandbox never collects garbage, so this function only
+ * returns the results that Lua would give if there were nothing to collect. */
 static int collect(lua_State *L)
 {
     enum { COUNT, STEP, SET_PAUSE, SET_STEP_SIZE, LUAS_PERCENT = 200 };
@@ -406,7 +436,8 @@ static int collect(lua_State *L)
         lua_pushnumber(L,
                        lua_gc(L, LUA_GCCOUNT, 0) + lua_gc(L, LUA_GCCOUNTB, 0) / 1024.0);
         break;
-    case STEP: lua_pushboolean(L, true); break; /* a loop may wait for the cycle's end */
+    /* Report a finished collection cycle, because a script may loop until then. */
+    case STEP: lua_pushboolean(L, true); break;
     case SET_PAUSE:
     case SET_STEP_SIZE: lua_pushinteger(L, LUAS_PERCENT); break;
     default: lua_pushinteger(L, 0);
@@ -414,7 +445,8 @@ static int collect(lua_State *L)
     return 1;
 }
 
-/* Lua's whole library `part` is in the registry still; the table on top gets these of it. */
+/* Copies the functions `names` from Lua's original library `part`, which is still in the
+ * registry, into the table on top of the stack. Then pops that table. */
 static void add(lua_State *L, const char *part, const char *const *names)
 {
     lua_getfield(L, LUA_REGISTRYINDEX, "_LOADED");

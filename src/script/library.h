@@ -1,10 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* library - the functions that a program in a box finds: those of Lua's own that answer the same
- * everywhere, and ours in place of some that do not, or that could take for ever. */
+/* The Lua standard library inside a sandbox. Lua's original functions are kept where they
+ * are deterministic and their run time is limited. The other functions are replaced or
+ * omitted. */
 #pragma once
 
 #include <lua.h>
 
-int library_open(lua_State *L); /* a lua_CFunction: sets the globals */
-/* Behind that, for programs that one server alone runs: the rest of Lua's own that harms nobody. */
+/* Replaces the Lua globals with the deterministic library. This is a lua_CFunction. */
+int library_open(lua_State *L);
+/* Adds the standard functions that are safe but not deterministic, such as next() and
+ * math.sin(). Call this lua_CFunction after library_open(), and only for scripts that run
+ * on a single server (EVAL and FCALL). */
 int library_open_rest(lua_State *L);

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Compiles and runs the Lua merge functions of CONFLICT merge; see merge.h. */
 #include "script/merge.h"
 
 #include <lauxlib.h>
 
 #include "script/sandbox.h"
 
-#define NAME "merge" /* errors begin with it, and the line */
+/* The Lua chunk name. Error messages start with this name and a line number. */
+#define NAME "merge"
 
 struct merge {
     struct mem *mem;
@@ -93,7 +95,8 @@ bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, ui
 
     for (uint32_t i = 0; i < n; i++)
         bound.bytes += values[i].len;
-    /* Each value may be copied and parsed, however long it is. */
+    /* Allow extra steps in proportion to the input size, so that the function can copy
+     * and parse values of any length. */
     if (!m->legacy)
         bound.steps += (bound.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP *
                        2;

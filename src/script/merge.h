@@ -1,20 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* merge - an application's own rule for values that were written at the same time: CONFLICT merge.
+/* Merge functions for keyspaces with CONFLICT merge. A merge function is an application's
+ * Lua 5.1 script that combines concurrently written values of one key.
  *
- * The rule is a piece of Lua 5.1.  It finds the values in `values`, the earliest first, and the key
- * in `key`, and returns one string or number, which readers are shown.  Each site runs it for
- * itself, so it must answer the same everywhere: there is no clock, no chance, no file, no address of
- * anything, and nothing stays from one run to the next.
+ * The script finds the values in the global `values`, earliest first, and the key in the
+ * global `key`. The script returns one string or number, which is the value that readers
+ * see. Each replica runs the script independently, so the result must be deterministic.
+ * The script cannot access time, random numbers, files or memory addresses, and keeps no
+ * state between runs.
  *
- *     struct merge *m = merge_new(mem, BYTES_OF("table.sort(values) return values[1]"), &why);
- *     if (merge_run(m, key, values, n, &out, &why)) ...              `out` has the answer
+ *      struct merge *m = merge_new(mem, BYTES_OF("return values[1]"), &why);
+ *      if (merge_run(m, key, values, n, &out, &why)) ...    `out` has the result
  *
- * Errors    false, and a sentence in `why`: with the line where it fails, or the bound that it reached
- * Limits    MERGE_TEXT_MAX; of one run MERGE_STEPS_MAX instructions, or what library functions count
- *           for, and MERGE_BYTES_MAX of memory beside the values, also what it has let go of
- * Price     2 us a run, up to 0.2 s if it uses up its steps; 100 KB of memory for a struct merge
- * Threads   the loop's alone
- */
+ * A script has at most MERGE_TEXT_MAX bytes. One run may use MERGE_STEPS_MAX steps (Lua
+ * instructions or equivalent library work) plus an allowance for long values. A run may
+ * allocate MERGE_BYTES_MAX in addition to the key and values; memory that has become
+ * garbage still counts.
+ *
+ * A typical run takes 2 us, and a run that uses all steps takes up to 0.2 s. A struct
+ * merge needs 100 KB. Only the event loop thread may call these functions. */
 #pragma once
 
 #include "base/buf.h"
@@ -27,11 +30,15 @@ enum {
 
 struct merge;
 
-/* NULL: it is too long, or no Lua; `why` says where. */
+/* Compiles a merge function. Returns NULL and appends the reason to `why` if the text is
+ * too long or is not valid Lua. */
 struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why);
 /* Like merge_new(), but the result of every run is the same as on a server of feature level 3. */
 struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why);
+/* Returns whether `m` was created by merge_new_legacy(). */
 bool merge_is_legacy(const struct merge *m);
-void merge_free(struct merge *m); /* NULL is nothing */
+void merge_free(struct merge *m); /* Frees a merge function. Accepts NULL. */
+/* Runs the merge function on `n` values and appends the result to `out`. On failure,
+ * returns false and appends the Lua error or the exceeded limit to `why`. */
 MUST_USE bool merge_run(struct merge *m, struct bytes key, const struct bytes *values,
                         uint32_t n, struct buf *out, struct buf *why);

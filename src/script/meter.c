@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The cost of Lua's own work in steps, and the moments at which the clock is read; see meter.h. */
+/* Converts Lua's work into steps and decides when to read the clock; see meter.h. */
 #include "script/meter.h"
 
 #include "script/internals.h"
 
 enum {
-    HOOK_INTERVAL_MAX = 1000,  /* instructions */
-    HOOK_BYTES_MAX = 32 << 20, /* that instructions may process between two hook calls */
+    /* Maximum Lua instructions between two calls of the hook. */
+    HOOK_INTERVAL_MAX = 1000,
+    /* Maximum bytes that instructions may process between two calls of the hook. */
+    HOOK_BYTES_MAX = 32 << 20,
     UNTIMED_STEPS_MAX = 1000,
     TIMED_ALLOCATION_BYTES = 4096,
     LONG_STRING_BYTES = 1024,
@@ -19,7 +21,9 @@ static bool is_timed(const struct meter *m)
     return m->timer.run_time_ns != NULL;
 }
 
-/* Without a clock, the cost of an instruction on long strings is known only from its operands. */
+/* Returns whether the hook must examine every instruction. This is necessary if the run
+ * has long strings and no clock, because only the operands then reveal an instruction's
+ * cost. */
 static bool inspects_instructions(const struct meter *m)
 {
     return m->has_long_string && !is_timed(m);
@@ -82,8 +86,8 @@ bool meter_allocate(struct meter *m, size_t bytes)
     return bytes < TIMED_ALLOCATION_BYTES || meter_has_time(m);
 }
 
-/* The memory limit covers the work of building a new string.  A string that exists already needs no
- * memory, so the work of building it again counts here. */
+/* The memory limit restricts the work of building new strings. Building a string that
+ * already exists allocates no memory, so that work is counted as steps here. */
 void meter_intern(struct meter *m, size_t len, size_t compared_bytes)
 {
     const size_t steps = compared_bytes / SANDBOX_COPIED_BYTES_PER_STEP;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The MessagePack encoder and decoder of the Lua `cmsgpack` library; see msgpack.h. */
 #include "script/msgpack.h"
 
 #include <lauxlib.h>
@@ -10,8 +11,9 @@
 
 enum { NESTED_MAX = 16, BYTES_PER_STEP = 8, STEPS_PER_VALUE = 8 };
 
-/* First bytes.  A FIX tag holds a length in its low bits; each tag with a width is followed by those
- * of twice the width. */
+/* MessagePack type tags, the first byte of each value. A FIX tag holds a length or value
+ * in its low bits. For a tag with a width, such as UINT_8, the next tag number has twice
+ * the width. */
 enum tag {
     FIX_MAP = 0x80,
     FIX_ARRAY = 0x90,
@@ -32,7 +34,7 @@ enum tag {
 
 /* ---- pack ---- */
 
-/* The tag, and the low `width` bytes of v. */
+/* Appends the tag, followed by the low `width` bytes of `v` in big-endian order. */
 static void put(struct output *out, uint64_t tag, uint64_t v, size_t width)
 {
     uint8_t bytes[1 + sizeof v];
@@ -42,7 +44,8 @@ static void put(struct output *out, uint64_t tag, uint64_t v, size_t width)
     output_put(out, bytes + sizeof v - width, 1 + width);
 }
 
-/* In the least width that holds `span`; `tag` is that of a width of one byte. */
+/* Appends `v` in the smallest width (1, 2, 4 or 8 bytes) that can hold `span`. `tag` is
+ * the tag for a width of one byte. */
 static void put_narrowest(struct output *out, enum tag tag, uint64_t v, uint64_t span)
 {
     uint32_t doubled = 0;
@@ -104,12 +107,17 @@ static void put_plain(struct output *out)
     lua_pop(L, 1);
 }
 
-struct walk { /* over a table; on the stack lie the table and its last key */
+/* The progress of packing one table. The Lua stack holds the table and the last key
+ * visited. */
+struct walk {
     bool is_array;
-    uint32_t n, done; /* values to pack, the keys of a map among them */
+    /* Total and finished number of items. In a map, keys and values both count as
+     * items. */
+    uint32_t n, done;
 };
 
-/* A table is an array if its keys are exactly 1 to n. */
+/* Writes the header for the table on top of the stack and starts a traversal. The table
+ * is packed as an array if its keys are exactly 1 to n, and otherwise as a map. */
 static struct walk begin_table(struct output *out)
 {
     lua_State *L = out->L;
@@ -134,7 +142,8 @@ static struct walk begin_table(struct output *out)
     return (struct walk){.is_array = is_array, .n = is_array ? n : 2 * n};
 }
 
-/* Brings the next value of the innermost table to the top, or takes that table off. */
+/* Puts the next item of the innermost table on top of the stack and returns true. If no
+ * item is left, pops the table and returns false. */
 static bool next_value(lua_State *L, struct walk *w)
 {
     if (w->done++ == w->n) {
@@ -143,7 +152,8 @@ static bool next_value(lua_State *L, struct walk *w)
     }
     if (w->is_array) {
         lua_rawgeti(L, -2, (int)w->done);
-    } else if (w->done % 2 == 1) { /* the value waits below a copy of its key */
+        /* Pack the key first. The value stays on the stack for the next call. */
+    } else if (w->done % 2 == 1) {
         lua_next(L, -2);
         lua_pushvalue(L, -2);
     }
@@ -235,12 +245,16 @@ static void take_plain(lua_State *L, struct cursor *in, uint32_t tag)
         luaL_error(L, "Bad data format in input.");
 }
 
-struct filling { /* of a table; on the stack lie this, the table and its next key */
+/* The progress of unpacking one table. The Lua stack holds this struct, the table and the
+ * pending key. */
+struct filling {
     bool is_array;
     uint64_t n, done;
 };
 
-/* Pushes a whole value, or begins a table that wants values, and gives false. */
+/* Reads one tag. For a scalar or an empty table, pushes the value and returns true. For
+ * any other table, pushes a struct filling, the table and a nil key, and returns
+ * false. */
 static bool take_one(lua_State *L, struct cursor *in)
 {
     const uint32_t tag = (uint32_t)take_uint(L, in, 1);
@@ -261,7 +275,8 @@ static bool take_one(lua_State *L, struct cursor *in)
     return n == 0;
 }
 
-/* Puts the value on top into its table.  True: that is whole now, and on top. */
+/* Adds the key or value on top of the stack to the table being unpacked. Returns true if
+ * the table is now complete, and leaves that table on top. */
 static bool add_value(lua_State *L)
 {
     struct filling *f = lua_touserdata(L, -4);
@@ -298,7 +313,9 @@ static void take_value(lua_State *L, struct cursor *in)
     } while (depth > 0);
 }
 
-struct part { /* both 0: all values, and no offset before them */
+/* The maximum number of values to unpack, and the byte offset at which to start. If both
+ * are 0, all values are unpacked, and the results do not include the next offset. */
+struct part {
     int limit, offset;
 };
 
@@ -309,7 +326,8 @@ static int unpack_part(lua_State *L, struct part p)
     const bool all = p.limit == 0 && p.offset == 0;
     int n = 0;
 
-    if (p.offset < 0 || p.limit < 0) /* Redis, too, tells the length as the limit */
+    /* As in Redis, this error prints the input length in place of the limit. */
+    if (p.offset < 0 || p.limit < 0)
         return luaL_error(L,
                           "Invalid request to unpack with offset of %d and limit of %d.",
                           p.offset, (int)len);

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* msgpack - `cmsgpack` as scripts of Redis use it: pack(), unpack(), unpack_one(), unpack_limit().
+/* The `cmsgpack` library for Lua scripts, compatible with Redis: pack(), unpack(),
+ * unpack_one() and unpack_limit().
  *
- * As in Redis, tables below the 16th level are packed as nil, and the types bin and ext are not read.
- * All work counts against the bounds of the box. */
+ * As in Redis, tables nested more than 16 levels deep are packed as nil, and the
+ * MessagePack types bin and ext cannot be unpacked. All work counts against the sandbox's
+ * limits. */
 #pragma once
 
 #include <lua.h>
 
-int msgpack_open(lua_State *L); /* a lua_CFunction: sets the global `cmsgpack` */
+/* Sets the Lua global `cmsgpack`. This is a lua_CFunction that returns no values. */
+int msgpack_open(lua_State *L);

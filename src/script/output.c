@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* A string builder that allocates Lua userdata; see output.h. */
 #include "script/output.h"
 
 #include <string.h>

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* A backtracking matcher for Lua patterns that counts its work as steps; see pattern.h. A
+ * "look" is the examination of one byte. */
 #include "script/pattern.h"
 
 #include <lauxlib.h>
@@ -6,13 +8,14 @@
 #include "script/sandbox.h"
 
 enum {
-    CAPTURES_MAX = 32, /* a bit each in `open` */
+    /* Each capture needs one bit in the field `open` of struct match. */
+    CAPTURES_MAX = 32,
     CHOICES_MAX = 60,
-    LOOKS_PER_STEP = 4, /* a byte compared costs that much less than an instruction */
+    LOOKS_PER_STEP = 4, /* Examining a byte costs about a quarter of a Lua instruction. */
     LOOKS_AT_ONCE = 8 * 1024,
 };
 
-/* The length of a capture `()`, which is a place and no text. */
+/* The `len` of a position capture `()`, which captures an offset instead of text. */
 #define PLACE SIZE_MAX
 
 struct capture {
@@ -20,12 +23,15 @@ struct capture {
     size_t len;
 };
 
-/* A repeated item could have taken fewer bytes, or more: what to try when the rest does not match.
- * No item comes twice on the way through a pattern, so there is one of these for each at most. */
+/* A backtracking point: a repeated item (`*`, `+`, `-` or `?`) that could match fewer or
+ * more bytes if the rest of the pattern fails. A match passes each item only once, so
+ * there is at most one choice per item. */
 struct choice {
     const char *item, *item_end;
-    const char *at;    /* where the rest began last */
-    const char *least; /* it may go back to here; NULL: `-`, which goes on */
+    const char *at; /* Text position at which the rest of the pattern was last tried. */
+    /* For a greedy item, the earliest position to which `at` may move back. NULL for the
+     * lazy `-`, which moves `at` forward. */
+    const char *least;
     uint32_t n_captures, open;
 };
 
@@ -33,12 +39,12 @@ struct match {
     lua_State *L;
     const char *text, *text_end;
     const char *pattern, *pattern_end;
-    bool plain;            /* no byte of the pattern has a meaning */
-    bool anchored;         /* only the first place will do */
-    const char *from, *to; /* what was found */
+    bool plain;            /* Treat the pattern as literal text. */
+    bool anchored;         /* The match must begin at the start position (`^`). */
+    const char *from, *to; /* Start and end of the matched text. */
     size_t looks;
     uint32_t n_captures, n_choices;
-    uint32_t open; /* a bit for each capture whose end is not known */
+    uint32_t open; /* Bit mask of the captures that are not closed yet. */
     struct capture captures[CAPTURES_MAX];
     struct choice choices[CHOICES_MAX];
 };
@@ -51,7 +57,8 @@ static void count_looks(struct match *m, size_t looks)
     m->looks = 0;
 }
 
-/* The end of one class: `a`, `.`, `%a` or `[...]`. */
+/* Returns the end of the character class that starts at `p`: `a`, `.`, `%a` or
+ * `[...]`. */
 static const char *class_end(const struct match *m, const char *p)
 {
     const char first = *p++;
@@ -63,14 +70,16 @@ static const char *class_end(const struct match *m, const char *p)
     }
     if (first != '[') return p;
     if (p < m->pattern_end && *p == '^') p++;
-    do { /* the first may be a `]`; behind the pattern's end is a 0 */
+    /* The first character of a set may be `]`. Reading `*p` at the end of the pattern is
+     * safe, because Lua strings end with a zero byte. */
+    do {
         if (p == m->pattern_end) luaL_error(m->L, "malformed pattern (missing ']')");
         if (*p++ == '%' && p < m->pattern_end) p++;
     } while (*p != ']');
     return p + 1;
 }
 
-/* The C locale's, whatever the process has. */
+/* Returns whether `c` is in the class `%name`, such as `%a`. Always uses the C locale. */
 static bool in_named_class(uint8_t c, char name)
 {
     const char lower = (char)(name | 0x20);
@@ -94,7 +103,7 @@ static bool in_named_class(uint8_t c, char name)
     return in == (name == lower);
 }
 
-/* [p, end) is the set with its brackets. */
+/* Returns whether `c` is in the set [p, end). That range includes the set's brackets. */
 static bool in_set(uint8_t c, const char *p, const char *end)
 {
     const bool others = p[1] == '^';
@@ -130,7 +139,9 @@ static bool fits(struct match *m, const char *s, const char *p, const char *end)
     return s < m->text_end && in_class(m, (uint8_t)*s, p, end);
 }
 
-/* A class, and how often it comes: at first as often as it can, with `-` as rarely. */
+/* Matches one character class with an optional repetition suffix, and advances `*s` and
+ * `*p`. Takes the longest repetition first, or the shortest for `-`, and records a choice
+ * for backtracking. Returns false on a mismatch. */
 static bool match_repeated(struct match *m, const char **s, const char **p)
 {
     const char *item = *p, *end = class_end(m, item);
@@ -150,6 +161,8 @@ static bool match_repeated(struct match *m, const char **s, const char **p)
             if (how == '?') break;
         }
     if (how != '-' && *s == least) return true;
+    /* A merge function can catch this error and return the text, so the text must be the
+     * same in all versions of sennit. */
     if (m->n_choices == CHOICES_MAX)
         return luaL_error(m->L, "pattern has more than %d repeated items", CHOICES_MAX);
     m->choices[m->n_choices++] = (struct choice){
@@ -158,7 +171,8 @@ static bool match_repeated(struct match *m, const char **s, const char **p)
     return true;
 }
 
-/* Goes back to the last choice, and takes the next possibility there. */
+/* Resumes matching at the most recent choice that has an untried alternative. Returns
+ * false if no alternative is left. */
 static bool backtrack(struct match *m, const char **s, const char **p)
 {
     while (m->n_choices > 0) {
@@ -199,7 +213,7 @@ static bool end_capture(struct match *m, const char *s, const char **p)
     return true;
 }
 
-/* `%1`: the same text again. */
+/* Matches a back-reference such as `%1`, which repeats the text of an earlier capture. */
 static bool match_capture(struct match *m, const char **s, const char **p)
 {
     const uint32_t i = (uint32_t)((*p)[1] - '1');
@@ -215,7 +229,7 @@ static bool match_capture(struct match *m, const char **s, const char **p)
     return true;
 }
 
-/* `%bxy`: from an x to its y. */
+/* Matches `%bxy`: text that starts with x and ends with the balancing y. */
 static bool match_balanced(struct match *m, const char **s, const char **p)
 {
     if (m->pattern_end - *p < 4) return luaL_error(m->L, "unbalanced pattern");
@@ -236,7 +250,8 @@ static bool match_balanced(struct match *m, const char **s, const char **p)
     return false;
 }
 
-/* `%f[...]`: between a byte outside of the set and one in it; beyond both ends is a 0. */
+/* Matches the frontier `%f[set]`: a position where the previous byte is not in the set
+ * and the next byte is. Both ends of the text count as a zero byte. */
 static bool match_frontier(struct match *m, const char *s, const char **p)
 {
     const char *set = *p + 2;
@@ -281,7 +296,7 @@ static bool match_at(struct match *m, const char *s)
     return true;
 }
 
-/* The first match from `s` on. */
+/* Searches for the first match at or after `s`. Returns whether there is a match. */
 static bool search(struct match *m, const char *s)
 {
     bool found;
@@ -293,7 +308,7 @@ static bool search(struct match *m, const char *s)
     return found;
 }
 
-/* The text and the pattern are the values at these places. */
+/* Initializes `m` with the strings at the Lua stack indexes `text` and `pattern`. */
 static void begin(lua_State *L, struct match *m, int text, int pattern)
 {
     size_t len;
@@ -316,7 +331,8 @@ static void anchor(struct match *m)
 
 static void push_capture(const struct match *m, uint32_t i)
 {
-    struct capture c = {m->from, (size_t)(m->to - m->from)}; /* if there is none */
+    /* A pattern without captures yields the whole match. */
+    struct capture c = {m->from, (size_t)(m->to - m->from)};
 
     if (i < m->n_captures) {
         if ((m->open & 1u << i) != 0) luaL_error(m->L, "unfinished capture");
@@ -343,7 +359,8 @@ static int push_found(const struct match *m)
     return push_captures(m, m->n_captures > 0 ? m->n_captures : 1);
 }
 
-/* The third argument: a place from 1 on, or from the end if it is negative. */
+/* Returns the position at which the search starts, from the optional third Lua argument.
+ * That argument counts from 1, or from the end of the text if negative. */
 static const char *first_place(const struct match *m)
 {
     sandbox_count_unless_legacy(m->L, sandbox_parse_steps(m->L, 3));
@@ -376,7 +393,8 @@ int pattern_match(lua_State *L)
     return search(&m, first_place(&m)) ? push_found(&m) : 0;
 }
 
-/* Its upvalues: text, pattern, and how much of the text is done. */
+/* The iterator that string.gmatch() returns. The upvalues are the text, the pattern and
+ * the offset for the next search. */
 static int match_next(lua_State *L)
 {
     struct match m;
@@ -399,7 +417,8 @@ int pattern_gmatch(lua_State *L)
     return 1;
 }
 
-/* A text in which `%1` stands for a capture, `%0` for all that was found. */
+/* Appends the replacement string of string.gsub(). `%1` to `%9` expand to captures, and
+ * `%0` expands to the whole match. */
 static void add_text(const struct match *m, luaL_Buffer *b)
 {
     size_t len;
@@ -420,7 +439,8 @@ static void add_text(const struct match *m, luaL_Buffer *b)
     }
 }
 
-/* A function or a table gives the new text; nil or false leaves the old one. */
+/* Appends the replacement for one match of string.gsub(). If a replacement function or
+ * table yields nil or false, the matched text is kept. */
 static void add_value(const struct match *m, luaL_Buffer *b)
 {
     lua_State *L = m->L;

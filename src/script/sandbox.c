@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The Lua sandbox: an arena allocator whose contents are restored after each run, and the
+ * enforcement of limits. See sandbox.h. */
 #include "script/sandbox.h"
 
 #include <lauxlib.h>
@@ -11,22 +13,26 @@
 #include "script/meter.h"
 
 enum {
-    PIECE_SIZE = 64 * 1024,  /* holds the library, and what a small run needs */
-    STEPS_PER_PCALL = 20,    /* with an error that it catches */
-    HANDLER_CALLS_MAX = 200, /* about as often as Lua calls one that keeps failing */
+    /* One piece of this size holds the standard library and the allocations of a small
+     * run. */
+    PIECE_SIZE = 64 * 1024,
+    STEPS_PER_PCALL = 20, /* Cost of one pcall(), including catching an error. */
+    /* Roughly how often Lua itself calls an error handler that keeps failing. */
+    HANDLER_CALLS_MAX = 200,
     LOAD_BYTES_MAX = 16 << 20,
-    JUMPS_MAX = 8192, /* in a text */
+    JUMPS_MAX = 8192, /* Maximum result of count_jumps() for one script. */
     WHY_MAX = 250,
 };
 
 #define TIMED_OUT                                                                        \
     "the script ran for more than %d ms; split the work, or raise busy-reply-threshold"
 
-/* The state's memory, taken from the front to the back and never given back singly. */
+/* A piece is one chunk of the arena that holds the Lua state. Memory is allocated from
+ * front to back, and single allocations are never freed. */
 struct piece {
     struct piece *below;
     size_t size, used;
-    size_t kept; /* each run finds this much of it as it is in `copy` */
+    size_t kept; /* Number of bytes that are restored from `copy` after each run. */
     uint8_t *copy;
     alignas(max_align_t) uint8_t at[];
 };
@@ -36,7 +42,9 @@ struct sandbox {
     struct piece *top;
     struct meter meter;
     size_t bytes_left;
-    bool allocation_timed_out; /* Lua reports that as "not enough memory" */
+    /* An allocation was refused because time ran out. Lua reports that as "not enough
+     * memory", so the error text must be replaced. */
+    bool allocation_timed_out;
     lua_State *lua;
 };
 
@@ -52,7 +60,7 @@ static void *take(struct sandbox *b, size_t size)
     return b->top->at + b->top->used - size;
 }
 
-/* Lua's allocator.  Lua relies on it that shrinking never fails. */
+/* The allocator callback for Lua. Lua requires that shrinking never fails. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size)
 {
     struct sandbox *b = ctx;
@@ -101,7 +109,7 @@ bool sandbox_is_legacy(lua_State *L)
 int sandbox_stop(lua_State *L, const char *why)
 {
     lua_Debug at;
-    int level = 0; /* of the innermost function that has lines */
+    int level = 0; /* Stack level of the innermost function that has line numbers. */
 
     sandbox_of(L)->meter.steps_left = 0;
     while (lua_getstack(L, level, &at) && lua_getinfo(L, "l", &at) && at.currentline < 0)
@@ -160,7 +168,9 @@ static void on_steps(lua_State *L, lua_Debug *frame)
     sandbox_check_time(L);
 }
 
-/* False: the error is on top.  The end of the run is raised again. */
+/* Makes a protected Lua call. Returns false if the call failed, with the error on top of
+ * the stack. If the run was stopped by a limit, raises the error again, so that a script
+ * cannot catch it. */
 static bool attempt(lua_State *L, int n_args, int n_results)
 {
     sandbox_count(L, STEPS_PER_PCALL);
@@ -177,7 +187,8 @@ int sandbox_pcall(lua_State *L)
     return lua_gettop(L);
 }
 
-/* Replaces the error on top by the handler's answer.  As in Lua, a handler is given its own errors too. */
+/* Replaces the error on top of the stack with the result of xpcall()'s handler. As in
+ * Lua, a handler that fails is called again with its own error. */
 static void handle(lua_State *L, int handler)
 {
     for (int i = 0; i < HANDLER_CALLS_MAX; i++) {
@@ -189,9 +200,10 @@ static void handle(lua_State *L, int handler)
     lua_pushliteral(L, "error in error handling");
 }
 
-/* The handler is called once the stack is unwound.  Lua would call it where the error is raised: for the
- * last step that is inside the hook, where no steps are counted.  Programs have no `debug` to look at
- * the stack with. */
+/* Unlike Lua's xpcall(), this function calls the handler after the stack is unwound. Lua
+ * calls the handler where the error is raised. For the step limit, that is inside the
+ * instruction hook, where the handler's steps would not be counted. Scripts cannot see
+ * the difference, because they have no `debug` library. */
 int sandbox_xpcall(lua_State *L)
 {
     luaL_checkany(L, 2);
@@ -233,7 +245,8 @@ static void restore_state(struct sandbox *b)
     }
 }
 
-/* Nothing here may raise an error: nobody would catch it. */
+/* Appends the Lua error on top of the stack to `why`. This function runs outside of a
+ * protected call, so it must not raise a Lua error. */
 static void append_error(lua_State *L, struct buf *why)
 {
     size_t len;
@@ -299,8 +312,9 @@ static bool is_in_name(uint8_t c)
     return c == '_' || (c >= '0' && c <= '9') || ((c | 0x20) >= 'a' && (c | 0x20) <= 'z');
 }
 
-/* Lua's compiler walks a chain of these once for each link, and can't be interrupted: 20,000 take half a second.
- * Those in comments and strings count too, which spares a second lexer. */
+/* Counts the keywords `and`, `or`, `elseif` and `break`. Lua's compiler takes quadratic
+ * time on a chain of them and cannot be interrupted: 20,000 take half a second. Words in
+ * comments and strings are counted too, which avoids the need for a lexer. */
 static size_t count_jumps(struct bytes text)
 {
     size_t n = 0;
@@ -321,7 +335,8 @@ static int load(lua_State *L)
     const struct load *l = lua_touserdata(L, 1);
     const char *text = (const char *)l->text.at;
 
-    /* Lua trusts compiled programs, which can break out. */
+    /* Reject bytecode. Lua does not verify bytecode, so crafted bytecode could escape the
+     * sandbox. */
     if (l->text.len > 0 && text[0] == LUA_SIGNATURE[0])
         return luaL_error(L, "%s: Lua bytecode is not accepted; send the source code",
                           l->name);

@@ -1,18 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* box - a Lua 5.1 state for programs of applications.  They reach nothing outside of it, end within
- * their bounds, and find the same state each time.
+/* A sandbox is a Lua 5.1 state for untrusted scripts. A script cannot access anything
+ * outside the sandbox, is stopped at its limits, and starts from the same state in every
+ * run. Work is measured in steps: a step is one Lua instruction, or library work of about
+ * the same duration.
  *
- *     struct box *b = sandbox_new(mem);
- *     if (sandbox_load(b, "sum", text, &why))
- *         if (sandbox_run(b, bound, call_sum, &job, &why)) ...  `job` has what call_sum() put there
+ *      struct sandbox *b = sandbox_new(mem);
+ *      if (sandbox_load(b, "sum", text, &why))
+ *          if (sandbox_run(b, bound, call_sum, &job, &why)) ...    result in `job`
  *
- * After each run all of the state's memory is put back to its bytes before it.  So a run leaves
- * nothing, however it ended, and needs no collector: Lua's is off, and all that a run ever asks for
- * counts, also what it has let go of.  That bounds the work of copying too.
+ * After each run, the memory of the Lua state is restored byte for byte. A run therefore
+ * leaves nothing behind, even after an error, and Lua's garbage collector is turned off.
+ * Every allocation counts against the memory limit, even after becoming garbage, so the
+ * memory limit also restricts the work of copying.
  *
- * Errors    false, and a sentence in `why`, mostly with the line
- * Owner     `arg` and `text` are borrowed for the call
- */
+ * A function with a `why` parameter reports failure by returning false and appending the
+ * error text to `why`. The text usually includes the script's line number. The `arg` and
+ * `text` parameters are borrowed only for the call. */
 #pragma once
 
 #include <lua.h>
@@ -21,49 +24,54 @@
 
 struct sandbox;
 
-enum { /* the cost of work on strings */
+enum { /* Number of string bytes that count as one step, for each kind of work. */
        SANDBOX_COMPARED_BYTES_PER_STEP = 256,
        SANDBOX_COPIED_BYTES_PER_STEP = 64,
-       SANDBOX_PARSED_BYTES_PER_STEP = 16, /* a string is converted to a number */
+       SANDBOX_PARSED_BYTES_PER_STEP = 16, /* Converting a string to a number. */
 };
 
 struct sandbox_timer {
-    uint64_t (*run_time_ns)(void); /* a clock; NULL: runs are not timed */
-    uint64_t limit_ns;             /* for each run */
+    uint64_t (*run_time_ns)(void); /* The clock to read, or NULL for no time limit. */
+    uint64_t limit_ns;             /* Maximum run time of each run. */
 };
 
 struct sandbox_bound {
-    size_t steps; /* instructions, and what library functions count for */
-    size_t bytes; /* of memory */
+    size_t steps; /* Maximum Lua instructions, including equivalent library work. */
+    size_t bytes; /* Maximum total size of all allocations. */
 };
 
+/* Returns a new sandbox with the deterministic standard library (library.h). */
 struct sandbox *sandbox_new(struct mem *mem);
 /* Creates a sandbox that hashes strings and counts steps exactly as feature level 3 does, so that a
  * program gives the same result as on a server of that level. */
 struct sandbox *sandbox_new_legacy(struct mem *mem);
+/* Returns whether `L` belongs to a sandbox from sandbox_new_legacy(). */
 bool sandbox_is_legacy(lua_State *L);
 /* Limits the run time of all later runs, in addition to their steps and memory. */
 void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer);
-void sandbox_free(struct sandbox *b); /* NULL is nothing */
-/* Each run finds what f(L) sets up.  It raises no errors. */
+void sandbox_free(struct sandbox *b); /* Frees a sandbox. Accepts NULL. */
+/* Calls f(L) and keeps the changes for all later runs, for example to add globals. `f`
+ * must not raise an error. */
 void sandbox_add(struct sandbox *b, lua_CFunction f);
 
-/* Later runs find the program as a function in the registry, under its name. */
+/* Compiles `text`, and stores the resulting function in the Lua registry under `name` for
+ * all later runs. Returns false if the text cannot be compiled. */
 MUST_USE bool sandbox_load(struct sandbox *b, const char *name, struct bytes text,
                            struct buf *why);
 
-/* Calls f(L) with `arg` as its one argument, a light userdata.  It may raise errors: then it holds
- * nothing that must be freed. */
+/* Calls f(L) within the limits of `bound`, with `arg` as a light userdata argument, and
+ * then restores the Lua state. Returns false if `f` raises an error or reaches a limit. A
+ * Lua error skips the rest of `f`, so `f` must not hold resources that need freeing. */
 MUST_USE bool sandbox_run(struct sandbox *b, struct sandbox_bound bound, lua_CFunction f,
                           void *arg, struct buf *why);
-/* The same, but later runs find what this one leaves, if it succeeds. */
+/* Like sandbox_run(), but if the run succeeds, keeps the changes for all later runs. */
 MUST_USE bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound,
                               lua_CFunction f, void *arg, struct buf *why);
-/* The last run was ended by a bound, or by sandbox_stop(). */
+/* Returns whether the last run was ended by a limit or by sandbox_stop(). */
 bool sandbox_was_stopped(const struct sandbox *b);
 
-/* For functions that the program calls: these steps count as well.  Past the bound it raises an
- * error. */
+/* Counts `steps` for work done by a C function that the script called. Raises a Lua error
+ * if the run has reached a limit. */
 void sandbox_count(lua_State *L, size_t steps);
 /* Like sandbox_count(), for work that a legacy sandbox does not count. */
 void sandbox_count_unless_legacy(lua_State *L, size_t steps);
@@ -73,9 +81,11 @@ void sandbox_count_walk(lua_State *L, int at);
 size_t sandbox_parse_steps(lua_State *L, int at);
 /* Stops the run if its run time is used up.  Call it after work whose steps are only an estimate. */
 void sandbox_check_time(lua_State *L);
-/* Raises an error that ends the run, as a bound does. */
+/* Ends the run with the error text `why`. As with a limit, the script cannot catch the
+ * error. This function does not return. */
 int sandbox_stop(lua_State *L, const char *why);
 
-/* Lua's pcall and xpcall, which don't catch the end of the run. */
+/* These two functions replace Lua's pcall() and xpcall(). They do not catch the errors
+ * that limits and sandbox_stop() raise. */
 int sandbox_pcall(lua_State *L);
 int sandbox_xpcall(lua_State *L);

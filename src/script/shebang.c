@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Parses the "#!" line of Lua scripts and libraries; see shebang.h. */
 #include "script/shebang.h"
 
 enum { SHOWN_MAX = 128 };

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The Lua `struct` library. struct.h lists the format letters. */
 #include "script/struct.h"
 
 #include <lauxlib.h>
@@ -16,7 +17,7 @@ struct format {
     const char *at;
     bool big_endian;
     size_t align;
-    char letter; /* of the field at hand */
+    char letter; /* Format letter of the current field. */
     size_t size;
 };
 
@@ -89,7 +90,7 @@ static size_t padding(const struct format *f, size_t offset)
     return unit == 0 || is_string(f) ? 0 : (unit - (offset & (unit - 1))) & (unit - 1);
 }
 
-/* Where a number has its i-th least significant byte. */
+/* Returns the offset of the i-th least significant byte within the current field. */
 static size_t place(const struct format *f, size_t i)
 {
     return f->big_endian ? f->size - 1 - i : i;
@@ -112,7 +113,8 @@ static int size(lua_State *L)
 
 /* ---- pack ---- */
 
-/* Out of range, C leaves the conversion open; these are the results of Redis on x86-64. */
+/* Returns the bits to pack for `n` in the current field. C leaves out-of-range
+ * conversions undefined, so this function reproduces the results of Redis on x86-64. */
 static uint64_t bits_of(const struct format *f, double n)
 {
     const float single = (float)n;
@@ -137,8 +139,8 @@ static void put_string(struct output *out, const struct format *f, int arg)
     size_t len;
     const char *text = luaL_checklstring(f->L, arg, &len);
 
-    luaL_argcheck(f->L, len >= f->size, arg + 1,
-                  "string too short"); /* as Redis counts */
+    /* As in Redis, the error names the argument after the string. */
+    luaL_argcheck(f->L, len >= f->size, arg + 1, "string too short");
     if (f->size > 0) len = f->size;
     sandbox_count(f->L, len / BYTES_PER_STEP);
     output_put(out, text, len + (f->letter == 's'));
@@ -149,7 +151,9 @@ static int pack(lua_State *L)
     struct format f = format_of(L);
     int arg = 2;
 
-    lua_pushnil(L); /* the first argument that is missing */
+    /* Make a missing argument read as nil, and not as the output buffer that is pushed
+     * next. */
+    lua_pushnil(L);
     struct output out = output_new(L);
     while (next_field(&f)) {
         const size_t zeros = f.letter == 'x' ? 1 : padding(&f, out.len);
@@ -164,7 +168,8 @@ static int pack(lua_State *L)
 
 /* ---- unpack ---- */
 
-enum { UNPACK_ARGS = 3 }; /* results lie above them */
+/* Stack slots for the arguments of unpack(). The results are pushed after them. */
+enum { UNPACK_ARGS = 3 };
 
 static lua_Number number_at(const struct format *f, const char *at)
 {
@@ -184,13 +189,15 @@ static lua_Number number_at(const struct format *f, const char *at)
     return (lua_Number)((int64_t)(bits << unused) >> unused);
 }
 
-/* The field has its size afterwards. */
+/* Unpacks and pushes a string field (`s` or `c`). Sets `f->size` to the number of bytes
+ * consumed. */
 static void push_string(struct format *f, const char *at, size_t left)
 {
     lua_State *L = f->L;
 
     if (f->letter == 's') {
-        f->size = strlen(at) + 1; /* Lua ends each string with a zero */
+        /* strlen() is safe, because every Lua string ends with a zero byte. */
+        f->size = strlen(at) + 1;
     } else if (f->size == 0) {
         if (lua_gettop(L) == UNPACK_ARGS || !lua_isnumber(L, -1))
             luaL_error(L, "format 'c0' needs a previous size");

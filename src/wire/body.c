@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The bodies of frames.  Each has one encoding: a body that decodes encodes to the same
- * bytes, and a body that goes on after its last field is refused. */
+/* Encodes and decodes the bodies of HELLO, JOIN, JOINED and PIECE frames (frame.h). Each
+ * body has exactly one encoding, and the decoders reject trailing bytes. */
 #include "wire/frame.h"
 
 static bool get_flag(struct cursor *in, bool *out)

@@ -1,19 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Requests between servers.  A FORWARD body, one field after the other:
+/* Encodes and decodes the requests that a server forwards to a shard's leader, and their
+ * replies. The body of a MESSAGE_FORWARD is:
  *
- *   u64 id, u8 kind, u64 term, u8 resp + 16 * database, position, blob once, varint n_watches,
- *   varint n_commands,
- *   n_watches times   blob key, u64 change
- *   n_commands times  varint n_args (from 1), then that many blobs
+ *    u64 id, u8 kind, u64 term, u8 (resp + 16 * database), position, blob dedup,
+ *    varint n_watches, varint n_commands,
+ *    n_watches times:   blob key, u64 change
+ *    n_commands times:  varint n_args (at least 1), then n_args blobs
  *
- * and its reply: u64 id, u8 status, u64 term, u32 leader, position, then the reply's
- * bytes to the end.  A position: u64 index, u64 term, u8 settled (0, 1).
- */
+ * The body of a MESSAGE_FORWARD_REPLY is u64 id, u8 status, u64 term, u32 leader,
+ * position, and then the reply bytes up to the end of the message.
+ *
+ * A position is u64 index, u64 term, u8 settled (0 or 1). frame.h explains the fields. */
 #include "wire/frame.h"
 
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 
-/* Both ends refuse what the one that carries it out could not make sense of. */
+/* Returns whether the header fields describe a request that a leader can execute. Both
+ * the encoder and the decoder check this. */
 static bool is_valid(const struct forward *f)
 {
     if (f->kind < FORWARD_COMMANDS || f->kind >= FORWARD_KIND_END) return false;
@@ -24,7 +27,8 @@ static bool is_valid(const struct forward *f)
         f->kind != FORWARD_PREPARE && f->kind != FORWARD_BLOCK)
         return false;
 
-    /* These two are answered with positions and counts, not in RESP. */
+    /* The replies to WATCH and WAIT are binary log indexes and counts, so these kinds
+     * need no RESP version. */
     const bool plain = f->kind == FORWARD_WATCH || f->kind == FORWARD_WAIT;
     if (f->resp != 2 && f->resp != 3 && !(plain && f->resp == 0)) return false;
 
@@ -90,7 +94,8 @@ void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t datab
                      const struct forward_position *position)
 {
     store_u64le(body, id);
-    store_u64le(body + 9, term.v); /* behind id and kind */
+    /* The term follows the id (8 bytes) and kind (1 byte). */
+    store_u64le(body + 9, term.v);
     body[17] = (uint8_t)((body[17] & RESP_MASK) | database << RESP_BITS);
     store_u64le(body + 18, position->index.v);
     store_u64le(body + 26, position->term.v);
@@ -163,7 +168,7 @@ bool forward_decode(struct bytes in, struct forward *out)
 
 void forward_next_watch(struct forward *f, struct forward_watch *out)
 {
-    check(get_watch(&f->watches, out)); /* forward_decode() has been here */
+    check(get_watch(&f->watches, out)); /* forward_decode() has validated the input. */
 }
 
 uint32_t forward_peek_args(const struct forward *f)

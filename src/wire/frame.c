@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes frame headers and the message headers inside a BATCH frame. frame.h
+ * describes the format. */
 #include "wire/frame.h"
 
 #include "base/hash.h"
@@ -18,7 +20,8 @@ enum {
 static_assert(FRAME_HEAD == AT_INCARNATION + 8, "layout of the frame's head");
 static_assert(PIECE_BYTES < FRAME_MAX - FRAME_HEAD - PIECE_HEAD, "a piece fits a frame");
 
-/* The seed brings in what lies before the checksum: a garbled length or kind shows. */
+/* Returns the checksum of the bytes after the checksum field. The first eight bytes of
+ * the frame are the seed, so a corrupt length or kind is detected too. */
 static uint64_t frame_crc(const uint8_t *frame, size_t length)
 {
     const struct bytes covered = {frame + AT_CLUSTER, length - AT_CLUSTER};
@@ -26,8 +29,9 @@ static uint64_t frame_crc(const uint8_t *frame, size_t length)
     return hash64_seed(covered, load_u64le(frame));
 }
 
-/* The first eight bytes are judged before the rest is waited for, so that a client of
- * another protocol is refused at once and announces no length to us. */
+/* Validates the first eight bytes of a frame. This runs before the rest arrives, so that
+ * a client of another protocol is rejected immediately and its bytes are never trusted as
+ * a length. */
 static enum frame_result validate_start(const uint8_t *p)
 {
     const uint32_t length = load_u32le(p);

@@ -1,33 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* frame - what travels on a connection between two servers, version 1.
+/* The format of the data on a connection between two servers, version 1.
+ * docs/internals/wire-format.md describes the whole protocol.
  *
- * All integers little-endian.  A frame:
+ * A connection carries frames. A frame is a checksummed unit with the following header.
+ * All integers are little-endian.
  *
- *   at  size  field
- *    0     4  length   of the whole frame in bytes: FRAME_HEAD .. FRAME_MAX
- *    4     2  magic    0x5353
- *    6     1  version  1
- *    7     1  kind     enum frame_kind
- *    8     8  crc      XXH3 of everything after this field, seeded with the 8 bytes before it
- *   16     8  cluster  id; 0 only in HELLO and JOIN of a server that has none yet
- *   24     4  from     server id; 0 likewise
- *   28     4  to       server id; 0: not known yet (HELLO, JOIN)
- *   32     8  incarnation of the sender
- *   40        body
+ *    at  size  field
+ *     0     4  length       size of the whole frame, FRAME_HEAD to FRAME_MAX
+ *     4     2  magic        0x5353
+ *     6     1  version      1
+ *     7     1  kind         enum frame_kind
+ *     8     8  crc          XXH3 of all later bytes, seeded with bytes 0 to 7
+ *    16     8  cluster      cluster id; 0 in HELLO and JOIN from a new server
+ *    24     4  from         sender's server id; 0 in HELLO and JOIN from a new server
+ *    28     4  to           receiver's server id; 0 if not known yet (HELLO, JOIN)
+ *    32     8  incarnation  random id of this run of the sender's process
+ *    40        body
  *
- * A BATCH body is messages one after the other: u32 length, u32 group, u8 kind (enum
- * message_kind), then length bytes of body.  A message of more than PIECE_BYTES travels as
- * PIECE frames of its own instead: u64 stream number, u64 offset, u64 total, bytes; those
- * of one stream arrive in order, and BATCH frames may come in between, so a large value
- * starves no heartbeat.  Assembled, a stream is the messages of a BATCH.
+ * The body of a BATCH frame is a sequence of messages. Each message is u32 length, u32
+ * Raft group, u8 kind (enum message_kind), and `length` bytes of body.
  *
- *     const size_t at = frame_begin(&out, &head);
- *     hello_encode(&out, &hello);
- *     frame_end(&out, at);
+ * A message of more than PIECE_BYTES is sent as a stream of PIECE frames instead. A PIECE
+ * body is u64 stream number, u64 offset, u64 total size, and bytes. The pieces of a
+ * stream arrive in order. BATCH frames may arrive between them, so a large value does not
+ * delay heartbeats. The reassembled stream has the format of a BATCH body.
  *
- * Errors    frame_decode names what is wrong; the connection is then closed
- * Owner     the body is borrowed from the input
- */
+ *      const size_t at = frame_begin(&out, &head);
+ *      hello_encode(&out, &hello);
+ *      frame_end(&out, at);
+ *
+ * Decoded structs point into the input. The cluster's feature level (meta/meta.h)
+ * determines which kinds of messages may be sent. */
 #pragma once
 
 #include "base/block.h"
@@ -41,11 +44,12 @@ enum {
 };
 
 enum frame_kind {
-    FRAME_HELLO = 1, /* first in both directions: the sender's name, and a nonce */
-    FRAME_PROOF,     /* answer to the other's nonce, keyed with the cluster secret */
-    FRAME_JOIN,      /* a server without identity asks to become a member */
-    FRAME_JOINED,    /* its identity, or why not */
-    FRAME_REFUSED,   /* why the connection is closed: u8 enum refused_for, text */
+    FRAME_HELLO = 1, /* First frame in each direction: the sender's name and a nonce. */
+    FRAME_PROOF,     /* HMAC of the other side's nonce, keyed with the cluster secret. */
+    FRAME_JOIN,      /* A server that has no id yet asks to become a member. */
+    FRAME_JOINED,    /* Reply to FRAME_JOIN: the new ids, or the reason for a refusal. */
+    /* The reason for closing the connection: u8 enum refused_for, then text. */
+    FRAME_REFUSED,
     FRAME_BATCH,
     FRAME_PIECE,
     FRAME_KIND_END,
@@ -61,39 +65,65 @@ struct frame {
 
 enum frame_result {
     FRAME_OK = 0,
-    FRAME_SHORT, /* not whole yet; *want says how many bytes it needs */
+    FRAME_SHORT, /* The frame is incomplete; `*want` is the input size needed. */
     FRAME_LENGTH,
     FRAME_MAGIC,
     FRAME_VERSION_OTHER,
     FRAME_KIND_UNKNOWN,
     FRAME_CRC,
 };
+/* Decodes the frame at the start of `in`. On FRAME_OK, sets `*out` and stores the frame's
+ * size in `*used`. On FRAME_SHORT, stores the input size to wait for in `*want`. After
+ * any other result, the caller must close the connection. */
 MUST_USE enum frame_result frame_decode(struct bytes in, size_t *used, size_t *want,
                                         struct frame *out);
+/* Returns a description of `r` for log lines and REFUSED frames. */
 const char *frame_result_text(enum frame_result r);
 
-/* Begins a frame in `out` and returns where it starts; the body is appended by the caller
- * (at most FRAME_MAX - FRAME_HEAD bytes); frame_end fills in length and crc. */
+/* Appends a frame header to `out` and returns the header's offset. The caller then
+ * appends a body of at most FRAME_MAX - FRAME_HEAD bytes and calls frame_end(). */
 size_t frame_begin(struct buf *out, const struct frame *head);
+/* Fills in the length and checksum of the frame that begins at offset `start`. */
 void frame_end(struct buf *out, size_t start);
 
 enum message_kind {
-    MESSAGE_RAFT = 1, /* raft_msg_encode() */
-    MESSAGE_FORWARD,  /* struct forward */
+    MESSAGE_RAFT = 1, /* A Raft message; see raft_msg_encode(). */
+    MESSAGE_FORWARD,  /* A request forwarded to a leader (struct forward). */
     MESSAGE_FORWARD_REPLY,
-    MESSAGE_STATUS,  /* whether a replica is still a member (src/controller/retire.c) */
-    MESSAGE_REPORT,  /* struct report: a server's word about its replicas */
-    MESSAGE_IDLE,    /* what it says of its silent groups (src/peer/idle_heartbeat.c) */
-    MESSAGE_MOVED,   /* where a server is (src/peer/moved.c) */
-    MESSAGE_CLOCK,   /* its clocks' time (src/peer/clocks.c); from level 2 on */
-    MESSAGE_CAUSAL,  /* between sites (src/replication/multi/causal.h); from level 3 on */
-    MESSAGE_SCRIPT,  /* of clients (src/route/script_cache.c); from level 3 on */
-    MESSAGE_CHANNEL, /* who listens, and messages for them (src/pubsub); from level 3 on */
-    MESSAGE_WAITER, /* a blocked command is called, or leaves (src/route/blocking/waiters.h); from level 3 on */
-    MESSAGE_RELAY, /* a connection through a third server (src/peer/relay.h); from level 4 on */
-    MESSAGE_LINKS,   /* the sender's broken links (src/peer/links.h); from level 4 on */
-    MESSAGE_ABSENCE, /* unreachable servers (src/controller/absence.c); from level 4 on */
-    MESSAGE_COPIES, /* whether a replica has a write (src/route/replica_count.h); from level 4 on */
+    /* Asks or reports whether a replica is still a member of its group
+     * (src/controller/retire.c). */
+    MESSAGE_STATUS,
+    /* Asks for or reports the state of a server's replicas (struct report). */
+    MESSAGE_REPORT,
+    /* One heartbeat for all idle Raft groups that the sender leads
+     * (src/peer/idle_heartbeat.c). */
+    MESSAGE_IDLE,
+    MESSAGE_MOVED, /* A server's new address (src/peer/moved.c). */
+    /* The sender's clock readings (src/peer/clocks.c). Since feature level 2. */
+    MESSAGE_CLOCK,
+    /* Replication in MODE multi (src/replication/multi/causal.h) and MODE paxos. Since
+     * feature level 3. */
+    MESSAGE_CAUSAL,
+    /* Adds a Lua script to the receiver's script cache, or flushes that cache
+     * (src/route/script_cache.c). Since feature level 3. */
+    MESSAGE_SCRIPT,
+    /* Pub/sub subscriptions and messages (src/pubsub). Since feature level 3. */
+    MESSAGE_CHANNEL,
+    /* Wakes a blocked command, or removes the command from its wait queues
+     * (src/route/blocking/waiters.h). Since feature level 3. */
+    MESSAGE_WAITER,
+    /* Carries a connection through a third server (src/peer/relay.h). Since feature level
+     * 4. */
+    MESSAGE_RELAY,
+    /* The servers that the sender cannot reach directly (src/peer/links.h). Since feature
+     * level 4. */
+    MESSAGE_LINKS,
+    /* The servers that the meta leader cannot reach (src/controller/absence.c). Since
+     * feature level 4. */
+    MESSAGE_ABSENCE,
+    /* Asks or reports whether a replica has a write (src/route/replica_count.h). Since
+     * feature level 4. */
+    MESSAGE_COPIES,
     MESSAGE_KIND_END,
 };
 
@@ -103,12 +133,17 @@ struct message {
     struct bytes body;
 };
 
-/* Appends the head of a message; the body follows; message_end sets its length. */
+/* Appends a message header to `out` and returns the header's offset. The caller then
+ * appends the body and calls message_end(). */
 size_t message_begin(struct buf *out, struct group_id group, enum message_kind kind);
+/* Fills in the length of the message that begins at offset `start`. */
 void message_end(struct buf *out, size_t start);
-/* The same for a body of which `more` bytes are not in `out`. */
+/* Like message_end(), but the length includes `more` body bytes that are sent from
+ * outside of `out`. */
 void message_end_with(struct buf *out, size_t start, size_t more);
 enum message_result { MESSAGE_OK, MESSAGE_END, MESSAGE_MALFORMED };
+/* Decodes the next message of a BATCH body and advances the cursor. Returns MESSAGE_END
+ * if no input is left. */
 MUST_USE enum message_result message_decode(struct cursor *in, struct message *out);
 
 /* ---- bodies ---- */
@@ -117,60 +152,85 @@ enum { WIRE_NAME_MAX = 64, WIRE_ADDRESS_MAX = 255 };
 
 enum refused_for {
     REFUSED_OTHER = 0,
-    REFUSED_REMOVED,   /* the server that dialed was a member, and is none any more */
-    REFUSED_TWIN,      /* another process with the same identity is connected */
-    REFUSED_OLD,       /* it does not speak the cluster's feature level */
-    REFUSED_RECOVERED, /* this server was recovered, without the one that dialed */
-    REFUSED_FOREIGN, /* another cluster's server was dialed; text: where ours is joined */
+    REFUSED_REMOVED, /* The connecting server was removed from the cluster. */
+    REFUSED_TWIN,    /* Another process with the same server id is already connected. */
+    REFUSED_OLD, /* The refused server does not support the cluster's feature level. */
+    /* The sender formed a new cluster (sennit recover) without the connecting server. */
+    REFUSED_RECOVERED,
+    /* The sender dialed a server that belongs to another cluster. The text is the address
+     * for joining the sender's cluster. */
+    REFUSED_FOREIGN,
 };
 
 struct hello {
-    struct bytes name, to_name; /* to 64 bytes; to_name: empty if not known */
+    /* Names of the sender and the receiver, at most 64 bytes each. `to_name` is empty if
+     * the sender does not know the name. */
+    struct bytes name, to_name;
     uint8_t nonce[16];
-    bool secret;      /* a proof is wanted and will be given */
-    uint32_t feature; /* the newest level that the sender speaks (meta/meta.h) */
+    /* The sender has a cluster secret, so it sends and requires a FRAME_PROOF. */
+    bool secret;
+    /* The highest feature level that the sender announces (meta/meta.h). */
+    uint32_t feature;
 };
+/* Appends the body of a FRAME_HELLO to `out`. */
 void hello_encode(struct buf *out, const struct hello *h);
+/* Decodes the body of a FRAME_HELLO. Returns false if the body is malformed. */
 MUST_USE bool hello_decode(struct bytes in, struct hello *out);
 
 struct join {
-    struct bytes name, client, peer, zone; /* addresses as others should dial them */
+    /* The joining server's name, the addresses that it advertises to clients and to other
+     * servers, and its zone. */
+    struct bytes name, client, peer, zone;
 };
+/* Appends the body of a FRAME_JOIN to `out`. */
 void join_encode(struct buf *out, const struct join *j);
+/* Decodes the body of a FRAME_JOIN. Returns false if the body is malformed. */
 MUST_USE bool join_decode(struct bytes in, struct join *out);
 
 struct joined {
     bool ok;
-    struct bytes text; /* why not */
+    struct bytes text; /* The reason for the refusal, if `ok` is false. */
     struct cluster_id cluster;
     struct server_id server;
 };
+/* Appends the body of a FRAME_JOINED to `out`. */
 void joined_encode(struct buf *out, const struct joined *j);
+/* Decodes the body of a FRAME_JOINED. Returns false if the body is malformed. */
 MUST_USE bool joined_decode(struct bytes in, struct joined *out);
 
-/* A part of a stream of messages that is too long for one frame. */
+/* A piece is one chunk of a stream of messages that is too long for a BATCH frame. */
 enum { PIECE_HEAD = 8 + 8 + 8 };
 struct piece {
     uint64_t stream, offset, total;
-    struct bytes bytes; /* 1 to PIECE_BYTES, within total */
+    struct bytes bytes; /* 1 to PIECE_BYTES bytes; offset + length is at most `total`. */
 };
+/* Appends the body of a FRAME_PIECE to `out`. */
 void piece_encode(struct buf *out, const struct piece *p);
+/* Decodes the body of a FRAME_PIECE. Returns false if the body is malformed. */
 MUST_USE bool piece_decode(struct bytes in, struct piece *out);
 
-/* A request on its way to the server that leads its group. */
+/* The kinds of request that a server forwards to the leader of a Raft group. */
 enum forward_kind {
-    FORWARD_COMMANDS = 1, /* commands, each for itself */
-    FORWARD_EXEC,         /* all of them as one entry, if the watches hold */
-    FORWARD_WATCH,        /* the change positions of the watched keys */
-    FORWARD_WAIT,         /* copies that hold index watches[0].change: WAIT */
-    FORWARD_META,         /* for the meta shard's leader: KEYSPACE, SERVER or an order */
-    FORWARD_LEAD,         /* hand the group's lead over */
-    /* Transactions over shards (route/request_txn.h); from level 3 on: */
+    FORWARD_COMMANDS = 1, /* Execute the commands independently of each other. */
+    /* Execute the commands atomically, as one log entry, unless a watched key has
+     * changed. */
+    FORWARD_EXEC,
+    FORWARD_WATCH, /* Return the log index of each watched key's last change. */
+    /* For WAIT: count the replicas that have log index watches[0].change. */
+    FORWARD_WAIT,
+    /* For the meta shard's leader: a client's KEYSPACE, SERVER or FUNCTION command, or a
+     * meta command (meta_command.h). */
+    FORWARD_META,
+    FORWARD_LEAD, /* Transfer the leadership of the group. */
+    /* The next four kinds implement cross-shard transactions (route/request_txn.h). Since
+     * feature level 3. */
     FORWARD_PREPARE,
     FORWARD_SETTLE,
     FORWARD_TELL,
     FORWARD_LOOK,
-    FORWARD_BLOCK, /* a command that may wait (route/blocking/waiters.h); from level 3 on */
+    /* A blocking command such as BLPOP (route/blocking/waiters.h). Since feature level
+     * 3. */
+    FORWARD_BLOCK,
     FORWARD_KIND_END,
 };
 
@@ -181,63 +241,89 @@ struct forward_watch {
 
 enum { FORWARD_COMMANDS_MAX = 1 << 20, FORWARD_ARGS_MAX = 1 << 20 };
 enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
-/* In an id: what names the client there is not its CLIENT ID. */
+/* This bit is set in a request id if the client number in the id is not a CLIENT ID. */
 #define FORWARD_NO_CLIENT_ID (UINT64_C(1) << 63)
 
-struct forward_position {   /* of a client in the shard's log (struct shard_position) */
-    struct log_index index; /* 0: none */
+/* A client's position in a shard's log: the log up to this entry holds everything that
+ * the client has written or read. See struct shard_position. */
+struct forward_position {
+    struct log_index index; /* 0 if the client has no position yet. */
     struct term term;
+    /* The entry was committed. */
     bool settled;
 };
 
 struct forward {
-    uint64_t
-        id; /* of the sender's, echoed in the reply.  Above FORWARD_COUNT_BITS it names a client:
-                  * requests of one client, from one sender, are carried out in their
-                  * order */
+    /* Chosen by the sender and echoed in the reply. The bits above the low
+     * FORWARD_COUNT_BITS identify a client of the sender. The leader executes the
+     * requests of one such client in order. */
+    uint64_t id;
     enum forward_kind kind;
-    struct term term; /* the one it is meant for; another refuses it.  0: any */
-    uint8_t resp;     /* version of the reply wanted */
-    uint8_t database; /* that the sender takes the group for: 0 to 15 */
-    struct forward_position position; /* the answer must show the log up to here */
-    struct bytes
-        dedup; /* COMMANDS, EXEC, PREPARE, BLOCK: id of CLIENT REQUEST; empty: none */
+    /* The leader refuses the request unless this is its current term. 0 means any
+     * term. */
+    struct term term;
+    uint8_t resp; /* The RESP version for the reply. */
+    /* The database number (0 to 15) to which the sender believes the group belongs. */
+    uint8_t database;
+    /* The reply must reflect the log at least up to this position. */
+    struct forward_position position;
+    /* The id from CLIENT REQUEST, used for deduplication, or empty. Only the kinds
+     * COMMANDS, EXEC, PREPARE and BLOCK may have an id. */
+    struct bytes dedup;
     uint32_t n_watches, n_commands;
-    struct cursor watches;  /* forward_next_watch() */
-    struct cursor commands; /* forward_next_command() */
+    struct cursor watches; /* The encoded watched keys; read with forward_next_watch(). */
+    struct cursor commands; /* The encoded commands; read with forward_next_command(). */
 };
-/* Encodes the head; then forward_put_watch() n_watches times and forward_put_command()
- * n_commands times. */
+/* Appends the header of a forwarded request. The caller must then call
+ * forward_put_watch() `n_watches` times and forward_put_command() `n_commands` times. */
 void forward_encode(struct buf *out, const struct forward *f);
+/* Appends one watched key of a forwarded request. */
 void forward_put_watch(struct buf *out, const struct forward_watch *w);
+/* Appends one command of a forwarded request. */
 void forward_put_command(struct buf *out, const struct bytes *args, uint32_t n_args);
-/* Appends the watches and commands of a decoded f, as they came. */
+/* Appends the watched keys and commands of the decoded request `f` unchanged. */
 void forward_put_rest(struct buf *out, const struct forward *f);
-/* Sets what of an encoded request changes from try to try: all that lies in its first bytes. */
+/* Size of the start of an encoded request, which holds all fields that forward_address()
+ * changes. */
 enum { FORWARD_ADDRESS_BYTES = 8 + 1 + 8 + 1 + 17 };
+/* Overwrites the fields of the encoded request `body` that differ between retries. */
 void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
                      const struct forward_position *position);
-/* Decodes and walks the whole body once, so that the next_ calls cannot meet bad bytes. */
+/* Decodes a forwarded request. Returns false if the request is malformed. Validates the
+ * whole body, so the forward_next_*() functions cannot fail. */
 MUST_USE bool forward_decode(struct bytes in, struct forward *out);
+/* Reads the next watched key of a decoded request. */
 void forward_next_watch(struct forward *f, struct forward_watch *out);
-uint32_t forward_peek_args(const struct forward *f); /* of the next command */
-void forward_next_command(struct forward *f, struct bytes *args); /* peek_args slots */
+/* Returns the number of arguments of the next command, without consuming the command. */
+uint32_t forward_peek_args(const struct forward *f);
+/* Reads the next command into `args`, which must have forward_peek_args() elements. */
+void forward_next_command(struct forward *f, struct bytes *args);
 
 enum forward_status {
-    FORWARD_DONE = 1, /* bytes hold the replies */
-    FORWARD_REFUSED,  /* not led here in that term: nothing was applied */
-    FORWARD_CLOSED,   /* closed to a key of it, by now or for now: nothing was applied */
+    FORWARD_DONE = 1, /* The request was executed, and `bytes` holds the replies. */
+    /* The receiver is not the leader in the requested term. Nothing was applied. */
+    FORWARD_REFUSED,
+    /* A key of the request belongs to another shard, or is about to. Nothing was
+     * applied. */
+    FORWARD_CLOSED,
     FORWARD_STATUS_END,
 };
 struct forward_reply {
     uint64_t id;
     enum forward_status status;
-    struct term term; /* REFUSED: the newest known here, and its leader */
+    /* With FORWARD_REFUSED, `term` and `leader` are the newest that the replying server
+     * knows. */
+    struct term term;
     struct server_id leader;
-    struct forward_position position; /* DONE: the answer shows the log up to here */
+    /* With FORWARD_DONE, the log position that the reply reflects. */
+    struct forward_position position;
     struct bytes bytes;
-    struct far far; /* a large part of the reply that is not in `bytes` */
+    /* A large section of the reply that is kept in a shared block instead of being copied
+     * into `bytes`. */
+    struct far far;
 };
 enum { FORWARD_REPLY_HEAD = 8 + 1 + 8 + 4 + 17 };
+/* Appends the reply to a forwarded request, without the section in `far`. */
 void forward_reply_encode(struct buf *out, const struct forward_reply *r);
+/* Decodes the reply to a forwarded request. Returns false if the reply is malformed. */
 MUST_USE bool forward_reply_decode(struct bytes in, struct forward_reply *out);

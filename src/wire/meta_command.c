@@ -1,19 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes meta commands, using layout tables that are generated from
+ * meta_command.def. */
 #include "wire/meta_command.h"
 
 enum { NUMBERS_MAX = 4, ARGUMENTS_MAX = 6 };
 
-struct number { /* in struct meta_command, which holds it as it travels */
+/* Offset and size of an integer field in struct meta_command. The field has the same
+ * bytes in memory as on the wire. */
+struct number {
     uint16_t at, bytes;
 };
 
-struct argument { /* all 0: there are no more */
+/* The layout of one argument. A zeroed struct ends the list of arguments. */
+struct argument {
+    /* Offset of a text field in struct meta_command, or 0 if the argument consists of
+     * numbers. */
     uint16_t text;
-    bool each; /* one for each row; places are those in the first */
+    bool each; /* The argument repeats for each row. The offsets refer to rows[0]. */
     struct number numbers[NUMBERS_MAX];
 };
 
-/* The sizes must agree, else there is an array of -1. */
+/* Describes an integer field. If the field's size is not `bytes_`, the array size is -1
+ * and compilation fails. */
 #define NUMBER(field_, bytes_)                                                           \
     {offsetof(struct meta_command, field_),                                              \
      sizeof(                                                                             \

@@ -1,21 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* order - orders of servers to the meta shard's leader.  meta_command.def has each order, its fields
- * and its bytes.
+/* Encodes and decodes meta commands. A meta command is an internal request from a server
+ * to the leader of the meta shard, the Raft group that stores cluster metadata.
+ * meta_command.def lists each command with its fields and encoding.
  *
- *     const struct meta_command o = {.kind = META_COMMAND_PREFER, .group = group, .server = lead};
- *     meta_command_encode(&body, &o);                   ──►  meta_command_decode(args, n_args, &o)
- *
- * Errors    meta_command_decode() says false to a known order with other arguments, and leaves `out` as
- *           it was
- * Owner     texts point into the input
- */
+ *      const struct meta_command o = {.kind = META_COMMAND_PREFER, .group = group,
+ *                                     .server = leader};
+ *      meta_command_encode(&body, &o);  ──►  meta_command_decode(args, n_args, &o) */
 #pragma once
 
 #include "base/buf.h"
 #include "base/ids.h"
 
 enum meta_command_kind {
-    META_COMMAND_NONE = 0, /* a client's command: KEYSPACE, SERVER */
+    /* Not a meta command, but a client's command such as KEYSPACE or SERVER. */
+    META_COMMAND_NONE = 0,
 #define META_COMMAND(name_, ...) META_COMMAND_##name_,
 #include "wire/meta_command.def"
 #undef META_COMMAND
@@ -32,7 +30,9 @@ struct meta_command_row {
     struct log_index last;
 };
 
-struct meta_command { /* of a kind with these fields; the others are 0 */
+/* A decoded meta command. meta_command.def lists the fields that each kind uses; the
+ * other fields are 0. */
+struct meta_command {
     enum meta_command_kind kind;
     struct bytes name, client, peer, zone;
     struct incarnation incarnation;
@@ -45,7 +45,10 @@ struct meta_command { /* of a kind with these fields; the others are 0 */
     struct meta_command_row rows[META_COMMAND_ROWS_MAX];
 };
 
-/* As forward_put_command() would. */
+/* Appends `o` as a command with arguments, in the format of forward_put_command(). */
 void meta_command_encode(struct buf *out, const struct meta_command *o);
+/* Decodes a command's arguments into `*out`, whose texts then point into the input. An
+ * unknown command name gives META_COMMAND_NONE. Returns false and leaves `*out` unchanged
+ * if a known command has the wrong arguments. */
 MUST_USE bool meta_command_decode(const struct bytes *args, uint32_t n_args,
                                   struct meta_command *out);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes and decodes REPORT messages. report.h describes the format. */
 #include "wire/report.h"
 
 static bool is_ask(enum report_kind kind)
@@ -52,7 +53,7 @@ void report_put_row(struct buf *out, enum report_kind kind, const struct report_
     if (has_more(row->role)) buf_put_blob(out, row->more);
 }
 
-/* ---- a site ---- */
+/* ---- statistics of a MODE multi replica (site) ---- */
 
 enum { SEND_BYTES = 4 + 3 * 8 };
 
@@ -95,7 +96,7 @@ bool report_next_send(struct report_site *site, struct report_send *out)
            get_u64(in, &out->behind_ms) && get_u64(in, &out->sent_bytes);
 }
 
-/* ---- an acceptor ---- */
+/* ---- statistics of a MODE paxos replica (acceptor) ---- */
 
 void report_put_acceptor(struct buf *out, const struct report_acceptor *a)
 {
@@ -131,7 +132,7 @@ bool report_next_reached(struct report_acceptor *a, struct server_id *out)
     return get_u32(&a->reaches, &out->v);
 }
 
-/* ---- reading ---- */
+/* ---- decoding ---- */
 
 static bool get_more(struct cursor *in, struct report_row *row)
 {

@@ -1,34 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report - what a server says of its own replicas when another one asks: for KEYSPACE
- * DIGEST and SHARD LIST, which tell of all replicas wherever they are.
+/* The REPORT message, with which one server asks another for the state of that server's
+ * replicas. KEYSPACE DIGEST and SHARD LIST use reports to show all replicas in the
+ * cluster. A site is a replica of a MODE multi shard, and an acceptor is a replica of a
+ * MODE paxos shard. Both exist only from feature level 3.
  *
- * The body of a REPORT message, version 1.  All integers little-endian.
+ * All integers are little-endian. Version 1 of the body begins with
  *
- *   u8 version (1)   u8 kind (enum report_kind)   u64 id
+ *    u8 version (1)   u8 kind (enum report_kind)   u64 id
  *
- *   ASK_REPLICAS, ASK_DIGESTS   u32 keyspace, its id; REPORT_ALL: of every keyspace, and
- *                               the meta shard
- *   TAKEN      nothing more
- *   REPLICAS   varint n_rows, n_rows times:
- *              u32 group  u8 role (enum report_role)  u32 leader (0: none known)  u64 term
- *              u64 applied  u64 commit  u64 keys  blob trouble (to REPORT_PROBLEM_MAX):
- *              of a leader why it refuses writes, else why the replica can't take part;
- *              of a SITE then blob more:
- *                u64 to_forget  u64 to_forget_ms  u32 waits_for  u64 conflicts  u64 conflicts_lately,
- *                then for each other site: u32 to  u64 writes  u64 behind_ms  u64 sent_bytes
- *              of an ACCEPTOR then blob more:
- *                u64 owned  u64 taken  u64 duels  u64 ballot_conflicts_recent  u64 writes  u64 trips  u64 reads
- *                u64 again  u64 waits, then for each other acceptor that it can reach: u32 server
- *   DIGESTS    varint n_rows, n_rows times:
- *              u32 group  u64 position  u64 digest  u64 keys
+ * and continues according to the kind:
  *
- * Rows are in ascending order of their groups, none twice.  The id is the asker's, drawn at
- * random and echoed, so that an answer to an older question, or to an older life of the
- * asker, is known for what it is.  Sites and acceptors are of feature level 3: there are none below it.
+ *    ASK_REPLICAS, ASK_DIGESTS
+ *               u32 keyspace id, or REPORT_ALL for all keyspaces and the meta shard
+ *    TAKEN      no further fields
+ *    REPLICAS   varint n_rows, then for each row:
+ *                 u32 group  u8 role (enum report_role)  u32 leader (0 if unknown)
+ *                 u64 term  u64 applied  u64 commit  u64 keys
+ *                 blob problem (at most REPORT_PROBLEM_MAX bytes)
+ *               A site's row ends with a blob `more`:
+ *                 u64 to_forget  u64 to_forget_ms  u32 waits_for
+ *                 u64 conflicts  u64 conflicts_lately
+ *                 for each other site: u32 to  u64 writes  u64 behind_ms  u64 sent_bytes
+ *               An acceptor's row ends with a blob `more`:
+ *                 u64 owned  u64 taken  u64 ballot_conflicts  u64 ballot_conflicts_recent
+ *                 u64 writes  u64 trips  u64 reads  u64 again  u64 waits
+ *                 for each other acceptor that is reachable: u32 server
+ *    DIGESTS    varint n_rows, then for each row:
+ *                 u32 group  u64 applied  u64 digest  u64 keys
  *
- * Errors    report_decode() says false to anything else and leaves `out` as it was
- * Owner     rows point into the input
- */
+ * Rows are in strictly ascending order of group. The requesting server picks the id at
+ * random, and the reply echoes the id. The requester can thus recognize replies to
+ * earlier requests, including requests from before a restart.
+ *
+ * Decoded structs point into the input. */
 #pragma once
 
 #include "base/buf.h"
@@ -40,7 +44,7 @@ enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_PROBLEM_MAX = 255 };
 enum report_kind {
     REPORT_ASK_REPLICAS = 1,
     REPORT_ASK_DIGESTS,
-    REPORT_TAKEN, /* ASK_DIGESTS was heard; the answer comes when it is ready */
+    REPORT_TAKEN, /* Acknowledges REPORT_ASK_DIGESTS. The digests follow when ready. */
     REPORT_REPLICAS,
     REPORT_DIGESTS,
     REPORT_KIND_END,
@@ -51,67 +55,93 @@ enum report_role {
     REPORT_FOLLOWER,
     REPORT_LEARNER,
     REPORT_CANDIDATE,
-    REPORT_SITE,     /* of a multi-master shard: it has no leader */
-    REPORT_ACCEPTOR, /* of a Paxos shard: nor has that */
+    REPORT_SITE,     /* A replica of a MODE multi shard, which has no leader. */
+    REPORT_ACCEPTOR, /* A replica of a MODE paxos shard, which has no leader. */
     REPORT_ROLE_END,
 };
 
 struct report {
     enum report_kind kind;
     uint64_t id;
-    uint32_t keyspace; /* ASK_ */
+    uint32_t keyspace; /* In the REPORT_ASK_* kinds: a keyspace id, or REPORT_ALL. */
     uint32_t n_rows;
-    struct cursor rows; /* report_next_row() */
+    struct cursor rows; /* The encoded rows; read with report_next_row(). */
 };
 
 struct report_row {
     struct group_id group;
-    struct log_index applied; /* DIGESTS: what the digest is of */
+    /* The last applied log index. In REPORT_DIGESTS, the index at which the digest was
+     * computed. */
+    struct log_index applied;
     uint64_t keys;
-    uint64_t digest; /* DIGESTS; what follows: REPLICAS */
+    /* Hash of the replica's data. Only REPORT_DIGESTS uses this field, and only
+     * REPORT_REPLICAS uses the fields below. */
+    uint64_t digest;
     enum report_role role;
     struct server_id leader;
     struct term term;
     struct log_index commit;
+    /* Text that explains why a leader refuses writes, or why another replica cannot
+     * participate. Empty if there is no problem. */
     struct bytes problem;
-    struct bytes more; /* SITE: report_site(); ACCEPTOR: report_acceptor() */
+    /* Extra statistics for the roles REPORT_SITE and REPORT_ACCEPTOR. Decode them with
+     * report_site() or report_acceptor(). */
+    struct bytes more;
 };
 
 struct report_site {
-    uint64_t to_forget, to_forget_ms; /* as in struct shard_site_info */
+    /* Number of deleted or expired keys that await removal, and how long the oldest has
+     * waited. See struct shard_site_info for these and the following fields. */
+    uint64_t to_forget, to_forget_ms;
     struct server_id waits_for;
     uint64_t conflicts, conflicts_lately;
-    struct cursor sends; /* report_next_send() */
+    /* Replication progress for each other site; read with report_next_send(). */
+    struct cursor sends;
 };
 #define REPORT_UNKNOWN UINT64_MAX
 struct report_send {
     struct server_id to;
-    uint64_t writes; /* that it lacks; REPORT_UNKNOWN: it has not told since a start */
+    /* Number of writes that the site `to` lacks, or REPORT_UNKNOWN if that site has not
+     * reported its state since a restart. */
+    uint64_t writes;
     uint64_t behind_ms, sent_bytes;
 };
 
-struct report_acceptor { /* as in struct paxos_info; `waits`: of all requests here */
+/* Statistics of a MODE paxos replica. struct paxos_info explains the fields, except that
+ * `waits` counts all waiting requests on this replica. */
+struct report_acceptor {
     uint64_t owned, taken, ballot_conflicts, ballot_conflicts_recent, writes, trips,
         reads, again, waits;
-    struct cursor reaches; /* report_next_reached() */
+    /* The other acceptors that are reachable; read with report_next_reached(). */
+    struct cursor reaches;
 };
 
-/* Encodes the head; then report_put_row() n_rows times, in order of groups. */
+/* Appends the header of a report. The caller must then call report_put_row() `n_rows`
+ * times, in ascending order of group. */
 void report_encode(struct buf *out, const struct report *r);
+/* Appends one row of a REPORT_REPLICAS or REPORT_DIGESTS report. */
 void report_put_row(struct buf *out, enum report_kind kind, const struct report_row *row);
-/* Decodes and walks all rows once, so that report_next_row() cannot meet bad bytes. */
+/* Decodes a report and validates all rows, so that report_next_row() cannot fail. Returns
+ * false and leaves `*out` unchanged if the report is malformed. */
 MUST_USE bool report_decode(struct bytes in, struct report *out);
+/* Reads the next row of a decoded report. Call this function at most `n_rows` times. */
 void report_next_row(struct report *r, struct report_row *out);
 
-/* The site of a row: its head, then each other site. */
+/* Appends the start of the `more` field for a site. The caller must then call
+ * report_put_send() for each other site. */
 void report_put_site(struct buf *out, const struct report_site *site);
+/* Appends the replication progress toward one other site. */
 void report_put_send(struct buf *out, const struct report_send *send);
+/* Decodes the `more` field of a site's row. Returns false if the field is malformed. */
 MUST_USE bool report_site(struct bytes in, struct report_site *out);
-bool report_next_send(struct report_site *site,
-                      struct report_send *out); /* false: the end */
+/* Reads the progress toward the next other site. Returns false at the end. */
+bool report_next_send(struct report_site *site, struct report_send *out);
 
-/* The acceptor of a row: its head, then each other that it can reach as u32. */
+/* Appends the start of the `more` field for an acceptor. The caller must then append the
+ * u32 id of each other acceptor that is reachable. */
 void report_put_acceptor(struct buf *out, const struct report_acceptor *a);
+/* Decodes the `more` field of an acceptor's row. Returns false if the field is
+ * malformed. */
 MUST_USE bool report_acceptor(struct bytes in, struct report_acceptor *out);
-bool report_next_reached(struct report_acceptor *a,
-                         struct server_id *out); /* false: the end */
+/* Reads the id of the next reachable acceptor. Returns false at the end. */
+bool report_next_reached(struct report_acceptor *a, struct server_id *out);

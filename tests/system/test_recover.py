@@ -31,7 +31,7 @@ def test_a_survivor_becomes_a_cluster_of_one(make_cluster):
     look = recover(survivor)
     assert look.returncode == 0, look
     assert "nothing was changed" in look.stdout and "--yes" in look.stdout
-    told = re.findall(r"shard (\d+) of (\S+): voter, up to position (\d+)", look.stdout)
+    told = re.findall(r"shard (\d+) of (\S+): voter, log ends at index (\d+)", look.stdout)
     assert sorted(k for _, k, _ in told) == ["(meta)", "default", "wide", "wide", "wide"]
     assert "any writes after log index" in look.stdout and "s2, s3" in look.stdout
     done = recover(survivor, "--yes")

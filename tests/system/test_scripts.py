@@ -222,8 +222,8 @@ FAILING = {
     "deep MessagePack": (r"return cmsgpack.unpack(('\145'):rep(1e5))", "stack overflow"),
 }
 REFUSED = {
-    "compiled": (b"\x1bLuaQ\0\1\4\x08\4\x08\0", "it is compiled"),
-    "a long text": ("--" + "x" * 200_000, "longer than 131072 bytes"),
+    "compiled": (b"\x1bLuaQ\0\1\4\x08\4\x08\0", "bytecode is not accepted"),
+    "a long text": ("--" + "x" * 200_000, "at most 131072 bytes"),
 }
 
 

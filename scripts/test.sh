@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# test.sh [--long] [PHASE...] - everything that is checked before a change goes in, or only the
-# phases named.  A phase that fails does not stop the next ones, and one that finds nothing to
-# look at has failed.  The last line is "N passed, N failed" over all phases.
+# test.sh [--long] [PHASE...] runs all checks, or only the named phases. A failed phase does not stop
+# the later phases. A phase that finds nothing to check counts as failed. The last line of the output
+# is "N passed, N failed" for all phases together.
 #
-#   --long   what takes hours: 10,000 seeds in the simulator, 600 s for each fuzz target,
-#            longer stories in the model, system tests that are marked long
+#   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, deeper searches in the
+#            models and in clang-tidy, and the system tests that are marked long.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,7 +31,7 @@ phases=("$@")
 tidy_seconds=2400
 export tidy_nodes=20000 # This limits how far the analyzer follows the paths of a function.
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-5}
-fuzz_seed=1 # the same course each time; --long draws its own
+fuzz_seed=1 # A fixed seed makes runs repeatable. --long uses random seeds.
 model_length=3
 model_more=0
 model_search=(--seconds 5 --seed 1)
@@ -64,20 +64,20 @@ phase() {
     printf '\n==== %s\n' "$1"
 }
 
-# nothing WHAT: there is nothing to check, which is a failure.
+# nothing WHAT counts a failure because WHAT is missing.
 nothing() {
     echo "FAILED: there is no $1"
     count 0 1
 }
 
-# count PASSED FAILED: the result of a phase.
+# count PASSED FAILED adds results to the totals.
 count() {
     passed=$((passed + $1))
     failed=$((failed + $2))
     printf -- '---- %d passed, %d failed\n' "$1" "$2"
 }
 
-# expect WHAT COMMAND...: one check that passes if the command succeeds; else its output is shown.
+# expect WHAT COMMAND... runs one check, and shows the command's output if the command fails.
 expect() {
     local what=$1
     shift
@@ -92,7 +92,7 @@ expect() {
     fi
 }
 
-# number TEXT WORD: the number before the word in a summary such as "3 failed, 20 passed".
+# number TEXT WORD prints the number before the word in a summary such as "3 failed, 20 passed".
 number() {
     grep -oE "[0-9]+ $2" <<<"$1" | head -n 1 | grep -oE '^[0-9]+' || echo 0
 }
@@ -112,7 +112,7 @@ build() {
     expect "builds without a warning" build_without_warning "$1"
 }
 
-# Names the files; clang-format itself would tell of each place.
+# Prints one line for each file, instead of one for each difference.
 check_format() {
     sources | xargs -0 clang-format --dry-run 2>&1 |
         awk -F: '/^[^ ]+:[0-9]+:[0-9]+: / && !seen[$1]++ { n++; print $1 ", from line " $2 }
@@ -120,16 +120,16 @@ check_format() {
 }
 
 run_rules() {
-    expect "nothing below the line does I/O or holds state" tools/purity.sh
+    expect "the cores do no I/O and have no writable globals" tools/purity.sh
     expect "modules include downward only" tools/floors.py
     expect "the lists of commands are as their table makes them" tools/commands_check.sh build
-    expect "the list of scenarios tells what the tests show" tools/scenarios.py
+    expect "the list of scenarios matches the tests" tools/scenarios.py
     expect "links, paths and functions in the docs exist" tools/docs_check.py
     expect "flake8 finds nothing in any Python" /usr/bin/python3 -m flake8
-    expect "the types of Python agree, but for tests of the product" check_types
+    expect "mypy accepts the tools and the models" check_types
 }
 
-# The models use the same names for their files, so each is looked at alone.
+# The models use the same names for their files, so each model is checked separately.
 check_types() {
     local wrong=0 model
     /usr/bin/python3 -m mypy --strict --exclude '^tests/' . || wrong=1
@@ -141,20 +141,20 @@ check_types() {
 
 run_model() {
     local model=tests/model/multi
-    expect "each rule of many writers is needed" /usr/bin/python3 $model/cases.py
-    expect "all stories of $model_length lines end well" \
+    expect "each rule of MODE multi is needed" /usr/bin/python3 $model/cases.py
+    expect "all MODE multi histories of $model_length steps pass" \
         /usr/bin/python3 $model/exhaustive.py --length "$model_length"
-    expect "random stories end well" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    expect "random MODE multi histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
-    expect "all that can happen to some transactions ends well" \
+    expect "the exhaustive search of transactions passes" \
         /usr/bin/python3 $model/exhaustive.py --more "$model_more"
-    expect "random transactions end well" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    expect "random transactions pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
-    expect "all that can happen to some buckets ends well" /usr/bin/python3 $model/exhaustive.py
-    expect "random buckets end well" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    expect "the exhaustive search of MODE paxos passes" /usr/bin/python3 $model/exhaustive.py
+    expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
 }
 
 # clang-tidy runs in the background during the models and the system tests, which leave processors idle.
@@ -175,10 +175,10 @@ begin_tidy() {
     tidy_job=$!
 }
 
-# A file that was not looked at, for want of time or of a compile command, has failed.
+# A file counts as failed if it was not checked because of a timeout or a missing compile command.
 run_tidy() {
     if [ ! -e build-clang/compile_commands.json ]; then
-        nothing "clang build to look at"
+        nothing "clang build to check"
         return
     fi
     begin_tidy
@@ -222,13 +222,13 @@ run_simulator() {
     if [ "$bad" -eq 0 ] && { [ $status -ne 0 ] || [ "$good" -eq 0 ]; }; then
         bad=1
     fi
-    [ "$bad" -eq 0 ] || grep -A 60 '^FAILED' "$log" # before hundreds of lines about what passed
+    [ "$bad" -eq 0 ] || grep -A 60 '^FAILED' "$log" # The failures precede hundreds of other lines.
     tail -n 40 "$log"
     count "$good" "$bad"
 }
 
-# On a copy of the corpus, so that a run changes nothing in the tree.  An input that broke a target
-# stays in build-clang/found/.
+# Fuzzes a copy of the corpus, so that a run changes nothing in the tree. An input that breaks a
+# target is saved in build-clang/found/.
 fuzz_one() {
     local target=$1 seconds=$2 seed=$3 name corpus
     name=$(basename "$target")
@@ -262,7 +262,7 @@ run_fuzzers() {
     count "$good" $((all - good))
 }
 
-# Three servers with the thread sanitizer under load; a finding ends a server at once.
+# Puts load on three servers with the thread sanitizer. A data race stops a server immediately.
 load_under_tsan() {
     local port=$((12000 + RANDOM % 9000)) dir=$work/threads up i status
     export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
@@ -302,7 +302,7 @@ run_system() {
     fi
     expect "npm ci" npm ci --prefix tests/system --no-audit --no-fund --silent
     expect "npm ci of the applications" npm ci --prefix tests/apps --no-audit --no-fund --silent
-    system_tests -n 6 --dist loadfile # they mostly wait
+    system_tests -n 6 --dist loadfile # The tests mostly wait.
     local status=$? last good bad again
     last=$(grep -E '(passed|failed|error)s?.* in [0-9.]+s' "$log" | tail -n 1)
     good=$(number "$last" passed)
@@ -310,7 +310,7 @@ run_system() {
     if [ "$bad" -eq 0 ] && { [ $status -ne 0 ] || [ "$good" -eq 0 ]; }; then
         bad=1
     elif [ "$bad" -gt 0 ]; then
-        # Real processes on a busy machine: what fails is tried once more, and told either way.
+        # Real processes can fail on a busy machine. Failed tests are reported and then run once more.
         tail -n 300 "$log"
         grep -E '^(FAILED|ERROR) ' "$log" | sed 's/^/again: /'
         system_tests --last-failed
@@ -334,7 +334,7 @@ run_phase() {
     case "$1" in
     deps)
         phase "dependencies"
-        expect "all packages are there" scripts/deps.sh build test
+        expect "all packages are installed" scripts/deps.sh build test
         ;;
     release | clang | tsan)
         phase "build: $1"
@@ -342,7 +342,7 @@ run_phase() {
         ;;
     format)
         phase "format"
-        expect "every source is as clang-format writes it" check_format
+        expect "all sources are formatted with clang-format" check_format
         ;;
     rules)
         phase "rules of the tree"
@@ -365,7 +365,7 @@ run_phase() {
         phase "unit tests with address and undefined sanitizers"
         if [ $long = yes ]; then
             run_unit build-clang
-        else # all seeds and the mutants have run in the phase "unit"
+        else # The phase "unit" has already run all seeds and the mutants.
             UNIT_QUICK=1 RAFT_SEEDS=60 CAUSAL_SEEDS=80 run_unit build-clang
         fi
         ;;
@@ -397,7 +397,7 @@ for name in "${phases[@]}"; do
         >>"$work/summary"
 done
 
-phase summary # the end of a long log tells where to look
+phase summary # The summary shows which part of the long log to read.
 cat "$work/summary"
 
 printf '\n%d passed, %d failed\n' "$passed" "$failed"

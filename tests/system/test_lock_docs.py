@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The programs of docs/locks.md run as printed; frozen beyond its lease, one writes nothing."""
+"""The programs of docs/guides/locks.md run as printed, and write nothing after losing the lock."""
 import os
 import signal
 import subprocess
 import sys
-import textwrap
 
 import pytest
 
@@ -22,8 +21,8 @@ PROGRAMS = {
 
 def program(title):
     with open(os.path.join(ROOT, "docs", "guides", "locks.md"), encoding="utf-8") as page:
-        part = page.read().split(f"## {title}\n")[1].split("\n## ")[0]
-    return textwrap.dedent(part)
+        block = page.read().split(f"### {title}\n")[1].split("```")[1]
+    return block.split("\n", 1)[1]  # The first line names the language.
 
 
 def start(title, text, server):

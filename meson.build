@@ -60,8 +60,8 @@ libcrypto = dependency('libcrypto')
 
 src_inc = include_directories('src')
 
-# Prints the index of names and docs/commands.md from the table of commands.
-commands_md = executable('commands-md', 'tools/commands_md.c',
+# Generates the hash table of command names for src/data.
+command_index = executable('command-index', 'tools/command_index.c',
     include_directories: src_inc,
     native: true,
 )
@@ -76,9 +76,9 @@ server = {
     'dependencies': [libuv, liburing, lmdb, libcrypto, threads, libm],
 }
 
-# The server is optimized as a whole, and by what a first build of it has counted at work.  That takes
-# a tenth or more off requests in pipelines, and two minutes to build; the tests, which are many, link
-# what is compiled once.
+# The server is built with link-time and profile-guided optimization. The profile comes from a training
+# run of an instrumented build. This saves a tenth or more of the time of pipelined requests, but adds
+# two minutes to the build, so the many test programs link the ordinary library instead.
 server_core = sennit_core
 whole = []
 whole_link = []
@@ -109,7 +109,7 @@ if cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('w
         # Threads count without locks, so their counts need correction.
         by_profile = counts + ['-fprofile-use', '-fprofile-partial-training',
             '-fprofile-correction', '-include', 'trained.h']
-        whole_link += '-w' # what it would suspect of ways never taken differs from run to run
+        whole_link += '-w' # Warnings about paths that the training never took vary between runs.
     endif
     server_core = static_library('server_core', core_sources, profile,
         c_args: whole + by_profile,
@@ -127,6 +127,13 @@ executable('sennit', server_sources, profile,
 
 executable('sennit-sim',
     sim_sources,
+    include_directories: src_inc,
+    link_with: sennit_core,
+)
+
+# Prints the tables from which tools/reference.sh generates docs/reference/.
+executable('reference-tables',
+    'tools/reference/tables.c', 'src/host/config/config.c', 'src/host/config/text_file.c',
     include_directories: src_inc,
     link_with: sennit_core,
 )

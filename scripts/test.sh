@@ -122,7 +122,7 @@ check_format() {
 run_rules() {
     expect "the cores do no I/O and have no writable globals" tools/purity.sh
     expect "modules include downward only" tools/floors.py
-    expect "the lists of commands are as their table makes them" tools/commands_check.sh build
+    expect "the reference pages match the tables in the source" tools/reference.sh build
     expect "the list of scenarios matches the tests" tools/scenarios.py
     expect "links, paths and functions in the docs exist" tools/docs_check.py
     expect "flake8 finds nothing in any Python" /usr/bin/python3 -m flake8

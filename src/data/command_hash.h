@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines the perfect hash function for command names. Only command.c and the build tool
- * commands-md use it. That tool searches for a seed without collisions and writes
+ * tools/command_index.c use it. That tool searches for a seed without collisions and writes
  * command_index.inc. */
 #pragma once
 

@@ -69,6 +69,6 @@ core_sources += files(
 
 core_sources += custom_target('command_index',
     output: 'command_index.inc',
-    command: [commands_md, '--index'],
+    command: [command_index],
     capture: true,
 )

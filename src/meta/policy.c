@@ -29,28 +29,104 @@ enum option {
 };
 
 #define IN(mode) (1u << MODE_##mode)
-static const struct option_row {
-    const char *name;
-    uint8_t modes;
-    const char *modes_text;
-} options[OPTION_END] = {
-    [OPTION_MODE] = {"MODE", UINT8_MAX, ""},
-    [OPTION_REPLICAS] = {"REPLICAS", UINT8_MAX, ""},
-    [OPTION_LEARNERS] = {"LEARNERS", IN(PRIMARY) | IN(RAFT), "MODE primary or raft"},
-    [OPTION_SHARDS] = {"SHARDS", UINT8_MAX, ""},
-    [OPTION_ACK] = {"ACK", IN(PRIMARY), "MODE primary; raft always waits for a majority"},
-    [OPTION_DURABILITY] = {"DURABILITY", IN(PRIMARY) | IN(MULTI),
-                           "MODE primary or multi; raft always uses fsync"},
-    [OPTION_FAILOVER] = {"FAILOVER", IN(PRIMARY),
-                         "MODE primary; raft always fails over automatically"},
-    [OPTION_READ] = {"READ", IN(PRIMARY) | IN(RAFT), "MODE primary or raft"},
-    [OPTION_MAXLAG] = {"MAXLAG", IN(PRIMARY) | IN(RAFT), "MODE primary or raft"},
-    [OPTION_CONFLICT] = {"CONFLICT", IN(MULTI), "MODE multi"},
-    [OPTION_STRICT] = {"STRICT", IN(MULTI), "MODE multi"},
-    [OPTION_MAXMEMORY] = {"MAXMEMORY", UINT8_MAX, ""},
-    [OPTION_EVICT] = {"EVICT", UINT8_MAX, ""},
-    [OPTION_SCRIPT] = {"SCRIPT", IN(MULTI), "MODE multi"},
-    [OPTION_DATABASE] = {"DATABASE", UINT8_MAX, ""},
+/* `help` is printed in docs/reference/keyspace-options.md; after a change, run
+ * tools/reference.sh. */
+static const struct policy_option options[OPTION_END] = {
+    [OPTION_MODE] =
+        {"MODE", UINT8_MAX, "",
+         "How the keyspace is replicated. KEYSPACE CREATE requires this option.\n\n"
+         "KEYSPACE ALTER can change the mode only between `raft` and `primary`. "
+         "Such a change keeps REPLICAS, LEARNERS, SHARDS and DATABASE, and resets "
+         "the other options to the defaults of the new mode."},
+    [OPTION_REPLICAS] =
+        {"REPLICAS", UINT8_MAX, "",
+         "The number of servers that store each shard. A cluster with fewer servers "
+         "adds the missing replicas when more servers join.\n\n"
+         "Except in MODE multi, the number of voters is odd. If REPLICAS is "
+         "even, the last replica is therefore a learner, which does not vote."},
+    [OPTION_LEARNERS] =
+        {"LEARNERS", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
+         "The number of non-voting replicas of each shard, in addition to REPLICAS. "
+         "A learner stores the data and can serve reads, but does not count toward "
+         "a majority."},
+    [OPTION_SHARDS] =
+        {"SHARDS", UINT8_MAX, "",
+         "The number of shards among which the hash slots of the keyspace are "
+         "divided. Each shard is replicated independently, so more shards spread "
+         "the load over more servers."},
+    [OPTION_ACK] =
+        {"ACK", IN(PRIMARY), "MODE primary; raft always waits for a majority",
+         "How many followers must have a write before the primary replies.\n\n"
+         "- `async`: none. A failover can lose acknowledged writes.\n"
+         "- A number: that many followers.\n"
+         "- `all`: every follower. One unreachable follower stops all writes.\n\n"
+         "Only voters count as followers, unless the primary is the only voter. ACK "
+         "3 therefore needs REPLICAS 5 under FAILOVER auto."},
+    [OPTION_DURABILITY] =
+        {"DURABILITY", IN(PRIMARY) | IN(MULTI),
+         "MODE primary or multi; raft always uses fsync",
+         "When a replica counts a write as stored. MODE raft and paxos always use "
+         "`fsync`.\n\n"
+         "- `fsync`: after the write-ahead log is synced to disk.\n"
+         "- `memory`: when the operating system has the write. The log is synced "
+         "every second, so a power failure can lose about one second of writes."},
+    [OPTION_FAILOVER] =
+        {"FAILOVER", IN(PRIMARY), "MODE primary; raft always fails over automatically",
+         "How a failed primary is replaced.\n\n"
+         "- `auto`: the voters elect a new primary.\n"
+         "- `manual`: there is no election. Writes fail until the primary returns "
+         "or an operator appoints another primary with `FAILOVER keyspace FORCE`."},
+    [OPTION_READ] =
+        {"READ", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
+         "Which replica serves a read, and how recent the result is.\n\n"
+         "- `linearizable`: the read sees every acknowledged write. This value "
+         "requires MODE raft.\n"
+         "- `lease`: the leader replies while it holds a lease, a period in which "
+         "no other leader can be elected. Leases assume that clocks run at nearly "
+         "the same rate.\n"
+         "- `leader`: the leader replies without a check. The result can be stale "
+         "if that server has been replaced as leader and has not noticed yet.\n"
+         "- `any`: the server that received the read replies, if it has a replica. "
+         "The result can be stale."},
+    [OPTION_MAXLAG] =
+        {"MAXLAG", IN(PRIMARY) | IN(RAFT), "MODE primary or raft",
+         "The maximum staleness of a read under READ any, in milliseconds; 0 means "
+         "unlimited. A replica that is further behind forwards the read to the "
+         "leader. If the leader does not reply either, the read fails with STALE."},
+    [OPTION_CONFLICT] =
+        {"CONFLICT", IN(MULTI), "MODE multi",
+         "How concurrent writes to one key on different replicas are resolved.\n\n"
+         "- `crdt`: increments of a counter add up. For other strings, "
+         "reads return the latest value.\n"
+         "- `lww`: last-writer-wins. The write with the latest timestamp is kept.\n"
+         "- `siblings`: all values are kept until the application resolves them "
+         "with VGET and VSET.\n"
+         "- `merge`: the Lua function in SCRIPT combines the values at each "
+         "read.\n\n"
+         "KEYSPACE ALTER can change `siblings` and `merge` into each other or into "
+         "`crdt`. Any other change needs a new keyspace."},
+    [OPTION_STRICT] =
+        {"STRICT", IN(MULTI), "MODE multi",
+         "With `yes`, the keyspace refuses commands that could wrongly succeed on "
+         "two replicas concurrently, such as SET NX, SETNX and writes with CLIENT "
+         "REQUEST."},
+    [OPTION_MAXMEMORY] =
+        {"MAXMEMORY", UINT8_MAX, "",
+         "Reserved for a memory limit per keyspace. This version accepts only 0. "
+         "Limit the whole server with `--memory` instead."},
+    [OPTION_EVICT] =
+        {"EVICT", UINT8_MAX, "",
+         "Reserved for an eviction policy. Keys are never evicted in this version, "
+         "so a server at its memory limit refuses writes."},
+    [OPTION_SCRIPT] =
+        {"SCRIPT", IN(MULTI), "MODE multi",
+         "The Lua source of the merge function. CONFLICT merge requires this "
+         "option, and the other CONFLICT values refuse it."},
+    [OPTION_DATABASE] =
+        {"DATABASE", UINT8_MAX, "",
+         "Makes the keyspace hold all keys of this numbered database. Clients then "
+         "choose the keyspace with SELECT instead of a key prefix. Only SWAPDB "
+         "changes the number later."},
 };
 #undef IN
 
@@ -66,6 +142,11 @@ static_assert(sizeof read_names / sizeof *read_names == READ_END, "a name per re
 static_assert(sizeof durability_names / sizeof *durability_names == DURABILITY_END, "");
 static_assert(sizeof failover_names / sizeof *failover_names == FAILOVER_END, "");
 static_assert(sizeof conflict_names / sizeof *conflict_names == CONFLICT_END, "");
+
+const struct policy_option *policy_option_at(uint32_t i)
+{
+    return i < OPTION_END ? &options[i] : NULL;
+}
 
 const char *policy_mode_name(enum policy_mode mode)
 {

@@ -49,6 +49,16 @@ struct policy {
 enum { POLICY_REPLICAS_MAX = 5, POLICY_LEARNERS_MAX = 8, POLICY_SHARDS_MAX = 1024 };
 #define POLICY_MAXLAG_MAX INT64_C(31536000000) /* One year in milliseconds. */
 
+/* Describes one option of KEYSPACE CREATE and KEYSPACE ALTER. */
+struct policy_option {
+    const char *name;
+    uint8_t modes;          /* Bit (1 << mode) is set if that mode accepts the option. */
+    const char *modes_text; /* Completes the error "<name> requires ...". */
+    const char *help;       /* The description in the manual, as Markdown. */
+};
+
+/* Returns option number `i`, counting from 0, or NULL if there are no more options. */
+const struct policy_option *policy_option_at(uint32_t i);
 /* Returns the default options of a mode. */
 struct policy policy_default(enum policy_mode mode);
 /* Applies options such as "MODE raft SHARDS 8" to `p`. `create` distinguishes KEYSPACE

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Prints docs/reference/keyspace-options.md."""
+import re
+import textwrap
+
+from page import code, print_page, rows, size, table
+
+MODES = ["raft", "primary", "multi", "paxos"]
+
+INTRODUCTION = """
+The options of a keyspace determine how its keys are replicated. Option names and their keyword
+values are case-insensitive.
+
+```text
+KEYSPACE CREATE name MODE mode [option value ...]
+KEYSPACE ALTER name option value [option value ...]
+```
+
+An invalid option fails with BADPOLICY and changes nothing. `KEYSPACE INFO name` returns the
+current options. See also [choosing a mode](../modes/README.md) and
+[managing keyspaces](../guides/keyspaces.md).
+
+## Defaults
+
+A dash means that the mode does not accept the option.
+"""
+
+
+def default(option: str, mode: str) -> str:
+    if not any(row[:2] == [option, mode] for row in rows("option")):
+        return "-"
+    words = next(text for name, text in rows("policy") if name == mode).split()
+    return code(words[words.index(option) + 1]) if option in words else "not set"
+
+
+def values(option: str, error: str) -> str:
+    """Returns the accepted values, which the parser lists in its error for an invalid value."""
+    if option == "SCRIPT":
+        return "Lua source of at most " + size("script/merge.h", "MERGE_TEXT_MAX")
+    if option == "MAXMEMORY":  # The parser accepts any size, but meta/command.c refuses it.
+        return "0"
+    found = re.search(r"is not (?:known; use )?(.*)", error)
+    assert found, f"the error for {option} lists no values: {error}"
+    return found[1]
+
+
+def wrap(markdown: str) -> str:
+    return "\n".join(textwrap.fill(line, 100, subsequent_indent="  " * line.startswith("- "),
+                                   break_on_hyphens=False) for line in markdown.split("\n"))
+
+
+def section(option: str) -> str:
+    accepted = [row for row in rows("option") if row[0] == option]
+    modes = [mode for mode in MODES if any(row[1] == mode for row in accepted)]
+    _, _, create_error, alter_error, description = accepted[0]
+    # ALTER refuses a fixed option before it parses the value, and so returns a different error.
+    alterable = "yes" if alter_error == create_error else "no"
+    if option in ("MODE", "CONFLICT"):
+        alterable = "only between some values"
+    facts = table(["Values", "Modes", "KEYSPACE ALTER can change it"],
+                  [[values(option, create_error), ", ".join(modes), alterable]])
+    return f"## {option}\n\n{facts}\n\n{wrap(description)}"
+
+
+options = list(dict.fromkeys(row[0] for row in rows("option")))
+print_page("Keyspace options", "src/meta/policy.c", INTRODUCTION,
+           table(["Option", *(f"MODE {mode}" for mode in MODES)],
+                 ([f"[{option}](#{option.lower()})", *(default(option, mode) for mode in MODES)]
+                  for option in options if option != "MODE")),
+           *map(section, options))

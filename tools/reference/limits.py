@@ -1,0 +1,178 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Prints docs/reference/limits.md. Every limit is read from the source that enforces it."""
+from page import constant, count, print_page, size, table
+
+DEFAULTS = "context/config.c"
+ELEMENTS = "data/collection/elements.h"
+FUNCTIONS = "script/functions.h"
+POLICY = "meta/policy.h"
+
+
+def limits(*body: tuple[str, str]) -> str:
+    return table(["Item", "Maximum"], body)
+
+
+INTRODUCTION = """
+This page lists the limits on sizes and counts, and the
+[features that sennit does not support](#unsupported-features). KB, MB and GB are powers of 1024.
+Where a [setting](settings.md) is named, the number is the default of that setting.
+"""
+
+DATA = "## Keys and values\n\n" + limits(
+    ("Length of a key", size("data/effect.h", "KEY_MAX")),
+    ("Length of a string value (`proto-max-bulk-len`)", size(DEFAULTS, "value_bytes_max")),
+    ("Length of a hash field name, or of a member of a set or sorted set",
+     size(ELEMENTS, "NAME_MAX")),
+    ("Length of a hash value, list element or stream entry", size(ELEMENTS, "ELEMENT_MAX")),
+    ("Length of a hash value or list element in MODE multi",
+     size("data/multi/crdt_collection.h", "CRDT_COLLECTION_ELEMENT_MAX")),
+    ("Length of the name of a stream consumer or consumer group",
+     size("data/stream/stream_tree.h", "STREAM_NAME_MAX")),
+    ("Concurrent values (siblings) that clients can create for one key in MODE multi",
+     count("shard/multi/site_versions.c", "SIBLINGS_MAX")),
+    ("Length of a pub/sub message", size("data/command.h", "CHANNEL_MESSAGE_MAX")),
+    ("Length of the reply to one command or EXEC", size("data/command.h", "REPLY_BYTES_MAX")),
+)
+
+COMMAND = """
+## Work of one command
+
+As in Redis, a server executes one command at a time. A leader that is busy for a second sends no
+heartbeats and is replaced, and the write in progress fails with UNCERTAIN. These limits keep each
+command well below one second. A command that exceeds a limit fails and changes nothing.
+
+Read a larger collection with HSCAN, SSCAN or ZSCAN, and write it in batches of a few thousand
+elements. DEL and RENAME within one shard accept a collection of any size, except in MODE multi.
+The [command reference](commands.md) gives the limits of each command.
+
+""" + limits(
+    ("Arguments after the key in a write to a collection",
+     f"{2 * constant(ELEMENTS, 'ELEMENTS_WRITE_MAX'):,}"),
+    ("Elements that COPY, SPOP, LREM, or a ZPOP, ZREMRANGE or STORE command changes",
+     count(ELEMENTS, "ELEMENTS_WRITE_MAX")),
+    ("Elements that a command such as HGETALL, LRANGE, LPOS, SINTER or DUMP reads",
+     count(ELEMENTS, "ELEMENTS_READ_MAX")),
+    ("Elements that XTRIM removes, or that LTRIM removes without emptying the list",
+     count(ELEMENTS, "ELEMENTS_READ_MAX")),
+    ("Members that ZUNION, ZINTER or ZDIFF reads",
+     count("data/collection/zset_join.c", "LOOKS_MAX")),
+    ("Elements that SORT or GEOSEARCH examines, or that a command picks at random",
+     count("data/eval.h", "EVAL_ELEMENTS_MAX")),
+    ("Elements in one RESTORE (half as many for a sorted set)",
+     count("data/rdb/dump.h", "UNDUMP_ELEMENTS_MAX")),
+    ("Elements that one command removes, replaces or copies in MODE multi",
+     count("data/item.h", "MANY_REMOVED_MAX")),
+    ("Total length of the key names that KEYS returns", size("route/fanout.c", "KEYS_BYTES_MAX")),
+)
+
+CLUSTER = "## Cluster\n\n" + limits(
+    ("Servers in a cluster", count("meta/meta.h", "META_SERVERS_MAX")),
+    ("Keyspaces in a cluster", count("meta/command.c", "KEYSPACES_MAX")),
+    ("Shards in a cluster", count("meta/command.c", "GROUPS_MAX")),
+    ("Shards of one keyspace (SHARDS)", count(POLICY, "POLICY_SHARDS_MAX")),
+    ("Replicas of one shard, in any mode (REPLICAS)", count(POLICY, "POLICY_REPLICAS_MAX")),
+    ("Additional non-voting replicas of one shard (LEARNERS)",
+     count(POLICY, "POLICY_LEARNERS_MAX")),
+    ("Numbered databases", count("data/item.h", "DATABASES")),
+    ("Length of the name of a keyspace, server or zone", size("meta/meta.h", "META_NAME_MAX")),
+) + """
+
+Except in MODE multi, a shard has 1, 3 or 5 voters. If REPLICAS is even, the last replica is a
+learner, which stores the data and serves reads but does not count toward a majority. In a cluster
+of two servers, the second server remains a learner until a third server has caught up. Two servers
+therefore tolerate no more failures than one.
+"""
+
+TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
+    ("Shards in one transaction", count("shard/txn/txn.h", "TXN_GROUPS_MAX")),
+    ("Data that a cross-shard transaction writes to one shard",
+     size("shard/txn/txn.h", "TXN_BYTES_MAX")),
+    ("Elements that a command such as SUNION combines across shards",
+     count("txn/compute.c", "ELEMENTS_MAX")),
+    ("Keys of a blocking pop across shards", count("route/blocking/blocked.c", "LEGS_MAX")),
+    ("Shards in one session token", count("client/token.c", "TOKEN_SHARDS_MAX")),
+    ("CLIENT REQUEST ids that one shard stores", count(DEFAULTS, "dedup_max")),
+    ("Length of a CLIENT REQUEST id", size("shard/shard.h", "SHARD_DEDUP_MAX")),
+    ("Length of a reply that is stored for a CLIENT REQUEST id",
+     size("shard/txn/dedup.c", "DEDUP_ANSWER_MAX")),
+    ("Locks in one shard", count("shard/txn/lock.c", "LOCKS_MAX")),
+    ("Length of the name or owner of a lock", size("shard/txn/lock.c", "NAME_MAX_BYTES")),
+    ("TTL of a lock", count("shard/txn/lock.c", "DAY_MS") + " ms"),
+)
+
+SCRIPTS = "## Scripts and functions\n\n" + limits(
+    ("Run time of a script (`busy-reply-threshold`)",
+     f"{constant(DEFAULTS, 'script_limit_ns') // 1000000} ms"),
+    ("Memory of a running script", size("data/script/script.h", "SCRIPT_BYTES_MAX")),
+    ("Length of a script", size("script/cache.h", "SCRIPT_TEXT_MAX")),
+    ("Size of the script cache of one server", size("script/cache.h", "SCRIPTS_BYTES_MAX")),
+    ("Function libraries in a cluster", count(FUNCTIONS, "LIBRARIES_MAX")),
+    ("Total size of all function libraries", size(FUNCTIONS, "LIBRARIES_BYTES_MAX")),
+    ("Size of one function library", size(FUNCTIONS, "LIBRARY_BYTES_MAX")),
+    ("Functions in one library", count(FUNCTIONS, "LIBRARY_FUNCTIONS_MAX")),
+    ("Length of the script for CONFLICT merge", size("script/merge.h", "MERGE_TEXT_MAX")),
+)
+
+PAUSES = "The server pauses the client's further commands."
+DISCONNECTS = "The server disconnects the client."
+CLIENTS = """
+## Client connections
+
+If a client sends commands faster than the server can execute them, the server reads from that
+connection more slowly.
+
+""" + table(["Item", "Maximum", "Beyond the maximum"], [
+    ("Connections to one server (`maxclients`)", count(DEFAULTS, "clients_max"),
+     "New connections can run only administrative commands."),
+    ("Requests of one client that wait for other servers",
+     count("client/client.c", "FILLING_MAX"), PAUSES),
+    ("Unsent replies before a pause (`client-output-pause-bytes`)",
+     size(DEFAULTS, "client_output_pause_bytes"), PAUSES),
+    ("Unsent replies before a disconnect (`client-output-bytes-max`)",
+     size(DEFAULTS, "client_output_bytes_max"), DISCONNECTS),
+    ("Unread pub/sub messages of one subscriber", size("pubsub/pubsub.h", "LISTENER_OWED_MAX"),
+     DISCONNECTS),
+    ("Length of one command (`client-query-buffer-limit`)",
+     size(DEFAULTS, "client_input_bytes_max"), DISCONNECTS),
+    ("Watched keys and queued commands of one MULTI (`client-query-buffer-limit`)",
+     size(DEFAULTS, "client_input_bytes_max"), "The command fails."),
+]) + f"""
+
+**Long pipelines.** A client may send a whole pipeline before it reads the first reply. The server
+buffers such input up to half of `client-query-buffer-limit`, and up to a third of the memory that
+is free under `--memory`. Beyond that, the client must read replies before it can send more.
+
+**Large transactions.** Once the watched keys and queued commands of a MULTI exceed
+{size("client/multi.c", "FREE_BYTES")}, they must also fit under `--memory`. Otherwise the command
+fails with FULL.
+
+**Extra connections.** The server accepts {count("route/pending_reply.h", "CLIENTS_EXTRA_MAX")}
+connections beyond `maxclients`, so that an operator can always connect. A data command or PING on
+an extra connection fails with `ERR max number of clients reached`. When all extra connections are
+in use, a new connection replaces the extra connection that has been idle longest.
+
+**Timeouts.** A request that finds no leader within `request-timeout` fails with NOLEADER. If the
+server already knows that no leader can be elected, the request fails after
+{count("route/outage.h", "OUTAGE_WAIT_MS")} ms. A write that was sent to the leader but not
+confirmed in time fails with UNCERTAIN.
+"""
+
+UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"], [
+    ("Hashes, lists, sets, sorted sets and streams in MODE paxos",
+     "The commands fail with the error code MODE."),
+    ("Streams and hash field TTLs in MODE multi", "The commands fail with the error code MODE."),
+    ("A memory limit per keyspace (MAXMEMORY)",
+     "The option fails with BADPOLICY. Limit the whole server with `--memory`."),
+    ("Eviction of keys (EVICT lru)",
+     "The option fails with BADPOLICY. A server at its memory limit refuses writes."),
+    ("Moving existing keys into a new keyspace (ADOPT)",
+     "The option fails with BADPOLICY. Move or delete the keys that have the new prefix first."),
+    ("TLS", "Connections to clients and between servers are not encrypted."),
+    ("Metrics over HTTP", "The server accepts `--http` but does not listen there. Use INFO."),
+]) + """
+
+The command reference lists the [unsupported Redis commands](commands.md#unsupported-commands).
+"""
+
+print_page("Limits", "constants in src/", INTRODUCTION, DATA, COMMAND, CLUSTER,
+           TRANSACTIONS, SCRIPTS, CLIENTS, UNSUPPORTED)

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is what other sites send: messages, each behind its length, and before it who sends it.
- * The site takes them in and stays sound, whatever they say.  A stamp that decodes encodes to the same
- * bytes, and so does what a checkpoint keeps. */
+/* Fuzzes the MODE multi replication core of one site (a server's replica of a shard). The
+ * input is a sequence of messages from other sites, each preceded by its sender and
+ * length. The site's invariants must hold whatever the messages contain. A stamp or
+ * checkpoint that decodes must encode to the same bytes. */
 #include <stdint.h>
 
 #include "mem_test_alloc.h"

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Any command on keys, on a real store whose keys have all types: it gives exactly one reply, a command that is
- * refused or only reads emits nothing, and no memory is left behind.
+/* Fuzzes the data commands on a real store that has keys of all types. Each command must
+ * give exactly one reply, a refused or read-only command must produce no effects, and no
+ * memory may leak.
  *
- * A command is chosen by its name and a space, so that the corpus outlives changes of the table; else by two bytes.
- * One byte chooses how many arguments it gets, and one each of these: a word of the command's own synopsis, or one
- * that is often wrong. */
+ * The input selects a command by its name and a space, so that the corpus survives
+ * changes of the command table, or otherwise by two bytes. The next byte sets the number
+ * of arguments. One more byte selects each argument: either a word from the command's
+ * synopsis, or a word from the array `usual`. */
 #include <stdint.h>
 
 #include "data/command.h"
@@ -15,7 +17,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { WORDS_MAX = 128, COMMANDS_MAX = 24, KEYS = 8, MEMORY_BYTES = 4 << 20 };
 
-/* The keys come first.  A tilde stands for a long value: three of them make pages. */
+/* Arguments that often cause errors, preceded by the key names. A tilde stands for a long
+ * value. Three long values make a collection large enough to need pages. */
 static const char usual[] =
     "text hash set zset list stream hll none a b c ~ ~~ 0 1 2 3 -1 -2 7 100 -100 1.5 "
     "1e308 inf -inf nan "

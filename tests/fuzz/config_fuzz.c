@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is a config file, in whatever encoding; cut at its lines it is also given as flags.
- * Any input is taken, or refused with a text; the addresses of one that is taken read
- * back as they are. */
+/* Fuzzes the configuration parser. The input is parsed as a config file in any encoding,
+ * and its lines are also parsed as command-line flags. Each input must be accepted, or
+ * refused with an error message. The addresses of an accepted input must survive printing
+ * and parsing again. */
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>

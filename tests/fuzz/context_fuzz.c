@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Contexts for VSET: the input as it is, and as the body of one whose checksum fits.  One that is taken is
- * written again as it came, and is none of another key. */
+/* Fuzzes the parser of VSET's causal context. The input is parsed unchanged, and also as
+ * the body of a context with a valid checksum. An accepted context must encode to the
+ * same bytes, and must be refused for any other key. */
 #include <stdint.h>
 
 #include "base/hash.h"

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A record that is read encodes to the same bytes; one that is refused leaves the reader
- * as it was.  Bytes are read as they are, and once more with checksums that fit, so that
- * a fuzzer gets past them. */
+/* Fuzzes the reader of backup streams. An accepted record must encode to the same bytes,
+ * and a refused record must leave the reader unchanged. The input is read unchanged, and
+ * again with valid checksums so that the fuzzer reaches the code after the checksum
+ * test. */
 #include <stdint.h>
 
 #include "base/hash.h"
@@ -53,7 +54,8 @@ static void read_all(struct mem *mem, struct bytes in)
     buf_free(&again);
 }
 
-/* Bodies, each behind two bytes of length, framed as a writer would. */
+/* Splits `in` into record bodies, each preceded by a two-byte length, and appends the
+ * bodies to `out` with valid lengths and checksums. */
 static void frame(struct buf *out, struct bytes in)
 {
     uint64_t chain = 0;

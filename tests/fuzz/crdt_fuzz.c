@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A vector, counter, register or cell that decodes encodes to the same bytes, and joined with
- * itself it is the same. The first byte says which of them it is; before a register's
- * value stands its meta as a blob. A cell is followed by a write of another site. */
+/* Fuzzes the CRDT decoders. A version vector, counter, register or cell that decodes must
+ * encode to the same bytes, and must not change when merged with itself. The first input
+ * byte selects the type. A register's value is preceded by its metadata as a blob. A cell
+ * is followed by a write from another replica. */
 #include <stdint.h>
 
 #include "crdt/cell.h"
@@ -78,8 +79,8 @@ static void check_cell_bytes(const struct cell *c, struct writers *w, struct byt
     buf_free(&room);
 }
 
-/* It leaves a cell that can be stored, and done twice it changes nothing more; or it is refused,
- * and leaves all as it was. */
+/* Applies the write `by` to the cell. An accepted write must leave a cell that can be
+ * encoded and decoded, and must be idempotent. A refused write must change nothing. */
 static void check_write(struct cell *c, struct writers *w, const struct write *by,
                         struct bytes meta, struct bytes value)
 {
@@ -99,7 +100,8 @@ static void check_write(struct cell *c, struct writers *w, const struct write *b
     buf_free(&room);
 }
 
-/* blob meta, blob value, u8 kind of the write, and to the end what it has seen. */
+/* Decodes a cell and applies a write. The layout of `of` is: blob metadata, blob value,
+ * u8 kind of the write, and then the write's `seen` bytes. */
 static void check_cell(struct mem *mem, struct writers *w, struct bytes of, bool lww)
 {
     struct cursor in = cursor_of(of);
@@ -131,7 +133,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     const struct bytes of = {data + 1, size - 1};
     for (uint64_t i = 0; i < 40; i++)
-        writers_place(&w, i * 7 % 40 << 32); /* places are not in the order of writers */
+        /* Fill the writer table in an order that differs from the order of the writer
+         * ids. */
+        writers_place(&w, i * 7 % 40 << 32);
     switch (data[0] % KINDS) {
     case VECTOR: check_vector(&mem, of); break;
     case COUNTER: check_counter(&mem, &w, of); break;

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is what follows RESTORE, but for its sum; or, behind a 0xFF, a page of a collection as another server
- * sent it.  Input that is taken is sound: it makes effects, and it can be walked over. */
+/* Fuzzes the RESTORE payload parser and the validation of collection pages. The input is
+ * a RESTORE payload without its checksum. If the first byte is 0xFF, the rest is instead
+ * a page received from another server. An accepted payload must produce valid effects,
+ * and an accepted page must be safe to iterate and search. */
 #include <stdint.h>
 
 #include "data/rdb/dump.h"
@@ -54,7 +56,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
 
-    mem.limit = 16 << 20; /* or LZF makes a short input slow */
+    /* Without a memory limit, a short input can decompress (LZF) to a huge, slow one. */
+    mem.limit = 16 << 20;
     if (size > 0 && data[0] == 0xFF)
         walk((struct bytes){data + 1, size - 1});
     else

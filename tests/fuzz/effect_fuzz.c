@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An effect that decodes is sound and encodes to the same bytes; one that does not leaves
- * the cursor. */
+/* Fuzzes the decoder of effects (logged state changes). An effect that decodes must be
+ * valid and must encode to the same bytes. A failed decode must not move the cursor. */
 #include <stdint.h>
 
 #include "data/effect.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is what a peer sends.  It is decoded as it stands, and once more with head
- * and checksum put right, so that the bodies are reached too.  A body that decodes must
- * encode to the same bytes. */
+/* Fuzzes the decoders of the protocol between servers. The input is decoded unchanged,
+ * and again with a corrected frame header and checksum so that the fuzzer also reaches
+ * the message bodies. A body that decodes must encode to the same bytes. */
 #include <stdint.h>
 #include <stdlib.h>
 
@@ -22,7 +22,7 @@ static void *heap_resize(void *ctx, void *old, size_t size_old, size_t size_new)
     return realloc(old, size_new);
 }
 
-/* An order must encode as the command that it came in. */
+/* Checks that a meta command that decodes from `args` encodes to the same arguments. */
 static void walk_order(const struct bytes *args, uint32_t n_args, struct mem *mem)
 {
     struct buf command = buf_new(mem), again = buf_new(mem);
@@ -93,22 +93,22 @@ static void walk_messages(struct bytes in, struct mem *mem)
     while (message_decode(&c, &m) == MESSAGE_OK) {
         struct buf again = buf_new(mem);
         switch (m.kind) {
-        case MESSAGE_RAFT: break; /* raft_msg_decode() has a target of its own */
+        case MESSAGE_RAFT: break; /* Covered by raft_msg_fuzz.c. */
         case MESSAGE_FORWARD: walk_forward(m.body, &again); break;
         case MESSAGE_FORWARD_REPLY: walk_forward_reply(m.body, &again); break;
         case MESSAGE_STATUS: break;
         case MESSAGE_REPORT: walk_report(m.body, &again); break;
-        case MESSAGE_IDLE: break;    /* one number */
-        case MESSAGE_MOVED: break;   /* a number and a blob */
-        case MESSAGE_CLOCK: break;   /* numbers */
-        case MESSAGE_CAUSAL: break;  /* causal_receive() has a target of its own */
-        case MESSAGE_SCRIPT: break;  /* a number and a text */
-        case MESSAGE_RELAY:          /* src/peer/relay.c */
-        case MESSAGE_LINKS:          /* src/peer/links.c */
-        case MESSAGE_ABSENCE:        /* src/controller/absence.c */
-        case MESSAGE_COPIES:         /* src/route/replica_count.c */
-        case MESSAGE_WAITER:         /* src/route/blocking/waiters.c */
-        case MESSAGE_CHANNEL: break; /* src/pubsub/peer_messages.c */
+        case MESSAGE_IDLE: break;    /* The body is one number. */
+        case MESSAGE_MOVED: break;   /* The body is a number and a blob. */
+        case MESSAGE_CLOCK: break;   /* The body contains only numbers. */
+        case MESSAGE_CAUSAL: break;  /* Covered by causal_fuzz.c. */
+        case MESSAGE_SCRIPT: break;  /* The body is a number and a string. */
+        case MESSAGE_RELAY:          /* Decoded in src/peer/relay.c. */
+        case MESSAGE_LINKS:          /* Decoded in src/peer/links.c. */
+        case MESSAGE_ABSENCE:        /* Decoded in src/controller/absence.c. */
+        case MESSAGE_COPIES:         /* Decoded in src/route/replica_count.c. */
+        case MESSAGE_WAITER:         /* Decoded in src/route/blocking/waiters.c. */
+        case MESSAGE_CHANNEL: break; /* Decoded in src/pubsub/peer_messages.c. */
         case MESSAGE_KIND_END: check(false);
         }
         buf_free(&again);

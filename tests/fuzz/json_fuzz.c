@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is JSON for a script.  JSON that can be read and written again reads as the same. */
+/* Fuzzes the Lua library `cjson`. If the input can be decoded and encoded, a second round
+ * trip must give a text of the same length. */
 #include <stdint.h>
 
 #include "mem_test_alloc.h"
@@ -8,7 +9,8 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* Calls it with the text on top, and leaves the answer there. */
+/* Calls a `cjson` function, and replaces the argument on top of the Lua stack with the
+ * result. */
 static void call(lua_State *L, const char *function)
 {
     lua_getglobal(L, "cjson");
@@ -28,7 +30,8 @@ static int run(lua_State *L)
     const size_t len = lua_objlen(L, -1);
     call(L, "decode");
     call(L, "encode");
-    check(lua_objlen(L, -1) == len); /* the order of keys may be another */
+    /* Compare only the lengths, because the order of keys may differ. */
+    check(lua_objlen(L, -1) == len);
     return 0;
 }
 

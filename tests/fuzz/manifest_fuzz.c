@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A manifest that is read prints to the same text.  Bytes are read as they are, and once
- * more with a last line whose checksum fits. */
+/* Fuzzes the parser of backup manifests. An accepted manifest must print to the same
+ * text. The input is parsed unchanged, and again with a valid checksum in the last
+ * line. */
 #include <stdint.h>
 
 #include "base/hash.h"

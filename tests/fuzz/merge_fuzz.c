@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is a program that merges two values.  It ends, and says the same to two sites, of which
- * one has other addresses and has run it before. */
+/* Fuzzes merge functions (CONFLICT merge). The input is a Lua program that merges two
+ * values. The program must terminate and must give the same result in two sandboxes,
+ * although they have different memory addresses and one of them has run the program
+ * before. */
 #include <stdint.h>
 
 #include "mem_test_alloc.h"

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is MessagePack; also a format of `struct`, a zero, and data.  Values that were read can be packed,
- * and do not grow by another round. */
+/* Fuzzes the Lua libraries `cmsgpack` and `struct`. The input is used as MessagePack, and
+ * also as a `struct` format followed by a zero byte and data. Unpacked values must pack
+ * again, and must not grow in a further round trip. */
 #include <stdint.h>
 
 #include "mem_test_alloc.h"
@@ -18,7 +19,9 @@ static const char program[] =
     "    return struct.pack(format, struct.unpack(format, data)) end)\n"
     "if fixed and packed and #record ~= size then return false end\n"
     "local function again(text) return cmsgpack.pack(cmsgpack.unpack(text)) end\n"
-    "local plain = again(again(input))\n" /* the first cuts deep tables, the second drops their keys */
+    /* The first round trip truncates deeply nested tables, and the second drops their
+     * keys. */
+    "local plain = again(again(input))\n"
     "return #again(plain) <= #plain";
 
 static int run(lua_State *L)
@@ -34,7 +37,8 @@ static int run(lua_State *L)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct sandbox_bound bound = {100 * 1000, 1 << 20}; /* long inputs reach both */
+    /* Long inputs reach both the step limit and the memory limit. */
+    const struct sandbox_bound bound = {100 * 1000, 1 << 20};
     struct mem mem = mem_for_test();
     struct sandbox *sandbox = sandbox_new(&mem);
     struct buf why = buf_new(&mem);

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is what two other members say: letters, each behind who sends it (u8) and its length (u8).  The
- * member writes and reads between them, and stays sound, whatever they say. */
+/* Fuzzes one member of a MODE paxos shard. The input is a sequence of messages from two
+ * other members, each preceded by its sender (u8) and length (u8). The member writes and
+ * reads between the messages. The member's invariants must hold whatever the messages
+ * contain. */
 #include <stdint.h>
 
 #include "data/effect.h"

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is what peers send: messages, each behind its length.  A message that decodes
- * encodes to the same bytes.  A follower, a leader and a candidate that take it in stay
- * sound, whatever it says: a peer may be wrong, and must not be able to end us. */
+/* Fuzzes the Raft message decoder and the Raft core. The input is a sequence of messages,
+ * each preceded by its length. A message that decodes must encode to the same bytes, and
+ * is then delivered to a follower, a candidate and a leader. Their invariants must hold
+ * for any message, because a faulty peer must not be able to crash a server. */
 #include <stdint.h>
 
 #include "mem_test_alloc.h"
@@ -29,8 +30,8 @@ static void hear(struct raft *raft, struct instant now, const struct raft_msg *m
     turn(raft, (struct raft_event){.kind = RAFT_RECV, .now = now, .msg = msg});
 }
 
-/* Server 1 of three, as far on its way to leadership as the votes of server 2 bring
- * it. */
+/* Creates the core of server 1 in a group of three. `votes` is the number of grants from
+ * server 2, which makes the core a follower, a candidate or a leader. */
 static struct raft *core_new(struct mem *mem, uint32_t votes)
 {
     const struct raft_settings settings = {

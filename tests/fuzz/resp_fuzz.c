@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The first byte of the input seeds the cuts, the rest is what a client sends.  However it
- * is cut, the same must come of it as uncut. */
+/* Fuzzes the RESP request parser. The first input byte seeds the choice of split points,
+ * and the rest is the data from a client. Parsing the data in pieces must give the same
+ * result as parsing it whole. */
 #include <stdint.h>
 #include <stdlib.h>
 
@@ -20,8 +21,9 @@ static void tell(struct buf *story, enum resp_result r, const struct resp_parsed
     if (r == RESP_BROKEN) buf_put_blob(story, bytes_of_str(got->error));
 }
 
-/* The run is a fresh allocation of the exact size each time, so that the sanitizer sees a
- * read past its end. */
+/* Parses `in`, in random pieces unless `cuts` is NULL, and records the results in
+ * `story`. Each call of the parser gets a new allocation of the exact size, so that the
+ * sanitizer detects a read past the end. */
 static void feed(struct bytes in, struct prng *cuts, struct buf *story)
 {
     static const struct resp_limits limits = {

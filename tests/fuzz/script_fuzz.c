@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The input is a script; also a library, a dump of libraries, and the record of one.  Every run ends within
- * its bounds, gives one whole reply, and leaves no memory behind. */
+/* Fuzzes Lua scripts and function libraries. The input is used as a script, as a library,
+ * as a FUNCTION DUMP payload and as a library's stored record. Each run must end within
+ * its limits, give one complete reply, and leak no memory. */
 #include <stdint.h>
 
 #include "data/command.h"
@@ -10,7 +11,8 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-/* Commands on keys have tests of their own: here a key stops the script. */
+/* Refuses every key access, which stops the script. Data commands are tested
+ * elsewhere. */
 static enum error_code touch(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx, (void)key, (void)writes;

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Any bytes as one or two files of a log: recovery ends, gives nothing that it could
- * not have read, and what it opens can be appended to.  The first byte says where to
- * split; the checksums of what looks like heads and records are made good first if its
- * high bit is set, so that the fuzzer gets past them. */
+/* Fuzzes recovery of the write-ahead log, with the input as the content of one or two log
+ * files. Recovery must terminate and must return only data that was in the files. If the
+ * log opens, appending must work.
+ *
+ * The first input byte selects where the input is split into files. If that byte's high
+ * bit is set, the checksums of apparent segment headers and records are corrected first,
+ * so that the fuzzer reaches the code after the checksum tests. */
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
@@ -19,7 +22,9 @@ struct file {
 
 struct run {
     struct file files[FILES];
-    uint32_t n_files; /* given; what the log makes besides takes writes and keeps none */
+    /* Number of files from the input. Writes to files that the log creates later are
+     * discarded. */
+    uint32_t n_files;
     struct wal_op queue[QUEUE_MAX];
     uint32_t n_queue;
     uint64_t n_recovered;

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* clock - for LD_PRELOAD: the time of day of one process, as many seconds off as the file
- * CLOCK_OFFSET_FILE says now (8 bytes).  Other clocks are left alone.  A time namespace can't
- * do that: it shifts the others and not this one. */
+/* An LD_PRELOAD library that shifts the wall clock of one process. The file named by
+ * CLOCK_OFFSET_FILE holds the offset in seconds (8 bytes), which may change while the
+ * process runs. Other clocks are not affected. A Linux time namespace cannot do this,
+ * because it shifts only the other clocks. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* errnos - for LD_PRELOAD: calls that write to some files of one process fail, as the file ERRNOS_FILE
- * says now: i32 errno (0: none does), 12 bytes for the call's name, 48 for a part of the path. */
+/* An LD_PRELOAD library that makes selected file writes of one process fail. The file
+ * named by ERRNOS_FILE selects the failure and may change while the process runs. That
+ * file holds an i32 errno (0 disables failures), 12 bytes for the name of the call, and
+ * 48 bytes for a substring of the path. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -35,7 +37,8 @@ static int fails(const char *call, int fd)
 {
     char link[32], path[4096] = "";
 
-    /* Read once: with errno 0 a write that fails would pass for done. */
+    /* Read the shared value only once. If the value changed to 0 in between, a failed
+     * write would look successful. */
     const int error = order != NULL ? order->error : 0;
     if (error == 0) return 0;
     if (strcmp((const char *)order->call, call) != 0) return 0;
@@ -46,7 +49,8 @@ static int fails(const char *call, int fd)
     return 1;
 }
 
-/* LMDB writes its root page, and nothing else, by a descriptor of its own. */
+/* Returns whether a write to `fd` should fail. The call name "root" selects the writes of
+ * LMDB's root page, which alone go through a descriptor with O_DSYNC. */
 static int write_fails(int fd)
 {
     return fails("write", fd) ||

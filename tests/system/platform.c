@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* platform - for LD_PRELOAD: makes a server run as it would on another system.
+/* An LD_PRELOAD library that makes a server run as it would on another system.
  *
- *   PLATFORM_PAGE_BYTES=N    LMDB is told that the system has pages of N bytes.
- *   PLATFORM_READ_ERRNO=N    Reads of the records in the write-ahead log fail with errno N.
- *   PLATFORM_OLD_URING=1     io_uring rejects SEND and RECV, as Linux 5.1 to 5.5 do.
- *   PLATFORM_FILTER=CALL:HOW A seccomp filter refuses io_uring_CALL ("setup" or "enter").  HOW
- *                            is "errno" or "kill".  "none:errno" is a filter that allows all.
- */
+ *    PLATFORM_PAGE_BYTES=N    LMDB sees a system page size of N bytes.
+ *    PLATFORM_READ_ERRNO=N    Reads of records in the write-ahead log fail with errno N.
+ *    PLATFORM_OLD_URING=1     io_uring rejects SEND and RECV, as Linux 5.1 to 5.5 do.
+ *    PLATFORM_FILTER=CALL:HOW A seccomp filter refuses io_uring_CALL ("setup" or
+ *                             "enter"). HOW is "errno" or "kill". "none:errno" installs
+ *                             a filter that allows every call. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>

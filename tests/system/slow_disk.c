@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* slow_disk - for LD_PRELOAD: fdatasync() blocks while the file SLOW_DISK_FILE exists. */
+/* An LD_PRELOAD library that makes fdatasync() block while the file named by
+ * SLOW_DISK_FILE exists. */
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* synced - for LD_PRELOAD: writes into SYNCED_LOG what a process does with names, a line each:
+/* An LD_PRELOAD library that logs the directory changes and directory syncs of a process
+ * to the file named by SYNCED_LOG, one per line:
  *
- *     + PATH    a file or directory has come under this name
- *     - PATH    it has gone from it
- *     = PATH    a sync of this directory has begun: the lines before are in
- *               it, once it succeeds
- */
+ *      + PATH    A file or directory now has this name.
+ *      - PATH    This name was removed.
+ *      = PATH    A sync of this directory has started. If the sync succeeds, the
+ *                changes on earlier lines are durable. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -30,7 +30,8 @@ __attribute__((constructor)) static void begin(void)
         log_fd = REAL(open)(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
 }
 
-/* The name from the root on, its directory without links. */
+/* Appends one line to the log, with the absolute path of `name`. Symbolic links in the
+ * directory part are resolved. */
 static void note(char what, int dir, const char *name)
 {
     char path[PATH_MAX], whole[PATH_MAX], line[PATH_MAX + 8], from[64];

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The unit tests' world: a failed check says where, and aborts. */
+/* Defines check_failed() for unit tests and fuzz targets: a failed check() prints its
+ * location and aborts. */
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the test allocator of mem_test_alloc.h. */
 #include "mem_test_alloc.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/* Always moves, so that a pointer kept across a growth is found at once. */
+/* Always moves the allocation, so that the sanitizer immediately detects a pointer that
+ * was kept across a resize. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     (void)ctx;

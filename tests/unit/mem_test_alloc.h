@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* mem_test_alloc - an allocator for tests that rests on malloc, so that the sanitizers
- * see every use; without a limit until the test sets one. */
+/* An allocator for tests. Each allocation is a separate malloc(), so the sanitizers can
+ * check every access. */
 #pragma once
 
 #include "base/mem.h"
 
+/* Returns an allocator without a memory limit. A test may set `limit` afterwards. */
 struct mem mem_for_test(void);

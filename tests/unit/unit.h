@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* unit - what cmocka wants included before itself, in the order in which it wants it. */
+/* The common header of all unit tests. It includes cmocka, after the standard headers
+ * that cmocka requires. */
 #pragma once
 
 #include <setjmp.h>

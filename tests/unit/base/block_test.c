@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests reference-counted memory blocks (base/block.h). */
 #include "unit.h"
 
 #include "base/block.h"
@@ -58,7 +59,7 @@ static void trimming_gives_back_what_is_behind(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* A block may still be filled while its beginning is on its way. */
+/* A block may still be filling up while its first bytes are being sent. */
 static void only_what_is_there_of_a_far_part_may_be_sent(void **state)
 {
     struct mem mem = mem_for_test();

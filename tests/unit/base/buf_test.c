@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the growable byte buffer (base/buf.h). */
 #include "unit.h"
 
 #include <string.h>
@@ -42,7 +43,8 @@ static void everything_put_is_read_back(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* The model: what lies in the buffer is the last bytes of a stream that counts. */
+/* Appends consecutive numbers and removes bytes from the front. The buffer must always
+ * hold the numbers from `first` to just before `last`. */
 static void random_puts_and_cuts_keep_the_stream(void **state)
 {
     (void)state;
@@ -81,7 +83,9 @@ static void putf_grows_to_what_the_text_needs(void **state)
     buf_putf(&b, "%0500d", 7);
     assert_int_equal(b.len, 504);
     assert_int_equal(b.at[503], '7');
-    for (int n = 60; n < 70; n++) { /* around the first guess at the room */
+    /* These lengths are close to the space that buf_putf() reserves for its first
+     * attempt. */
+    for (int n = 60; n < 70; n++) {
         buf_free(&b);
         buf_putf(&b, "%0*d", n, 1);
         assert_int_equal(b.len, n);

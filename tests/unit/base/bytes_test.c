@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the comparison of byte strings and the encoding of integers (base/bytes.h). */
 #include "unit.h"
 
 #include "base/buf.h"
@@ -29,7 +30,7 @@ static void names_compare_without_case(void **state)
     assert_true(bytes_equal_nocase(BYTES_OF(""), ""));
     assert_false(bytes_equal_nocase(BYTES_OF("get"), "gets"));
     assert_false(bytes_equal_nocase(BYTES_OF("gets"), "get"));
-    assert_false(bytes_equal_nocase(BYTES_OF("@"), "`")); /* only letters have case */
+    assert_false(bytes_equal_nocase(BYTES_OF("@"), "`")); /* Only letters have case. */
     assert_false(bytes_equal_nocase(BYTES_OF("[a"), "{a"));
     assert_false(bytes_equal_nocase(BYTES_OF("a\0b"), "a"));
 }
@@ -69,7 +70,7 @@ static void varints_come_back_and_have_one_form(void **state)
             assert_true(out == v);
             assert_int_equal(cursor_left(&c), 0);
 
-            b.at[b.len - 1] |= 0x80; /* the same number, padded */
+            b.at[b.len - 1] |= 0x80; /* Pad the encoding with a redundant zero byte. */
             if (b.len < 10) buf_put_u8(&b, 0);
             c = cursor_of(buf_bytes(&b));
             assert_false(get_varint(&c, &out));

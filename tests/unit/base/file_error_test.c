@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the descriptions of file errors, and which errors count as transient
+ * (base/file_error.h). */
 #include "base/file_error.h"
 
 #include <ctype.h>
@@ -9,7 +11,8 @@
 
 enum { ERRNO_MAX = 200 };
 
-/* "wal-00000001 could not be written: %s; %s" reads as a sentence, and has no number in it. */
+/* The description and the remedy must fit into a sentence such as "wal-00000001 could not
+ * be written: %s; %s", and must contain no digits. */
 static void every_errno_is_words(void **state)
 {
     (void)state;

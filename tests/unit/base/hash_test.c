@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the hash functions and the mapping of keys to hash slots (base/hash.h). */
 #include "unit.h"
 
 #include "base/hash.h"
@@ -25,7 +26,8 @@ static void a_pair_hashes_as_its_concatenation(void **state)
                 hash64_seed(BYTES_OF(""), 9));
 }
 
-/* Data on disks and wires depend on these values: they must never change. */
+/* The disk format and the wire format depend on these values, so they must never
+ * change. */
 static void fingerprints_are_the_published_ones(void **state)
 {
     (void)state;
@@ -48,7 +50,8 @@ static void slots_are_those_of_redis_cluster(void **state)
     assert_int_equal(key_slot((struct bytes){0}), 0);
 }
 
-/* A second form of the CRC, bit by bit from the polynomial. */
+/* Returns the hash slot of `b`, with an independent bit-by-bit implementation of
+ * CRC16. */
 static uint16_t slot_by_bits(struct bytes b)
 {
     uint32_t crc = 0;
@@ -70,7 +73,8 @@ static void the_table_agrees_with_the_polynomial(void **state)
     for (int i = 0; i < 3000; i++) {
         const size_t len = (size_t)prng_range(&p, 0, sizeof key);
         for (size_t k = 0; k < len; k++)
-            key[k] = (uint8_t)(prng_next(&p) | 0x80); /* no braces */
+            /* The high bit avoids braces, which would form a hash tag. */
+            key[k] = (uint8_t)(prng_next(&p) | 0x80);
         const struct bytes b = {key, len};
         assert_int_equal(key_slot(b), slot_by_bits(b));
     }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* heap against a search through all nodes. */
+/* Tests the priority queue (base/heap.h) against a linear search of all nodes. */
 #include "unit.h"
 
 #include <stdbool.h>
@@ -89,7 +89,8 @@ static void equal_keys_come_out_in_the_order_they_went_in(void **state)
     for (int i = 0; i < 100; i++)
         heap_set(&h, &nodes[i], 5);
     heap_set(&h, &nodes[0], 6);
-    heap_set(&h, &nodes[0], 5); /* moved away and back: the last in line */
+    /* Restoring the key puts the node last among the nodes with equal keys. */
+    heap_set(&h, &nodes[0], 5);
     for (int i = 1; i <= 100; i++) {
         assert_ptr_equal(heap_min(&h), &nodes[i % 100]);
         heap_remove(&h, heap_min(&h));

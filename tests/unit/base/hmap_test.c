@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* hmap against an array in which the key is the index. */
+/* Tests the hash map (base/hmap.h) against a plain array. */
 #include "unit.h"
 
 #include <stdbool.h>
@@ -12,14 +12,14 @@ enum { KEYS = 2000 };
 
 static char marks[256];
 
-/* Several families of keys; each maps index to key one to one. */
+/* Returns the i-th key of a family of keys. Within a family, all keys are distinct. */
 static uint64_t key_of(int family, uint64_t i)
 {
     switch (family) {
-    case 0: return i;                                 /* ids */
-    case 1: return i << 32;                           /* low bits all zero */
-    case 2: return UINT64_MAX - i;                    /* with the largest key */
-    default: return i * UINT64_C(0x9e3779b97f4a7c15); /* hashes */
+    case 0: return i;                                 /* Sequential ids. */
+    case 1: return i << 32;                           /* The low bits are all zero. */
+    case 2: return UINT64_MAX - i;                    /* Includes the largest key. */
+    default: return i * UINT64_C(0x9e3779b97f4a7c15); /* Hash-like keys. */
     }
 }
 

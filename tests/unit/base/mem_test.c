@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests memory accounting and the memory limit (base/mem.h). */
 #include "unit.h"
 
 #include "base/mem.h"
@@ -42,13 +43,13 @@ static void the_limit_refuses_only_when_asked(void **state)
     (void)state;
     struct mem mem = mem_for_test();
 
-    assert_true(mem_room(&mem, SIZE_MAX)); /* no limit */
+    assert_true(mem_room(&mem, SIZE_MAX)); /* No limit is set yet. */
     mem.limit = 100;
     assert_true(mem_room(&mem, 100));
     assert_false(mem_room(&mem, 101));
     void *kept = mem_alloc(&mem, 80);
     assert_false(mem_room(&mem, 21));
-    mem.spare = 60; /* of it this would be let go */
+    mem.spare = 60; /* 60 of the 80 used bytes can be released on demand. */
     assert_true(mem_room(&mem, 80));
     assert_false(mem_room(&mem, 81));
     assert_int_equal(mem_left(&mem), 80);
@@ -56,7 +57,7 @@ static void the_limit_refuses_only_when_asked(void **state)
     mem_free(&mem, kept, 80);
     assert_false(mem_room(&mem, SIZE_MAX));
 
-    void *a = mem_alloc(&mem, 150); /* a step begun is carried through */
+    void *a = mem_alloc(&mem, 150); /* An allocation succeeds even above the limit. */
     assert_false(mem_room(&mem, 0));
     assert_int_equal(mem_left(&mem), 0);
     mem_free(&mem, a, 150);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the counter of events in the last 60 seconds (base/minute.h). */
 #include "base/minute.h"
 
 #include "unit.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* omap against a sorted array, which is slow and plainly right. */
+/* Tests the ordered map (base/omap.h) against a sorted array. */
 #include "unit.h"
 
 #include <stdlib.h>
@@ -22,7 +22,7 @@ struct model {
     uint32_t count;
 };
 
-/* The stored pointers need only be told apart: any address in here will do. */
+/* The values stored in the map are pointers into this array. They are only compared. */
 static char marks[256];
 
 static void *mark_of(uint64_t n)
@@ -105,7 +105,8 @@ static void assert_same_at(const struct omap *map, const struct model *m, uint64
     assert_ptr_equal(value, m->pairs[at].value);
 }
 
-/* Keys of several kinds: dense, spread over all 64 bits, and the two ends. */
+/* Returns a random key: usually below `dense`, sometimes spread over all 64 bits, and
+ * rarely near 0 or UINT64_MAX. */
 static uint64_t draw_key(struct prng *p, uint64_t dense)
 {
     const uint64_t kind = prng_below(p, 100);
@@ -126,7 +127,8 @@ static void random_changes(uint64_t seed, uint64_t dense, uint32_t steps)
 
     assert_non_null(m);
     for (uint32_t i = 0; i < steps; i++) {
-        /* Growing and shrinking phases, so that splits and merges reach the root. */
+        /* Alternate between growing and shrinking, so that splits and merges reach the
+         * root. */
         if (i % 2000 == 0) put_per_1000 = prng_chance(&p, 500) ? 800 : 200;
 
         const uint64_t key = draw_key(&p, dense);
@@ -178,7 +180,8 @@ static void an_empty_map_has_nothing_and_owns_only_itself(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* A log: keys rise at one end and are dropped at the other. */
+/* Uses the map like a log: ascending keys are added at one end and removed at the
+ * other. */
 static void rising_keys_fill_their_leaves(void **state)
 {
     (void)state;
@@ -189,7 +192,7 @@ static void rising_keys_fill_their_leaves(void **state)
     for (uint64_t key = 1; key <= N; key++)
         *omap_slot(map, key) = mark_of(key);
     omap_verify(map);
-    /* A thousand full leaves, and branches that are at least half full. */
+    /* Expect 1000 full leaves, and interior nodes that are at least half full. */
     assert_true(mem.used < (1000 + 80) * 512);
 
     for (uint64_t key = 1; key <= N; key++) {
@@ -237,8 +240,9 @@ static void a_walk_by_seek_survives_changes_in_between(void **state)
         assert_true(key == seen * 2);
         seen++;
         at = key + 1;
-        omap_remove(map, key);                                /* behind the cursor */
-        *omap_slot(map, key / 2 * 2 + 10001) = mark_of(seen); /* ahead, past the end */
+        omap_remove(map, key); /* Remove a key that was already visited. */
+        /* Add a key after the last original key. */
+        *omap_slot(map, key / 2 * 2 + 10001) = mark_of(seen);
         if (seen == 5000) break;
     }
     assert_int_equal(seen, 5000);

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the pseudo-random number generator (base/prng.h). */
 #include "unit.h"
 
 #include "base/prng.h"
 
-/* Worked by hand from the definitions of xoshiro256** and splitmix64. */
+/* The expected values were computed by hand from the definitions of xoshiro256** and
+ * splitmix64. */
 static void the_first_draws_are_those_of_the_source(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the parsing of numbers, sizes and durations, and glob matching (base/text.h). */
 #include "unit.h"
 
 #include <stdbool.h>
@@ -181,8 +182,8 @@ static void globs_read_as_in_redis(void **state)
     assert_true(glob_match((struct bytes){0}, (struct bytes){0}));
 }
 
-/* A second matcher, over * ? and letters: which prefixes of the text does each prefix
- * of the pattern match? */
+/* An independent glob matcher for `*`, `?` and letters. For each prefix of the pattern,
+ * `row` records which prefixes of the text match. */
 static bool glob_by_table(const char *pattern, const char *text)
 {
     bool row[32] = {true};

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* G1 to G4 (crdt/cell.h): all histories of a few writes, and larger ones by chance. */
+/* Tests the invariants G1 to G4 of crdt/cell.h on all short histories of writes and on
+ * random longer ones. history.h defines the terms. */
 #include "unit.h"
 
 #include "base/hash.h"
@@ -70,7 +71,8 @@ static bool is_as_model(const struct site *s)
     return as_model;
 }
 
-/* G1 of three states: each order and grouping gives the one that has heard all. */
+/* Checks G1 for three states: merging them in any order and grouping gives the state that
+ * has applied the writes of all three. */
 static void check_joins(const struct site *a, const struct site *b, const struct site *c)
 {
     const struct site *const of[] = {a, b, c, a, b};
@@ -86,7 +88,8 @@ static void check_joins(const struct site *a, const struct site *b, const struct
     }
 }
 
-/* G4, from each write on; the cell is stored after each, as it is while a log is replayed. */
+/* Checks G4: replaying the writes of `set` from any position leaves the cell unchanged.
+ * The cell is encoded and decoded after each write, as during log replay. */
 static void check_replays(writes set, uint64_t seed)
 {
     struct prng turns = prng_seed(seed);
@@ -108,8 +111,9 @@ static void check_replays(writes set, uint64_t seed)
     }
 }
 
-/* Of every two states that can be the join is the one that has heard both; so the laws of sets
- * hold. */
+/* Checks that merging any two possible states of the history gives the state that has
+ * applied the writes of both. Merging then obeys the same laws as set union. Returns the
+ * number of states. */
 static uint32_t look_at_pairs(const struct history *h)
 {
     writes closed[STATES_MAX];
@@ -164,7 +168,8 @@ static void cells_of_small_histories_hold_what_their_sites_have_heard(void **sta
     }
 }
 
-/* Something that a site can have heard: all that one had at the end, or as it wrote. */
+/* Returns a random set of writes that some site has applied, either at the end of the
+ * history or just after a write. */
 static writes any_state(const struct history *h, struct prng *r)
 {
     const uint32_t i = (uint32_t)prng_below(r, h->n + h->sites);
@@ -194,7 +199,7 @@ static void cells_of_larger_histories_hold_what_their_sites_have_heard(void **st
     }
 }
 
-/* ---- forgetting ---- */
+/* ---- removing tombstones and expired parts ---- */
 
 static uint64_t hash_value(void *ctx, struct bytes value)
 {
@@ -218,7 +223,8 @@ static void assert_shows_same(const struct cell *a, const struct cell *b, int64_
     assert_int_equal(x.deadline_ms, y.deadline_ms);
 }
 
-/* A site that has forgotten what it could, when all had heard `then`, and has heard on. */
+/* Builds the state of a site that applies the writes `then`, removes the tombstones and
+ * expired parts that are stable at `settled_ms`, and then applies the rest of `set`. */
 static void hear_behind(struct site *s, writes then, int64_t settled_ms, writes set)
 {
     hear(s, then, 0);
@@ -230,7 +236,8 @@ static void hear_behind(struct site *s, writes then, int64_t settled_ms, writes 
     history_vector(now_played.h, set, &s->seen);
 }
 
-/* All that is heard in the end shows alike, and is the same once it is settled. */
+/* Applies the rest of `set`, and checks that the cell shows the same value as the model.
+ * After tombstone removal, the two cells must be identical. */
 static void check_end(struct site *s, writes set, int64_t last_ms)
 {
     struct cell want = cell_new(&now_played.mem, now_played.lww);
@@ -246,7 +253,8 @@ static void check_end(struct site *s, writes set, int64_t last_ms)
     cell_free(&want);
 }
 
-/* M11, M12: some sites have forgotten, others have not, and all go on. */
+/* Rules M11 and M12 (tests/model/README.md): only some sites have removed their
+ * tombstones, and all sites continue to write. */
 static void what_some_sites_have_forgotten_stays_away(void **state)
 {
     (void)state;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements cell_play.h: the reference model of a cell, and the real writes for a
+ * history. */
 #include "crdt/cell_play.h"
 
 #include "base/check.h"
@@ -54,7 +56,8 @@ static writes versions_of(const struct play *p, writes set)
     return p->lww ? latest_of(p, left) : left & ~replaced;
 }
 
-/* The last addition to each row that has not been begun anew. */
+/* Returns the last increment of each site in `set`. Each of these increments stands for
+ * the site's current counter row. */
 static writes rows_of(const struct play *p, writes set)
 {
     uint32_t last[SITES_MAX];
@@ -76,7 +79,8 @@ static bool is_taken(const struct play *p, writes set, uint32_t addition)
     return false;
 }
 
-/* Deadlines that nobody replaced who had seen them; `of`: those that each write has set. */
+/* Returns the writes in `set` whose expiry time for `part` has not been replaced. of[i]
+ * is the set of parts whose expiry time write i sets. */
 static writes deadlines_of(const struct play *p, writes set, const writes *of,
                            uint32_t part)
 {
@@ -100,7 +104,8 @@ static int64_t until_of(const struct play *p, writes set, const writes *of, uint
     return left != 0 ? until : INT64_MAX;
 }
 
-/* The parts that a client sees, rows by their beginnings, and until when. */
+/* The parts of a cell that clients can see, and the time until which the key exists. A
+ * counter row is identified by the row's first increment. */
 struct alive {
     writes versions, rows;
     int64_t until;
@@ -125,11 +130,12 @@ static struct alive alive_at(const struct play *p, writes set, int64_t now_ms)
     return alive;
 }
 
-/* ---- a cell of the model ---- */
+/* ---- building a cell from the model ---- */
 
 static struct amount amount_of(const struct play *p, uint32_t i)
 {
-    /* Each adds a digit of its own, so that sums tell which are in them; halves are exact. */
+    /* Each write adds a different digit, so a sum shows which writes it includes.
+     * Fractions are halves, which are exact in floating point. */
     const bool part = p->h->at[i].dot.n % 3 == 0;
 
     return (struct amount){part ? 0 : (whole_t)1 << 2 * i, part ? i + 0.5 : 0};
@@ -182,7 +188,7 @@ void play_model(const struct play *p, writes set, struct cell *out)
     }
 }
 
-/* ---- writes as a site makes and hears them ---- */
+/* ---- creating and applying writes ---- */
 
 static uint32_t first_of(const struct play *p, writes versions)
 {
@@ -195,7 +201,7 @@ static uint32_t first_of(const struct play *p, writes versions)
     return first;
 }
 
-/* The model of a write, by what its site had heard. */
+/* Computes the model of write `i` from the writes that its site had seen. */
 static void model_write(struct play *p, uint32_t i)
 {
     const struct event *e = &p->h->at[i];
@@ -309,7 +315,8 @@ void play_store(struct play *p, struct cell *c)
     p->meta[0].len = 0;
     const struct bytes value = cell_encode(&p->meta[0], &p->room[0], c, &p->writers);
     check(cell_decode(buf_bytes(&p->meta[0]), value, &p->writers, c));
-    /* Values are borrowed: they are to outlive the room. */
+    /* The decoded values point into p->room, which will be reused. Point them at the
+     * static array `letters` instead. */
     for (uint32_t i = 0; i < c->reg.n; i++)
         if (!c->reg.at[i].gone)
             c->reg.at[i].value.at = memchr(letters, *c->reg.at[i].value.at, WRITES_MAX);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cells: single writes, conflicts as they are told, and bytes.  Two sites have a cell each.
- * G1 to G4 are laws of crdt/cell.h, C1 and its like rows of docs/scenarios.md. */
+/* Tests cells (crdt/cell.h): single writes, conflict reports, tombstone removal and the
+ * encoding. Two sites (replicas), A and B, each have one cell. G1 to G4 are invariants in
+ * crdt/cell.h. Ids such as C1 are scenarios in docs/internals/scenarios.md. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -15,10 +16,12 @@ enum { SENT_MAX = 32 };
 struct two {
     struct mem mem;
     struct cell at[2];
-    struct clash clash[2]; /* by the last write that each has heard */
+    /* For each site, the conflict that the last applied write reported. */
+    struct clash clash[2];
     uint64_t n[2];
     int64_t now_ms;
-    struct buf seen[SENT_MAX]; /* of the last writes */
+    /* Storage for the `seen` bytes of the most recent writes. */
+    struct buf seen[SENT_MAX];
     uint32_t sent;
 };
 
@@ -55,7 +58,8 @@ static void see(struct two *t, uint32_t site, struct write *w, int64_t more,
     w->seen = buf_bytes(seen);
 }
 
-/* At one site alone.  `what`: the value, or a number to add. */
+/* Creates a write, applies it on `site` only, and returns it. `what` is the value, or the
+ * increment as text. */
 static struct write write_at(struct two *t, uint32_t site, enum write_kind kind,
                              const char *what, int64_t deadline_ms)
 {
@@ -77,7 +81,8 @@ static void both(struct two *t, uint32_t site, enum write_kind kind, const char 
     hear(t, !site, &w);
 }
 
-/* A's and B's, which have not seen each other; A's is earlier. */
+/* Makes concurrent writes on A and B and then applies each on the other site. A's write
+ * has the earlier timestamp. */
 static void apart(struct two *t, enum write_kind kind_a, const char *a,
                   enum write_kind kind_b, const char *b)
 {
@@ -88,7 +93,8 @@ static void apart(struct two *t, enum write_kind kind_a, const char *a,
     hear(t, B, &of_a);
 }
 
-/* "b+2": the value, and the sum of all rows; "-": nothing. */
+/* Asserts that both sites show `want`. For example, "b+2" means the value "b" and a
+ * counter sum of 2, and "-" means that the key does not exist. */
 static void assert_shown(const struct two *t, int64_t now_ms, const char *want)
 {
     for (int i = 0; i < 2; i++) {
@@ -110,18 +116,18 @@ static void a_set_takes_what_it_saw_of_a_counter(void **state)
     struct two t;
     two_begin(&t, false);
 
-    both(&t, A, WRITE_ADD, "5", 0); /* scenarios C3, C4, C7 */
+    both(&t, A, WRITE_ADD, "5", 0); /* Scenarios C3, C4 and C7. */
     apart(&t, WRITE_REMOVE, NULL, WRITE_ADD, "1");
     assert_shown(&t, t.now_ms, "+1");
     both(&t, A, WRITE_PUT, "5", 0);
-    apart(&t, WRITE_PUT, "100", WRITE_ADD, "2"); /* scenario C4b */
+    apart(&t, WRITE_PUT, "100", WRITE_ADD, "2"); /* Scenario C4b. */
     assert_shown(&t, t.now_ms, "100+2");
     both(&t, B, WRITE_REMOVE, NULL, 0);
     assert_shown(&t, t.now_ms, "-");
     two_end(&t);
 }
 
-/* G2, G3 */
+/* Invariants G2 and G3 of crdt/cell.h. */
 static void each_part_is_over_for_itself(void **state)
 {
     (void)state;
@@ -129,7 +135,7 @@ static void each_part_is_over_for_itself(void **state)
     two_begin(&t, false);
 
     both(&t, A, WRITE_PUT, "5", 2000);
-    both(&t, B, WRITE_ADD, "1", 0); /* its row begins with the key's deadline */
+    both(&t, B, WRITE_ADD, "1", 0); /* The new row inherits the key's expiry time. */
     assert_shown(&t, 2000, "5+1");
     assert_shown(&t, 2001, "-");
     both(&t, A, WRITE_DEADLINE, NULL, 3000);
@@ -138,16 +144,16 @@ static void each_part_is_over_for_itself(void **state)
     assert_shown(&t, 3001, "-");
 
     t.now_ms = 3000;
-    both(&t, B, WRITE_ADD, "7", 0); /* begins anew */
+    both(&t, B, WRITE_ADD, "7", 0); /* The old row has expired, so a new row begins. */
     assert_shown(&t, 3001, "+7");
     assert_int_equal(t.at[A].row_times.n, 0);
     apart(&t, WRITE_PUT, "a", WRITE_PUT, "b");
     const struct write ends = write_at(&t, B, WRITE_DEADLINE, NULL, 4000);
     hear(&t, A, &ends);
-    both(&t, A, WRITE_ADD, "1", 0); /* and would last as long as the key */
+    both(&t, A, WRITE_ADD, "1", 0); /* This increment expires together with the key. */
     assert_shown(&t, 4000, "b+1");
     assert_shown(&t, 4001, "-");
-    both(&t, A, WRITE_DEADLINE, NULL, 0); /* PERSIST */
+    both(&t, A, WRITE_DEADLINE, NULL, 0); /* An expiry time of 0 acts as PERSIST. */
     assert_shown(&t, 4001, "b+1");
     two_end(&t);
 }
@@ -211,7 +217,7 @@ static void assert_same(struct two *t)
     writers_free(&w);
 }
 
-/* An EXEC is one entry, whatever it does to the key: all its writes have one dot. */
+/* An EXEC is a single log entry, so all of its writes to the key have the same dot. */
 enum { EACH = 4, ENTRIES = SENT_MAX / EACH };
 
 struct entry {
@@ -285,14 +291,15 @@ static void a_row_that_an_entry_begins_twice_has_the_later_deadline(void **state
     two_end(&t);
 }
 
-/* G4 */
+/* Invariant G4 of crdt/cell.h. */
 static void entries_can_be_done_again(void **state)
 {
     (void)state;
     struct prng r = prng_seed(4);
 
     for (uint32_t round = 0; round < 8000; round++) {
-        const struct entry *log[2][ENTRIES]; /* in the order of each site */
+        /* Each site's entries, in the order applied. */
+        const struct entry *log[2][ENTRIES];
         struct entry sent[ENTRIES];
         uint32_t heard[2] = {0}, n[2] = {0};
         struct two t;
@@ -346,11 +353,12 @@ static void under_lww_a_conflict_is_a_value_that_gave_way_unseen(void **state)
     both(&t, B, WRITE_PUT, "y", 0);
     assert_clash(&t, A, NULL);
     apart(&t, WRITE_PUT, "a", WRITE_PUT, "b");
-    assert_clash(&t, A, "a"); /* B's took its place */
-    assert_clash(&t, B, "a"); /* it came too late */
+    assert_clash(&t, A, "a"); /* B's write replaced "a". */
+    assert_clash(&t, B, "a"); /* "a" arrived after the newer "b". */
     apart(&t, WRITE_REMOVE, NULL, WRITE_PUT, "b");
     assert_clash(&t, A, NULL);
-    assert_true(t.clash[B].any && t.clash[B].lost.gone); /* the delete is overruled */
+    /* The delete lost the conflict. */
+    assert_true(t.clash[B].any && t.clash[B].lost.gone);
     apart(&t, WRITE_PUT, "a", WRITE_REMOVE, NULL);
     assert_clash(&t, A, "a");
     assert_clash(&t, B, "a");
@@ -374,17 +382,19 @@ static void else_a_conflict_is_a_value_beside_the_new_one(void **state)
     assert_clash(&t, B, NULL);
     apart(&t, WRITE_REMOVE, NULL, WRITE_PUT, "b");
     assert_clash(&t, A, NULL);
-    assert_true(t.clash[B].any && t.clash[B].lost.gone); /* the delete is overruled */
+    /* The delete lost the conflict. */
+    assert_true(t.clash[B].any && t.clash[B].lost.gone);
 
-    struct write w = write_at(&t, A, WRITE_PUT, "c",
-                              0); /* an EXEC that puts twice, and reads nothing */
+    /* Imitate an EXEC that writes the key twice without reading it, so that the second
+     * write has observed nothing. */
+    struct write w = write_at(&t, A, WRITE_PUT, "c", 0);
     w.seen = (struct bytes){0};
     hear(&t, A, &w);
     assert_clash(&t, A, NULL);
     two_end(&t);
 }
 
-/* B has forgotten it, and A not yet. */
+/* B has already removed the expired value, and A has not. */
 static void a_value_that_was_over_is_no_conflict(void **state)
 {
     (void)state;
@@ -403,9 +413,9 @@ static void a_value_that_was_over_is_no_conflict(void **state)
     }
 }
 
-/* ---- forgetting ---- */
+/* ---- removing tombstones and expired parts ---- */
 
-/* M11 */
+/* Rule M11 (tests/model/README.md). */
 static void each_part_is_forgotten_in_its_time(void **state)
 {
     (void)state;
@@ -420,8 +430,9 @@ static void each_part_is_forgotten_in_its_time(void **state)
     assert_int_equal(cell_due_ms(c, 8000), 8000);
     cell_forget(c, 7000);
     assert_false(cell_is_empty(c));
-    t.now_ms =
-        8000; /* a clock that is ahead: the value has to hide older ones until then */
+    /* The writer's clock is ahead. The value has already expired, but must hide older
+     * values until its own timestamp is stable. */
+    t.now_ms = 8000;
     both(&t, A, WRITE_PUT, "b", 7000);
     assert_int_equal(cell_due_ms(c, 5000), 8001);
     both(&t, A, WRITE_REMOVE, NULL, 0);
@@ -443,7 +454,7 @@ static void each_part_is_forgotten_in_its_time(void **state)
     two_end(&t);
 }
 
-/* ---- bytes ---- */
+/* ---- encoding ---- */
 
 static void a_write_names_what_it_saw_in_few_bytes(void **state)
 {
@@ -497,7 +508,8 @@ static void a_cell_that_is_used_again_takes_no_memory(void **state)
     two_end(&t);
 }
 
-/* A large one lies in pieces in the engine. */
+/* The storage engine keeps a large value in separate pieces, so the cell has only the
+ * value's length. */
 static void a_value_that_is_elsewhere_is_not_read(void **state)
 {
     (void)state;
@@ -528,7 +540,8 @@ static void a_value_that_is_elsewhere_is_not_read(void **state)
     }
 }
 
-/* Bytes that decode are those that the cell encodes to. */
+/* Checks that bytes that decode as a cell encode to the same bytes, and that a failed
+ * decode leaves the cell empty. */
 static void check_bytes(struct play *p, struct cell *c, struct bytes meta,
                         struct bytes value)
 {
@@ -542,7 +555,8 @@ static void check_bytes(struct play *p, struct cell *c, struct bytes meta,
     assert_true(bytes_equal(buf_bytes(&p->meta[1]), meta));
 }
 
-/* Another site's write is refused as a whole, or leaves a cell that can be stored. */
+/* Checks that a write from another site either is refused without any change, or leaves a
+ * cell that can be encoded and decoded. */
 static void check_seen(struct play *p, const struct cell *before, struct write w,
                        struct cell *c)
 {
@@ -617,11 +631,12 @@ static void a_write_that_names_nothing_right_is_refused(void **state)
         {WRITE_ADD, {0}},
         {WRITE_DEADLINE, {0}},
         {WRITE_ADD, {part, 1}},
-        {WRITE_ADD, BYTES_OF("\2\4\2\4")},              /* two rows */
-        {WRITE_ADD, BYTES_OF("\53\1\0\0\0\0\0\0\0\4")}, /* another's */
-        {WRITE_PUT, BYTES_OF("\50")},                   /* a dot before the first */
-        {WRITE_PUT, BYTES_OF("\6")},                    /* a deadline */
-        {WRITE_DEADLINE, BYTES_OF("\4")},               /* a sum */
+        {WRITE_ADD, BYTES_OF("\2\4\2\4")},              /* Two rows. */
+        {WRITE_ADD, BYTES_OF("\53\1\0\0\0\0\0\0\0\4")}, /* Another writer's row. */
+        {WRITE_PUT, BYTES_OF("\50")},                   /* A sequence number below 1. */
+        {WRITE_PUT, BYTES_OF("\6")}, /* A PUT that lists an expiry time. */
+        /* An expiry write with a row that has a floating-point sum. */
+        {WRITE_DEADLINE, BYTES_OF("\4")},
     };
 
     two_begin(&t, false);

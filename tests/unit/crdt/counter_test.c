@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Counters against a model that keeps every write: an addition counts until a write takes
- * it that has heard it.  The sets of writes are those of crdt/history.h.  C9 and its like
- * are rows of the scenarios of multi-master. */
+/* Tests the counter CRDT (crdt/counter.h) against a model that keeps every write. In the
+ * model, an increment counts unless a reset (TAKE) has seen it. history.h defines the
+ * terms. K1 to K3 are invariants in crdt/counter.h. Ids such as C9 are scenarios in
+ * docs/internals/scenarios.md. */
 #include "unit.h"
 
 #include <float.h>
@@ -13,7 +14,7 @@
 enum { ADD, TAKE, ADD_PART, KINDS };
 enum { STATES_MAX = 64, SPARE = 3 };
 
-/* A write as it travels. */
+/* A write in replicated form. */
 struct change {
     struct tally more;
     struct tally seen[SITES_MAX];
@@ -32,7 +33,8 @@ struct play {
     struct change changes[WRITES_MAX];
     struct site sites[STATES_MAX], spare[SPARE];
     struct writers writers;
-    writes base; /* settled: all had heard it before they wrote on */
+    /* The causally stable writes, which every site had before writing more. */
+    writes base;
 };
 
 static struct tally next_tally(const struct counter *c, struct dot dot,
@@ -62,10 +64,10 @@ static void end(struct play *p)
     assert_int_equal(p->mem.used, 0);
 }
 
-/* ---- writes as a site makes and hears them ---- */
+/* ---- creating and applying writes ---- */
 
-/* Each adds a digit of its own, so that sums tell which are in them; halves for parts,
- * which are exact. */
+/* Returns the increment of write `i`. Each write adds a different digit, so a sum shows
+ * which writes it includes. Fractions are halves, which are exact in floating point. */
 static struct amount amount_of(const struct history *h, uint32_t i)
 {
     const bool part = h->at[i].kind == ADD_PART;
@@ -81,7 +83,8 @@ static void apply(struct counter *c, const struct change *by)
         counter_take(c, by->seen, by->n_seen);
 }
 
-/* The rest of a set, in an order that `seed` chooses; 0: as they were made. */
+/* Applies the writes of `set` that are not in `heard`. `seed` selects a random causal
+ * order; 0 selects the order of creation. */
 static void hear_on(const struct play *p, writes heard, writes set, uint64_t seed,
                     struct counter *out)
 {
@@ -101,7 +104,7 @@ static void hear(const struct play *p, writes set, uint64_t seed, struct counter
     hear_on(p, 0, set, seed, out);
 }
 
-/* K3: a row that nothing is left of may go once that is settled. */
+/* Removes the rows that the causally stable writes have reset completely (K3). */
 static void forget(const struct play *p, struct counter *c)
 {
     struct counter then = counter_new(c->mem);
@@ -123,7 +126,7 @@ static void play(struct play *p, const struct history *h)
 
         *c = (struct change){0};
         hear(p, h->at[i].past, 0, &seen);
-        /* Every other writer has forgotten what it may. */
+        /* For every second write, the site first removes its stable empty rows. */
         if (p->base != 0 && i % 2 && !has(p->base, i)) forget(p, &seen);
         if (h->at[i].kind != TAKE)
             c->more = next_tally(&seen, h->at[i].dot, amount_of(h, i));
@@ -166,7 +169,7 @@ static bool is_equal(const struct counter *a, const struct counter *b)
     return true;
 }
 
-/* ---- laws ---- */
+/* ---- merge laws ---- */
 
 static void site_hear(const struct play *p, struct site *s, writes set)
 {
@@ -183,7 +186,8 @@ static void site_join(const struct play *p, struct site *out, const struct site 
     history_vector(p->h, out->heard, &out->seen);
 }
 
-/* K1 of three states: each order and grouping gives the one that has heard all. */
+/* Checks K1 for three states: merging them in any order and grouping gives the state that
+ * has applied the writes of all three. */
 static void check_laws(struct play *p, const struct site *a, const struct site *b,
                        const struct site *c)
 {
@@ -214,7 +218,8 @@ static void look(const struct history *h, void *ctx)
     }
     for (uint32_t i = 0; i < n; i++)
         for (uint32_t j = i; j < n; j++) {
-            /* K2: the join is the state that has heard both, to the last field. */
+            /* K2: the merged state is identical, in every field, to the state that has
+             * applied both sets of writes. */
             site_join(p, &p->spare[0], &p->sites[i], &p->sites[j]);
             site_hear(p, &p->spare[1], closed[i] | closed[j]);
             assert_true(is_equal(&p->spare[0].counter, &p->spare[1].counter));
@@ -260,7 +265,8 @@ static void joins_of_larger_histories_lose_no_addition(void **state)
     end(&p);
 }
 
-/* One of two sites has forgotten its empty rows before it heard on; so has their join. */
+/* Merges two sites, of which one removed its empty rows before applying more writes. The
+ * merged counter must not contain those rows either. */
 static void look_behind(const struct history *h, void *ctx)
 {
     struct play *p = ctx;
@@ -295,7 +301,7 @@ static void look_from_there(const struct history *h, void *ctx)
     history_each(&next, 2, TAKE + 1, 1, look_behind, ctx);
 }
 
-/* M11 */
+/* Rule M11 (tests/model/README.md). */
 static void an_empty_row_that_one_side_has_forgotten_stays_empty(void **state)
 {
     (void)state;
@@ -308,7 +314,8 @@ static void an_empty_row_that_one_side_has_forgotten_stays_empty(void **state)
 
 /* ---- the scenarios ---- */
 
-struct three { /* sites; each write is heard by the others when sync() comes */
+/* Three sites. A write reaches the other sites at the next call of sync(). */
+struct three {
     struct mem mem;
     struct counter at[3];
     struct change sent[16];
@@ -356,7 +363,8 @@ static void sync(struct three *t)
     t->n = 0;
 }
 
-/* All sites have this in the end, beside the newest SET. */
+/* Delivers all writes, asserts that every site's counter has this sum, and frees the
+ * counters. The sum does not include the value of the latest SET. */
 static void assert_rest(struct three *t, int64_t whole, double part)
 {
     sync(t);
@@ -374,19 +382,19 @@ static void additions_of_all_sites_count(void **state)
     (void)state;
     struct three t;
 
-    begin_three(&t); /* C1 */
+    begin_three(&t); /* Scenario C1. */
     add(&t, A, 7, 0);
     add(&t, B, 3, 0);
     assert_rest(&t, 10, 0);
 
-    begin_three(&t); /* C2 */
+    begin_three(&t); /* Scenario C2. */
     add(&t, A, 10, 0);
     sync(&t);
     add(&t, A, -3, 0);
     add(&t, B, 6, 0);
     assert_rest(&t, 13, 0);
 
-    begin_three(&t); /* C10 */
+    begin_three(&t); /* Scenario C10. */
     add(&t, A, 0, 1.1);
     add(&t, B, 0, 1.9);
     add(&t, C, 2, 0);
@@ -398,14 +406,16 @@ static void a_set_or_delete_takes_what_it_saw(void **state)
     (void)state;
     struct three t;
 
-    begin_three(&t); /* C3, C4, C4b, C7: five are there; one site deletes, another adds */
+    /* Scenarios C3, C4, C4b and C7: the counter is 5, then one site deletes the key while
+     * another increments it. */
+    begin_three(&t);
     add(&t, A, 5, 0);
     sync(&t);
     take(&t, A);
     add(&t, B, 1, 0);
     assert_rest(&t, 1, 0);
 
-    begin_three(&t); /* C6 */
+    begin_three(&t); /* Scenario C6. */
     add(&t, C, 5, 0);
     sync(&t);
     take(&t, A);
@@ -414,7 +424,7 @@ static void a_set_or_delete_takes_what_it_saw(void **state)
     add(&t, B, 5, 0);
     assert_rest(&t, 6, 0);
 
-    begin_three(&t); /* C8 */
+    begin_three(&t); /* Scenario C8. */
     add(&t, A, 5, 0);
     sync(&t);
     take(&t, A);
@@ -430,7 +440,7 @@ static void a_sum_is_bounded_only_as_it_is_read(void **state)
     struct counter c = counter_new(&mem);
     bool bounded;
 
-    for (uint64_t writer = 1; writer <= 2; writer++) { /* C9 */
+    for (uint64_t writer = 1; writer <= 2; writer++) { /* Scenario C9. */
         const struct amount more = {(whole_t)1 << 62, 0};
         const struct tally t = next_tally(&c, (struct dot){writer, 1}, more);
         counter_add(&c, &t, NULL, 0);
@@ -451,7 +461,8 @@ static void a_sum_is_bounded_only_as_it_is_read(void **state)
     assert_memory_equal(&both.part, &most.part, sizeof both.part);
 }
 
-/* C12, and a life that ends: C13. */
+/* Scenario C12. The last increment comes from a new writer, as after a restart from an
+ * old disk (scenario C13). */
 static void an_older_addition_changes_nothing(void **state)
 {
     (void)state;
@@ -473,7 +484,7 @@ static void an_older_addition_changes_nothing(void **state)
     counter_free(&c);
 }
 
-/* An EXEC is one write, whatever it does: all changes have one dot. */
+/* All increments and resets in one EXEC have the same dot. */
 static void a_write_may_add_and_take_several_times(void **state)
 {
     (void)state;
@@ -503,7 +514,7 @@ static void a_write_may_add_and_take_several_times(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* K3 */
+/* Invariant K3 of crdt/counter.h. */
 static void only_a_row_without_rest_is_forgotten(void **state)
 {
     (void)state;
@@ -526,7 +537,7 @@ static void only_a_row_without_rest_is_forgotten(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* ---- bytes ---- */
+/* ---- encoding ---- */
 
 static void check_bytes(struct play *p, struct bytes of)
 {
@@ -603,7 +614,9 @@ static void the_largest_and_smallest_sums_come_back(void **state)
 static void a_row_has_one_form(void **state)
 {
     (void)state;
-    /* One row: head, since, n - since, the whole sum, and with 1 in the head a part. */
+    /* Each array encodes a counter with one row: the row count, the row header, since, n
+     * - since, and the integer sum. If bit 0 of the header is set, a floating-point sum
+     * follows. */
     static const uint8_t most[] = {1,    0,    1,    0,    0xff, 0xff, 0xff, 0xff,
                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 3};

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Vectors against arrays in which the writer is the index. */
+/* Tests version vectors (crdt/dot.h) against plain arrays that are indexed by writer. */
 #include "unit.h"
 
 #include "base/prng.h"
@@ -8,7 +8,7 @@
 
 enum { SMALL = 27, WRITERS = 40 };
 
-/* Three writers, of each 0 to 2 writes. */
+/* Returns the i-th of the 27 vectors that have three writers with 0 to 2 writes each. */
 static struct vector small(struct mem *mem, uint64_t i)
 {
     struct vector v = vector_new(mem);
@@ -64,7 +64,7 @@ static void joins_are_commutative_associative_and_idempotent(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* V1, V2 */
+/* Invariants V1 and V2 of crdt/dot.h. */
 static void random_raises_agree_with_an_array(void **state)
 {
     (void)state;
@@ -127,7 +127,7 @@ static void put_rows(struct buf *out, uint64_t count, struct dot a, struct dot b
     buf_put_varint(out, b.n);
 }
 
-/* V2 */
+/* Invariant V2 of crdt/dot.h. */
 static void a_vector_has_one_form(void **state)
 {
     (void)state;

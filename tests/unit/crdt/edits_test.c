@@ -73,7 +73,8 @@ static void copy_to_b(struct pair *p)
     take_rule(&p->b, rule);
 }
 
-/* B's version must be the later one. */
+/* Merges the versions of A and B. Asserts whether the merge is exact, and the first and
+ * last byte of the result. B's version must be the later one. */
 static void expect_merge(struct pair *p, bool exact, uint8_t first, uint8_t last)
 {
     const struct version *at[] = {&p->a.version, &p->b.version};
@@ -153,7 +154,8 @@ static void malformed_rules_are_refused(void **state)
     pair_begin(&p, 0);
     set_bit(&p, &p.a, 0, true);
     assert_false(rule_is_sound((struct bytes){p.a.rule.at, p.a.rule.len - 1}));
-    p.a.rule.at[p.a.rule.len - 4] = 1; /* the index of a server that it does not list */
+    /* Set a server index that is not in the rule's list of servers. */
+    p.a.rule.at[p.a.rule.len - 4] = 1;
     assert_false(rule_is_sound(buf_bytes(&p.a.rule)));
     assert_false(rule_is_sound(BYTES_OF("")));
     assert_false(rule_is_sound(BYTES_OF("\5")));

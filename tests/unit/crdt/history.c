@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Builds and enumerates the histories of writes that history.h describes. */
 #include "crdt/history.h"
 
 #include "base/check.h"

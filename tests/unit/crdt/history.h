@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* history - writes at a few sites, and for each the writes that its site had heard: the
- * naive model of everything in src/crdt, because it keeps all and computes from the
- * beginning.
+/* Histories of writes, from which the tests of src/crdt compute their expected results. A
+ * site is one replica. A history lists the writes of a few sites, and records for each
+ * write which writes its site had already applied ("heard").
  *
- * A set of writes is a mask.  A site's state can be any set that is closed: with a write
- * it has all that the writer had heard.  The tests compute a state by applying the writes
- * of a set, and compare joins of states with the state of the union.  Sets have the laws
- * of a join, so states have them then. */
+ * A set of writes is a bit mask. A set is "closed" if, for each of its writes, the set
+ * also contains all writes that the write's site had applied. Every closed set is a
+ * possible state of a site.
+ *
+ * The tests build a state by applying the writes of a set. They then check that merging
+ * two states gives the state of the union of the sets. Set union is commutative,
+ * associative and idempotent, so this check proves the same laws for the merge. */
 #pragma once
 
 #include <stdbool.h>
@@ -16,15 +19,15 @@
 #include "crdt/dot.h"
 
 enum { SITES_MAX = 5, WRITES_MAX = 48 };
-enum { A, B, C }; /* sites, in the order of their writers */
+enum { A, B, C }; /* The first three sites, in the order of their writer ids. */
 
-typedef uint64_t writes; /* a set */
+typedef uint64_t writes; /* A set of writes. Bit i stands for write i. */
 
 struct event {
     uint32_t site, kind;
-    writes past; /* what its site had heard */
+    writes past; /* The writes that the site had applied before this write. */
     struct dot dot;
-    int64_t time; /* later than all of its past */
+    int64_t time; /* The timestamp, which is later than all timestamps in `past`. */
 };
 
 struct history {
@@ -48,22 +51,27 @@ static inline writes all_of(const struct history *h)
     return only(h->n) - 1;
 }
 
-/* At a site, after what that has heard.  Its clock is at `time`; the write is later than
- * all it saw. */
+/* Adds a write at `site` and returns the write's index. `time` is the site's clock. The
+ * timestamp is raised if necessary, so that it is later than all writes that the site has
+ * applied. */
 uint32_t history_write(struct history *h, uint32_t site, uint32_t kind, int64_t time);
+/* Delivers the writes `heard` to `site`. */
 void history_hear(struct history *h, uint32_t site, writes heard);
-void history_hear_all(struct history *h); /* everybody hears everybody */
+void history_hear_all(struct history *h); /* Delivers all writes to all sites. */
 
+/* Sets `out` to the version vector of the writes in `set`. */
 void history_vector(const struct history *h, writes set, struct vector *out);
-/* All closed sets with `base` in them; returns how many. */
+/* Stores all closed sets that contain `base` in `out`, and returns their number. */
 uint32_t history_closed(const struct history *h, writes base, writes out[]);
-/* The next of a set in some order in which it could be heard: the one of `turn` that is
- * possible. */
+/* Returns a write from `left` that can be applied next by a site that has the writes
+ * `heard`. `turn` selects among the possible writes. */
 uint32_t history_next(const struct history *h, writes heard, writes left, uint64_t turn);
 
-/* Every history of three sites and `n` writes behind those that `h` has: whoever writes
- * whatever kind, having heard anything possible, with a clock that is behind or ahead. */
+/* history_each() calls `look` for every history that extends `h` by `n` writes on three
+ * sites. Each added write takes every site, every closed set as its past, each of `kinds`
+ * kinds, and each of `clocks` timestamps. */
 typedef void history_look(const struct history *h, void *ctx);
 void history_each(const struct history *h, uint32_t n, uint32_t kinds, uint32_t clocks,
                   history_look *look, void *ctx);
+/* Returns a random history of `n` writes on 2 to SITES_MAX sites. */
 struct history history_random(struct prng *p, uint32_t n, uint32_t kinds);

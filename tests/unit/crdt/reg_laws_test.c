@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Joins of registers: all histories of a few writes, and larger ones by chance. */
+/* Tests the merging of registers (crdt/reg.h) on all short histories of writes and on
+ * random longer ones. history.h defines the terms. */
 #include "unit.h"
 
 #include "crdt/reg_play.h"
 
-/* J1 of three states: each order and grouping gives the one that has heard all. */
+/* Checks invariant J1 for three states: merging them in any order and grouping gives the
+ * state that has applied the writes of all three. */
 static void check_laws(struct play *p, const struct site *a, const struct site *b,
                        const struct site *c)
 {
@@ -22,8 +24,9 @@ static void check_laws(struct play *p, const struct site *a, const struct site *
     }
 }
 
-/* Of every two states that can be the join is the one that has heard both; so the laws of
- * sets hold. */
+/* Checks that merging any two possible states of the history gives the state that has
+ * applied the writes of both. Merging then obeys the same laws as set union. Returns the
+ * number of states. */
 static uint32_t look_at_pairs(struct play *p, const struct history *h)
 {
     writes closed[STATES_MAX];
@@ -68,7 +71,7 @@ static void look_closely(const struct history *h, void *ctx)
     }
 }
 
-/* J1, J2 */
+/* Invariants J1 and J2 of crdt/reg.h. */
 static void joins_of_small_histories_hold_what_both_have_heard(void **state)
 {
     (void)state;
@@ -86,7 +89,8 @@ static void joins_of_small_histories_hold_what_both_have_heard(void **state)
     }
 }
 
-/* Something that a site can have heard: all that one had at the end, or as it wrote. */
+/* Returns a random set of writes that some site has applied, either at the end of the
+ * history or just after a write. */
 static writes any_state(const struct history *h, struct prng *r)
 {
     const uint32_t i = (uint32_t)prng_below(r, h->n + h->sites);
@@ -120,7 +124,7 @@ static void joins_of_larger_histories_hold_what_all_have_heard(void **state)
     }
 }
 
-/* ---- deletes that are settled ---- */
+/* ---- removing causally stable tombstones ---- */
 
 static void forget(struct reg *r, const struct vector *settled)
 {
@@ -129,7 +133,8 @@ static void forget(struct reg *r, const struct vector *settled)
     if (r->n > 0 && r->at[0].gone && vector_sees(settled, last)) reg_remove(r, &last, 1);
 }
 
-/* One side has forgotten the deletes that all have heard, the other has not yet. */
+/* Merges two sites, of which only one has removed the tombstones that all sites have
+ * received. */
 static void look_behind(const struct history *h, void *ctx)
 {
     struct play *p = ctx;
@@ -163,7 +168,7 @@ static void look_from_there(const struct history *h, void *ctx)
     history_each(&next, 2, EXPIRE + 1, 1, look_behind, ctx);
 }
 
-/* M11, M12 */
+/* Rules M11 and M12 (tests/model/README.md). */
 static void a_delete_that_one_side_has_forgotten_stays_one(void **state)
 {
     (void)state;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements reg_play.h: the reference model of a register, and the real writes for a
+ * history. */
 #include "crdt/reg_play.h"
 
 #include "base/check.h"
@@ -73,7 +75,8 @@ static uint32_t shown_of(const struct play *p, writes set)
     return shown != NONE && p->h->at[shown].kind == DEL ? NONE : shown;
 }
 
-/* The first in the order of dots, behind `from` in it; NONE: there is no more. */
+/* Returns the write in `set` with the lowest dot above `from`, or NONE if there is no
+ * such write. `from` may be NULL. */
 static uint32_t next_dot(const struct play *p, writes set, const struct dot *from)
 {
     uint32_t next = NONE;
@@ -118,7 +121,7 @@ bool play_agrees(const struct play *p, const struct reg *r, writes set)
     return n == r->n && n_deadlines == r->deadlines.n;
 }
 
-/* ---- writes as a site makes and hears them ---- */
+/* ---- creating and applying writes ---- */
 
 static void apply(struct reg *r, const struct change *c)
 {

@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* reg_play - registers that hear the writes of a history, and the model that they are
- * held against: it computes from the masks of crdt/history.h which versions are left. */
+/* Applies the writes of a history (history.h) to real registers, and provides a reference
+ * model to compare them with. The model uses only the history's bit masks to compute
+ * which versions remain. */
 #pragma once
 
 #include "crdt/history.h"
 #include "crdt/reg.h"
 
-/* SET replaces all that its site has, ADD nothing, RESOLVE only the first.  EXPIRE is
- * about all versions, so that none shows when the time is over; PERSIST about the one
- * that its site shows. */
+/* The kinds of write. SET replaces all versions on its site, ADD replaces none, and
+ * RESOLVE replaces only the first. EXPIRE applies to all versions, so that none is
+ * visible after the expiry time. PERSIST applies only to the version that its site
+ * shows. */
 enum { SET, DEL, EXPIRE, ADD, SET_EX, PERSIST, RESOLVE, KINDS };
 enum { NONE = WRITES_MAX };
 
-/* A write as it travels. */
+/* A write in replicated form. */
 struct change {
     struct version version;
     struct deadline deadline;
@@ -34,26 +36,33 @@ struct play {
     bool lww;
     const struct history *h;
     struct change changes[WRITES_MAX];
-    writes of[WRITES_MAX];      /* model: the versions that its deadline belongs to */
-    uint32_t first[WRITES_MAX]; /* model: the one that a RESOLVE replaces */
+    /* For each write, the versions whose expiry time the write sets in the model. */
+    writes of[WRITES_MAX];
+    /* For each RESOLVE, the version that it replaces in the model. */
+    uint32_t first[WRITES_MAX];
     struct writers writers;
     struct buf meta, room;
     struct site sites[STATES_MAX], spare[SPARE];
     uint32_t histories;
 };
 
-void play_begin(struct play *p, bool lww); /* its sites are empty */
-void play_end(struct play *p);             /* nothing is left in its memory */
-/* Each site writes by what it has heard; the model notes which version that is about. */
+void play_begin(struct play *p, bool lww); /* Initializes `p` with empty sites. */
+void play_end(struct play *p); /* Frees `p` and checks that no memory leaked. */
+/* Creates each write of `h` from the state that its site had, and records in the model
+ * which versions the write affects. */
 void play_history(struct play *p, const struct history *h);
-/* The state of a site that has heard a set, in an order by `seed`; 0: as it was made. */
+/* Sets `out` to the result of applying the writes of `set`. `seed` selects a random
+ * causal order; 0 selects the order of creation. */
 void play_hear(const struct play *p, writes set, uint64_t seed, struct reg *out);
-/* Whether the model has the same for this set. */
+/* Returns whether `r` matches the model's result for the writes of `set`. */
 bool play_agrees(const struct play *p, const struct reg *r, writes set);
 
+/* Sets the site to the state that has applied the writes of `set`. */
 void site_hear(const struct play *p, struct site *s, writes set);
+/* Merges the sites `a` and `b` into `out`. */
 void site_join(struct play *p, struct site *out, const struct site *a,
                const struct site *b);
+/* Returns whether two registers are identical. */
 bool is_same_reg(const struct reg *a, const struct reg *b);
-/* Whether it is the same once it was encoded and decoded. */
+/* Returns whether the register is unchanged after encoding and decoding. */
 bool comes_back(struct play *p, const struct reg *r);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Registers: the scenarios of multi-master, single calls, and bytes.
- *
- * Rows of docs/scenarios.md are named by their ids. */
+/* Tests the register CRDT (crdt/reg.h): multi-master conflict scenarios, single
+ * operations, and the encoding. history.h defines the terms. J3 and J4 are invariants in
+ * crdt/reg.h. Ids such as S1, MP3 and VV1 are scenarios in
+ * docs/internals/scenarios.md. */
 #include "unit.h"
 
 #include "crdt/reg_play.h"
@@ -11,8 +12,8 @@
 
 static struct play now_played;
 
-/* The register that all sites have in the end.  Values are named a, b, c in the order of
- * their writes. */
+/* Returns the register that results from all writes of `h`, after checking that 20 random
+ * delivery orders agree. The writes have the values a, b, c and so on. */
 static const struct reg *outcome(const struct history *h, bool lww)
 {
     struct play *p = &now_played;
@@ -28,7 +29,8 @@ static const struct reg *outcome(const struct history *h, bool lww)
     return &p->spare[0].reg;
 }
 
-/* "b of ab": b is shown, and a is there too; "-": nothing is. */
+/* Asserts the result of the history. For example, "b of ab" means that b is visible and a
+ * is its sibling, and "-" means that no value is visible. */
 static void assert_outcome(const struct history *h, bool lww, int64_t now_ms,
                            const char *want)
 {
@@ -49,7 +51,8 @@ static int64_t shown_until(const struct history *h, bool lww)
     return reg_deadline_ms(r, reg_shown(r, 0)->dot);
 }
 
-/* Two writes that have not heard each other, behind what is there. */
+/* Returns `h` extended by two concurrent writes on A and B, which are then delivered to
+ * all sites. */
 static struct history both(const struct history *h, uint32_t kind_a, int64_t time_a,
                            uint32_t kind_b, int64_t time_b)
 {
@@ -75,22 +78,22 @@ static struct history set_once(uint32_t kind)
 static void the_later_of_two_sets_shows(void **state)
 {
     (void)state;
-    struct history h = both(&nothing, SET, 10, SET, 20); /* S1 */
+    struct history h = both(&nothing, SET, 10, SET, 20); /* Scenario S1. */
     assert_outcome(&h, true, 0, "b");
     assert_outcome(&h, false, 0, "b of ab");
 
-    h = both(&nothing, SET, 10, SET, 10); /* S2 */
+    h = both(&nothing, SET, 10, SET, 10); /* Scenario S2. */
     assert_outcome(&h, true, 0, "a");
     assert_outcome(&h, false, 0, "a of ab");
 
-    h = nothing; /* S7 */
+    h = nothing; /* Scenario S7. */
     history_write(&h, A, SET, 10);
     history_write(&h, B, SET, 20);
     history_write(&h, C, SET, 15);
     assert_outcome(&h, true, 0, "b");
     assert_outcome(&h, false, 0, "b of abc");
 
-    h = set_once(SET); /* S14 */
+    h = set_once(SET); /* Scenario S14. */
     history_write(&h, A, SET, 10);
     history_write(&h, A, SET, 11);
     history_write(&h, B, SET, 20);
@@ -101,7 +104,7 @@ static void the_later_of_two_sets_shows(void **state)
 static void a_set_replaces_what_it_has_seen_whatever_the_clocks_say(void **state)
 {
     (void)state;
-    struct history h = nothing; /* S3, CC2 */
+    struct history h = nothing; /* Scenarios S3 and CC2. */
 
     history_write(&h, A, SET, 3600000);
     history_hear_all(&h);
@@ -115,13 +118,13 @@ static void a_delete_takes_only_what_it_has_seen(void **state)
     (void)state;
     const struct history x = set_once(SET);
 
-    struct history h = both(&x, DEL, 10, SET, 20); /* S4, VV11 */
+    struct history h = both(&x, DEL, 10, SET, 20); /* Scenarios S4 and VV11. */
     assert_outcome(&h, true, 0, "c");
     assert_outcome(&h, false, 0, "c");
     h = both(&x, DEL, 20, SET, 10);
     assert_outcome(&h, true, 0, "-");
     assert_outcome(&h, false, 0, "c");
-    h = both(&x, DEL, 10, DEL, 20); /* S6, VV12 */
+    h = both(&x, DEL, 10, DEL, 20); /* Scenarios S6 and VV12. */
     assert_outcome(&h, true, 0, "-");
     assert_outcome(&h, false, 0, "-");
 }
@@ -132,20 +135,20 @@ static void a_deadline_stays_with_its_value(void **state)
     const struct history x = set_once(SET);
 
     for (int lww = 0; lww <= 1; lww++) {
-        struct history h = both(&x, EXPIRE, 20, SET, 10); /* MP3 */
+        struct history h = both(&x, EXPIRE, 20, SET, 10); /* Scenario MP3. */
         assert_outcome(&h, lww, 0, "c");
         assert_true(shown_until(&h, lww) == INT64_MAX);
 
-        h = both(&nothing, SET_EX, 10, SET, 20); /* MP4 */
+        h = both(&nothing, SET_EX, 10, SET, 20); /* Scenario MP4. */
         assert_outcome(&h, lww, 0, lww ? "b" : "b of ab");
         assert_true(shown_until(&h, lww) == INT64_MAX);
 
-        h = both(&nothing, SET_EX, 20, SET, 10); /* MP5 */
+        h = both(&nothing, SET_EX, 20, SET, 10); /* Scenario MP5. */
         assert_outcome(&h, lww, 0, lww ? "a" : "a of ab");
         assert_int_equal(shown_until(&h, lww), 100);
 
-        h = set_once(
-            SET_EX); /* MP6: b is written when a is over, where that is not known yet */
+        /* MP6: B writes b after a has expired. The old TTL must not apply to b. */
+        h = set_once(SET_EX);
         history_write(&h, B, SET, 200);
         assert_outcome(&h, lww, 1000, "b");
     }
@@ -156,7 +159,7 @@ static void the_longest_deadline_holds_and_under_lww_the_latest(void **state)
     (void)state;
     const struct history x = set_once(SET);
 
-    struct history h = both(&x, EXPIRE, 20, PERSIST, 10); /* MP2, MP16 */
+    struct history h = both(&x, EXPIRE, 20, PERSIST, 10); /* Scenarios MP2 and MP16. */
     assert_int_equal(shown_until(&h, true), 300);
     assert_true(shown_until(&h, false) == INT64_MAX);
     h = both(&x, EXPIRE, 10, PERSIST, 20);
@@ -166,18 +169,21 @@ static void the_longest_deadline_holds_and_under_lww_the_latest(void **state)
     assert_int_equal(shown_until(&h, true), 500);
     assert_true(shown_until(&h, false) == INT64_MAX);
 
-    h = set_once(SET_EX); /* MP9: hidden at one site, longer at another */
+    /* MP9: the value has expired on one site while another site extends its TTL. */
+    h = set_once(SET_EX);
     assert_outcome(&h, false, 100, "a");
     assert_outcome(&h, false, 101, "-");
     history_write(&h, B, EXPIRE, 99);
     assert_outcome(&h, false, 101, "a");
     assert_outcome(&h, true, 101, "a");
 
-    h = both(&x, DEL, 10, EXPIRE, 20); /* MP15: more time is no write */
+    /* MP15: extending the TTL does not bring back a deleted key. */
+    h = both(&x, DEL, 10, EXPIRE, 20);
     assert_outcome(&h, false, 0, "-");
 }
 
-/* One that is freed here may still be there at another site: both must show the same. */
+/* One site may have removed an expired version that another site still has. Both sites
+ * must show the same value. */
 static void a_version_that_is_over_hides_no_other(void **state)
 {
     (void)state;
@@ -187,7 +193,8 @@ static void a_version_that_is_over_hides_no_other(void **state)
     assert_outcome(&h, false, 101, "b of ab");
     assert_outcome(&h, true, 101, "-");
 
-    history_write(&h, C, EXPIRE, 30); /* so it is about both */
+    /* For that reason, EXPIRE applies to both versions. */
+    history_write(&h, C, EXPIRE, 30);
     assert_outcome(&h, false, 500, "a of ab");
     assert_outcome(&h, false, 501, "- of ab");
 }
@@ -211,29 +218,30 @@ static void a_context_replaces_what_its_client_saw(void **state)
     struct reg r = reg_new(&mem, false);
     const struct dot a1 = {1, 1}, a2 = {1, 2};
 
-    put(&r, version(1, 1, "v1"), NULL, 0); /* VV1 */
+    put(&r, version(1, 1, "v1"), NULL, 0); /* Scenario VV1. */
     put(&r, version(1, 2, "v2"), NULL, 0);
     assert_int_equal(r.n, 2);
 
-    struct version gone = {.dot = {1, 3}, .gone = true}; /* VV10 */
+    struct version gone = {.dot = {1, 3}, .gone = true}; /* Scenario VV10. */
     reg_put(&r, &gone, &a1, 1);
     assert_int_equal(r.n, 1);
     assert_int_equal(dot_order(r.at[0].dot, a2), 0);
 
     put(&r, version(1, 4, "v4"), NULL, 0);
-    put(&r, version(1, 5, "v5"), (struct dot[]){a2, {1, 4}}, 2); /* VV2 */
+    put(&r, version(1, 5, "v5"), (struct dot[]){a2, {1, 4}}, 2); /* Scenario VV2. */
     assert_int_equal(r.n, 1);
 
-    put(&r, version(1, 6, "a"), &(struct dot){1, 5}, 1); /* VV4, VV6 */
+    put(&r, version(1, 6, "a"), &(struct dot){1, 5}, 1); /* Scenarios VV4 and VV6. */
     put(&r, version(2, 1, "b"), &(struct dot){1, 5}, 1);
     put(&r, version(3, 1, "c"), &(struct dot){1, 5}, 1);
     assert_int_equal(r.n, 3);
-    put(&r, version(3, 2, "m"), (struct dot[]){{1, 6}, {2, 1}, {3, 1}}, 3); /* VV5 */
+    /* Scenario VV5. */
+    put(&r, version(3, 2, "m"), (struct dot[]){{1, 6}, {2, 1}, {3, 1}}, 3);
     assert_int_equal(r.n, 1);
     reg_free(&r);
 }
 
-/* VV7, VV8 */
+/* Scenarios VV7 and VV8. */
 static void there_are_no_more_versions_than_clients_that_write(void **state)
 {
     (void)state;
@@ -252,7 +260,9 @@ static void there_are_no_more_versions_than_clients_that_write(void **state)
             put(&r, version(1, ++n, "v"), context[who], n_context[who]);
             assert_true(r.n <= clients);
             if (r.n > most) most = r.n;
-            n_context[who] = r.n; /* and reads again, while others write */
+            /* The client reads again, and other clients may write before its next
+             * write. */
+            n_context[who] = r.n;
             for (uint32_t j = 0; j < r.n; j++)
                 context[who][j] = r.at[j].dot;
         }
@@ -261,7 +271,7 @@ static void there_are_no_more_versions_than_clients_that_write(void **state)
     }
 }
 
-/* An EXEC is one write: its changes have one dot, and the last one counts. */
+/* All changes in one EXEC have the same dot, and the last change wins. */
 static void a_write_may_change_its_own_version(void **state)
 {
     (void)state;
@@ -291,8 +301,8 @@ static void a_write_may_change_its_own_version(void **state)
     }
 }
 
-/* J4: a later element of a collection takes a string's value away, and one side knows it
- * first. */
+/* Invariant J4: a later write of a collection element turns the key's string value into a
+ * tombstone, and only one of the two sites has done so yet. */
 static void a_value_that_one_side_let_go_is_gone(void **state)
 {
     (void)state;
@@ -316,7 +326,7 @@ static void a_value_that_one_side_let_go_is_gone(void **state)
     play_end(&p);
 }
 
-/* ---- bytes ---- */
+/* ---- encoding ---- */
 
 static void one_version_takes_few_bytes_and_no_memory(void **state)
 {
@@ -346,7 +356,7 @@ static void one_version_takes_few_bytes_and_no_memory(void **state)
     play_end(&p);
 }
 
-/* J3 */
+/* Invariant J3 of crdt/reg.h. */
 static void each_policy_refuses_what_only_the_other_keeps(void **state)
 {
     (void)state;
@@ -375,7 +385,8 @@ static void each_policy_refuses_what_only_the_other_keeps(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* Bytes that decode are those that the register encodes to. */
+/* Checks that bytes that decode as a register encode to the same bytes, and that a failed
+ * decode leaves the register empty. */
 static void check_bytes(struct play *p, struct bytes meta, struct bytes value)
 {
     struct reg *r = &p->spare[1].reg;
@@ -407,7 +418,8 @@ static void bytes_that_are_cut_or_changed_are_refused_or_mean_something(void **s
         const struct bytes meta = buf_bytes(&p.meta);
         check_bytes(&p, meta, value);
 
-        /* One of them holds the head; it is what can be wrong. */
+        /* Corrupt the part that contains the header: the metadata if there is any,
+         * otherwise the value. */
         const struct bytes whole = meta.len > 0 ? meta : value;
         for (size_t at = 0; at < whole.len; at++) {
             uint8_t *bytes = mem_alloc(&p.mem, whole.len);

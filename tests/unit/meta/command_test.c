@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the creation of a cluster and the KEYSPACE commands (src/meta/command.c). */
 #include "unit.h"
 
 #include <stdio.h>
@@ -57,24 +58,25 @@ static void keyspaces_come_change_and_go(void **state)
     assert_int_equal(w.meta.n_shards, 2);
     assert_reply(&w, "KEYSPACE CREATE cart MODE raft", ":3\r\n");
     k = meta_keyspace_named(&w.meta, BYTES_OF("cart"));
-    assert_true(k->id > id); /* ids are not used again */
+    assert_true(k->id > id); /* Keyspace ids are never reused. */
     assert_int_equal(meta_shard_of(&w.meta, k->id, 0)->group.v, next_group);
     assert_reply(
         &w, "KEYSPACE ALTER default REPLICAS 1",
         "-ERR keyspace 'default' has shards that have not started yet; try again\r\n");
-    meta_world_arrive(&w); /* that it has begun is known */
+    meta_world_arrive(&w); /* The shard reports that it has started. */
     assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1", ":1\r\n");
     const struct meta_shard *shard = meta_shard(&w.meta, (struct group_id){1});
     const uint64_t version = shard->version;
     assert_reply(&w, "KEYSPACE ALTER default MODE primary ACK async", ":1\r\n");
     shard = meta_shard(&w.meta, (struct group_id){1});
-    assert_int_equal(shard->version,
-                     version + 1); /* told to its leader, and waited for */
+    /* The ALTER creates a new target version, which the shard's leader must confirm. */
+    assert_int_equal(shard->version, version + 1);
     assert_false(shard->settled);
     meta_world_free(&w);
 }
 
-/* The client that asked waits until they are settled. */
+/* The new replicas must be in the targets immediately, because the client's reply waits
+ * until the targets are reached. */
 static void an_alter_names_the_replicas_that_there_will_be(void **state)
 {
     (void)state;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The leaders that are named where no majority is asked. */
+/* Tests forced failover and moving a single voter (src/meta/force.c). In both cases the
+ * meta shard chooses a shard's leader without an election. */
 #include "unit.h"
 
 #include "meta/record.h"
@@ -18,7 +19,8 @@ struct scene {
     struct meta_change change;
 };
 
-/* Keyspace "p" with three members, one of them its voter. */
+/* Creates a cluster of three servers, and a keyspace "p" whose shard has one voter and
+ * two learners. */
 static void scene_open(struct scene *s)
 {
     meta_world_found(&s->w, "");
@@ -50,13 +52,14 @@ static void the_longest_log_of_the_newest_term_is_named(void **state)
     assert_int_equal(first_of(&s.w, "p")->decree, DECREE_FENCED);
 
     const struct meta_fenced reports[] = {
-        {{9}, {90}, {900}, false}, /* no member */
-        {{1}, {3}, {99}, false},   /* P12: longer, of an older term */
+        {{9}, {90}, {900}, false}, /* Server 9 is not a member. */
+        {{1}, {3}, {99}, false},   /* P12: a longer log, but with an older term. */
         {{2}, {4}, {50}, false},
         {{3}, {4}, {51}, false},
     };
     assert_false(
-        meta_decree(&s.w.meta, group, 2, reports, 4, &s.change)); /* another epoch */
+        /* The epoch does not match. */
+        meta_decree(&s.w.meta, group, 2, reports, 4, &s.change));
     assert_false(meta_decree(&s.w.meta, group, 1, reports, 1, &s.change));
     assert_true(meta_decree(&s.w.meta, group, 1, reports, 4, &s.change));
     meta_world_commit(&s.w);
@@ -66,7 +69,8 @@ static void the_longest_log_of_the_newest_term_is_named(void **state)
     assert_int_equal(shard->n_voters, 1);
     assert_int_equal(shard->voters[0].v, 3);
     assert_int_equal(shard->n_learners, 2);
-    assert_false(meta_decree(&s.w.meta, group, 1, reports, 4, &s.change)); /* once */
+    /* The leader is chosen only once. */
+    assert_false(meta_decree(&s.w.meta, group, 1, reports, 4, &s.change));
     scene_close(&s);
 }
 
@@ -86,8 +90,8 @@ static void among_equals_the_wanted_one_is_named(void **state)
         assert_true(meta_decree(&s.w.meta, group, wanted, reports, 3, &s.change));
         meta_world_commit(&s.w);
         assert_int_equal(first_of(&s.w, "p")->named.v, wanted == 2 ? 2 : 1);
-        assert_int_equal(first_of(&s.w, "p")->lead.v,
-                         wanted); /* and gets the lead in the end */
+        /* The requested server becomes the preferred leader in either case. */
+        assert_int_equal(first_of(&s.w, "p")->lead.v, wanted);
     }
     scene_close(&s);
 }
@@ -100,18 +104,20 @@ static void what_it_takes_to_be_sure(void **state)
     assert_int_equal(meta_force_needs(&p, &s), 3);
     p.ack = 1;
     assert_int_equal(meta_force_needs(&p, &s), 2);
-    p.ack = ACK_ALL; /* one has every write, but two may renew a lease */
+    /* With ACK all, one replica has every write, but any two can renew a lease. */
+    p.ack = ACK_ALL;
     assert_int_equal(meta_force_needs(&p, &s), 2);
     p.failover = FAILOVER_MANUAL;
     assert_int_equal(meta_force_needs(&p, &s), 1);
     p.failover = FAILOVER_AUTO;
-    s.n_learners = 2; /* they acknowledge nothing */
+    s.n_learners = 2; /* Learners do not acknowledge writes. */
     assert_int_equal(meta_force_needs(&p, &s), 4);
     p = policy_default(MODE_RAFT);
     assert_int_equal(meta_force_needs(&p, &s), 4);
     s.n_learners = 0;
     assert_int_equal(meta_force_needs(&p, &s), 2);
-    s.settled = false; /* another membership, perhaps of a voter alone */
+    /* A membership change is in progress, so the shard may still have a single voter. */
+    s.settled = false;
     s.n_old = 1;
     assert_int_equal(meta_force_needs(&p, &s), 4);
 }
@@ -138,8 +144,8 @@ static void a_decree_notes_whether_enough_were_heard(void **state)
     }
 }
 
-/* A target of servers that hold nothing yet; the server that has the writes is on its way
- * out. */
+/* The servers of the new target have no data yet. The only server with the writes is
+ * leaving the shard. */
 static void who_is_to_go_may_have_the_longest_log(void **state)
 {
     (void)state;
@@ -212,7 +218,8 @@ static void the_one_voter_moves_to_a_member(void **state)
     assert_int_equal(shard->n_learners, 2);
     assert_int_equal(shard->version, version + 1);
     assert_false(shard->settled);
-    assert_true(meta_move_voter(&s.w.meta, keyspace, to, &s.change)); /* it is there */
+    /* The voter is already on that server. */
+    assert_true(meta_move_voter(&s.w.meta, keyspace, to, &s.change));
     assert_int_equal(s.w.effects.len, 0);
     scene_close(&s);
 }
@@ -236,7 +243,7 @@ static void all_shards_are_given_to_another_or_none(void **state)
 
     s.w.effects.len = 0;
     second->n_voters = 1;
-    second->n_learners = 0; /* this view's second shard is elsewhere */
+    second->n_learners = 0; /* Pretend that the second shard is on another server. */
     second->voters[0].v = 9;
     assert_false(meta_move_voter(&s.w.meta, q, to, &s.change));
     assert_false(meta_force(&s.w.meta, q, to, &s.change));

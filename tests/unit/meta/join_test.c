@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests joining a cluster, and replacing a member that lost its disk (src/meta/join.c).
+ * In test names, a "life" is one identity of a member: a server that lost its disk
+ * rejoins with a new id. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -12,7 +15,7 @@ struct call {
     uint64_t incarnation;
 };
 
-static char said[400]; /* why the last one may not join */
+static char said[400]; /* The reason why the last join request was refused. */
 
 static bool join(struct meta_world *w, struct call c, uint32_t *id)
 {
@@ -55,7 +58,7 @@ static void a_server_that_asks_again_gets_the_same_id(void **state)
     meta_world_free(&w);
 }
 
-/* R97: a life that remembers nothing never gets the id under which it voted. */
+/* R97: a server that has lost its data must never get the id under which it voted. */
 static void a_server_that_lost_its_disk_never_gets_its_old_id(void **state)
 {
     (void)state;
@@ -82,7 +85,8 @@ static void a_server_that_lost_its_disk_never_gets_its_old_id(void **state)
     meta_world_free(&w);
 }
 
-/* Three servers, n2 without its disk. */
+/* Creates a cluster of three servers in which n2 is unreachable, as after the loss of its
+ * disk. */
 static void lose(struct meta_world *w)
 {
     meta_world_found(w, "");
@@ -104,11 +108,13 @@ static void another_life_waits_for_an_operator_and_is_told_his_words(void **stat
     lose(&w);
     assert_false(join(&w, next_incarnation, &id));
     assert_non_null(strstr(said, "sennit cluster replace n2 --server h1:6379"));
-    assert_true(strncmp(said, "ERR ", 4) != 0); /* it asks again */
+    /* Without the ERR prefix, the joining server retries. */
+    assert_true(strncmp(said, "ERR ", 4) != 0);
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
     meta_world_plan(&w);
-    assert_string_equal(meta_world_members(&w, 1), "1 2 3"); /* until it is there */
+    /* The target does not change until the replacement has joined. */
+    assert_string_equal(meta_world_members(&w, 1), "1 2 3");
     assert_true(join(&w, next_incarnation, &id));
     assert_int_equal(id, 4);
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
@@ -120,7 +126,7 @@ static void another_life_waits_for_an_operator_and_is_told_his_words(void **stat
     meta_world_free(&w);
 }
 
-/* The old life keeps its votes until the new one can take them over. */
+/* The old id remains a voter until a reachable replacement can take over. */
 static void no_voter_is_given_up_for_a_life_that_ends_at_once(void **state)
 {
     (void)state;
@@ -158,7 +164,8 @@ static void who_is_there_is_not_replaced(void **state)
     assert_false(join(&w, (struct call){"n2", "h9:1", "h9:2", "", 9}, &id));
     assert_non_null(strstr(said, "ERR a member with another peer address"));
 
-    w.silent = 1u << 2; /* given up, and back with its data */
+    /* The operator requests a replacement, and then the server returns with its data. */
+    w.silent = 1u << 2;
     meta_world_command(&w, "SERVER REPLACE n2");
     w.silent = 0;
     assert_true(meta_returned(&w.meta, &judge, &(struct meta_change){&w.effects}));
@@ -172,7 +179,8 @@ static void who_is_there_is_not_replaced(void **state)
     meta_world_free(&w);
 }
 
-/* Four servers hold three voters; the fifth record is of one that goes. */
+/* Four servers allow only three voters. The old and the new id of n2 must count as one
+ * server, not as two of five. */
 static void a_life_that_comes_and_one_that_goes_are_one_seat(void **state)
 {
     (void)state;
@@ -194,7 +202,7 @@ static void a_life_that_comes_and_one_that_goes_are_one_seat(void **state)
     meta_world_free(&w);
 }
 
-/* A new machine has another address. */
+/* The replacement may be a new machine with a different address. */
 static void another_life_may_come_at_another_address(void **state)
 {
     (void)state;

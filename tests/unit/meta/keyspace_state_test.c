@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How keyspaces come and go, and who owns their keys meanwhile. */
+/* Tests the states of a keyspace that is being created or dropped, and where its keys are
+ * routed meanwhile (src/meta/keyspace_state.c). */
 #include "unit.h"
 
 #include "meta_world.h"
@@ -46,7 +47,7 @@ static void keys_are_defaults_until_all_its_shards_are_closed(void **state)
     meta_world_free(&w);
 }
 
-/* Of three servers one is silent, and of four. */
+/* One server is unreachable, in a cluster of three servers and in a cluster of four. */
 static void shards_of_a_new_keyspace_can_begin_while_a_server_is_silent(void **state)
 {
     (void)state;
@@ -61,7 +62,8 @@ static void shards_of_a_new_keyspace_can_begin_while_a_server_is_silent(void **s
         for (uint32_t i = 0; i < 6; i++) {
             const struct meta_shard *s = meta_shard_of(&w.meta, 2, i);
             uint32_t silent = 0;
-            assert_int_equal(s->n_voters, 3); /* not fewer copies than was asked for */
+            /* The shard still gets the requested number of replicas. */
+            assert_int_equal(s->n_voters, 3);
             for (uint32_t v = 0; v < 3; v++)
                 silent += s->voters[v].v == 3;
             assert_int_equal(silent, servers == 3);
@@ -106,7 +108,8 @@ static void one_that_would_hide_keys_is_refused_with_their_number(void **state)
     assert_int_equal(w.meta.n_shards, 2);
     assert_int_equal(group_of(&w, "cart:1"), GROUP_DEFAULT);
 
-    /* one entry: it says how many, and is gone */
+    /* A single log entry records the number of hidden keys and then deletes the
+     * keyspace. */
     struct cursor in = cursor_of((struct bytes){w.log.at + before, w.log.len - before});
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
     assert_true(record_keyspace_decode(e.value, &k));
@@ -117,8 +120,9 @@ static void one_that_would_hide_keys_is_refused_with_their_number(void **state)
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);
 
     w.hidden = 0;
+    /* Keyspace ids are never reused. */
     assert_string_equal(meta_world_command(&w, "KEYSPACE CREATE cart MODE raft"),
-                        ":3\r\n"); /* ids are not used again */
+                        ":3\r\n");
     assert_int_equal(meta_world_settle(&w), 1);
     assert_int_equal(state_of(&w, "cart"), KEYSPACE_ACTIVE);
     meta_world_free(&w);

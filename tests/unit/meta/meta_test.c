@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the in-memory copy of the cluster metadata (src/meta/meta.c), which test names
+ * call the "view": applying effects, routing keys, and raising the feature level. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -8,7 +10,7 @@
 #include "meta/record.h"
 #include "meta_world.h"
 
-/* Every item there is, as effects in the order of ids. */
+/* Appends one effect for each record of `m` to `out`, in the order of ids. */
 static void put_all(const struct meta *m, struct buf *out)
 {
     record_put_cluster(out, &m->cluster, false);
@@ -44,7 +46,7 @@ static void assert_same(const struct meta *a, const struct meta *b)
     }
 }
 
-/* As a server does that starts: every item there is, in an order that means nothing. */
+/* Loads all records of `from` into `m` in random order, as a server does at startup. */
 static void rebuild(const struct meta *from, struct meta *m, struct prng *p)
 {
     enum { ITEMS_MAX = 4096 };
@@ -95,7 +97,7 @@ static void a_view_of_effects_is_the_view_of_what_is_there(void **state)
         meta_free(&again);
     }
 
-    /* The log from its start, as a server that follows from afar. */
+    /* Replay the whole log, as a lagging follower does. */
     struct cursor c = cursor_of(buf_bytes(&w.log));
     struct effect e;
     meta_init(&again, &w.mem, META_FEATURE);
@@ -133,7 +135,7 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
     for (size_t i = 0; i < sizeof wrong / sizeof *wrong; i++)
         assert_false(meta_apply(&w.meta, &wrong[i]));
 
-    /* A record under the key of another. */
+    /* A record that is stored under another record's key is refused. */
     b = buf_new(&w.mem);
     record_put_server(&b, w.meta.servers[0], false);
     struct cursor c = cursor_of(buf_bytes(&b));
@@ -142,7 +144,7 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
     e.key = BYTES_OF("s/2");
     assert_false(meta_apply(&w.meta, &e));
 
-    /* A newer feature level than this build knows. */
+    /* A feature level above this build's level is refused. */
     b.len = 0;
     struct meta_cluster cluster = w.meta.cluster;
     cluster.feature = META_FEATURE + 1;
@@ -151,7 +153,7 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
     assert_int_equal(effect_decode(&c, &e), EFFECT_OK);
     assert_false(meta_apply(&w.meta, &e));
 
-    /* Two names for one id. */
+    /* A second keyspace name with the same id is refused. */
     b.len = 0;
     struct meta_keyspace k = *w.meta.keyspaces[0];
     meta_text_set(&k.name, BYTES_OF("other"));
@@ -178,7 +180,7 @@ static bool raise(struct meta_world *w, uint32_t *levels)
     return meta_raise(&w->meta, spoken, levels, &(struct meta_change){&w->effects});
 }
 
-/* P32 */
+/* Scenario P32. */
 static void the_level_rises_when_all_members_speak_it_and_never_falls(void **state)
 {
     enum { NOW = META_FEATURE, NEXT, AFTER };
@@ -188,14 +190,15 @@ static void the_level_rises_when_all_members_speak_it_and_never_falls(void **sta
 
     meta_world_found(&w, "a");
     meta_world_join(&w, "b");
-    meta_world_join(&w, "c"); /* 4 is no member */
+    meta_world_join(&w, "c"); /* Server 4 is not a member yet. */
     w.meta.speaks = AFTER;
     assert_int_equal(w.meta.cluster.feature, NOW);
-    assert_false(raise(&w, levels)); /* it is so already */
+    assert_false(raise(&w, levels)); /* The cluster is already at this level. */
     levels[1] = levels[3] = NEXT;
-    assert_false(raise(&w, levels)); /* the last one */
+    assert_false(raise(&w, levels)); /* Server 2 does not support the next level yet. */
     levels[2] = 0;
-    assert_false(raise(&w, levels)); /* it is being started: who knows as what */
+    /* Server 2 is restarting, so its level is unknown. */
+    assert_false(raise(&w, levels));
     levels[2] = AFTER;
     const struct meta_cluster before = w.meta.cluster;
     assert_true(raise(&w, levels));
@@ -208,7 +211,7 @@ static void the_level_rises_when_all_members_speak_it_and_never_falls(void **sta
     levels[1] = NOW;
     assert_false(raise(&w, levels));
 
-    /* Two at a time, and one that joins. */
+    /* A server that has just joined also limits the level. */
     levels[1] = levels[3] = AFTER;
     levels[4] = NOW;
     meta_world_join(&w, "d");
@@ -277,7 +280,7 @@ static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
         snprintf(text, sizeof text, "KEYSPACE CREATE k MODE raft SHARDS %u", counts[n]);
         assert_string_equal(meta_world_command(&w, text), ":2\r\n");
 
-        uint32_t next = 0; /* every slot in one shard, in order */
+        uint32_t next = 0; /* The shards must cover all hash slots in order. */
         for (uint32_t i = 0; i < counts[n]; i++) {
             const struct meta_shard *s = meta_shard_of(&w.meta, 2, i);
             assert_non_null(s);

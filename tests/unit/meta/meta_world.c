@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the test cluster of meta_world.h. */
 #include "meta_world.h"
 
 #include <stdio.h>
@@ -156,7 +157,6 @@ struct meta_judge meta_world_judge(struct meta_world *w)
     return (struct meta_judge){health, leader, w, unfit};
 }
 
-/* As if each leader got its membership to the target at once. */
 void meta_world_arrive(struct meta_world *w)
 {
     for (uint32_t i = 0; i < w->meta.n_shards; i++) {
@@ -176,7 +176,7 @@ uint32_t meta_world_plan(struct meta_world *w)
     meta_world_arrive(w);
     do {
         if (!meta_plan(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
-            continue; /* a part of the round that found nothing */
+            continue; /* This part of the planning round found nothing to change. */
         meta_world_commit(w);
         meta_world_arrive(w);
         check(++steps < STEPS_MAX);

@@ -1,38 +1,56 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* meta_world - a view that obeys the effects written for it, as a server's would. */
+/* A test fixture for src/meta. It holds a cluster's metadata and immediately applies the
+ * effects of each change, as a server does after a commit. Tests set the fields below to
+ * simulate the health of the servers. */
 #pragma once
 
 #include "meta/meta.h"
 
 struct meta_world {
     struct mem mem;
-    struct buf log;     /* the effects of all changes, in order */
-    struct buf effects; /* of the change at hand */
-    struct buf text;    /* of the last reply */
+    struct buf log;     /* The effects of all changes so far, in order. */
+    struct buf effects; /* The effects of the current change, not yet applied. */
+    struct buf text;    /* The reply to the last command. */
     struct meta meta;
     struct meta_planner planner;
-    bool unsettled;       /* keyspaces that are begun stay so until meta_world_settle() */
-    uint64_t hidden;      /* keys that each shard of default says it has, of any name */
-    struct group_id open; /* this one does not say that it is closed; 0: all do */
-    uint32_t silent, lost;   /* bit per server id: not heard of lately, for long */
-    struct server_id leader; /* of every shard; 0: not known */
-    uint32_t unfit;          /* bit per server id: its clock is off */
+    /* If true, a keyspace's creation or drop completes only when the test calls
+     * meta_world_settle(). */
+    bool unsettled;
+    /* The number of keys with a new keyspace's prefix that each shard of `default`
+     * reports. */
+    uint64_t hidden;
+    /* A shard that does not report itself as closed, or 0 if all shards do. */
+    struct group_id open;
+    /* Bit masks by server id: unreachable servers, and servers unreachable for so long
+     * that they count as lost. */
+    uint32_t silent, lost;
+    struct server_id leader; /* The leader of every shard, or 0 if unknown. */
+    uint32_t unfit;          /* Bit mask by server id: servers whose clock is wrong. */
 };
 
+/* Creates a cluster with the single server "n1" in `zone`. */
 void meta_world_found(struct meta_world *w, const char *zone);
+/* Frees the fixture and checks that no memory leaked. */
 void meta_world_free(struct meta_world *w);
-/* All servers speak this feature level now. */
+/* Sets the feature level of the cluster and of all its servers. */
 void meta_world_raise(struct meta_world *w, uint32_t level);
-/* Applies what was written to `effects`. */
+/* Applies the effects in w->effects and moves them to w->log. */
 void meta_world_commit(struct meta_world *w);
+/* Adds a server in `zone` and returns its id. The server's name is "n" followed by the
+ * id. */
 struct server_id meta_world_join(struct meta_world *w, const char *zone);
-/* A command as one would type it; its reply, applied when it is no error, and settled. */
+/* Executes a KEYSPACE or SERVER command, applies its effects, and returns the RESP reply.
+ * Also calls meta_world_settle(), unless w->unsettled is set. */
 const char *meta_world_command(struct meta_world *w, const char *line);
-/* meta_settle() until it rests; how many steps that took. */
+/* Calls meta_settle() until nothing changes, and returns the number of changes. */
 uint32_t meta_world_settle(struct meta_world *w);
+/* Returns callbacks that report the server health and leader set in `w`. */
 struct meta_judge meta_world_judge(struct meta_world *w);
+/* Marks all shards as settled, as if each leader had brought its membership to the
+ * target. */
 void meta_world_arrive(struct meta_world *w);
-/* meta_plan() until it rests, each target reached at once; how many steps that took. */
+/* Calls meta_plan() until nothing changes, and returns the number of changes. Each new
+ * target is reached immediately. */
 uint32_t meta_world_plan(struct meta_world *w);
-/* "1 2 3 | 4": voters and learners of a group. */
+/* Returns the voters and learners of a shard's target, in the form "1 2 3 | 4". */
 const char *meta_world_members(struct meta_world *w, uint32_t group);

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests replica placement (src/meta/plan.c), the SERVER commands, and the membership
+ * changes that lead to a target. A shard's target is the set of voters and learners that
+ * the shard should have. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -7,7 +10,7 @@
 #include "meta/record.h"
 #include "meta_world.h"
 
-/* Group 0 is the meta shard, group 1 that of default. */
+/* Group 0 is the meta shard, and group 1 is the shard of keyspace `default`. */
 static void a_cluster_grows_from_one_to_five(void **state)
 {
     (void)state;
@@ -29,7 +32,8 @@ static void a_cluster_grows_from_one_to_five(void **state)
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
 
     meta_world_join(&w, "");
-    assert_int_equal(meta_world_plan(&w), 0); /* it follows without being named */
+    /* No record changes: a new server is implicitly a learner of the meta shard. */
+    assert_int_equal(meta_world_plan(&w), 0);
     assert_string_equal(meta_world_members(&w, 0), "1 2 3 | 4");
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
 
@@ -96,7 +100,8 @@ static void replicas_spread_over_zones(void **state)
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 4 5");
 
-    /* 2 and 3 hold less, but a zone that is lost must not take two of three with it. */
+    /* Servers 2 and 3 have fewer replicas, but no zone may hold two of a shard's three
+     * voters. */
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 30");
     uint32_t held[6] = {0};
     for (uint32_t i = 0; i < 30; i++) {
@@ -163,7 +168,8 @@ static void founders_are_spread_and_stay_who_they_were(void **state)
     meta_world_free(&w);
 }
 
-/* The record that came first says who begins it: its voters stay, whoever is lost. */
+/* The initial voters create the shard's Raft group, so they must not change before the
+ * group has started, even if one of them is lost. */
 static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
 {
     (void)state;
@@ -188,7 +194,7 @@ static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
     assert_false(
         meta_move_voter(&w.meta, 2, before.voters[0], &(struct meta_change){&w.effects}));
 
-    meta_world_plan(&w); /* the others began it */
+    meta_world_plan(&w); /* The other two voters have started the group. */
     assert_false(meta_unborn(s));
     for (uint32_t i = 0; i < 3; i++)
         assert_int_not_equal(s->voters[i].v, before.founder.v);
@@ -206,7 +212,8 @@ static void a_silent_server_keeps_what_it_has_and_gets_nothing(void **state)
     w.silent = 1u << 3;
     meta_world_join(&w, "");
     meta_world_plan(&w);
-    assert_string_equal(meta_world_members(&w, 0), "1 | 2 3"); /* all follow meta */
+    /* Even an unreachable server is a learner of the meta shard. */
+    assert_string_equal(meta_world_members(&w, 0), "1 | 2 3");
     assert_string_equal(meta_world_members(&w, 1), "1 | 2");
 
     w.silent = 0;
@@ -220,7 +227,8 @@ static void a_silent_server_keeps_what_it_has_and_gets_nothing(void **state)
     meta_world_free(&w);
 }
 
-/* Of one voter, the rest of the shard's life depends on whether it is there. */
+/* A shard with a single voter is unavailable if that voter is unreachable, so the choice
+ * matters. */
 static void the_one_voter_to_stay_is_alive_and_leads_if_possible(void **state)
 {
     static const char *const alters[] = {
@@ -261,7 +269,8 @@ static void three_of_five_to_stay_are_a_majority_that_is_there(void **state)
     meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 5");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3 4 5");
-    w.silent = 1u << 1 | 1u << 2; /* which are spread best */
+    /* Make the servers unreachable that would give the best spread over zones. */
+    w.silent = 1u << 1 | 1u << 2;
     meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 3");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "3 4 5");
@@ -300,7 +309,8 @@ static void a_leaving_server_is_replaced_once_there_is_another(void **state)
     meta_world_free(&w);
 }
 
-/* Planning ends, rests, and leaves every shard with a voter, whatever happens. */
+/* After any sequence of changes, planning must terminate and leave every shard with a
+ * voter. */
 static void any_history_comes_to_rest(void **state)
 {
     (void)state;
@@ -336,7 +346,7 @@ static void any_history_comes_to_rest(void **state)
     }
 }
 
-/* ---- zones, evenness, leads ---- */
+/* ---- balancing zones, replicas and leaders ---- */
 
 static void a_replica_moves_to_a_zone_that_has_none(void **state)
 {
@@ -350,13 +360,14 @@ static void a_replica_moves_to_a_zone_that_has_none(void **state)
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
     w.silent = 1u << 4;
     meta_world_join(&w, "c");
-    meta_world_plan(&w); /* not to one that is not there */
+    meta_world_plan(&w); /* No replica moves to an unreachable server. */
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
     w.silent = 0;
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "2 3 4");
     assert_string_equal(meta_world_members(&w, 0), "2 3 4 | 1");
-    for (uint32_t silent = 0; silent < 32; silent += 2) { /* and nothing undoes it */
+    /* Unreachable servers never undo the move. */
+    for (uint32_t silent = 0; silent < 32; silent += 2) {
         w.silent = silent;
         assert_int_equal(meta_world_plan(&w), 0);
     }
@@ -393,7 +404,7 @@ static void replicas_and_leads_move_to_servers_that_join(void **state)
     meta_world_plan(&w);
     held_by(&w, held, leads);
     for (uint32_t id = 1; id <= 6; id++) {
-        assert_int_equal(held[id], 15); /* 30 shards, 3 replicas, 6 servers */
+        assert_int_equal(held[id], 15); /* 30 shards with 3 replicas on 6 servers. */
         assert_int_equal(leads[id], 5);
     }
     assert_int_equal(meta_world_plan(&w), 0);
@@ -412,17 +423,18 @@ static void few_shards_are_moved_at_once_without_need(void **state)
     meta_world_plan(&w);
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 20");
     meta_world_join(&w, "");
-    meta_world_plan(&w); /* all of it is settled now */
+    meta_world_plan(&w); /* All shards have now reached their targets. */
     meta_world_join(&w, "");
     while (meta_plan(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}))
-        meta_world_commit(&w); /* but nobody arrives any more */
+        meta_world_commit(&w); /* No shard reaches its new target. */
     for (uint32_t i = 0; i < w.meta.n_shards; i++)
         moving += !w.meta.shards[i]->settled;
     assert_in_range(moving, 1, 4);
     meta_world_free(&w);
 }
 
-/* The meta leader does nothing else meanwhile.  Numbers, not times: work is servers looked at. */
+/* The meta leader is blocked during a call of meta_plan(). The test measures the work as
+ * the number of servers examined, not as time. */
 static void a_call_is_short_however_many_shards_there_are(void **state)
 {
     (void)state;
@@ -463,7 +475,7 @@ static void a_call_is_short_however_many_shards_there_are(void **state)
         assert_in_range(leads[id], fair / 3 - 3, fair / 3 + 3);
     }
     assert_true(n_changed >= fair - 1);
-    assert_true(calls < n_changed / 4); /* many changes with each */
+    assert_true(calls < n_changed / 4); /* Each call makes several changes. */
     meta_world_free(&w);
 }
 
@@ -513,11 +525,12 @@ static void no_lead_goes_to_a_server_whose_clock_is_off(void **state)
     assert_int_equal(leads[2], 0);
     assert_int_equal(leads[1] + leads[3], 10);
     w.unfit = 0;
-    meta_world_join(&w, ""); /* the planner looks again */
+    meta_world_join(&w, ""); /* A join triggers a new planning round. */
     meta_world_plan(&w);
     held_by(&w, held, leads);
     assert_in_range(leads[2], 2, 3);
-    w.unfit = 1u << 2; /* that others lead meanwhile is no reason to write it down */
+    /* A wrong clock does not change the preferred leaders that are already recorded. */
+    w.unfit = 1u << 2;
     meta_world_plan(&w);
     held_by(&w, held, leads);
     assert_in_range(leads[2], 2, 3);
@@ -537,12 +550,14 @@ static void a_lost_server_is_replaced_if_there_is_another(void **state)
     meta_world_plan(&w);
     w.lost = 1u << 2;
     meta_world_plan(&w);
-    assert_string_equal(meta_world_members(&w, 1), "1 2 3"); /* nobody could */
+    /* No other server can take the replica. */
+    assert_string_equal(meta_world_members(&w, 1), "1 2 3");
     meta_world_join(&w, "");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 3 4");
     assert_string_equal(meta_world_members(&w, 0), "1 3 4 | 2");
-    w.lost = 0; /* it comes back: a member like any other, without its replicas */
+    /* The lost server returns as a member but does not get its replicas back. */
+    w.lost = 0;
     assert_int_equal(meta_world_plan(&w), 0);
     meta_world_free(&w);
 }
@@ -567,7 +582,7 @@ static void a_lost_server_is_waited_for_where_zones_would_suffer(void **state)
     meta_world_free(&w);
 }
 
-/* ---- SERVER ---- */
+/* ---- the SERVER commands ---- */
 
 static bool says(const char *reply, const char *words)
 {
@@ -586,7 +601,8 @@ static void a_server_drains_and_is_active_again(void **state)
     assert_string_equal(meta_world_command(&w, "SERVER DRAIN n2"), "+OK\r\n");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 3 4");
-    assert_string_equal(meta_world_members(&w, 0), "1 3 4 | 2"); /* it still follows */
+    /* The drained server remains a learner of the meta shard. */
+    assert_string_equal(meta_world_members(&w, 0), "1 3 4 | 2");
     assert_int_equal(meta_held(&w.meta, (struct server_id){2}), 0);
     assert_non_null(meta_server(&w.meta, (struct server_id){2}));
     assert_string_equal(meta_world_command(&w, "SERVER ACTIVATE n2"), "+OK\r\n");
@@ -608,14 +624,14 @@ static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
     meta_world_plan(&w);
     meta_world_command(&w, "SERVER REMOVE n1");
     change.effects = &w.effects;
-    while (meta_plan(&w.meta, NULL, &w.planner,
-                     &change)) /* targets move, but no membership yet */
+    /* Change the targets, but let no shard reach its target yet. */
+    while (meta_plan(&w.meta, NULL, &w.planner, &change))
         meta_world_commit(&w);
     assert_string_equal(meta_world_members(&w, 1), "2 3 4");
     assert_int_equal(meta_held(&w.meta, (struct server_id){1}), 1);
     assert_non_null(meta_server(&w.meta, (struct server_id){1}));
 
-    /* An arrival at an older target says nothing. */
+    /* A report for an older target version is ignored. */
     assert_false(meta_arrived(&w.meta, (struct group_id){1},
                               meta_shard(&w.meta, (struct group_id){1})->version - 1,
                               &change));
@@ -623,7 +639,8 @@ static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
     meta_world_plan(&w);
     assert_null(meta_server(&w.meta, (struct server_id){1}));
     assert_string_equal(meta_world_members(&w, 0), "2 3 4");
-    assert_true(meta_world_join(&w, "").v == 5); /* the id does not return */
+    /* The id of the removed server is not reused. */
+    assert_true(meta_world_join(&w, "").v == 5);
     meta_world_free(&w);
 }
 
@@ -642,7 +659,7 @@ static void fewer_voters_are_for_an_operator_to_say(void **state)
     assert_true(says(meta_world_command(&w, "SERVER REMOVE nobody"), "no server"));
     w.silent = 1u << 1 | 1u << 2;
     assert_true(says(meta_world_command(&w, "SERVER REMOVE n3 SHRINK"), "majority"));
-    w.silent = 1u << 3; /* a dead one can go */
+    w.silent = 1u << 3; /* An unreachable server can be removed. */
     assert_string_equal(meta_world_command(&w, "SERVER REMOVE n3 SHRINK"), "+OK\r\n");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 | 2");
@@ -683,7 +700,8 @@ static void a_server_takes_the_place_of_another(void **state)
     assert_true(says(meta_world_command(&w, "SERVER REPLACE n2 n2"), "take over"));
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2 n5"), "+OK\r\n");
     meta_world_plan(&w);
-    assert_string_equal(meta_world_members(&w, 1), "1 3 5"); /* not 4 */
+    /* The replica moved to the named server 5, not to server 4. */
+    assert_string_equal(meta_world_members(&w, 1), "1 3 5");
     assert_null(meta_server(&w.meta, (struct server_id){2}));
     meta_world_free(&w);
 }
@@ -703,8 +721,10 @@ static void a_survivor_is_alone_with_what_it_has(void **state)
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
-    meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 3"); /* groups 2 to 4 */
-    for (uint32_t group = 2; group <= 3; group++) { /* FORCE was under way, and over */
+    /* Creates groups 2 to 4. */
+    meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 3");
+    /* Group 2 is in the middle of a forced failover, and group 3 has completed one. */
+    for (uint32_t group = 2; group <= 3; group++) {
         struct meta_shard s = *meta_shard(&w.meta, (struct group_id){group});
         s.decree = group == 2 ? DECREE_FENCED : DECREE_NAMED;
         record_put_shard(&w.effects, &s, false);
@@ -736,10 +756,11 @@ static void a_survivor_is_alone_with_what_it_has(void **state)
 
 /* ---- targets and memberships together ---- */
 
-struct groups { /* what the leaders make of the targets */
+/* Simulates the Raft membership of each shard as its leader moves toward the target. */
+struct groups {
     struct meta_world *w;
-    struct raft_config config[64]; /* by group */
-    uint32_t n, down;              /* bit per server id: stopped */
+    struct raft_config config[64]; /* The memberships, indexed by group id. */
+    uint32_t n, down;              /* `down` is a bit mask of stopped servers, by id. */
 };
 
 static bool is_up(void *ctx, struct server_id id)
@@ -788,8 +809,8 @@ static bool has_majority(const struct groups *g, const struct server_id *ids, ui
     return up > n / 2;
 }
 
-/* The leaders of all groups that have one take a step.  Each step must leave a majority
- * of the new voters that is there and has the data, whoever is down. */
+/* Makes one membership change in every group that has a running majority. Each change
+ * must leave a majority of the new voters running and up to date. */
 static void leaders_step(struct groups *g)
 {
     struct meta_world *w = g->w;
@@ -808,7 +829,8 @@ static void leaders_step(struct groups *g)
         if (next_config(&target, c, is_up, g, &next)) {
             for (uint8_t v = 0; v < next.n_voters; v++)
                 assert_true(has_member(c, next.voters[v]));
-            assert_true(has_majority(g, next.voters, next.n_voters)); /* else it hangs */
+            /* Otherwise the group would be stuck. */
+            assert_true(has_majority(g, next.voters, next.n_voters));
             *c = next;
         } else if (config_is(&target, c)) {
             (void)meta_arrived(&w->meta, s->group, s->version,
@@ -869,9 +891,10 @@ static void one_step(struct groups *g, struct prng *p)
     any_server_that_was_forgotten_is_needed_by_nobody(g);
 }
 
-/* Servers join, drain, go, and are down meanwhile.  No server is forgotten that is
- * needed, no group gets voters without the data or without a majority, and in the end all
- * is as it should be: a server that was to go has gone, if the others can do without. */
+/* Servers randomly join, drain, leave and stop. No server may be removed while a shard
+ * needs it, and no group may get voters that lack the data or a running majority. In the
+ * end, every shard has reached its target, and every leaving server has been removed if
+ * the others can take its replicas. */
 static void any_coming_and_going_ends_well(void **state)
 {
     (void)state;
@@ -928,7 +951,8 @@ static void a_leader_does_not_go_back_behind_a_target_that_was_followed(void **s
     assert_true(next_config(&target, &c, yes, NULL, &next));
     c = (struct raft_config){.version = 3, .n_voters = 3, .voters = {{1}, {2}, {3}}};
     assert_false(config_is(&target, &c));
-    assert_true(next_config(&target, &c, yes, NULL, &next)); /* only to say so */
+    /* This change only records the new target version. */
+    assert_true(next_config(&target, &c, yes, NULL, &next));
     assert_true(config_is(&target, &next));
     assert_false(next_config(&target, &next, yes, NULL, &c));
 }
@@ -973,7 +997,7 @@ static void new_voters_come_as_learners_then_move_in_one_step(void **state)
     assert_false(next_config(&target, &c, all_but, &behind, &next));
     assert_int_equal(next.n_voters, 9);
 
-    behind = 4; /* a learner need not have caught up for the voters to move */
+    behind = 4; /* A lagging learner does not delay the change of voters. */
     assert_true(next_config(&target, &c, all_but, &behind, &next));
     assert_int_equal(next.n_old, 0);
     assert_int_equal(next.n_voters, 3);
@@ -1021,13 +1045,13 @@ static void who_is_not_in_the_target_goes_last(void **state)
     struct raft_config next;
 
     assert_true(next_config(&target, &c, yes, NULL, &next));
-    assert_int_equal(next.n_learners, 3); /* 4 comes, 9 is still there */
+    assert_int_equal(next.n_learners, 3); /* Server 4 is added, and server 9 remains. */
     c = next;
     assert_true(next_config(&target, &c, yes, NULL, &next));
     assert_int_equal(next.n_voters, 3);
     assert_true(is_voter(&next, 4));
     assert_false(is_member(&next, 1));
-    assert_true(is_member(&next, 5)); /* a learner now */
+    assert_true(is_member(&next, 5)); /* Server 5 is now a learner. */
     assert_true(is_member(&next, 9));
     c = next;
     assert_true(next_config(&target, &c, yes, NULL, &next));
@@ -1045,7 +1069,8 @@ static bool only(void *ctx, struct server_id id)
 static void beside_one_voter_a_copy_goes_when_another_is_there(void **state)
 {
     (void)state;
-    for (uint32_t voter = 1; voter <= 3; voter += 2) { /* it stays, or goes itself */
+    /* The voter either stays (1) or moves to another server (3). */
+    for (uint32_t voter = 1; voter <= 3; voter += 2) {
         const struct meta_target target = {.version = 1,
                                            .n_voters = 1,
                                            .voters = {{voter}},

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the parsing, validation, printing and encoding of keyspace options
+ * (src/meta/policy.c). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -25,7 +27,8 @@ static int tear_down(void **state)
     return mem.used == 0 ? 0 : -1;
 }
 
-/* As encoded: structs may differ in what lies between their fields. */
+/* Asserts that two policies are equal. Compares their encodings, because the padding of
+ * the structs may differ. */
 static void assert_same(const struct policy *a, const struct policy *b)
 {
     struct buf x = buf_new(&mem), y = buf_new(&mem);
@@ -137,7 +140,8 @@ static void alter_changes_only_what_it_names(void **state)
     assert_int_equal(p.maxlag_ms, 10);
     assert_int_equal(p.replicas, 3);
 
-    /* Another mode: what both know stays, the rest is that mode's default. */
+    /* When the mode changes, options that both modes have are kept. The others get the
+     * new mode's defaults. */
     assert_true(parse(&p, false, "MODE primary ACK 1"));
     assert_prints(&p,
                   "MODE primary REPLICAS 3 LEARNERS 0 SHARDS 8 ACK 1 DURABILITY fsync "
@@ -167,7 +171,8 @@ static void a_multi_keyspace_says_how_conflicts_end(void **state)
     assert_true(parse(&p, false, "SCRIPT return\tkey STRICT no"));
     assert_int_equal(p.conflict, CONFLICT_MERGE);
     assert_true(bytes_equal(p.script, BYTES_OF("return\tkey")));
-    assert_true(parse(&p, false, "CONFLICT siblings")); /* and its text goes */
+    /* This also removes the script. */
+    assert_true(parse(&p, false, "CONFLICT siblings"));
     assert_true(parse(&p, false, "CONFLICT merge SCRIPT x=1"));
     assert_true(parse(&p, false, "CONFLICT crdt"));
     assert_prints(&p, "MODE multi REPLICAS 2 SHARDS 1 DURABILITY memory CONFLICT crdt "
@@ -286,7 +291,8 @@ static void refusals_say_what_to_do(void **state)
                    "BADPOLICY KEYSPACE ALTER requires at least one option");
 }
 
-/* `got` has all that the line says, and nothing less decodes. */
+/* Asserts that the policy in `line` survives encoding and decoding, and that truncated or
+ * invalid encodings are refused. */
 static void assert_comes_back(const char *line)
 {
     struct policy p = policy_default(MODE_RAFT), got, before;
@@ -306,7 +312,8 @@ static void assert_comes_back(const char *line)
         assert_ptr_equal(c.at, text.at);
         assert_memory_equal(&got, &before, sizeof got);
     }
-    for (size_t i = 0; i < 7; i++) { /* the one-byte fields, past what they may hold */
+    /* Set each one-byte field to a value out of range. */
+    for (size_t i = 0; i < 7; i++) {
         const uint8_t was = text.at[i];
         text.at[i] = 99;
         c = cursor_of(buf_bytes(&text));
@@ -322,7 +329,8 @@ static void bytes_come_back_or_are_refused_whole(void **state)
                       "MAXMEMORY 5gb LEARNERS 1");
     assert_comes_back(
         "MODE multi DURABILITY memory CONFLICT merge STRICT yes SCRIPT \n--");
-    for (size_t i = 25; i < 28; i++) { /* conflict, strict, length of the script */
+    /* These bytes hold CONFLICT, STRICT and the length of the script. */
+    for (size_t i = 25; i < 28; i++) {
         struct policy got;
         const uint8_t was = text.at[i];
         text.at[i] = i == 27 ? 0 : 5;
@@ -332,7 +340,8 @@ static void bytes_come_back_or_are_refused_whole(void **state)
     }
 }
 
-/* Released versions read these bytes, and refuse one more. */
+/* The encoding must not change: released versions read these bytes and refuse any extra
+ * byte. */
 static void other_modes_are_written_as_ever(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the stored format of the cluster metadata records (src/meta/record.c). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -22,7 +23,8 @@ static int tear_down(void **state)
     return mem.used == 0 ? 0 : -1;
 }
 
-/* The one effect that was written since the last call. */
+/* Returns the single effect written since the last call, after asserting that it is a PUT
+ * of `key`. `fresh` is whether the PUT must create the key. */
 static struct effect written(const char *key, bool fresh)
 {
     struct cursor c = cursor_of(buf_bytes(&effects));
@@ -37,7 +39,8 @@ static struct effect written(const char *key, bool fresh)
     return e;
 }
 
-/* Every prefix is refused, and so is one byte more or another version. */
+/* Asserts that `decode` refuses every truncation of `value`, an extra byte, and an
+ * unknown version, without changing its output. */
 #define ASSERT_ONLY_WHOLE(value, decode, type)                                           \
     do {                                                                                 \
         uint8_t copy_[1200];                                                             \
@@ -171,7 +174,7 @@ static void a_shard_comes_back_if_its_members_make_sense(void **state)
     ASSERT_ONLY_WHOLE(e.value, record_shard_decode, struct meta_shard);
 
     assert_true(shard_decodes(&sent));
-    s = sent, s.learners[0].v = 3; /* twice the same server */
+    s = sent, s.learners[0].v = 3; /* The same server is listed twice. */
     assert_false(shard_decodes(&s));
     s = sent, s.voters[1].v = 0;
     assert_false(shard_decodes(&s));
@@ -183,7 +186,7 @@ static void a_shard_comes_back_if_its_members_make_sense(void **state)
     assert_false(shard_decodes(&s));
     s = sent, s.slot_last = 16384;
     assert_false(shard_decodes(&s));
-    s = sent, s.keyspace = 0; /* only group 0 belongs to none */
+    s = sent, s.keyspace = 0; /* Only group 0 may have no keyspace. */
     assert_false(shard_decodes(&s));
 }
 

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keyspaces of MODE multi: their options in the view, and where their sites are. */
+/* Tests the options of MODE multi keyspaces in the cluster metadata, and the placement of
+ * their sites. A site is one server's replica of a shard. */
 #include "unit.h"
 
 #include <stdio.h>
 
 #include "meta_world.h"
 
-/* `n` servers that speak of such keyspaces. */
+/* Creates a cluster of `n` servers at a feature level that allows MODE multi. */
 static void found(struct meta_world *w, uint32_t n)
 {
     meta_world_found(w, "");
@@ -21,7 +22,8 @@ static void create(struct meta_world *w, const char *line)
     assert_string_equal(meta_world_command(w, line), ":2\r\n");
 }
 
-/* Of the first keyspace's first shard. */
+/* Asserts which servers hold the first shard of the first created keyspace, and that the
+ * shard has no preferred leader. */
 static void assert_sites(struct meta_world *w, const char *expected)
 {
     const struct meta_shard *s = meta_shard_of(&w->meta, 2, 0);
@@ -52,7 +54,8 @@ static void info_tells_the_policy_and_the_script(void **state)
 
     found(&w, 1);
     create(&w, "KEYSPACE CREATE a MODE multi CONFLICT merge SCRIPT return--\001");
-    memset(w.log.at, 'x', w.log.len); /* the view has its own copy */
+    /* The metadata must have its own copy of the script. */
+    memset(w.log.at, 'x', w.log.len);
     const char *info = meta_world_command(&w, "KEYSPACE INFO a");
     assert_memory_equal(info, "*22\r\n", 5);
     assert_null(strstr(info, "learners"));
@@ -108,7 +111,7 @@ static void every_replica_is_a_site(void **state)
     meta_world_free(&w);
 }
 
-/* Its last writes may be nowhere else. */
+/* A lost site may have writes that no other site has received. */
 static void only_an_operator_gives_up_a_lost_site(void **state)
 {
     (void)state;
@@ -147,7 +150,8 @@ static void a_silent_server_gets_no_site_until_it_is_there(void **state)
     meta_world_free(&w);
 }
 
-/* Server 3 is new, and the others hold two more each than it does. */
+/* Server 3 is new and has no sites, so balancing would move sites from servers 1 and
+ * 2. */
 static void evenness_takes_no_site_from_a_silent_server(void **state)
 {
     (void)state;
@@ -166,7 +170,7 @@ static void evenness_takes_no_site_from_a_silent_server(void **state)
     }
 }
 
-/* No target is reached meanwhile. */
+/* Calls meta_plan() until nothing changes, without letting any shard reach its target. */
 static void plan_only(struct meta_world *w)
 {
     const struct meta_judge judge = meta_world_judge(w);
@@ -177,7 +181,7 @@ static void plan_only(struct meta_world *w)
     } while (!w->planner.rests);
 }
 
-/* The new one has nothing yet: somebody has to serve. */
+/* The new site has no data yet, so the old site must keep serving. */
 static void the_last_site_goes_once_another_has_all(void **state)
 {
     (void)state;
@@ -198,7 +202,8 @@ static void the_last_site_goes_once_another_has_all(void **state)
     plan_only(&w);
     assert_int_equal(s->n_voters, 1);
     assert_false(meta_server_has(s, first));
-    assert_true(meta_server_may_have(s, first)); /* until the other has all of it */
+    /* The old site remains until the new site has all its data. */
+    assert_true(meta_server_may_have(s, first));
     meta_world_free(&w);
 }
 

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the parser of client requests in the Redis protocol (src/resp/parse.c). */
 #include "resp/parse.h"
 
 #include <stdint.h>
@@ -12,7 +13,8 @@
 static const struct resp_limits usual = {
     .bulk_max = 512 << 20, .args_max = 1024 * 1024, .inline_max = 64 * 1024};
 
-/* The outcome of a stream, as text: "[a|bc] [d] - !error", '-' for RESP_NOTHING. */
+/* The results of parsing a stream, as text. In "[a|bc] [d] - !error", each bracket is a
+ * command, '-' is RESP_NOTHING, and '!' starts an error. */
 struct story {
     char text[4096];
     size_t len;
@@ -48,8 +50,9 @@ static void tell_parsed(struct story *s, const struct resp_parsed *got)
     }
 }
 
-/* Feeds `in` in steps of `step` bytes, each time from a fresh copy of the exact size, so
- * that a read past its end is seen and nothing can point into an older run. */
+/* Parses the `len` bytes at `at` in steps of `step` bytes. Each call of the parser gets a
+ * new copy of the exact size, so that the sanitizer detects a read past the end or a
+ * pointer into an earlier copy. */
 static struct story stories(const struct resp_limits *limits, const void *at, size_t len,
                             size_t step)
 {
@@ -256,7 +259,7 @@ static void what_comes_next_is_known_by_its_first_argument(void **state)
     (void)state;
 
     peek(set, 28, "k");
-    for (size_t len = 0; len < 28; len++) { /* not whole */
+    for (size_t len = 0; len < 28; len++) { /* The first command is incomplete. */
         snprintf(part, sizeof part, "%.*s", (int)len, set);
         peek(part, 0, NULL);
     }

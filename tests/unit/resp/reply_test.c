@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of replies in RESP2 and RESP3 (src/resp/reply.h). */
 #include "resp/reply.h"
 
 #include <math.h>
@@ -7,7 +8,8 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-/* Writes by `call` in both versions and compares; `r` is the reply inside `call`. */
+/* Runs `call` once for RESP2 and once for RESP3, and compares the output with `resp2` and
+ * `resp3`. `call` must write to the reply `r`. */
 #define expect(call, resp2, resp3)                                                       \
     do {                                                                                 \
         struct mem mem = mem_for_test();                                                 \

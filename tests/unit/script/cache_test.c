@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the cache of EVAL scripts (src/script/cache.h). */
 #include "unit.h"
 
 #include <stdio.h>
@@ -32,7 +33,8 @@ static void end(struct fixture *f)
     assert_int_equal(f->mem.used, 0);
 }
 
-/* As long as wanted, and like no other. */
+/* Caches and returns a script that is unique to `number` and at least `len` bytes
+ * long. */
 static struct script *keep(struct fixture *f, int number, size_t len)
 {
     struct buf text = buf_new(&f->mem);

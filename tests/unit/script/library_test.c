@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The functions that scripts have beyond those of a merge. */
+/* Tests the Lua library functions that EVAL scripts have in addition to those of merge
+ * functions. */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -12,7 +13,7 @@ static const struct sandbox_bound bound = {1000 * 1000, 16 << 20};
 struct fixture {
     struct mem mem;
     struct sandbox *sandbox;
-    struct buf said; /* the program's answer, or its error */
+    struct buf said; /* The program's result or error message. */
 };
 
 static int begin(void **state)
@@ -55,7 +56,8 @@ static int call(lua_State *L)
     return 0;
 }
 
-/* All programs of a test run in one box. */
+/* Runs a program and returns its result or error message. All programs of one test share
+ * a sandbox. */
 static const char *run(struct fixture *f, const char *text)
 {
     f->said.len = 0;

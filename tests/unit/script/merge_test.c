@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests merge functions, the Lua programs that combine concurrent values under CONFLICT
+ * merge (src/script/merge.h). */
 #include "unit.h"
 
 #include <stdio.h>
@@ -51,7 +53,7 @@ static bool run(struct fixture *f, struct merge *m)
     return merge_run(m, BYTES_OF("the key"), f->values, f->n, &f->out, &f->why);
 }
 
-/* The values are one text, with `|` between them. */
+/* Sets the values to merge. `values` lists them, separated by `|`. */
 static void give(struct fixture *f, const char *values)
 {
     f->n = 0;
@@ -307,7 +309,8 @@ static void pairs_come_in_the_order_of_their_keys(void **state)
            "", "false true -1 1 2 2.5 a b nil");
 }
 
-/* A program that asks much of tables and memory, with a trace of all the orders that it sees. */
+/* A program that makes heavy use of tables and memory. Its result includes the order of
+ * table iteration. */
 static const char busy[] =
     "local t, seen = {}, {}\n"
     "for i = 1, 500 do\n"
@@ -326,11 +329,12 @@ static void sites_with_the_same_values_answer_the_same(void **state)
     struct buf first = buf_new(&f->mem);
 
     for (int site = 0; site < 5; site++) {
-        void *other = mem_alloc(&f->mem,
-                                1 + 1000 * (size_t)site); /* moves all addresses */
+        /* An extra allocation gives each sandbox different memory addresses. */
+        void *other = mem_alloc(&f->mem, 1 + 1000 * (size_t)site);
         struct merge *m = rule(f, busy);
         for (int i = 0; i < site; i++) {
-            give(f, i % 2 == 0 ? "" : "some other text"); /* without a value it fails */
+            /* The program fails if there are no values. */
+            give(f, i % 2 == 0 ? "" : "some other text");
             assert_int_equal(run(f, m), i % 2);
         }
         give(f, ",|second");

@@ -127,7 +127,7 @@ static uint64_t clock_reads;
 
 static uint64_t counting_clock(void)
 {
-    return ++clock_reads * 1000 * 1000; /* each read advances it by a millisecond */
+    return ++clock_reads * 1000 * 1000; /* Each read advances the clock by 1 ms. */
 }
 
 static int call_program(lua_State *L)

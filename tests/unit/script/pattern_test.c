@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Compares the sandbox's Lua pattern matching (src/script/pattern.h) with Lua's original
+ * functions. */
 #include "unit.h"
 
 #include <lauxlib.h>
@@ -9,7 +11,8 @@
 #include "mem_test_alloc.h"
 #include "script/merge.h"
 
-/* Everything that the four functions say about a text and a pattern, also that they refuse it. */
+/* A program that returns all results of find, match, gmatch and gsub for a text and a
+ * pattern, including whether each call fails. */
 static const char all_of_it[] =
     "local text, pattern = values[1], values[2]\n"
     "local said = {}\n"

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the Lua sandbox (src/script/sandbox.h): allocation failures, the limits on steps
+ * and memory, and loading programs. */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -94,7 +96,8 @@ static void steps_are_counted(void **state)
         steps += 1000;
     }
     assert_true(answer == 200010000);
-    assert_in_range(steps, 40000, 42000); /* two instructions a round */
+    /* Each loop iteration takes two instructions. */
+    assert_in_range(steps, 40000, 42000);
     end(&f);
 }
 
@@ -144,8 +147,9 @@ static void a_text_that_takes_too_long_to_compile_is_refused(void **state)
     end(&f);
 }
 
-/* Lua has an error of its own for it, and makes the text where nothing is caught any more: also
- * with the least memory that gets there. */
+/* Lua raises "error in error handling" for a stack overflow during an overflow, and
+ * allocates that text outside any protected call. This must be safe even with the
+ * smallest memory limit that reaches the error. */
 static void an_overflow_within_an_overflow_is_an_error(void **state)
 {
     (void)state;

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Collections in a store that is checkpointed in parts, loses its memory at any time, and takes back what was
- * tried, beside one that only applies the same effects: both hold the same, and so does a replica that gets
- * a snapshot. */
+/* Tests collections that are stored as tree pages. One store writes checkpoints in
+ * several parts, crashes at random times, and discards staged changes. A second store
+ * only applies the same effects. Both must hold the same data, and so must a replica that
+ * installs a snapshot. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -26,12 +27,12 @@ struct world {
     struct store_read_cache kept;
     struct store *store;
     struct prng prng;
-    uint64_t index;  /* of the entry that is made, or was last */
-    struct buf made; /* its effects */
+    uint64_t index;  /* Log index of the current or last entry. */
+    struct buf made; /* The effects of that entry. */
     struct view view;
 };
 
-static struct entry *entries; /* all that were committed, by index */
+static struct entry *entries; /* All committed entries, by log index. */
 
 static struct store *open_store(struct world *w, uint32_t group)
 {
@@ -43,7 +44,7 @@ static struct store *open_store(struct world *w, uint32_t group)
         &found);
 }
 
-/* ---- the view of a leader ---- */
+/* ---- the callbacks through which a leader's commands access the store ---- */
 
 static bool on_find(void *ctx, struct bytes key, struct item *out)
 {
@@ -180,7 +181,7 @@ static void act(struct world *w)
     uint32_t n = 0;
     static uint8_t large[5000];
 
-    /* Commands that end much come seldom. */
+    /* Choose the commands that remove much data (from index 21) only rarely. */
     uint64_t which = prng_below(&w->prng, 28);
     if (which >= 21 && !prng_chance(&w->prng, 150)) which = prng_below(&w->prng, 21);
     snprintf(line, sizeof line, "%s", lines[which]);
@@ -210,7 +211,8 @@ static void act(struct world *w)
     buf_free(&out);
 }
 
-/* An entry of one to three commands; some are tried first and taken back. */
+/* Stages a log entry of one to three commands. Sometimes the commands are discarded and
+ * another command takes their place. */
 static void enter(struct world *w)
 {
     const bool tries = prng_chance(&w->prng, 100);
@@ -259,7 +261,7 @@ static void checkpoint(struct world *w, struct store *s, uint64_t index)
     } while (store_is_frozen(s));
 }
 
-/* Memory is gone; the log is there. */
+/* Simulates a crash: reopens the store and replays the log from the last checkpoint. */
 static void crash(struct world *w)
 {
     store_free(w->store);
@@ -296,7 +298,7 @@ static void assert_same(struct world *w, struct world *other)
     buf_free(&b);
 }
 
-/* To a store of its own, as a replica gets it. */
+/* Installs a snapshot in a new store, as a replica does, and compares the digests. */
 static void copy(struct world *w)
 {
     struct store_snapshot *snap = store_snapshot_open(w->store);
@@ -344,7 +346,7 @@ static void problem(struct world *w)
 
     switch (prng_below(&w->prng, 4)) {
     case 0: checkpoint(w, w->store, w->index); break;
-    case 1: /* some parts of one, and then perhaps a crash */
+    case 1: /* Write some parts of a checkpoint, and then usually crash. */
         for (uint64_t n = prng_range(&w->prng, 1, 3); n > 0; n--)
             job(w, w->store, store_checkpoint(w->store, &base));
         if (prng_chance(&w->prng, 700)) crash(w);
@@ -362,7 +364,8 @@ static void follow(struct world *w, uint64_t upto)
     }
 }
 
-/* A table that was frozen before is written first. */
+/* Checkpoints both stores and asserts that their digests are equal. An unfinished
+ * checkpoint is completed first. */
 static void assert_same_digest(struct world *w, struct world *other)
 {
     if (store_is_frozen(w->store)) checkpoint(w, w->store, w->index);
@@ -373,7 +376,7 @@ static void assert_same_digest(struct world *w, struct world *other)
 
 /* ---- backlogs ---- */
 
-/* Committed at once.  The reply has to begin so. */
+/* Runs and commits a command, and asserts that its reply starts with `reply`. */
 static void expect(struct world *w, const char *reply, uint32_t n,
                    const struct bytes *args)
 {
@@ -484,7 +487,8 @@ static void one_entry_takes_room_by_its_elements(void **state)
         out.len = w->made.len = 0;
         run(w, 3, args, &out);
     }
-    assert_in_range(w->mem.used / MEMBERS, 1, 150); /* a page for each would be 4000 */
+    /* One page per member would take about 4000 bytes each. */
+    assert_in_range(w->mem.used / MEMBERS, 1, 150);
     buf_free(&out);
     world_free(w);
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* The tests of src/store that store_suite.h runs on each storage engine. They cover
+ * staging, checkpoints, expiry, snapshots, backups, and the engine interface itself. */
 #include "unit.h"
 
 #include <errno.h>
@@ -16,7 +18,7 @@
 enum { USER_KEYS = 160, KEYS = USER_KEYS + 16, LONG_KEYS_FROM = 130 };
 enum { QUEUE_MAX = 4096, VALUE_LARGEST = 3 << 20 };
 
-/* ---- the keys there can be ---- */
+/* ---- the fixed set of test keys ---- */
 
 struct key {
     uint8_t *at;
@@ -24,7 +26,7 @@ struct key {
     uint64_t place;
 };
 
-static struct key keys[KEYS]; /* in the order of places: system items are the last */
+static struct key keys[KEYS]; /* Sorted by place, which puts system items last. */
 
 static bool is_system(uint32_t k)
 {
@@ -39,7 +41,8 @@ static int by_place(const void *a, const void *b)
     return bytes_compare((struct bytes){x->at, x->len}, (struct bytes){y->at, y->len});
 }
 
-/* Pairs with the same slot and the same 48 bits of hash, found by trying 2^26 keys. */
+/* Pairs of keys with the same hash slot and the same 48 hash bits, found by searching
+ * 2^26 keys. */
 static const char *const twins[] = {
     "{c}01821225", "{c}0385b11f", "{c}0218f1b3", "{c}02bb2f89",
     "{c}01fe56d5", "{c}02bafc6e", "{c}01674950", "{c}024aa04f",
@@ -62,12 +65,15 @@ static void make_keys(void)
             memcpy(keys[i].at, twins[i], len);
         else
             for (size_t j = 0; j < len; j++)
-                keys[i].at[j] = (uint8_t)prng_next(&rng); /* zeros and all */
+                /* Keys may contain zero bytes. */
+                keys[i].at[j] = (uint8_t)prng_next(&rng);
         if (i >= N_TWINS && len > 1) keys[i].at[len - 1] = (uint8_t)i;
-        /* Long keys that differ only beyond where they are cut. */
+        /* Make pairs of long keys with a common prefix, because the engine truncates long
+         * keys. */
         if (i > LONG_KEYS_FROM && i % 2 == 0 && !is_system(i))
             memcpy(keys[i].at, keys[i - 1].at, 399);
-        if (is_system(i)) keys[i].at[0] = (uint8_t)(1 + i % 3); /* its kind */
+        /* The first byte is the kind of system item. */
+        if (is_system(i)) keys[i].at[0] = (uint8_t)(1 + i % 3);
         const struct bytes key = {keys[i].at, len};
         keys[i].place = is_system(i) ? system_place_of(key).v : key_place_of(key).v;
     }
@@ -89,8 +95,8 @@ static struct bytes key_bytes(uint32_t k)
 
 struct cell {
     bool there;
-    bool mark;   /* and is no key */
-    bool staged; /* by an entry that is not committed */
+    bool mark;   /* The item is a tombstone, which does not count as a key. */
+    bool staged; /* Changed by an entry that is not committed yet. */
     int64_t deadline_ms;
     uint64_t change;
     uint32_t seed;
@@ -115,11 +121,12 @@ struct staged {
     uint32_t seed;
     size_t len, meta_len;
     int64_t deadline_ms;
-    bool was_key; /* before it */
-    bool mark;    /* PUT: it leaves none */
+    bool was_key; /* The key existed before this operation. */
+    /* The PUT writes a tombstone. */
+    bool mark;
 };
 
-/* Keys that there are by it. */
+/* Returns by how much the operation changes the number of keys: -1, 0 or 1. */
 static int more_by(const struct staged *op)
 {
     const bool ends = op->kind == EFFECT_CLEAR || op->mark;
@@ -140,7 +147,7 @@ static struct bytes value_of(uint32_t seed, size_t len)
     return (struct bytes){value_room, len};
 }
 
-/* Another length, other bytes. */
+/* Returns `len` bytes of metadata, whose content depends on the length. */
 static struct bytes meta_of(size_t len)
 {
     static uint8_t room[ITEM_META_MAX];
@@ -183,7 +190,7 @@ static void model_do(struct model *m, const struct staged *op)
     }
 }
 
-/* ---- a store beside its model ---- */
+/* ---- a store and its model ---- */
 
 struct world {
     struct suite_engine engine;
@@ -241,7 +248,7 @@ static int run(struct world *w, struct kv_job *job)
     return w->engine.run(&w->engine, job);
 }
 
-/* A job that does all of its work and then is rolled back. */
+/* A job that does all its work and then fails, so that its transaction is rolled back. */
 struct failing {
     struct kv_job kv;
     struct kv_job *inner;
@@ -284,7 +291,7 @@ static void check_base(const struct world *w)
     assert_int_equal(base.extra.len, w->has_base ? 7 : 0);
 }
 
-/* ---- doing the same to both ---- */
+/* ---- applying operations to both the store and the model ---- */
 
 static struct staged random_op(struct world *w, uint64_t index)
 {
@@ -353,7 +360,8 @@ static void stage(struct world *w, struct staged op)
     if (op.kind == EFFECT_WIPE) w->wipe_staged = true;
 }
 
-/* The newest state is what is committed, and then the queue over it. */
+/* Recomputes the model's newest state from the committed state and the staged
+ * operations. */
 static void restage(struct world *w)
 {
     w->newest = w->committed;
@@ -412,7 +420,8 @@ static struct kv_job *begin_checkpoint(struct world *w)
     return job;
 }
 
-/* Now and then the store may keep less of what it has written, or more. */
+/* Records a completed checkpoint in the model, and sets a random limit for the read
+ * cache. */
 static void end_checkpoint(struct world *w)
 {
     static const uint64_t bounds[] = {0, 64 << 10, 4 << 20, 64 << 20};
@@ -430,7 +439,8 @@ static void checkpoint(struct world *w)
     end_checkpoint(w);
 }
 
-/* Changes that were not in a checkpoint are gone; the log would bring them back. */
+/* Simulates a crash, which loses all changes since the last checkpoint. A real server
+ * would replay them from the log. */
 static void crash(struct world *w)
 {
     store_free(w->store);
@@ -461,7 +471,8 @@ static uint64_t digest_of(struct world *w, struct store *s, uint64_t *n)
 
 /* ---- comparing ---- */
 
-/* A value that was left out is read, whole and in part. */
+/* Checks a large value that a lookup does not return, by reading the whole value and then
+ * a range. */
 static void same_far_value(struct store *s, uint32_t k, struct bytes value)
 {
     struct mem mem = mem_for_test();
@@ -535,7 +546,8 @@ static void compare_walk(struct store *s, const struct model *m)
     compare_walk_over(s, m, USER_KEYS, KEYS, system_kind_place(0));
 }
 
-/* The engine holds what the checkpoint should, and nothing that nobody would sweep. */
+/* Checks that the storage engine holds exactly the records of the last checkpoint and no
+ * leaked data. */
 static void compare_engine(struct world *w)
 {
     const struct kv kv = w->engine.kv;
@@ -553,7 +565,8 @@ static void compare_engine(struct world *w)
     for (; any; any = kv.ops->next(r, &key, &value))
         kinds[key.at[0]]++;
     assert_int_equal(kinds['R'], 1);
-    assert_int_equal(kinds['G'], 1); /* the next generation, none that is dead */
+    /* Only the next generation number; no generation awaits sweeping. */
+    assert_int_equal(kinds['G'], 1);
     assert_int_equal(kinds['D'], records);
     assert_int_equal(kinds['P'], pieces);
     assert_int_equal(kinds['T'], deadlines);
@@ -606,7 +619,7 @@ static void compare(struct world *w)
     assert_int_equal(store_has_staged(w->store), w->queued > 0);
 }
 
-/* ---- claims ---- */
+/* ---- tests ---- */
 
 static const struct suite_engine *suite;
 
@@ -615,21 +628,23 @@ static uint64_t top(const struct world *w)
     return w->queued > 0 ? w->queue[w->queued - 1].index : w->committed.index;
 }
 
-/* The effects of one entry, or those that a trial would have had. */
+/* Stages the effects of one log entry, and sometimes discards them again. */
 static void stage_entry(struct world *w)
 {
     const uint64_t index = top(w) + 1;
 
     for (uint64_t n = prng_range(&w->rng, 1, 6); n > 0; n--) {
         stage(w, random_op(w, index));
-        if (prng_chance(&w->rng, 20)) compare(w); /* sets deadlines aside */
+        /* The comparison searches for expired keys, which updates the store's expiry
+         * state. */
+        if (prng_chance(&w->rng, 20)) compare(w);
         if (prng_chance(&w->rng, 20))
             commit(w, prng_range(&w->rng, w->committed.index, index - 1));
     }
     if (prng_chance(&w->rng, 300)) unstage(w, index);
 }
 
-/* Deletes all that is due, as a leader would. */
+/* Stages a delete for every expired key, as a leader does. */
 static void expire(struct world *w)
 {
     struct bytes key;
@@ -684,7 +699,8 @@ static void random_job(struct world *w)
     compare(w);
     if (end == 0) {
         fail_job(w, w->store, job);
-    } else if (end == 1) { /* it is on disk, and nobody was told */
+        /* The checkpoint reaches the disk, but the job reports an error. */
+    } else if (end == 1) {
         assert_int_equal(run(w, job), 0);
         for (uint64_t i = 0; i < during; i++)
             random_step(w);
@@ -718,7 +734,7 @@ static void a_store_is_its_model_whatever_happens(void **state)
                 random_step(w);
         }
         compare(w);
-        if (w->has_frozen) checkpoint(w); /* one that had failed */
+        if (w->has_frozen) checkpoint(w); /* Retry a failed checkpoint. */
         checkpoint(w);
         sweep(w, w->store);
         compare_engine(w);
@@ -753,7 +769,7 @@ static void what_is_staged_is_seen_and_can_be_forgotten(void **state)
                  .index = 43, .kind = EFFECT_PUT, .key = 2, .seed = 9, .len = 5});
     assert_int_equal(store_count(w->store), 1);
     compare(w);
-    checkpoint(w); /* sees nothing of that */
+    checkpoint(w); /* The checkpoint contains none of the staged changes. */
     drop(w);
     assert_int_equal(store_count(w->store), 40);
     compare(w);
@@ -762,7 +778,8 @@ static void what_is_staged_is_seen_and_can_be_forgotten(void **state)
     world_free(w);
 }
 
-/* Thousands of trials leave the store as one does: with nothing of them. */
+/* Staging and discarding an entry thousands of times must leave no data and use no extra
+ * memory. */
 static void a_trial_that_is_taken_back_costs_nothing(void **state)
 {
     (void)state;
@@ -814,7 +831,7 @@ static void a_wipe_is_one_write_and_what_it_leaves_is_swept(void **state)
     apply(w, (struct staged){.index = top(w) + 1, .kind = EFFECT_WIPE});
     put(w, 5, 50, 0);
     put(w, KEYS - 1, 50, 0);
-    assert_int_equal(store_count(w->store), 1); /* system items stay */
+    assert_int_equal(store_count(w->store), 1); /* A wipe does not remove system items. */
     assert_int_equal(store_count_system(w->store), KEYS - USER_KEYS);
     compare(w);
     checkpoint(w);
@@ -855,13 +872,16 @@ static void what_is_due_is_named_until_it_is_dealt_with(void **state)
     w->now_ms = 2003;
     expire(w);
     compare(w);
-    drop(w); /* leadership was lost: all of it is due again */
+    /* Leadership is lost and the deletes are discarded, so the keys are reported as
+     * expired again. */
+    drop(w);
     compare(w);
     expire(w);
     commit(w, UINT64_MAX);
     compare(w);
 
-    /* Those that are gone are passed once more, and no more of them than is asked for. */
+    /* After discarding, store_due() scans the already deleted keys again, but takes at
+     * most `steps` steps. */
     w->now_ms = 2004;
     expire(w);
     drop(w);
@@ -916,7 +936,8 @@ static struct transfer transfer_begin(struct world *w, struct store *to)
     return t;
 }
 
-/* One piece, now and then asked for twice; false: all is taken. */
+/* Transfers one piece of the snapshot, and sometimes reads the piece twice. Returns false
+ * after the last piece. */
 static bool transfer_step(struct transfer *t)
 {
     struct buf out = buf_new(&t->w->mem), again = buf_new(&t->w->mem);
@@ -992,7 +1013,8 @@ static void a_snapshot_makes_an_equal_replica(void **state)
     assert_int_equal(n, n_copy);
     assert_int_equal(n, store_count(w->store));
 
-    /* And again over what it has, which is then swept; the copy has a life of its own. */
+    /* Install a second snapshot over the first, whose data is then swept. The copy is
+     * independent of the source. */
     put(w, 3, 77, 0);
     checkpoint(w);
     assert_true(digest_of(w, w->store, &n) != digest_of(w, copy, &n_copy));
@@ -1029,7 +1051,7 @@ static uint32_t key_index(struct bytes key)
     return k;
 }
 
-/* The value that the reader has come to must be that of the model, piece by piece. */
+/* Asserts that `piece` matches the model's value at offset `at`. */
 static void check_value(const struct cell *c, uint64_t at, struct bytes piece)
 {
     const struct bytes whole = value_of(c->seed, c->len);
@@ -1052,13 +1074,15 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
         *at = 0;
         assert_false(is_system(*k));
         assert_true(m->cells[*k].there);
-        m->cells[*k].there = false; /* once */
+        m->cells[*k].there = false; /* Each key may appear only once. */
         assert_int_equal(r->type, ITEM_STRING);
         assert_int_equal(r->deadline_ms, m->cells[*k].deadline_ms);
         assert_int_equal(r->length, m->cells[*k].len);
         break;
     case BACKUP_PIECE: break;
-    case BACKUP_BESIDE: /* this shard has one writer, and strings alone */
+    /* These record kinds do not occur: the shard is not MODE multi and has only
+     * strings. */
+    case BACKUP_BESIDE:
     case BACKUP_PART: fail(); return;
     case BACKUP_TRAILER: assert_int_equal(r->keys, m->count); return;
     }
@@ -1066,7 +1090,8 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
     *at += r->value.len;
 }
 
-/* As of the checkpoint it was opened at, whatever becomes of the shard meanwhile. */
+/* An export shows the checkpoint at which it was opened, whatever happens to the shard
+ * afterwards. */
 static void an_export_holds_each_key_once_and_no_more(void **state)
 {
     (void)state;
@@ -1106,7 +1131,8 @@ static void an_export_holds_each_key_once_and_no_more(void **state)
     world_free(w);
 }
 
-/* A replica by log and one by snapshot and log, with other checkpoints in between. */
+/* One replica applies the whole log. The other installs a snapshot, applies the rest, and
+ * checkpoints at different times. */
 static void equal_logs_give_equal_digests(void **state)
 {
     (void)state;
@@ -1149,8 +1175,9 @@ static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
         if (job == NULL) continue;
         do_job(w, copy, job);
         batches++;
-        assert_null(store_sweep(copy)); /* what is arriving is not swept, */
-        sweep(w, w->store);             /* and not by others */
+        /* The receiving store does not sweep an incoming snapshot. */
+        assert_null(store_sweep(copy));
+        sweep(w, w->store); /* Other stores do not sweep it either. */
     }
     assert_int_equal(batches, 2);
     transfer_end(&t);
@@ -1160,8 +1187,9 @@ static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
 
     copy = open_copy(w, true);
     compare_walk(copy, &was);
-    assert_null(
-        store_sweep(w->store)); /* it may still be arriving, for all this one knows */
+    /* Another shard's store cannot know that the transfer has ended, so it does not sweep
+     * the partial snapshot. */
+    assert_null(store_sweep(w->store));
     struct kv_job *job = store_sweep(copy);
     do_job(w, copy, job);
     sweep(w, copy);
@@ -1195,7 +1223,8 @@ static void an_install_can_be_given_up_under_way(void **state)
     world_free(w);
 }
 
-/* The install ends and the state stays, whatever bit a peer gets wrong. */
+/* A flipped bit in any byte of a snapshot must fail the install and leave the store
+ * unchanged. */
 static void a_damaged_stream_is_refused(void **state)
 {
     (void)state;
@@ -1233,7 +1262,7 @@ static void a_damaged_stream_is_refused(void **state)
     world_free(w);
 }
 
-/* The chain of checksums made right again over whatever the records say now. */
+/* Recomputes the chain of checksums after the stream's records were modified. */
 static void seal_stream(struct buf *stream)
 {
     uint64_t chain = 0;
@@ -1246,8 +1275,8 @@ static void seal_stream(struct buf *stream)
     }
 }
 
-/* A peer that lies with good checksums gets refused, or is believed whole: its stream is
- * then a state that can be read. */
+/* A modified snapshot with valid checksums must either be refused or install a state that
+ * can be read. */
 static void a_stream_that_lies_does_no_harm(void **state)
 {
     (void)state;
@@ -1286,7 +1315,7 @@ static void a_stream_that_lies_does_no_harm(void **state)
         }
     }
     assert_true(refused > tries / 4);
-    assert_true(refused < tries); /* a value's bytes are anybody's */
+    assert_true(refused < tries); /* Changes inside a value cannot be detected. */
     store_snapshot_close(from);
     buf_free(&good);
     buf_free(&bad);
@@ -1294,12 +1323,13 @@ static void a_stream_that_lies_does_no_harm(void **state)
     world_free(w);
 }
 
-/* ---- the engine by itself ---- */
+/* ---- the storage engine alone ---- */
 
 enum { KV_KEYS = 60, KV_READERS = 4 };
 
 struct kv_state {
-    uint32_t seed[KV_KEYS]; /* of the value; 0: not there */
+    /* The seed of each key's value, or 0 if the key does not exist. */
+    uint32_t seed[KV_KEYS];
 };
 
 struct kv_trial {
@@ -1314,7 +1344,7 @@ static struct bytes kv_key(uint32_t k, uint8_t room[KV_KEY_MAX])
     const size_t len = k % 7 == 0 ? KV_KEY_MAX : 2 + k % 3;
 
     memset(room, (int)k, len);
-    room[0] = (uint8_t)(k / 8); /* some are prefixes of others */
+    room[0] = (uint8_t)(k / 8); /* Make some keys prefixes of others. */
     return (struct bytes){room, len};
 }
 
@@ -1440,7 +1470,8 @@ static bool is_mixed(const struct world *w)
     return at.v != 0;
 }
 
-/* A part more, while others write; false: that was the last. */
+/* Writes one more part of a checkpoint, which sometimes fails. Returns false once the
+ * checkpoint is complete. */
 static bool write_part(struct world *w)
 {
     struct kv_job *job = begin_checkpoint(w);
@@ -1468,7 +1499,8 @@ static void fill_without_wipes(struct world *w, struct staged *log, uint32_t n)
     }
 }
 
-/* Half a checkpoint is neither seen, nor does it hurt when the log is applied to it again. */
+/* A partial checkpoint must not be visible, and replaying the log over it after a crash
+ * must give the correct state. */
 static void a_checkpoint_in_parts_may_end_anywhere(void **state)
 {
     (void)state;
@@ -1511,17 +1543,20 @@ static void memory_is_given_back(void **state)
     w->kept.bytes_max = 64 << 20;
     for (uint32_t i = 0, k = 0; i < 30000; k = (k + 1) % KEYS) {
         if (keys[k].len > 100) continue;
-        put(w, k, 1000 + i / 100, 0); /* few are as large as the one before it */
+        /* Most versions differ in size from the previous version of their key. */
+        put(w, k, 1000 + i / 100, 0);
         i++;
     }
     const uint64_t full = store_memtable_bytes(w->store);
     assert_true(full > KEYS / 2 * 1000);
     assert_true(full < KEYS * 1600);
-    assert_true(w->mem.used < 2 * full); /* versions that were replaced have gone */
+    /* The memory of replaced versions has been reclaimed. */
+    assert_true(w->mem.used < 2 * full);
     checkpoint(w);
     assert_true(store_memtable_bytes(w->store) <= empty);
 
-    /* Versions that were written stay, and go by parts when they have to. */
+    /* Checkpointed versions stay in the read cache, and are evicted in steps when its
+     * limit falls. */
     assert_true(store_read_cache_bytes(w->store) > KEYS / 2 * 1000);
     w->kept.bytes_max = 0;
     while (store_read_cache_bytes(w->store) > 0) {
@@ -1534,7 +1569,8 @@ static void memory_is_given_back(void **state)
     world_free(w);
 }
 
-/* There is always something that waits for its commit. */
+/* Memory must not grow even though some staged entries are always waiting for their
+ * commit. */
 static void a_queue_that_never_ends_takes_no_more_room(void **state)
 {
     (void)state;
@@ -1554,7 +1590,8 @@ static void a_queue_that_never_ends_takes_no_more_room(void **state)
     world_free(w);
 }
 
-/* S9: and what a checkpoint has, or is writing, stays as it is. */
+/* Overwriting a key must not change a version that a checkpoint is writing or has written
+ * (invariant S9 of store_state.h). */
 static void a_key_that_is_written_often_takes_no_more_room(void **state)
 {
     (void)state;

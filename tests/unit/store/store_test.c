@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The store over the engine in memory. */
+/* Runs the store test suite (store_suite.h) on the in-memory storage engine. */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -23,7 +23,8 @@ static void close_engine(struct suite_engine *e)
 
 static void reopen_engine(struct suite_engine *e)
 {
-    (void)e; /* what is committed is what is on disk */
+    /* The in-memory engine holds only committed data, so a crash changes nothing. */
+    (void)e;
 }
 
 static int run_job(struct suite_engine *e, struct kv_job *job)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* tree against a sorted array, which is slow and plainly right. */
+/* Tests the counted B+tree (src/tree) against a sorted array. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -11,7 +11,7 @@
 #include "mem_test_alloc.h"
 #include "tree/tree.h"
 
-/* ---- pages in an array; what was dropped or replaced stays until the call has ended ---- */
+/* ---- page storage, which frees a dropped or replaced page only after the call ---- */
 
 enum { PAGES_MAX = 1 << 16, OLD_MAX = 1 << 12 };
 
@@ -87,7 +87,7 @@ enum { MODEL_MAX = 20000, KEY_ROOM = 900 };
 struct pair {
     uint8_t key[KEY_ROOM];
     uint32_t key_len, value_len;
-    uint8_t fill; /* all bytes of the value */
+    uint8_t fill; /* Every byte of the value is this byte. */
 };
 
 struct model {
@@ -139,7 +139,7 @@ static void model_put(struct model *m, const struct pair *p)
     m->pairs[at] = *p;
 }
 
-/* ---- both ---- */
+/* ---- the tree and the model together ---- */
 
 struct pack {
     struct mem mem;
@@ -147,7 +147,7 @@ struct pack {
     struct tree_pages pages;
     struct tree_finger finger;
     struct model *model;
-    struct buf stored; /* the tree, between changes */
+    struct buf stored; /* The encoded tree, between changes. */
     struct prng prng;
 };
 
@@ -199,7 +199,7 @@ static void pack_free(struct pack *p)
     assert_int_equal(t.count, 0);
     assert_true(tree_is_whole(&t));
     store(p, &t);
-    assert_int_equal(p->shelf->pages, 0); /* nothing is left behind */
+    assert_int_equal(p->shelf->pages, 0); /* No page has leaked. */
     buf_free(&p->stored);
     assert_int_equal(p->mem.used, 0);
     free(p->shelf);
@@ -239,7 +239,8 @@ static void assert_same(struct pack *p)
     tree_close(&t);
 }
 
-/* A key that may be there, its rank, and what is at a rank. */
+/* Compares the tree with the model for `key`, which need not exist: the lookup, the rank,
+ * the element at that rank, and the preceding element. */
 static void assert_finds(struct pack *p, struct bytes key)
 {
     const struct model *m = p->model;
@@ -288,7 +289,7 @@ static void cut(struct pack *p, struct bytes from, struct bytes to, uint64_t mos
     model_cut(m, first, first + (uint32_t)n);
 }
 
-/* ---- keys as the types have them, and odd ones ---- */
+/* ---- random keys, shaped like those of collections or unusual ---- */
 
 static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
 {
@@ -296,20 +297,20 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
     struct pair pair = {.fill = (uint8_t)n};
 
     switch (kind) {
-    case 0: /* a place in a list */
+    case 0: /* A list position. */
         store_u64be(pair.key, (UINT64_C(1) << 63) + n);
         pair.key_len = 8;
         break;
-    case 1: /* a hash, then a name */
+    case 1: /* A hash followed by a field name. */
         store_u64be(pair.key, n * UINT64_C(0x9e3779b97f4a7c15));
         pair.key_len = 4 + (uint32_t)snprintf((char *)pair.key + 4, KEY_ROOM - 4, "f%u",
                                               (unsigned)n);
         break;
-    case 2: /* short keys that are each other's beginnings */
+    case 2: /* Short keys that are prefixes of each other. */
         while (pair.key_len < KEY_ROOM && prng_below(&p->prng, 5) > 0)
             pair.key[pair.key_len++] = (uint8_t)("\0a\xff"[prng_below(&p->prng, 3)]);
         break;
-    default: /* long common beginnings */
+    default: /* Keys with long common prefixes. */
         pair.key_len = n % 7 == 0 ? KEY_ROOM : 40;
         memset(pair.key, 'x', pair.key_len);
         store_u32be(pair.key + pair.key_len - 4, (uint32_t)n);
@@ -323,7 +324,8 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
     return pair;
 }
 
-/* Keys are expected some changes before they are looked for, so their pages may have split or gone by then. */
+/* Looks up the key `due` and prefetches `next` in its place. A key is prefetched several
+ * changes before its lookup, so its page may have been split or removed by then. */
 static void look_ahead(struct pack *p, struct pair *due, struct pair next)
 {
     struct tree t = tree_of(p);
@@ -341,7 +343,7 @@ static void play(uint64_t seed, uint32_t kind, uint32_t steps, uint64_t range)
     struct pair ahead[AHEAD] = {0};
 
     for (uint32_t i = 0; i < steps; i++) {
-        /* It grows and shrinks by turns. */
+        /* The tree alternates between growing and shrinking. */
         const bool grows = i / (steps / 4) % 2 == 0;
         const struct pair pair = draw(p, kind, range);
         const uint64_t what = prng_below(&p->prng, 100);
@@ -376,7 +378,8 @@ static void test_as_a_sorted_array(void **state)
     }
 }
 
-/* A tree that grows at an end fills its pages, and taking from the other leaves none behind. */
+/* Appending at one end must fill the pages, and removing from the other end must free
+ * them. */
 static void test_a_queue_fills_its_pages(void **state)
 {
     (void)state;
@@ -394,7 +397,8 @@ static void test_a_queue_fills_its_pages(void **state)
     pack_free(p);
 }
 
-/* Pages pass 64 KB, and those above have room for few: the tree stays low all the same. */
+/* With very long keys, pages exceed 64 KB and interior pages hold few keys. The tree must
+ * still have few levels. */
 static void test_long_keys_in_order(void **state)
 {
     (void)state;
@@ -426,7 +430,8 @@ static void test_damage_is_refused(void **state)
     }
     struct bytes whole = buf_bytes(&p->stored);
     for (size_t len = 0; len < whole.len; len++) {
-        uint8_t *part = malloc(len + 1); /* so that reading beyond it is seen */
+        /* Copy the prefix, so that the sanitizer detects a read past it. */
+        uint8_t *part = malloc(len + 1);
         memcpy(part, whole.at, len);
         const bool sound = tree_is_sound((struct bytes){part, len});
         assert_true(!sound || len > 2);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Records that may wait for their sync: when they are written and synced, and which of
- * them are lost with a process or a machine. */
+/* Tests lazy records in the write-ahead log, which are written immediately but synced
+ * later. The tests check when such records are synced, and which are lost in a process
+ * crash or a power failure. */
 #include "unit.h"
 
 #include "wal/wal_state.h"
@@ -15,11 +16,11 @@ static struct world *world_lazy(void)
     w->config.sync_every_ns = SEC_NS;
     world_start(w);
     w->now.ns += SEC_NS;
-    world_run(w); /* the first batch after a start is synced; it is out of the way */
+    world_run(w); /* The first batch after a start is always synced, so finish it here. */
     return w;
 }
 
-/* Written in a turn of its own. */
+/* Appends an entry, runs the log until it is idle, and returns the entry's end LSN. */
 static uint64_t put(struct world *w, uint64_t index, bool lazy)
 {
     const struct wal_record record = {
@@ -97,7 +98,7 @@ static void nothing_waits_longer_than_it_may(void **state)
     (void)state;
     put(w, 1, false);
     uint64_t index = 2, lsn = 0;
-    for (; index < 40; index++) { /* never idle: it writes every 30 ms */
+    for (; index < 40; index++) { /* Write every 30 ms, so that the log is never idle. */
         w->now.ns += 30 * MS_NS;
         lsn = put(w, index, true);
     }
@@ -107,7 +108,8 @@ static void nothing_waits_longer_than_it_may(void **state)
     world_free(w);
 }
 
-/* Batches go on while what was written before is synced, and are not taken for synced with it. */
+/* New batches are written during a background sync, and must not count as covered by that
+ * sync. */
 static void nothing_waits_for_a_sync_beside(void **state)
 {
     struct world *w = world_lazy();
@@ -115,7 +117,8 @@ static void nothing_waits_for_a_sync_beside(void **state)
     put(w, 1, false);
     const uint64_t before = put(w, 2, true);
     w->now.ns += w->config.sync_every_ns;
-    const uint64_t lsn = put(w, 3, true); /* the world performs it first */
+    /* The test disk performs this write before the background sync. */
+    const uint64_t lsn = put(w, 3, true);
     assert_int_equal(w->out.written.v, lsn);
     assert_int_equal(w->durable, before);
     world_stop(w);
@@ -160,7 +163,8 @@ static void an_idle_log_is_synced_by_its_mark(void **state)
     world_free(w);
 }
 
-/* Else the head of a segment would prove what is not so. */
+/* Otherwise a new segment's header would wrongly imply that the previous segment is
+ * durable. */
 static void a_segment_is_synced_before_the_next_one_begins(void **state)
 {
     (void)state;
@@ -170,7 +174,8 @@ static void a_segment_is_synced_before_the_next_one_begins(void **state)
         uint64_t index = 2;
         for (; index < 120; index++)
             put(w, index, true);
-        assert_true(w->durable > SEGMENT); /* whatever is in the last segment only */
+        /* Only the last segment can have unsynced records. */
+        assert_true(w->durable > SEGMENT);
         world_stop(w);
         disk_crash(w->disk, loss);
         world_start(w);
@@ -181,8 +186,8 @@ static void a_segment_is_synced_before_the_next_one_begins(void **state)
     }
 }
 
-/* There is no room for the next segment, and what waits for it keeps nothing from being synced
- * that has been written. */
+/* Records that wait for a new segment on a full disk must not delay the sync of records
+ * that are already written. */
 static void what_is_written_is_synced_though_the_disk_is_full(void **state)
 {
     (void)state;
@@ -194,7 +199,7 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     w->now.ns += SEC_NS;
     world_run(w);
     put(w, index, false);
-    while (w->wal->full == 0) /* clients are refused before that */
+    while (w->wal->full == 0) /* A real server refuses client writes earlier. */
         put(w, ++index, true);
     put(w, ++index, true);
     const uint64_t written = w->out.written.v;
@@ -206,11 +211,12 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     world_turn(w);
     assert_int_equal(syncs_queued(w), 1);
     world_turn(w);
-    assert_int_equal(syncs_queued(w), 1); /* one at a time */
+    assert_int_equal(syncs_queued(w), 1); /* Only one sync is pending at a time. */
     world_run(w);
     assert_true(w->full);
     assert_int_equal(w->durable, written);
-    assert_int_equal(w->out.wake.ns, 0); /* nothing more to sync until there is room */
+    /* There is nothing to sync until space is free. */
+    assert_int_equal(w->out.wake.ns, 0);
     w->now.ns += 2 * SEC_NS;
     world_turn(w);
     assert_int_equal(syncs_queued(w), 0);
@@ -218,7 +224,8 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     wal_retry(w->wal);
     world_run(w);
     assert_false(w->full);
-    assert_int_equal(w->durable, w->wal->end); /* late: it is synced at once */
+    /* The waiting records are overdue, so they are synced immediately. */
+    assert_int_equal(w->durable, w->wal->end);
 
     world_stop(w);
     disk_crash(w->disk, DISK_LOSE_ALL);
@@ -228,7 +235,8 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     world_free(w);
 }
 
-/* Entries that left memory because they are held must be found on disk, synced or not. */
+/* Entries may be evicted from memory once written, so they must be readable from disk
+ * even before their sync. */
 static void written_entries_are_read_back(void **state)
 {
     struct world *w = world_lazy();

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the simulated disk and the test driver of wal_disk.h. */
 #include "wal_disk.h"
 
 #include <errno.h>
@@ -57,7 +58,8 @@ static uint64_t disk_bytes(const struct disk *disk)
     return sum;
 }
 
-/* The range reaches the platter whole, in part, or not at all. */
+/* Makes a random part of an unsynced write durable: all, none, a prefix, a suffix or some
+ * sectors. */
 static void write_settle(struct disk *disk, struct disk_file *f, struct disk_write w)
 {
     uint64_t from = w.offset, upto = w.offset + w.length;
@@ -66,7 +68,7 @@ static void write_settle(struct disk *disk, struct disk_file *f, struct disk_wri
     if (fate == 0 || w.length == 0) return;
     if (fate == 1) upto = from + prng_below(&disk->prng, w.length + 1);
     if (fate == 2) from += prng_below(&disk->prng, w.length + 1);
-    if (fate == 3) { /* some sectors of it */
+    if (fate == 3) { /* Random 512-byte sectors become durable. */
         for (uint64_t at = from; at < upto;) {
             uint64_t next = (at / 512 + 1) * 512;
             if (next > upto) next = upto;
@@ -119,7 +121,7 @@ struct disk *disk_copy(const struct disk *disk)
 
 static int op_create(struct disk *disk, const struct wal_op *op, bool cut)
 {
-    if (cut) { /* a part of it, or nothing */
+    if (cut) { /* The power fails: the file is shorter than requested, or missing. */
         if (prng_below(&disk->prng, 3) > 0)
             file_make(disk, op->file, prng_below(&disk->prng, op->length + 1));
         return 0;
@@ -174,8 +176,9 @@ static void op_sync(struct disk *disk, const struct wal_op *op)
     f->n_unsynced = 0;
 }
 
-/* The system gives up what it could not write: some of it is on disk, and what is read afterwards is
- * the new or the old.  A later sync has nothing more to do. */
+/* Simulates a failed sync, after which the kernel drops its dirty pages. Some writes are
+ * durable, reads return either the new or the old data, and a later sync writes
+ * nothing. */
 static void sync_gives_up(struct disk *disk, const struct wal_op *op)
 {
     struct disk_file *f = disk_find(disk, op->file);
@@ -194,7 +197,7 @@ static int op_lacks(struct disk *disk, const struct wal_op *op)
 {
     if (op->kind == WAL_OP_CREATE) file_make(disk, op->file, op->length / 2);
     if (op->kind == WAL_OP_SYNC) sync_gives_up(disk, op);
-    if (op->kind == WAL_OP_WRITE) { /* short */
+    if (op->kind == WAL_OP_WRITE) { /* A short write. */
         struct wal_op part = *op;
         part.length = part.data.len = prng_below(&disk->prng, op->length);
         op_write(disk, &part);
@@ -228,7 +231,7 @@ static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got,
     return EINVAL;
 }
 
-/* ---- world ---- */
+/* ---- the driver ---- */
 
 static void kept_clear(struct kept_list *list)
 {
@@ -339,7 +342,7 @@ bool world_perform(struct world *world)
 {
     if (!world->powered || world->queue_at == world->queue_n) return false;
 
-    /* Operations that need not wait for one that is `beside` come first. */
+    /* Perform foreground operations before background (`beside`) operations. */
     size_t next = world->queue_at;
     while (next < world->queue_n && world->queue[next].beside)
         next++;
@@ -415,7 +418,7 @@ uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64
     store_u64le(body, serial);
     for (size_t i = 0; i < len; i++)
         body[8 + i] = (uint8_t)(serial * 31 + i * 7 + 1);
-    /* Some lie in a block, in the middle of it. */
+    /* Pass some bodies as a range in the middle of a block. */
     struct block *block = NULL;
     if (len > 200 && serial % 4 == 3) {
         struct buf copy = buf_new(&world->mem);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* wal_disk - a disk for tests of the log: it loses what was not synced, tears writes
- * at any byte, flips bits and fails when told to; and a world that drives one log over
- * it. */
+/* A simulated disk for tests of the write-ahead log. The disk can lose unsynced data,
+ * tear writes at any byte, and fail selected operations. `struct world` is a driver that
+ * runs one log on that disk and records the results. */
 #pragma once
 
 #include "base/prng.h"
@@ -15,8 +15,8 @@ struct disk_file {
     uint32_t file;
     bool there;
     uint64_t length;
-    uint8_t *cached;  /* what a read gives */
-    uint8_t *durable; /* what a power cut leaves */
+    uint8_t *cached;  /* The content that reads return. */
+    uint8_t *durable; /* The content that survives a power failure. */
     struct disk_write *unsynced;
     size_t n_unsynced, cap_unsynced;
 };
@@ -28,28 +28,37 @@ struct disk {
     uint32_t n_files;
     struct prng prng;
     uint64_t n_ops;
-    uint64_t crash_at; /* the power goes during this op, counted from 1; 0: never */
-    uint64_t error_at; /* this op fails with EIO; 0: never */
-    int lack;          /* errno of ops [lacks_from, lacks_upto) that write; 0: none */
+    /* The power fails during this operation, counted from 1. 0 means never. */
+    uint64_t crash_at;
+    uint64_t error_at; /* This operation fails with EIO. 0 means never. */
+    /* Writing operations with numbers in [lacks_from, lacks_upto) fail with this errno,
+     * unless it is 0. */
+    int lack;
     uint64_t lacks_from, lacks_upto;
-    uint64_t bytes_max; /* CREATE beyond this gives ENOSPC; 0: no limit */
-    int create_error;   /* of each CREATE; 0: none */
-    uint64_t
-        unreadable_file; /* EIO for reads that touch [from, upto) of it; UINT64_MAX */
+    /* A CREATE that would exceed this disk size fails with ENOSPC. 0 means unlimited. */
+    uint64_t bytes_max;
+    int create_error; /* If not 0, every CREATE fails with this errno. */
+    /* Reads of this file that overlap [unreadable_from, unreadable_upto) fail with EIO.
+     * UINT64_MAX means no file. */
+    uint64_t unreadable_file;
     uint64_t unreadable_from, unreadable_upto;
-    uint64_t n_read_bytes_max; /* the largest single read */
+    uint64_t n_read_bytes_max; /* Size of the largest read so far. */
 };
 
 enum disk_loss { DISK_LOSE_ALL, DISK_LOSE_NONE, DISK_LOSE_SOME };
 
+/* Returns the file with this number, or NULL. */
 struct disk_file *disk_find(struct disk *disk, uint32_t file);
-/* A file of zeros appears. */
+/* Adds a file of `length` zero bytes. */
 void disk_add(struct disk *disk, uint32_t file, uint64_t length);
+/* Simulates a power failure that loses all, none or some of the unsynced writes. */
 void disk_crash(struct disk *disk, enum disk_loss loss);
+/* Frees the disk and its files. */
 void disk_free(struct disk *disk);
+/* Returns a copy of the disk. */
 struct disk *disk_copy(const struct disk *disk);
 
-/* Records that came back from recovery or a read: bodies copied. */
+/* A record that recovery or a read returned, with a copy of its body. */
 struct kept {
     struct wal_record record;
     uint8_t *body;
@@ -69,8 +78,8 @@ struct world {
     struct instant now;
     struct wal_op queue[4096];
     size_t queue_at, queue_n;
-    bool powered; /* false: the power went in the middle of an op */
-    bool lazy;    /* half of the entries are */
+    bool powered; /* False after the power failed during an operation. */
+    bool lazy;    /* If true, half of the entries are lazy records. */
 
     struct kept_list recovered;
     bool opened, torn;
@@ -86,21 +95,35 @@ struct world {
     bool read_done, read_failed;
 };
 
+/* Returns a driver with an empty disk. The log is not started yet. */
 struct world *world_new(uint64_t seed, uint64_t segment_bytes);
+/* Frees the driver and its disk. */
 void world_free(struct world *world);
-void world_start(
-    struct world *world);             /* a log over what is on the disk, run until open */
-void world_stop(struct world *world); /* the process ends; the disk stays as it is */
-void world_turn(struct world *world); /* turn end, ops queued but not performed */
-bool world_perform(
-    struct world *world);             /* one op of the queue; false: none, or no power */
-void world_run(struct world *world);  /* turns and ops until nothing is left to do */
-void world_idle(struct world *world); /* time passes: a mark is written */
+/* Starts a log on the disk's current content, and runs recovery. */
+void world_start(struct world *world);
+/* Simulates the end of the process. The disk does not change. */
+void world_stop(struct world *world);
+/* Ends the event loop iteration and queues the log's disk operations without performing
+ * them. */
+void world_turn(struct world *world);
+/* Performs one queued operation. Returns false if there is none or the power has
+ * failed. */
+bool world_perform(struct world *world);
+/* Runs iterations and disk operations until the log has nothing left to do. */
+void world_run(struct world *world);
+/* Advances time so that the idle log writes a MARK record. */
+void world_idle(struct world *world);
+/* Appends a record and returns its end LSN. */
 uint64_t world_append(struct world *world, const struct wal_record *record);
-/* An entry whose body is `serial`, then bytes that follow from it. */
+/* Appends an entry and returns its end LSN. The body is `serial`, followed by `len` bytes
+ * derived from `serial`. */
 uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64_t serial,
                      size_t len);
-uint64_t kept_serial(const struct kept *kept);     /* checks the rest of the body too */
-size_t kept_entries(const struct kept_list *list); /* how many are entries */
+/* Returns the serial number of an entry from world_entry(), and verifies the rest of the
+ * body. */
+uint64_t kept_serial(const struct kept *kept);
+/* Returns the number of entries among the records in `list`. */
+size_t kept_entries(const struct kept_list *list);
+/* Reads the group's entries `from` to `upto` into world->read. */
 void world_read(struct world *world, uint32_t group, uint64_t from, uint64_t upto,
                 uint64_t bytes_max);

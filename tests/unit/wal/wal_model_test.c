@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The log beside a naive model of it, under random work, power cuts and full disks:
- * durable records come back, all that comes back was written, and nothing that was cut
- * ever returns. */
+/* Tests the write-ahead log against a simple model, under random appends, power failures
+ * and full disks. Recovery must return every durable record, only records that were
+ * written, and never a record that an earlier recovery dropped. Ids such as R112 are
+ * scenarios in docs/internals/scenarios.md. */
 #include <stdlib.h>
 
 #include "base/file_error.h"
@@ -15,15 +16,17 @@ struct model {
     struct world *w;
     struct prng prng;
     uint64_t serial_next;
-    /* The log: serial numbers of entries in the order of appending, with what they end
-     * at. */
+    /* All entries in append order: the serial number, end LSN, log index and group of
+     * each. */
     uint64_t log[SERIALS_MAX], log_end[SERIALS_MAX], log_index[SERIALS_MAX];
     uint32_t log_group[SERIALS_MAX];
     size_t n_log;
-    uint64_t entry[GROUPS][INDEX_MAX]; /* serial at each index */
+    uint64_t entry[GROUPS][INDEX_MAX]; /* The serial number at each group's log index. */
     uint64_t last[GROUPS];
     uint64_t released[GROUPS];
-    uint64_t state[GROUPS], state_durable[GROUPS], state_end[GROUPS]; /* terms */
+    /* For each group: the latest term in a STATE record, the latest durable term, and the
+     * latest record's end LSN. */
+    uint64_t state[GROUPS], state_durable[GROUPS], state_end[GROUPS];
 };
 
 static void entry_put(struct model *m, uint32_t group)
@@ -122,8 +125,8 @@ static void work(struct model *m, uint32_t steps)
     }
 }
 
-/* The records that came back must be a whole run of the log; they are the model from now
- * on. */
+/* Checks that the recovered entries are a contiguous part of the model's log that
+ * includes the last durable entry. Then updates the model to the recovered state. */
 static void recovered_check(struct model *m, uint64_t durable, bool clean)
 {
     struct world *w = m->w;
@@ -146,7 +149,7 @@ static void recovered_check(struct model *m, uint64_t durable, bool clean)
         assert_int_equal(m->log_index[at], record->index.v);
         at++;
     }
-    size_t whole = 0; /* entries that were durable */
+    size_t whole = 0; /* Number of entries that were durable. */
     while (whole < m->n_log && m->log_end[whole] <= durable)
         whole++;
     if (at == SIZE_MAX) at = whole;
@@ -190,7 +193,7 @@ static void lives(struct model *m, uint64_t seed)
         bool clean = false;
         work(m, 60 + (uint32_t)prng_below(&m->prng, 200));
         switch (prng_below(&m->prng, 4)) {
-        case 0: /* everything done, and a clean stop */
+        case 0: /* Finish all writes and stop cleanly. */
             wal_make_way(w->wal, false);
             world_run(w);
             durable_note(m);
@@ -203,7 +206,7 @@ static void lives(struct model *m, uint64_t seed)
         }
         const uint64_t durable = w->durable;
         world_stop(w);
-        /* A start may be cut short too. */
+        /* Sometimes the power also fails during recovery. */
         if (prng_below(&m->prng, 3) == 0) {
             w->disk->crash_at = w->disk->n_ops + 1 + prng_below(&m->prng, 30);
             world_start(w);
@@ -226,8 +229,8 @@ static void what_was_durable_comes_back_over_many_seeds(void **state)
         lives(m, seed);
 }
 
-/* R112: the power goes at the n-th op, for n from 1 until the work ends before it
- * does. */
+/* R112: the power fails during the n-th disk operation, for every n that the workload
+ * reaches. */
 static void every_point_of_a_run_can_be_the_last(void **state)
 {
     struct model *m = *state;
@@ -252,7 +255,7 @@ static void every_point_of_a_run_can_be_the_last(void **state)
     }
 }
 
-/* R105: the n-th op fails instead, and the process ends and starts again. */
+/* R105: the n-th disk operation fails with EIO, and the process restarts. */
 static void every_op_can_fail(void **state)
 {
     struct model *m = *state;
@@ -276,8 +279,9 @@ static void every_op_can_fail(void **state)
     }
 }
 
-/* The n-th op and some behind it lack room, or whatever else can come: nothing ends, nothing that was
- * durable is lost, and once there is enough everything else becomes so. */
+/* The n-th disk operation and a few after it fail with a transient error, such as ENOSPC.
+ * The log must keep running and lose no durable record. When the errors end, all other
+ * records must become durable. */
 static void every_op_can_lack_something(void **state)
 {
     struct model *m = *state;
@@ -317,7 +321,7 @@ static void every_op_can_lack_something(void **state)
     assert_true(n > 200);
 }
 
-/* Flips one byte anywhere on the disk. */
+/* Flips one random bit on the disk. */
 static void flip_somewhere(struct model *m)
 {
     struct disk *disk = m->w->disk;
@@ -330,8 +334,8 @@ static void flip_somewhere(struct model *m)
                                                             << prng_below(&m->prng, 8));
 }
 
-/* R102: wherever a bit flips, the log opens, says so if it was in use, and loses no
- * more than the one record that was hit. */
+/* R102: after any single bit flip the log opens and loses at most one record. If a record
+ * is lost, the log reports corruption. */
 static void a_flip_anywhere_costs_one_record_at_most(void **state)
 {
     struct model *m = *state;
@@ -342,7 +346,8 @@ static void a_flip_anywhere_costs_one_record_at_most(void **state)
         struct world *w = m->w;
         world_start(w);
         work(m, 200);
-        wal_make_way(w->wal, false); /* there is a place for the last mark */
+        /* Make sure that there is space for the final MARK record. */
+        wal_make_way(w->wal, false);
         wal_retry(w->wal);
         world_idle(w);
         world_stop(w);
@@ -354,11 +359,13 @@ static void a_flip_anywhere_costs_one_record_at_most(void **state)
         world_start(w);
         assert_true(w->opened);
         const size_t after = kept_entries(&w->recovered);
-        /* More: a note was hit, and a segment that was over counts once more. */
+        /* There can be more entries than before: if a retirement note was hit, the
+         * retired segment is recovered again. */
         assert_true(after + 1 >= before);
         if (after > before) assert_int_equal(w->n_damage, 0);
         if (after < before) assert_true(w->n_damage > 0);
-        if (w->torn) assert_int_equal(after, before); /* the last mark itself was hit */
+        /* The flip hit the final MARK record. */
+        if (w->torn) assert_int_equal(after, before);
         n_damaged += w->n_damage > 0;
         n_lost += after < before;
         world_entry(w, 1, 1, m->serial_next, 20);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The write-ahead log over a disk that misbehaves on purpose; R101 and on are the
- * scenarios of the ordered core's catalogue. */
+/* Tests the write-ahead log on a simulated disk with injected faults (see wal_disk.h).
+ * Ids such as R101 are scenarios in docs/internals/scenarios.md. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -8,7 +8,8 @@
 #include "wal/wal_state.h"
 #include "wal_disk.h"
 
-/* Entries 1 .. n of the list, in order, and no other. */
+/* Asserts that the entries in `list` have exactly the serial numbers `from` to `upto`, in
+ * order. */
 static void expect_entries(const struct kept_list *list, uint64_t from, uint64_t upto)
 {
     uint64_t next = from;
@@ -28,11 +29,12 @@ static void entries_put(struct world *w, uint64_t from, uint64_t upto, size_t le
     world_run(w);
 }
 
-/* Whether somebody needs the oldest segment. */
+/* Returns whether some group still needs the oldest segment. */
 static bool is_pinned(const struct world *w)
 {
     if (w->wal->n_segments < 2) return false;
-    struct wal_segment oldest = w->wal->segments[0]; /* a copy: its cursor would move */
+    /* Use a copy, because wal_segment_pinned() advances the segment's cursor. */
+    struct wal_segment oldest = w->wal->segments[0];
     return wal_segment_pinned(w->wal, &oldest);
 }
 
@@ -79,14 +81,14 @@ static void what_was_synced_comes_back_in_order(void **state)
     assert_int_equal(w->n_damage, 0);
     assert_false(w->torn);
     expect_entries(&w->recovered, 1, 300);
-    /* And the log goes on where it ended. */
+    /* Appending continues after the recovered entries. */
     entries_put(w, 301, 400, 40);
     restart(w);
     expect_entries(&w->recovered, 1, 400);
     world_free(w);
 }
 
-/* R104: nothing is called durable before its sync. */
+/* R104: no record is reported as durable before its sync. */
 static void durable_moves_with_the_sync_and_not_with_the_write(void **state)
 {
     (void)state;
@@ -97,9 +99,9 @@ static void durable_moves_with_the_sync_and_not_with_the_write(void **state)
     world_entry(w, 1, 4, 4, 40);
     world_turn(w);
     assert_int_equal(w->durable, before);
-    assert_true(world_perform(w)); /* write */
+    assert_true(world_perform(w)); /* Performs the write. */
     assert_int_equal(w->durable, before);
-    assert_true(world_perform(w)); /* sync */
+    assert_true(world_perform(w)); /* Performs the sync. */
     assert_int_equal(w->durable, w->wal->end);
     world_free(w);
 }
@@ -118,7 +120,8 @@ static void the_mutant_that_calls_it_durable_early_is_seen(void **state)
     world_free(w);
 }
 
-/* R116: entries of one turn, of whichever group, leave with one write and one sync. */
+/* R116: the entries of all groups in one event loop iteration share one write and one
+ * sync. */
 static void one_write_and_one_sync_serve_all_groups(void **state)
 {
     (void)state;
@@ -133,7 +136,7 @@ static void one_write_and_one_sync_serve_all_groups(void **state)
     world_free(w);
 }
 
-/* R116: a truncation in one group leaves the others alone. */
+/* R116: a truncation in one group does not affect other groups. */
 static void a_truncation_is_one_groups_own(void **state)
 {
     (void)state;
@@ -154,13 +157,13 @@ static void a_truncation_is_one_groups_own(void **state)
         world_read(w, 2, 40, 100, 1 << 20);
         assert_int_equal(w->read.n, 61);
         assert_int_equal(kept_serial(&w->read.at[60]), 1100);
-        restart(w); /* and the index comes back with recovery */
+        restart(w); /* The second round checks the index that recovery rebuilds. */
     }
     world_free(w);
 }
 
-/* R101: the last record torn at every byte of it; the acknowledged ones before it are
- * whole. */
+/* R101: the last record is torn at each of its bytes in turn. The acknowledged records
+ * before it must survive. */
 static void a_torn_last_record_is_cut_at_every_byte(void **state)
 {
     (void)state;
@@ -189,7 +192,8 @@ static void a_torn_last_record_is_cut_at_every_byte(void **state)
     }
 }
 
-/* Records behind a cut do not come back once the space before them is filled again. */
+/* Intact records after a torn one are dropped, and must not reappear when a new record
+ * fills the gap before them. */
 static void records_behind_a_cut_never_come_back(void **state)
 {
     (void)state;
@@ -202,14 +206,15 @@ static void records_behind_a_cut_never_come_back(void **state)
     struct wal_op write = w->queue[w->queue_at];
     struct disk_file *f = disk_find(w->disk, write.file);
     memcpy(f->cached + write.offset, write.data.at, write.length);
-    memset(f->cached + write.offset, 0xaa, 100); /* the first record did not arrive */
+    /* The first record of the batch did not reach the disk. */
+    memset(f->cached + write.offset, 0xaa, 100);
 
     restart(w);
     assert_true(w->torn);
     assert_int_equal(w->n_damage, 0);
     expect_entries(&w->recovered, 1, 5);
-    world_entry(w, 1, 6, 6,
-                40); /* of the same size and in the same place as the lost one */
+    /* Append an entry with the same size and LSN as the lost one. */
+    world_entry(w, 1, 6, 6, 40);
     world_run(w);
     restart(w);
     expect_entries(&w->recovered, 1, 6);
@@ -217,8 +222,8 @@ static void records_behind_a_cut_never_come_back(void **state)
     world_free(w);
 }
 
-/* Flips each byte of [from, upto) of the only live file and hands the world to
- * `judge`. */
+/* For each offset in [from, upto) of the only segment in use, corrupts that byte,
+ * restarts the log and calls `judge`. */
 static void flip_each(struct world *w, uint64_t from, uint64_t upto,
                       void (*judge)(struct world *w, uint64_t at))
 {
@@ -260,8 +265,8 @@ static void judge_middle(struct world *w, uint64_t at)
     assert_int_equal(w->damage[0].upto.v - w->damage[0].from.v, wal_record_size(45));
 }
 
-/* R102: a flip in an acknowledged record is damage, and neither what is before nor
- * what is behind it is lost. */
+/* R102: a corrupt byte in an acknowledged record is reported as corruption, and the
+ * records before and after it survive. */
 static void a_flip_in_a_synced_record_is_damage_at_every_byte(void **state)
 {
     (void)state;
@@ -280,7 +285,8 @@ static void judge_last(struct world *w, uint64_t at)
     expect_damage_but_all_others(w, 9, 9);
 }
 
-/* R102: after a MARK not even the last batch can be taken for a torn tail. */
+/* R102: once a MARK record follows, corruption in the last batch is not mistaken for a
+ * torn tail. */
 static void a_flip_in_the_last_batch_is_damage_once_marked(void **state)
 {
     (void)state;
@@ -321,8 +327,8 @@ static void cut_file(struct world *w, uint32_t file, uint64_t length)
     f->length = length;
 }
 
-/* The group has the kept entries and then the added ones, without a gap, and none that
- * was cut. */
+/* Asserts that recovery returned the `kept` old entries and then the `added` new ones,
+ * without a gap and without any dropped entry. */
 static void expect_no_revival(struct world *w, uint64_t kept, uint64_t added)
 {
     uint64_t next = 1;
@@ -345,15 +351,15 @@ static void judge_lost_end(struct world *w, uint64_t cut, uint64_t n, uint64_t s
     world_start(w);
     assert_true(w->opened);
     assert_false(w->torn);
-    /* An empty file may be one that was never finished. */
+    /* An empty file is not corruption, because its creation may have been interrupted. */
     assert_int_equal(w->n_damage, cut > 0 && cut < end + WAL_RECORD_HEAD);
     expect_no_revival(w, kept, 0);
     if (w->n_damage > 0) {
         assert_int_equal(w->damage[0].from.v, WAL_LSN_FIRST + kept * size);
         assert_true(w->damage[0].upto.v >= WAL_LSN_FIRST + n * size || cut < 64);
     }
-    /* The log goes on, in other files; and the hole is found again until nobody needs
-     * what is left of this one. */
+    /* The log continues in other files. Each restart reports the corruption again until
+     * the truncated segment is retired. */
     for (uint64_t i = kept + 1; i <= kept + 4; i++)
         world_entry(w, 1, i, 1000 + i, 40);
     world_run(w);
@@ -377,9 +383,9 @@ static void rolled_over(struct world *w, uint64_t from)
         assert_true(!w->disk->files[i].there || w->disk->files[i].length == 4096);
 }
 
-/* R101, R102: a file is as long as it was made; one that is shorter has lost its end, and
- * with it perhaps what was acknowledged.  Everything that is still there whole comes back,
- * and what was lost is not called a torn tail: its head says how long the file was. */
+/* R101, R102: a segment's header stores the length of the file, so a shorter file has
+ * been truncated and may have lost acknowledged records. Recovery returns all complete
+ * records, and reports corruption instead of a torn tail. */
 static void a_file_that_lost_its_end_is_damage_at_every_byte(void **state)
 {
     (void)state;
@@ -395,8 +401,8 @@ static void a_file_that_lost_its_end_is_damage_at_every_byte(void **state)
     }
 }
 
-/* The same where an earlier life lies below, and the cut is in a segment that is not the
- * last. */
+/* Like the previous test, but the truncated file is recycled and is not the last
+ * segment. */
 static void an_older_file_that_lost_its_end_is_damage_where_records_were(void **state)
 {
     (void)state;
@@ -413,7 +419,8 @@ static void an_older_file_that_lost_its_end_is_damage_where_records_were(void **
         cut_file(w, s->file, cut);
         world_start(w);
         assert_true(w->opened);
-        /* Without its head it is known by the number that is missing, and that is told apart. */
+        /* If the header is lost too, the gap in the segment numbers is reported as a
+         * second corruption. */
         assert_int_equal(w->n_damage, cut < WAL_SEGMENT_HEAD ? 2 : cut < end);
         if (cut < end) assert_true(w->damage[0].from.v >= base);
         assert_int_equal(w->recovered.at[w->recovered.n - 1].record.index.v, 400);
@@ -421,8 +428,8 @@ static void an_older_file_that_lost_its_end_is_damage_where_records_were(void **
     }
 }
 
-/* The segments that are needed have lost everything, and only an earlier life is there to tell
- * that there were any. */
+/* All segments in use are truncated to less than a header. Only the remains of earlier,
+ * retired segments show that a log existed. */
 static void a_log_that_lost_all_of_its_files_opens_damaged(void **state)
 {
     (void)state;
@@ -470,7 +477,7 @@ static void a_flip_in_a_segments_head_is_damage_and_loses_nothing(void **state)
     world_free(w);
 }
 
-/* R102: damage in a segment that is not the last, over a whole sector. */
+/* R102: a whole sector is corrupt in a segment that is not the last. */
 static void damage_in_an_older_segment_is_reported_with_its_range(void **state)
 {
     (void)state;
@@ -491,8 +498,8 @@ static void damage_in_an_older_segment_is_reported_with_its_range(void **state)
     world_free(w);
 }
 
-/* R105: after a failed sync nothing more is tried, and a second success proves
- * nothing. */
+/* R105: a failed sync is never retried, because a successful retry would not prove that
+ * the data is on disk. */
 static void a_failed_sync_is_the_end(void **state)
 {
     (void)state;
@@ -514,8 +521,8 @@ static void a_failed_sync_is_the_end(void **state)
     world_free(w);
 }
 
-/* R106: records that were read may have come from a cache; they are written and synced
- * again before the log opens, so a power cut right behind takes nothing. */
+/* R106: recovered records may have come from the page cache. The log writes and syncs
+ * them again before it opens, so a power failure just afterwards loses nothing. */
 static void what_a_restart_has_seen_is_made_durable_first(void **state)
 {
     (void)state;
@@ -524,7 +531,8 @@ static void what_a_restart_has_seen_is_made_durable_first(void **state)
     entries_put(w, 1, 3, 40);
     world_entry(w, 1, 4, 4, 40);
     world_turn(w);
-    assert_true(world_perform(w)); /* written, and then the process dies */
+    /* The process dies after the write and before the sync. */
+    assert_true(world_perform(w));
     restart(w);
     expect_entries(&w->recovered, 1, 4);
     world_stop(w);
@@ -534,7 +542,7 @@ static void what_a_restart_has_seen_is_made_durable_first(void **state)
     world_free(w);
 }
 
-/* R107: a record in another's place is not taken for it. */
+/* R107: a valid record at the wrong position is detected as corruption. */
 static void a_misdirected_record_is_not_believed(void **state)
 {
     (void)state;
@@ -550,7 +558,8 @@ static void a_misdirected_record_is_not_believed(void **state)
     world_free(w);
 }
 
-/* R107: a write that the disk lost, in a segment with an earlier life below. */
+/* R107: the disk loses a write to a recycled file, which exposes records of the file's
+ * previous segment. */
 static void a_lost_write_over_an_earlier_life_is_damage(void **state)
 {
     (void)state;
@@ -585,8 +594,8 @@ static void a_lost_write_over_an_earlier_life_is_damage(void **state)
     world_free(w);
 }
 
-/* R109: no room for a new segment: acknowledged entries stay, others wait, and the log
- * goes on when there is room again. */
+/* R109: when there is no space for a new segment, acknowledged entries survive and new
+ * entries wait. The log continues when space is free again. */
 static void a_full_disk_refuses_and_recovers(void **state)
 {
     (void)state;
@@ -601,7 +610,7 @@ static void a_full_disk_refuses_and_recovers(void **state)
         assert_true(n < 1000);
     }
     assert_true(w->out.low);
-    while (wal_room(w->wal)) { /* for deletes */
+    while (wal_room(w->wal)) { /* Use up the space that is reserved for deletes. */
         n++;
         world_entry(w, 1, n, n, 40);
         world_run(w);
@@ -610,7 +619,7 @@ static void a_full_disk_refuses_and_recovers(void **state)
     const uint64_t durable = w->durable;
     assert_false(w->out.low);
     assert_false(w->failed);
-    assert_int_equal(durable, w->wal->end); /* nothing that was taken waits in vain */
+    assert_int_equal(durable, w->wal->end); /* Every accepted entry has become durable. */
     world_run(w);
     assert_true(w->full);
     wal_retry(w->wal);
@@ -629,7 +638,8 @@ static void a_full_disk_refuses_and_recovers(void **state)
     world_free(w);
 }
 
-/* No descriptor for a new segment is no room for it, and no damage. */
+/* Running out of file descriptors is handled like a full disk, not as a permanent
+ * error. */
 static void without_descriptors_it_waits(void **state)
 {
     static const int errors[] = {EMFILE, ENFILE};
@@ -657,7 +667,7 @@ static void without_descriptors_it_waits(void **state)
     }
 }
 
-/* A disk that stands still: a proposer is told when enough waits for it. */
+/* If the disk stalls, wal_room() returns false once a full batch is waiting. */
 static void there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_still(
     void **state)
 {
@@ -680,7 +690,7 @@ static void there_is_room_for_no_more_than_a_batch_behind_a_disk_that_stands_sti
     world_free(w);
 }
 
-/* R109: segments that nobody needs any more are room too. */
+/* R109: on a full disk, the log continues in segments that are no longer needed. */
 static void a_full_disk_is_freed_by_a_release(void **state)
 {
     (void)state;
@@ -715,7 +725,7 @@ static size_t files_there(const struct disk *disk)
     return n;
 }
 
-/* Each checkpoint sets free what was written since the one before. */
+/* Each simulated checkpoint releases the entries written since the previous one. */
 static void a_stream_of_writes_uses_its_segments_again(void **state)
 {
     (void)state;
@@ -724,19 +734,21 @@ static void a_stream_of_writes_uses_its_segments_again(void **state)
     world_start(w);
     for (uint64_t n = 1; n <= 5000; n++) {
         world_entry(w, 1, n, n, 40);
-        world_turn(w); /* some while a batch is on its way */
+        world_turn(w); /* Some entries are appended while a batch is in flight. */
         if (n % 10 == 0) world_run(w);
         if (n % 300 == 0)
             wal_release(w->wal, (struct group_id){1}, (struct log_index){n});
         if (n == 2000) files = w->disk->n_files;
     }
-    assert_int_equal(w->disk->n_files, files); /* ever made */
+    /* No file was created after the first 2000 entries. */
+    assert_int_equal(w->disk->n_files, files);
     assert_int_equal(files_there(w->disk), files);
     assert_true(files < 12);
     world_free(w);
 }
 
-/* A burst leaves more spares than the log has use for while little is written. */
+/* A burst of writes leaves many spare files, which must be removed when the load
+ * falls. */
 static void spares_of_a_burst_go_in_the_calm(void **state)
 {
     (void)state;
@@ -745,7 +757,7 @@ static void spares_of_a_burst_go_in_the_calm(void **state)
     entries_put(w, 1, 1000, 40);
     wal_release(w->wal, (struct group_id){1}, (struct log_index){1000});
     world_idle(w);
-    for (uint64_t n = 1001; n < 1020; n++) { /* a little now and then */
+    for (uint64_t n = 1001; n < 1020; n++) { /* Write one entry per second. */
         w->now.ns += SEC_NS;
         world_entry(w, 1, n, n, 40);
         world_idle(w);
@@ -756,8 +768,8 @@ static void spares_of_a_burst_go_in_the_calm(void **state)
     world_free(w);
 }
 
-/* After much was written the disk gets back what the log no longer needs, though nobody writes any
- * more; and then it is at rest. */
+/* After many writes, the log removes its unneeded files even if nothing more is written,
+ * and then stops its timer. */
 static void what_is_over_goes_though_nothing_more_is_written(void **state)
 {
     (void)state;
@@ -781,8 +793,8 @@ static void what_is_over_goes_though_nothing_more_is_written(void **state)
     world_free(w);
 }
 
-/* btrfs at the end of a quota: a write over what is there lacks room.  New entries wait
- * for room for a whole file, though the next small write may have some. */
+/* On btrfs at its quota, even overwriting part of a file can fail. The log then reports a
+ * full disk until it can create a whole file, even if the next small write succeeds. */
 static void a_write_that_lacked_room_leaves_the_rest_to_deletes(void **state)
 {
     (void)state;
@@ -813,9 +825,9 @@ static void a_write_that_lacked_room_leaves_the_rest_to_deletes(void **state)
     world_free(w);
 }
 
-/* The log does not take the room that a checkpoint lacks: it ends with its segment, gives
- * up spare files and the entries kept for followers, and goes on when the store has its
- * room. */
+/* When a checkpoint runs out of disk space, the log creates no more files and gives up
+ * its spare files and the entries kept for followers. The log returns to normal once the
+ * store has enough space. */
 static void it_makes_way_for_the_store(void **state)
 {
     (void)state;
@@ -832,8 +844,8 @@ static void it_makes_way_for_the_store(void **state)
     wal_make_way(w->wal, true);
     world_run(w);
     assert_int_equal(w->wal->n_spares, 0);
-    assert_int_equal(w->wal->n_segments, 4); /* all are needed */
-    assert_true(wal_room(w->wal));           /* to the end of the last one */
+    assert_int_equal(w->wal->n_segments, 4); /* All four segments are still needed. */
+    assert_true(wal_room(w->wal));           /* The last segment can still be filled. */
     while (!w->full) {
         n++;
         world_entry(w, 1, n, n, 40);
@@ -846,7 +858,7 @@ static void it_makes_way_for_the_store(void **state)
     const size_t files = files_there(w->disk);
     wal_release(w->wal, (struct group_id){1}, (struct log_index){n - 1});
     world_run(w);
-    assert_false(w->full); /* in a file that is there already */
+    assert_false(w->full); /* The log continues in a recycled file. */
     assert_true(files_there(w->disk) <= files);
     for (uint64_t upto = n + 500; n < upto && !w->full;) {
         n++;
@@ -867,7 +879,8 @@ static void it_makes_way_for_the_store(void **state)
     world_free(w);
 }
 
-/* R111: a missing segment is named and the log does not open. */
+/* R111: if a segment is missing, the log does not open and the error names the
+ * segment. */
 static void a_missing_segment_is_refused_by_number(void **state)
 {
     (void)state;
@@ -915,7 +928,7 @@ static void an_unreadable_head_is_refused(void **state)
     world_free(w);
 }
 
-/* A part that the disk does not give back is damage, never a torn tail. */
+/* An unreadable range is reported as corruption, never as a torn tail. */
 static void an_unreadable_part_is_damage(void **state)
 {
     (void)state;
@@ -940,8 +953,9 @@ static void an_unreadable_part_is_damage(void **state)
     }
 }
 
-/* All of the log is unreadable, at one start only.  Until the caller's word about that is on
- * disk the segment stays: a later start finds what it held, or that word. */
+/* The whole log is unreadable during one start only. The segment must be kept until the
+ * caller's STATE record about the corruption is durable. A later start then finds either
+ * the entries or that record. */
 static void what_showed_damage_stays_until_the_callers_word_is_durable(void **state)
 {
     (void)state;
@@ -978,7 +992,8 @@ static void what_showed_damage_stays_until_the_callers_word_is_durable(void **st
     }
 }
 
-/* A segment opens with every group's state and base, so the older ones can go. */
+/* Each segment starts with every group's STATE and BASE records, so older segments can be
+ * retired. */
 static void state_and_base_outlive_their_segments(void **state)
 {
     (void)state;
@@ -1001,7 +1016,7 @@ static void state_and_base_outlive_their_segments(void **state)
         world_run(w);
     }
     assert_true(w->wal->segments[0].seq > 5);
-    assert_true(w->disk->n_files <= 5); /* recycled, not made anew */
+    assert_true(w->disk->n_files <= 5); /* Files were recycled instead of created. */
     restart(w);
     assert_int_equal(w->n_damage, 0);
     bool seen_state = false, seen_base = false;
@@ -1016,7 +1031,8 @@ static void state_and_base_outlive_their_segments(void **state)
             seen_base = true;
             assert_int_equal(got->kind, WAL_BASE);
             assert_int_equal(got->index.v, 42);
-            assert_true(bytes_equal(got->body, BYTES_OF("\0base"))); /* clears no more */
+            /* The repeated BASE record no longer discards later entries. */
+            assert_true(bytes_equal(got->body, BYTES_OF("\0base")));
         }
     }
     assert_true(seen_state && seen_base);
@@ -1052,8 +1068,8 @@ static void a_forgotten_group_pins_nothing_and_is_not_carried_on(void **state)
     world_free(w);
 }
 
-/* A deposed primary had written entries that nobody takes from it: its group stays
- * shorter than that for as long as it likes. */
+/* A deposed leader's entries are truncated, and the group's log may never grow that long
+ * again. The truncated entries must not keep their segments forever. */
 static void a_truncated_tail_pins_the_log_no_longer_than_what_truncated_it(void **state)
 {
     (void)state;
@@ -1061,7 +1077,7 @@ static void a_truncated_tail_pins_the_log_no_longer_than_what_truncated_it(void 
     world_start(w);
     entries_put(w, 1, 200, 40);
     wal_release(w->wal, (struct group_id){1}, (struct log_index){20});
-    /* Truncated twice, and each of these has a segment to itself. */
+    /* Truncate twice. Each entry of the first rewrite fills its own segment. */
     for (uint64_t i = 21; i <= 25; i++)
         world_entry(w, 1, i, 1000 + i, 3000);
     for (uint64_t i = 22; i <= 25; i++)
@@ -1072,7 +1088,8 @@ static void a_truncated_tail_pins_the_log_no_longer_than_what_truncated_it(void 
     assert_true(w->wal->segments[0].seq < tail);
     wal_release(w->wal, (struct group_id){1}, (struct log_index){22});
     world_run(w);
-    assert_true(w->wal->segments[0].seq > tail); /* though 25 is not released */
+    /* The segments are retired although index 25 is not released. */
+    assert_true(w->wal->segments[0].seq > tail);
     restart(w);
     assert_int_equal(w->recovered.at[w->recovered.n - 1].record.index.v, 25);
     assert_int_equal(kept_serial(&w->recovered.at[w->recovered.n - 1]), 2025);
@@ -1087,7 +1104,7 @@ static void a_truncated_tail_pins_the_log_no_longer_than_what_truncated_it(void 
     world_free(w);
 }
 
-/* ... and within one segment. */
+/* Like the previous test, but the truncation happens within one segment. */
 static void a_tail_truncated_in_its_own_segment_pins_nothing(void **state)
 {
     (void)state;
@@ -1120,9 +1137,10 @@ static void a_record_larger_than_a_segment_gets_its_own(void **state)
     world_read(w, 1, 9, 13, 1 << 20);
     assert_int_equal(kept_serial(&w->read.at[0]), 9);
     world_read(w, 1, 11, 11, 10);
-    assert_int_equal(w->read.n, 1); /* one at least, however large */
+    /* A read returns at least one entry, even above its byte limit. */
+    assert_int_equal(w->read.n, 1);
     assert_int_equal(w->read.at[0].record.body.len, 50008);
-    /* It is removed and not recycled. */
+    /* An oversized segment is removed instead of recycled. */
     for (uint64_t i = 31; i <= 300; i++) {
         world_entry(w, 1, i, i, 40);
         wal_release(w->wal, (struct group_id){1}, (struct log_index){i});
@@ -1133,7 +1151,8 @@ static void a_record_larger_than_a_segment_gets_its_own(void **state)
     world_free(w);
 }
 
-/* A file that was being made when the power went is a spare or nothing, never damage. */
+/* A file whose creation was interrupted by a power failure is reused or ignored, and is
+ * never reported as corruption. */
 static void an_unfinished_file_is_no_damage(void **state)
 {
     (void)state;
@@ -1159,8 +1178,9 @@ static void reads_give_what_was_asked_in_bounds(void **state)
     world_entry(w, 2, 1, 1, 100);
     world_read(w, 2, 1, 1, 100);
     assert_int_equal(w->read.n, 0);
-    assert_false(
-        w->read_failed); /* there, but not on disk yet: still in the asker's memory */
+    /* The entry is not on disk yet, so the caller still has it in memory. The read
+     * returns nothing but does not fail. */
+    assert_false(w->read_failed);
     world_run(w);
     uint64_t next = 1;
     while (next <= 1000) {
@@ -1205,7 +1225,8 @@ static void kept_bytes_stay_readable_until_they_go(void **state)
     world_read(w, 1, 1, 500, 1 << 20);
     assert_true(w->read_failed);
 
-    /* The newest segment may have just begun: what is kept lies before it. */
+    /* The newest segment may be almost empty, so write until the next one starts. The
+     * kept entries are in the segments before it. */
     const uint64_t begun = w->wal->segments[w->wal->n_segments - 1].seq;
     for (uint64_t i = 501; w->wal->segments[w->wal->n_segments - 1].seq == begun; i++) {
         world_entry(w, 1, i, i, 40);
@@ -1236,7 +1257,8 @@ static void many_lives_leave_no_trace(void **state)
     world_free(w);
 }
 
-/* A large body is written from its block, and the disk shows life while it takes it in. */
+/* A large body is written directly from its block and synced in parts, so that the disk
+ * shows progress during the write. */
 static void a_body_in_a_block_is_synced_part_by_part(void **state)
 {
     (void)state;
@@ -1246,7 +1268,8 @@ static void a_body_in_a_block_is_synced_part_by_part(void **state)
     entries_put(w, 1, 3, 40);
     const size_t used = w->mem.used;
     world_entry(w, 1, 4, 7, len);
-    assert_true(w->mem.used < used + 2 * len); /* the block, and no copy of it */
+    /* Memory holds the block, but no copy of it. */
+    assert_true(w->mem.used < used + 2 * len);
     uint32_t syncs = 0;
     const uint64_t before = w->durable;
     world_turn(w);
@@ -1254,7 +1277,8 @@ static void a_body_in_a_block_is_synced_part_by_part(void **state)
         syncs += w->queue[w->queue_at].kind == WAL_OP_SYNC;
         assert_true(world_perform(w));
     }
-    assert_int_equal(syncs, 1 + 3); /* the segment's head; each full part, and the rest */
+    /* One sync for the segment header, two for the full parts, and one for the rest. */
+    assert_int_equal(syncs, 1 + 3);
     restart(w);
     assert_int_equal(w->n_damage, 0);
     const struct kept *last = &w->recovered.at[w->recovered.n - 1];
@@ -1264,7 +1288,6 @@ static void a_body_in_a_block_is_synced_part_by_part(void **state)
     world_free(w);
 }
 
-/* The steady state asks for no memory. */
 static void appending_allocates_nothing_once_warm(void **state)
 {
     (void)state;

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of the handshake, join and piece messages between servers
+ * (src/wire). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
 #include "wire/frame.h"
 
-/* Each prefix of a body, and the body with one byte more, is refused without a trace. */
+/* Asserts that `decode` refuses every truncation of the body `b`, and the body with an
+ * extra byte, without changing its output. */
 #define ASSERT_ONLY_WHOLE(b, decode, type)                                               \
     do {                                                                                 \
         type out_, before_;                                                              \
@@ -40,8 +43,8 @@ static void a_hello_comes_back_or_is_refused_whole(void **state)
     assert_int_equal(got.feature, 7);
     ASSERT_ONLY_WHOLE(&b, hello_decode, struct hello);
 
-    b.at[2 + sent.name.len + sent.to_name.len + sizeof sent.nonce] =
-        2; /* neither yes nor no */
+    /* Set the boolean `secret` to an invalid value. */
+    b.at[2 + sent.name.len + sent.to_name.len + sizeof sent.nonce] = 2;
     assert_false(hello_decode(buf_bytes(&b), &got));
     buf_free(&b);
 }
@@ -99,7 +102,7 @@ static void a_joined_comes_back_or_is_refused_whole(void **state)
     assert_int_equal(got.server.v, 9);
     ASSERT_ONLY_WHOLE(&b, joined_decode, struct joined);
 
-    memset(b.at + 2, 0, 8); /* an identity that is none */
+    memset(b.at + 2, 0, 8); /* A cluster id of 0 is invalid. */
     assert_false(joined_decode(buf_bytes(&b), &got));
 
     b.len = 0;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of forwarded commands and their replies (src/wire/forward.c). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -132,7 +133,8 @@ static void what_could_not_be_carried_out_is_refused(void **state)
     assert_false(decodes(&b, FORWARD_COMMANDS, 4, 0, 1, ping));
     assert_false(decodes(&b, FORWARD_META, 2, 0, 0, none));
     assert_false(decodes(&b, FORWARD_WAIT, 2, 0, 0, none));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\0"))); /* no name */
+    /* A command without a name. */
+    assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\0")));
     assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\2\4PING")));
     assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, FORWARD_COMMANDS_MAX + 1, ping));
     assert_false(decodes(&b, FORWARD_COMMANDS, 2, UINT64_MAX, 1, ping));

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the framing of messages between servers: the layout, checksums and size limits
+ * (src/wire/frame.h). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Servers of other versions send and read these bytes: a test that fails here is a cluster that an
- * upgrade breaks. */
+/* Tests the encoding of meta commands against fixed byte strings. Servers of other
+ * versions send and read these bytes, so a change that fails these tests would break
+ * rolling upgrades. */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
 #include "wire/frame.h"
 #include "wire/meta_command.h"
 
-/* BYTES_OF() can't stand outside of a function. */
+/* Like BYTES_OF(), but usable in a static initializer. */
 #define TEXT(text_)                                                                      \
     {                                                                                    \
         (const uint8_t *)(text_), sizeof(text_) - 1                                      \
@@ -51,7 +52,7 @@ static const struct travels {
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 
-/* The arguments of an encoded command. */
+/* Splits an encoded command into `args` and returns the number of arguments. */
 static uint32_t read_args(struct bytes in, struct bytes args[ARGS])
 {
     struct cursor c = cursor_of(in);
@@ -109,12 +110,13 @@ static void an_order_with_other_arguments_is_refused_whole(void **state)
         const bool has_rows = orders[i].order.n_rows > 0;
         const uint32_t n = read_args(orders[i].bytes, args);
         for (uint32_t at = 1; at < n - (has_rows ? orders[i].order.n_rows - 1 : 0); at++)
-            assert_false(meta_command_decode(args, at, &o)); /* too few */
+            assert_false(meta_command_decode(args, at, &o)); /* Too few arguments. */
         args[n] = BYTES_OF("");
         assert_false(meta_command_decode(args, n + 1, &o));
         for (uint32_t at = 1; at < n; at++) {
             const struct bytes was = args[at];
-            if (was.len < 4) continue; /* a text, which may be any */
+            /* Short arguments are texts, which may have any length. */
+            if (was.len < 4) continue;
             args[at].len--;
             assert_false(meta_command_decode(args, n, &o));
             args[at].len = 0;

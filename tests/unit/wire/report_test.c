@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of status requests and status reports between servers
+ * (src/wire/report.h). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -35,7 +37,8 @@ static struct buf encoded(struct mem *mem, const struct report *r,
     return b;
 }
 
-/* Each prefix of a body, and the body with one byte more, is refused without a trace. */
+/* Asserts that report_decode() refuses every truncation of the body `b`, and the body
+ * with an extra byte, without changing its output. */
 static void assert_only_whole(struct buf *b)
 {
     struct report got = {.id = 77};
@@ -181,8 +184,8 @@ static void a_site_comes_back_with_what_it_sends(void **state)
     assert_only_whole(&b);
 
     buf_free(&b);
-    row.more = (struct bytes){said.at,
-                              said.len - 1}; /* a whole blob, and what is in it is not */
+    /* The blob itself is complete, but its content is truncated. */
+    row.more = (struct bytes){said.at, said.len - 1};
     b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
                 &row);
     assert_false(report_decode(buf_bytes(&b), &got));
@@ -272,7 +275,7 @@ static void a_trouble_longer_than_255_bytes_is_refused(void **state)
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
-    b.len -= 2 + REPORT_PROBLEM_MAX; /* the blob, whose length takes two bytes */
+    b.len -= 2 + REPORT_PROBLEM_MAX; /* Remove the blob and its two-byte length. */
     buf_put_blob(&b, (struct bytes){text, sizeof text});
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);

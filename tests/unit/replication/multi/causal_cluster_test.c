@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Small random groups of sites: a network that loses, doubles, delays and cuts, also one way; disks
- * that finish late; restarts, from old copies too; logs that are cut; clocks that are wrong; members
- * that come and go.  The world knows of each write what its writer had seen, so every arrival is
- * checked as it happens.  In the end all sites have the same, forget all, and fall silent. */
+/* A randomized test of the MODE multi replication core on small groups of sites. A site
+ * is one server's replica of a shard. The test injects these faults:
+ *
+ *    - lost, duplicated and delayed messages, and partitions in one or both directions
+ *    - slow syncs, and restarts, also from an old copy of the disk
+ *    - log compaction, wrong clocks and membership changes
+ *
+ * The test records what each write's site had seen, and checks causal order on every
+ * delivery. After the faults end, all sites must have the same writes, all writes must
+ * become causally stable, and messages must stop. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -15,7 +21,7 @@
 #include "set.h"
 
 enum {
-    NODES_MAX = 6, /* they are 1 to n; a number is never used again */
+    NODES_MAX = 6, /* Site ids start at 1 and are never reused. */
     LOG_MAX = 2048,
     WIRE_MAX = 3000,
     LISTS_MAX = 16,
@@ -25,13 +31,14 @@ enum {
 struct write {
     struct dot dot;
     int64_t time;
-    struct set past; /* what its writer had seen */
-    bool is_odd;     /* its writer had been restored from a copy */
+    struct set past; /* The writes that the writer had seen. */
+    bool is_odd;     /* The writer had been restored from an old copy of its disk. */
     struct buf payload;
 };
 
 struct disk {
-    uint32_t log[LOG_MAX]; /* number of the write; 0: an entry that is local */
+    /* The number of the write in each entry, or 0 for an entry that is not replicated. */
+    uint32_t log[LOG_MAX];
     uint64_t last, first;
     struct buf saved;
     uint64_t base;
@@ -39,19 +46,21 @@ struct disk {
 };
 
 struct node {
-    struct causal *core; /* NULL: it is not there */
+    struct causal *core; /* NULL while the site is not running. */
     struct world *w;
     uint32_t id;
     struct disk disk, copy;
-    uint64_t synced, syncing, sync_at; /* durable, and from then on up to there */
-    uint64_t memory;                   /* entries before this one are on disk only */
+    /* The log is durable up to index `synced`. At time `sync_at` it becomes durable up to
+     * `syncing`. */
+    uint64_t synced, syncing, sync_at;
+    uint64_t memory; /* Entries before this index are only on disk. */
     uint64_t load_at;
     struct log_index loaded;
     struct set seen, settled;
     int64_t settled_ms, clock_ms, clock_max;
     uint64_t wake;
     uint32_t list;
-    bool joined, gone; /* gone: it has heard that it was removed */
+    bool joined, gone; /* `gone` is true once the site knows that it was removed. */
 };
 
 struct packet {
@@ -68,7 +77,7 @@ struct world {
     struct node nodes[NODES_MAX + 1];
     uint32_t n_nodes;
     bool lists[LISTS_MAX][NODES_MAX + 1];
-    uint32_t n_lists; /* the newest is n_lists - 1 */
+    uint32_t n_lists; /* Number of member lists so far; the last one is current. */
     bool down[NODES_MAX + 1][NODES_MAX + 1], deaf[NODES_MAX + 1][NODES_MAX + 1];
     uint64_t last_at[NODES_MAX + 1][NODES_MAX + 1];
     struct packet wire[WIRE_MAX];
@@ -78,7 +87,8 @@ struct world {
     char wrong[200];
 };
 
-/* Places that the histories have reached: one that reaches none shows nothing. */
+/* Counts how often each code path was reached. The test proves nothing about a path that
+ * no run reaches. */
 static struct {
     uint64_t taken, settled, asks, cuts, loads, early, restores, joins;
 } seen;
@@ -95,7 +105,8 @@ _Noreturn void check_failed(const char *what, const char *file, int line)
     abort();
 }
 
-/* A seed alone is told: CAUSAL_SEED=n. */
+/* True if events are printed, which is the case when CAUSAL_SEED=n selects a single
+ * seed. */
 static bool is_told;
 
 static void PRINTF_LIKE(2, 3) story(const struct world *w, const char *format, ...)
@@ -144,7 +155,8 @@ static void log_add(struct node *n, uint32_t write)
     begin_sync(n);
 }
 
-/* An entry comes to the site's log: the world looks whether it may. */
+/* Checks that site `n` may append write `i` now: only once, in causal order, and not
+ * before the causally stable point. */
 static void check_arrival(struct node *n, uint32_t i)
 {
     struct world *w = n->w;
@@ -152,7 +164,7 @@ static void check_arrival(struct node *n, uint32_t i)
     const uint32_t lacks = set_lacks(&n->seen, &x->past);
     const uint32_t unseen = set_lacks(&x->past, &n->settled);
 
-    if (!w->lists[w->n_lists - 1][n->id]) return; /* nobody cares for it any more */
+    if (!w->lists[w->n_lists - 1][n->id]) return; /* The site has been removed. */
     if (set_has(&n->seen, i)) WRONG(w, "%u has taken write %u twice", n->id, i);
     if (lacks != 0) WRONG(w, "%u has taken write %u before %u", n->id, i, lacks);
     if (x->time < n->settled_ms * 1000)
@@ -227,7 +239,7 @@ static void write_new(struct node *n)
     log_write(n, i, &stamp);
 }
 
-/* ---- turns and messages ---- */
+/* ---- event loop iterations and messages ---- */
 
 static bool is_up(const struct world *w, uint32_t from, uint32_t to)
 {
@@ -244,7 +256,8 @@ static void post(struct world *w, uint32_t from, const struct causal_msg *m)
     story(w, "%u says %u to %u: %lu bytes", from, m->body.at[0], m->to.v, m->body.len);
     seen.asks += m->body.at[0] == CAUSAL_ASK;
     for (uint32_t i = 0; i < copies && w->n_wire < WIRE_MAX; i++) {
-        uint64_t *last = &w->last_at[from][m->to.v]; /* they overtake each other seldom */
+        /* Messages on a link are only rarely reordered. */
+        uint64_t *last = &w->last_at[from][m->to.v];
         const uint64_t at = w->now + prng_below(&w->prng, 40) * MS_NS;
         const bool overtakes = !w->calm && prng_chance(&w->prng, 50);
         *last = *last < at || overtakes ? at : *last + 1;
@@ -260,7 +273,8 @@ static void read_write(struct world *w, uint32_t i, struct vector *grew, struct 
     check(is_whole);
 }
 
-/* A state from another site, here as all that the other has and this one lacks. */
+/* Simulates a state transfer by giving `n` all durable writes of `source` that `n`
+ * lacks. */
 static void take_state(struct node *n, const struct node *source)
 {
     struct vector grew = vector_new(&n->w->mem);
@@ -319,9 +333,9 @@ static void deliver(struct world *w, uint32_t i)
     buf_free(&k.bytes);
 }
 
-/* ---- what happens to sites ---- */
+/* ---- faults and membership changes ---- */
 
-/* The way from one to another as it is now. */
+/* Reports to site `from` whether its connection to site `to` is up. */
 static void tell_way(struct world *w, uint32_t from, uint32_t to)
 {
     struct node *n = &w->nodes[from];
@@ -342,7 +356,8 @@ static void tell_ways(struct world *w, uint32_t id)
     }
 }
 
-/* The end of the log that is lost: nobody has heard of its own writes. */
+/* Checks that no other site has received any of this site's own unsynced writes, which a
+ * crash will lose. */
 static void check_loss(const struct node *n)
 {
     struct world *w = n->w;
@@ -363,7 +378,8 @@ static void stop(struct node *n)
     if (n->core == NULL) return;
     check_loss(n);
     story(w, "%u stops", n->id);
-    for (uint32_t i = 0; i < w->n_wire;) { /* nobody hears an earlier life */
+    /* Drop the messages from and to the stopped process, as the transport does. */
+    for (uint32_t i = 0; i < w->n_wire;) {
         struct packet *k = &w->wire[i];
         if (k->from != n->id && k->to != n->id) {
             i++;
@@ -406,7 +422,8 @@ static void save(struct node *n)
     causal_save(n->core, &n->disk.saved);
 }
 
-/* Before the checkpoint, as far as all have it; seldom further. */
+/* Compacts the log up to the causally stable index, or occasionally further, but never
+ * past the checkpoint. */
 static void cut_log(struct node *n)
 {
     struct world *w = n->w;
@@ -426,7 +443,7 @@ static void join(struct node *n)
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         n->disk.is_odd = n->disk.is_odd || w->nodes[i].disk.is_odd;
     n->disk.ready = true;
-    save(n); /* before anybody hears of it */
+    save(n); /* Save the state before any other site learns of the join. */
     story(w, "%u has joined", n->id);
     follow(n, n->list);
     seen.joins++;
@@ -462,7 +479,8 @@ static void start(struct node *n)
     n->sync_at = n->load_at = n->wake = n->loaded.v = 0;
     n->joined = false;
     n->memory = n->disk.last + 1;
-    follow(n, w->n_lists - 1); /* it asks for the newest before it hears others */
+    /* A restarted site gets the latest member list before any message. */
+    follow(n, w->n_lists - 1);
     tell_ways(w, n->id);
 }
 
@@ -480,7 +498,7 @@ static void change_members(struct world *w)
     uint32_t count = 0, victim = 0;
 
     if (w->n_lists == LISTS_MAX) return;
-    /* Of those that have what there is, one stays. */
+    /* Choose a site to remove, but keep at least one site that has the data. */
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         if (old[i] && w->nodes[i].disk.ready && count++ > 0 && prng_chance(&w->prng, 400))
             victim = i;
@@ -643,7 +661,8 @@ static void world_free(struct world *w)
     free(w);
 }
 
-/* All trouble ends: all sites hear each other, and must have the same, forget it, and fall silent. */
+/* Ends all faults. Then checks that all sites converge, that all writes become causally
+ * stable, and that messages stop. */
 static void calm_down(struct world *w)
 {
     w->calm = true;
@@ -666,7 +685,7 @@ static void calm_down(struct world *w)
     if (next_event(w) != UINT64_MAX) WRONG(w, "it never falls silent");
 }
 
-/* ---- histories ---- */
+/* ---- test runs ---- */
 
 static bool run_seed(uint64_t seed, const struct causal_config *config, char text[200])
 {
@@ -754,7 +773,8 @@ static const struct {
     {BUG(bug_removed)},        {BUG(bug_before_durable)},
 };
 
-/* The world notices, or a check of the core. */
+/* Each injected bug must be detected, either by this file's checks or by a check() in the
+ * core. */
 static void a_rule_that_is_left_out_is_noticed(void **state)
 {
     (void)state;
@@ -786,7 +806,7 @@ int main(void)
         cmocka_unit_test(sites_keep_their_promises),
         cmocka_unit_test(a_rule_that_is_left_out_is_noticed),
     };
-    /* CAUSAL_SEEDS=n runs more histories, CAUSAL_SEED=n tells one. */
+    /* CAUSAL_SEEDS=n runs n seeds. CAUSAL_SEED=n runs one seed and prints its events. */
     if (getenv("CAUSAL_SEEDS") != NULL || getenv("CAUSAL_SEED") != NULL)
         cmocka_set_test_filter("sites*");
     return cmocka_run_group_tests(tests, NULL, NULL);

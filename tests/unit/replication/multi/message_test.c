@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the control messages of MODE multi replication (src/replication/multi/message.c).
+ * rig.h describes the fixture. */
 #include "rig.h"
 #include "unit.h"
 
@@ -11,7 +13,7 @@ static void expect_silence(struct rig *r)
     }
 }
 
-/* CC3 */
+/* Scenario CC3. */
 static void sites_that_know_all_of_each_other_say_nothing(void **state)
 {
     struct rig *r = rig_new();
@@ -19,7 +21,8 @@ static void sites_that_know_all_of_each_other_say_nothing(void **state)
     (void)state;
     expect_silence(r);
     rig_write(r, 1, 10);
-    rig_pass(r, 10 * MS_NS); /* no beat is needed */
+    /* This is too short for a heartbeat, so none may be needed. */
+    rig_pass(r, 10 * MS_NS);
     expect_silence(r);
     assert_int_equal(causal_copies(r->sites[1].core, causal_last(r->sites[1].core)), 2);
     rig_free(r);
@@ -42,7 +45,7 @@ static void an_acknowledgement_that_is_lost_is_asked_for(void **state)
     rig_free(r);
 }
 
-/* Sites 1 and 2 never hear each other, and meet through site 3. */
+/* Sites 1 and 2 cannot reach each other, and converge through site 3. */
 static void a_third_site_passes_on_what_two_cannot_tell_each_other(void **state)
 {
     struct rig *r = rig_new();
@@ -57,7 +60,7 @@ static void a_third_site_passes_on_what_two_cannot_tell_each_other(void **state)
     rig_free(r);
 }
 
-/* M2 */
+/* Rule M2 (tests/model/README.md). */
 static void a_start_keeps_its_writer_once_all_others_have_answered(void **state)
 {
     struct rig *r = rig_new();
@@ -72,7 +75,8 @@ static void a_start_keeps_its_writer_once_all_others_have_answered(void **state)
     assert_int_equal(second.n, 2);
 
     rig_restart(r, 1, false);
-    const struct dot third = rig_write(r, 1, 10); /* nobody has answered yet */
+    /* No peer has replied since the restart. */
+    const struct dot third = rig_write(r, 1, 10);
     assert_int_not_equal(third.writer, first.writer);
     assert_int_equal(third.n, 1);
     rig_carry(r);
@@ -95,8 +99,9 @@ static void what_makes_no_sense_is_refused(void **state)
     for (uint32_t i = 0; i < sizeof wrong / sizeof *wrong; i++)
         assert_false(causal_receive(r->sites[1].core, (struct server_id){2}, wrong[i],
                                     NULL, r->now, r->wall));
+    /* A message from a server that is not a member is ignored. */
     assert_true(causal_receive(r->sites[1].core, (struct server_id){9}, BYTES_OF("\5"),
-                               NULL, r->now, r->wall)); /* from no member */
+                               NULL, r->now, r->wall));
     expect_silence(r);
     rig_free(r);
 }

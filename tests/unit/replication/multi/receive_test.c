@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests causal delivery, and the buffer for entries that arrive too early
+ * (src/replication/multi/receive.c). rig.h describes the fixture. */
 #include "rig.h"
 #include "unit.h"
 
-/* Site 1 writes, site 2 has seen it and writes, and site 3 hears only of the second write. */
+/* Makes a write on site 1 and then a dependent write on site 2, and returns the second
+ * write's dot. Site 3 receives only the second write. */
 static struct dot write_unheard(struct rig *r, size_t bytes)
 {
     r->deaf[1][3] = true;
@@ -13,7 +16,7 @@ static struct dot write_unheard(struct rig *r, size_t bytes)
     return second;
 }
 
-/* M4 */
+/* Rule M4 (tests/model/README.md). */
 static void an_entry_waits_for_all_that_its_writer_had_seen(void **state)
 {
     struct rig *r = rig_new();
@@ -23,7 +26,7 @@ static void an_entry_waits_for_all_that_its_writer_had_seen(void **state)
     assert_false(rig_has(r, 3, second));
     assert_int_equal(r->sites[3].core->n_aside, 1);
     r->deaf[1][3] = false;
-    rig_write(r, 1, 10); /* its first one is still missing */
+    rig_write(r, 1, 10); /* Site 3 still lacks the first write of site 1. */
     rig_carry(r);
     assert_int_equal(r->sites[3].taken, 0);
     rig_pass(r, SEC_NS);
@@ -33,7 +36,7 @@ static void an_entry_waits_for_all_that_its_writer_had_seen(void **state)
     rig_free(r);
 }
 
-/* N5 */
+/* Invariant N5 of causal_state.h. */
 static void an_entry_without_room_aside_comes_again(void **state)
 {
     struct rig *r = rig_new();
@@ -43,7 +46,7 @@ static void an_entry_without_room_aside_comes_again(void **state)
     const struct dot second = write_unheard(r, 1000);
     assert_int_equal(r->sites[3].core->n_aside, 0);
     rig_pass(r, SEC_NS);
-    assert_true(rig_has(r, 3, second)); /* site 2 has passed on both */
+    assert_true(rig_has(r, 3, second)); /* Site 2 has sent both writes. */
     rig_free(r);
 }
 
@@ -62,7 +65,7 @@ static void an_entry_that_is_refused_is_tried_again(void **state)
     rig_free(r);
 }
 
-/* Q5 */
+/* Scenario Q5. */
 static void a_write_from_the_future_is_not_taken_and_told(void **state)
 {
     struct rig *r = rig_new();
@@ -76,7 +79,9 @@ static void a_write_from_the_future_is_not_taken_and_told(void **state)
         rig_deliver(r);
     assert_false(rig_has(r, 2, dot));
     assert_int_equal(rig_turn(r, 2)->early.v, 1);
-    rig_pass(r, 20 * SEC_NS); /* until its time has come, and somebody asks */
+    /* Wait until the write's timestamp has passed and the write has been requested
+     * again. */
+    rig_pass(r, 20 * SEC_NS);
     assert_true(rig_has(r, 2, dot));
     rig_free(r);
 }

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the three-site test fixture of rig.h. */
 #include "rig.h"
 
 #include <stdlib.h>

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rig - sites 1 to 3 with their logs in memory, and messages that are carried by hand. */
+/* A test fixture for the MODE multi replication core. It has three sites (replicas),
+ * numbered 1 to 3, with in-memory logs. Messages wait in a queue (`wire`) until the test
+ * delivers them. */
 #pragma once
 
 #include "replication/multi/causal_state.h"
@@ -8,7 +10,8 @@ enum { RIG_SITES = 3, RIG_LOG_MAX = 4096, RIG_WIRE_MAX = 64 };
 
 struct rig_entry {
     struct bytes payload;
-    struct block *block; /* that it lies in; NULL: the entry is local */
+    /* The block that holds the payload, or NULL for an entry that is not replicated. */
+    struct block *block;
 };
 
 struct rig_site {
@@ -16,8 +19,8 @@ struct rig_site {
     struct causal *core;
     struct rig_entry log[RIG_LOG_MAX];
     uint64_t last;
-    uint64_t
-        memory; /* entries before this one are on disk only, until they are asked for */
+    /* Entries before this index count as on disk only, so the core must load them. */
+    uint64_t memory;
     struct causal_out out;
     bool refuses;
     uint32_t taken, loads;
@@ -26,7 +29,8 @@ struct rig_site {
 struct rig_packet {
     uint32_t from, to;
     struct buf bytes;
-    bool is_far; /* its end was not copied */
+    /* The sender passed the end of the message as a block reference, without copying. */
+    bool is_far;
 };
 
 struct rig {
@@ -38,21 +42,27 @@ struct rig {
     struct rig_site sites[RIG_SITES + 1];
     struct rig_packet wire[RIG_WIRE_MAX];
     uint32_t n_wire;
-    bool deaf[RIG_SITES + 1][RIG_SITES + 1]; /* from, to: nothing arrives */
+    /* If deaf[from][to] is true, messages in that direction are lost. */
+    bool deaf[RIG_SITES + 1][RIG_SITES + 1];
 };
 
-struct rig *rig_new(void); /* all are connected, and have said all that there is to say */
-void rig_free(struct rig *r); /* it checks that all memory is back */
+/* Returns three connected sites that have finished their initial exchange of messages. */
+struct rig *rig_new(void);
+void rig_free(struct rig *r); /* Frees the fixture and checks that no memory leaked. */
 
-/* An own write of so many bytes, durable at once. */
+/* Makes a local write of `bytes` bytes on `site`, durable immediately, and returns its
+ * dot. */
 struct dot rig_write(struct rig *r, uint32_t site, size_t bytes);
-const struct causal_out *rig_turn(struct rig *r,
-                                  uint32_t site); /* messages go to the wire */
-void rig_deliver(struct rig *r);                  /* the first message on the wire */
-void rig_carry(struct rig *r);             /* all, until nobody says anything more */
-void rig_pass(struct rig *r, uint64_t ns); /* time, with the turns that were wanted */
-/* A message of this kind is on the wire. */
+/* Ends the site's event loop iteration, queues its messages, and returns its output. */
+const struct causal_out *rig_turn(struct rig *r, uint32_t site);
+void rig_deliver(struct rig *r); /* Delivers the first queued message. */
+void rig_carry(struct rig *r);   /* Delivers messages until no site sends any more. */
+/* Advances time by `ns`, running the sites' timers. */
+void rig_pass(struct rig *r, uint64_t ns);
+/* Returns whether a message of this kind from `from` to `to` is queued. */
 bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_kind kind);
-/* Anew from a checkpoint that is made now, or from its whole log. */
+/* Restarts a site, from a new checkpoint if `saves` is true and otherwise from its whole
+ * log. */
 void rig_restart(struct rig *r, uint32_t site, bool saves);
+/* Returns whether the site has the write `dot`. */
 bool rig_has(const struct rig *r, uint32_t site, struct dot dot);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests how a MODE multi site sends entries to its peers (src/replication/multi/send.c).
+ * rig.h describes the fixture. */
 #include "rig.h"
 #include "unit.h"
 
@@ -14,7 +16,8 @@ static void all_sites_are_sent_the_same_bytes(void **state)
     assert_ptr_equal(out->msgs[0].body.at, out->msgs[1].body.at);
     rig_carry(r);
     assert_true(rig_has(r, 2, last) && rig_has(r, 3, last));
-    assert_int_equal(r->sites[2].taken, 2); /* nobody passed on what its writer sends */
+    /* No site forwarded entries that their writer sends directly. */
+    assert_int_equal(r->sites[2].taken, 2);
     rig_free(r);
 }
 
@@ -29,10 +32,12 @@ static void a_large_entry_is_not_copied(void **state)
     const struct dot last = rig_write(r, 1, 10);
     const struct causal_out *out = rig_turn(r, 1);
     assert_ptr_equal(out->msgs[0].far.block, r->sites[1].log[2].block);
-    assert_true(out->msgs[0].body.len < 200); /* with the first one */
+    /* The message body includes the first, small entry. */
+    assert_true(out->msgs[0].body.len < 200);
     rig_carry(r);
     assert_true(rig_has(r, 2, last));
-    /* There it lies in what was received. */
+    /* The receiver does not copy the entry either: the payload points into the received
+     * block. */
     assert_true(r->sites[2].log[2].payload.at > r->sites[2].log[2].block->bytes.at);
     rig_free(r);
 }
@@ -58,7 +63,8 @@ static void no_more_is_on_its_way_than_allowed(void **state)
     rig_free(r);
 }
 
-/* Site 2 is away while site 1 writes. */
+/* Makes `count` writes on site 1 while site 2 is unreachable, and returns the last
+ * dot. */
 static struct dot write_without(struct rig *r, uint32_t count)
 {
     struct dot last = {0};

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* set - which writes somebody has seen; they are numbered from 1. */
+/* A bit set of writes, which are numbered from 1. causal_cluster_test.c uses it to record
+ * which writes a site has seen. */
 #pragma once
 
 #include <stdbool.h>
@@ -21,7 +22,7 @@ static inline bool set_has(const struct set *s, uint32_t i)
     return s->bits[i / 64] >> i % 64 & 1;
 }
 
-/* The first of b that is not in a; 0: none. */
+/* Returns the first write of `b` that is not in `a`, or 0 if there is none. */
 static inline uint32_t set_lacks(const struct set *a, const struct set *b)
 {
     for (uint32_t i = 0; i < WRITES_MAX / 64; i++) {

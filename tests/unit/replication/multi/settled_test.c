@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests causal stability (src/replication/multi/settled.c). An entry is stable
+ * ("settled") once no older or concurrent entry can still arrive. rig.h describes the
+ * fixture. */
 #include "rig.h"
 #include "unit.h"
 
-/* M11 */
-/* PT2 */
+/* Rule M11 (tests/model/README.md) and scenario PT2. */
 static void what_all_have_is_settled_and_no_more(void **state)
 {
     struct rig *r = rig_new();
@@ -11,8 +13,8 @@ static void what_all_have_is_settled_and_no_more(void **state)
     (void)state;
     rig_write(r, 1, 10);
     rig_pass(r, SEC_NS);
-    assert_int_equal(causal_settled(r->sites[1].core).time_ms,
-                     0); /* nobody wants to know */
+    /* The stable time does not advance while no site has tombstones to remove. */
+    assert_int_equal(causal_settled(r->sites[1].core).time_ms, 0);
 
     r->forgets = true;
     const int64_t now_ms = r->wall.ms;

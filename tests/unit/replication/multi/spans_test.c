@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the index that finds a lagging peer's missing entries in the log
+ * (src/replication/multi/spans.c). */
 #include "rig.h"
 #include "unit.h"
 
-/* Entries of `writers` sites in turn, as a start finds them. */
+/* Reports the log entries `from` to `upto` to the core, as recovery does. The entries
+ * rotate among `writers` writers. */
 static void log_many(struct causal *c, uint64_t from, uint64_t upto, uint64_t writers)
 {
     for (uint64_t i = from; i <= upto; i++) {
@@ -44,7 +47,8 @@ static void a_long_log_is_saved_in_little_room(void **state)
     rig_free(r);
 }
 
-/* The first entry that is to be read for one that has seen the first n of the log, or 0. */
+/* Returns the index at which reading starts for a peer that has the first `n` log
+ * entries, or 0 if that peer needs entries from before the log. */
 static uint64_t first_after(struct causal *c, uint64_t n, uint64_t writers)
 {
     struct causal_peer p = {.vector = vector_new(c->mem), .asked_until = {1}};
@@ -60,7 +64,7 @@ static uint64_t first_after(struct causal *c, uint64_t n, uint64_t writers)
     return first;
 }
 
-/* N3 */
+/* Invariant N3 of causal_state.h. */
 static void the_log_is_read_from_little_before_the_first_that_is_missing(void **state)
 {
     struct rig *r = rig_new();

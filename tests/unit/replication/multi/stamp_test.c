@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of stamps, the headers of MODE multi log entries
+ * (src/replication/multi/stamp.c). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the MODE paxos core with random and scripted fault schedules (see rig.h). The
+ * tests also disable each protocol rule in turn, to show that the rule is needed. */
 #include "replication/paxos/rig.h"
 
 #include "mem_test_alloc.h"
@@ -16,7 +18,7 @@ static void members_agree(void **state)
     }
 }
 
-/* Without any rule something goes wrong that it is there for. */
+/* Disabling any of these rules must make some random run fail. */
 static void each_rule_is_needed(void **state)
 {
     static const struct {
@@ -40,38 +42,45 @@ static void each_rule_is_needed(void **state)
     }
 }
 
-/* Too rare for chance. */
+/* Random runs rarely reach the failures that these rules prevent, so each has a scripted
+ * schedule. rig.h explains the notation. */
 static void stories_end_well_with_their_rule_alone(void **state)
 {
     static const struct {
         enum paxos_rule rule;
         const char *story;
     } stories[] = {
-        /* B has the first write of A, which A has forgotten, and takes the second for it. */
+        /* A loses its first write in a restart. B has that write and mistakes A's second
+         * write for it. */
         {RULE_ROUND_ONCE, "Aa A>C C>A A>B A/C B/A A! Aa A>C C>A"},
-        /* A has not heard that it is no member any more, and writes with B; C asks D. */
+        /* A does not know that it is no longer a member, and writes with B. C reads with
+         * D. */
         {RULE_OLDER_EPOCH,
          "At Af A/B A/C A! B2 C2 D2 Bs B>C B>D C>B D>B B>C B>D C>B D>B C3 D3 B/A C/A D/A "
          "Aa A>B B>A A>B B>A A>B B>A Cr C>D D>C"},
-        /* A has taken part in the change, and knows the old members alone: it asks B.  C and D have written since. */
+        /* A took part in the membership change but knows only the old members, so A reads
+         * with B. C and D have written in the meantime. */
         {RULE_KNOWN_MEMBERS,
          "C2 D2 Cs C>A C>B C>D A>C B>C D>C C>A C>B C>D A>C B>C D>C C3 D3 C/A C/B "
          "Ca C>D D>C C>D D>C C>D D>C Ar A>B B>A"},
-        /* C has B's write without having promised anything, and takes an old state of A's. */
+        /* C accepts B's write without having promised B's round, and then accepts an
+         * older state from A. */
         {RULE_ACCEPT_PROMISES,
          "Aa A>C C>A A/C Aa A]C C>A A>B B>A Ba B/C B>A A>B B/A B>C C>B "
          "B>C C>B A>C Ar A>C C>A"},
-        /* An old state comes a second time. */
+        /* An old state is delivered a second time. */
         {RULE_NEVER_BACK, "Aa A>C C>A A/C Aa A>C C>A A=C C>A Aa A]C C>A A>C A/B "
                           "Ba B>C C>B B>C C>B B>C C>B"},
-        /* A finds at C a write that B knows nothing of, and takes it over as it was. */
+        /* A finds a write on C that B has never seen, and adopts the write without a new
+         * ballot. */
         {RULE_NEW_BALLOT, "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C "
                           "At A/B A>C C>A A>C C>A Ar A>C C>A"},
-        /* The same, and A has it in a new round, C in the old one, which B's is above. */
+        /* As above, but A has the write in a new round and C has it in the old round,
+         * which is lower than B's. */
         {RULE_SAME_ROUND,
          "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C At A/B A>C C>A A>C C>A A/C "
          "Ar A>C C>A A/C A/B B! Ba B>C C>B B>C C>B B>C C>B"},
-        /* A never had the key, and B has deleted it; C has it. */
+        /* A never had the key, B has deleted the key, and C still has it. */
         {RULE_LAST_DELETION,
          "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
          "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
@@ -92,7 +101,9 @@ static enum paxos_took note_promise(void *ctx, const struct paxos_stamp *s)
     return PAXOS_NOT_NOW;
 }
 
-/* The round that server 1 of three wants to log after this PREPARE; 0: none. */
+/* Sends a PREPARE to server 1 of three, and returns the round that server 1 logs as
+ * promised, or 0 for no promise. `is_sound` is whether the message must be accepted as
+ * valid. */
 static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound)
 {
     static const struct server_id ids[] = {{1}, {2}, {3}};
@@ -109,8 +120,8 @@ static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound
 
     paxos_members(p, 1, ids, 3, NULL, 0);
     buf_put_u8(&letter, SAY_PREPARE);
-    buf_put_varint(&letter, 1); /* epoch */
-    buf_put_varint(&letter, 0); /* bucket */
+    buf_put_varint(&letter, 1); /* The epoch. */
+    buf_put_varint(&letter, 0); /* The hash slot. */
     buf_put_varint(&letter, round);
     assert_int_equal(
         paxos_receive(p, from, buf_bytes(&letter), NULL, (struct instant){1}), is_sound);
@@ -149,7 +160,8 @@ static __attribute__((noinline)) void dirty_the_stack(void)
         bytes[i] = 0x55;
 }
 
-/* A survey counts `previous` as accepted, and checkpoints do not store that ballot. */
+/* A survey counts the `previous` ballot as accepted. Checkpoints do not store that
+ * ballot, so loading must set it to zero. */
 static void a_slot_from_a_checkpoint_reports_no_previous_ballot(void **state)
 {
     struct mem mem = mem_for_test();

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the simulated MODE paxos shard of rig.h, and checks that its clients see
+ * linearizable results. */
 #include "replication/paxos/rig.h"
 
 #include <stdio.h>
@@ -10,7 +12,7 @@
 struct value {
     struct ballot change;
     bool there;
-    uint8_t n, by[RIG_CALLS]; /* calls */
+    uint8_t n, by[RIG_CALLS]; /* The `n` calls that appended to this value, in order. */
 };
 
 struct state {
@@ -20,7 +22,7 @@ struct state {
 struct entry {
     struct paxos_stamp stamp;
     bool deletes;
-    struct state after; /* of the bucket */
+    struct state after; /* The state of the hash slot after this entry. */
 };
 
 struct node {
@@ -28,9 +30,9 @@ struct node {
     struct server_id id;
     struct paxos *core;
     struct state now;
-    struct entry *log; /* from 1 */
+    struct entry *log; /* The entries, indexed from 1. */
     uint64_t last, durable;
-    uint32_t epoch; /* that it has heard of */
+    uint32_t epoch; /* The latest epoch that this member knows. */
 };
 
 enum call_state { CALL_BEGINS, CALL_WAITS, CALL_DONE, CALL_UNSURE };
@@ -40,8 +42,9 @@ struct call {
     bool reads, deletes, sweeps;
     uint32_t tries;
     enum call_state state;
-    uint64_t ticket, epoch; /* that it was written in */
-    uint32_t began, ended;  /* steps */
+    /* The call's ticket, and the epoch in which it was written. */
+    uint64_t ticket, epoch;
+    uint32_t began, ended; /* The steps at which the call began and ended. */
     struct value saw;
 };
 
@@ -58,13 +61,15 @@ struct rig {
     struct node nodes[RIG_MEMBERS];
     struct packet wire[RIG_WIRE_MAX];
     uint32_t n_wire;
-    bool deaf[RIG_MEMBERS][RIG_MEMBERS]; /* from, to: nothing arrives for a while */
+    /* While deaf[from][to] is true, messages in that direction are lost. */
+    bool deaf[RIG_MEMBERS][RIG_MEMBERS];
     struct call calls[RIG_CALLS_ALL];
     uint32_t n_calls, step;
-    struct server_id now[RIG_MEMBERS], later[RIG_MEMBERS]; /* members */
+    /* The members before and after the membership change. */
+    struct server_id now[RIG_MEMBERS], later[RIG_MEMBERS];
     uint32_t n_later, epoch;
     enum paxos_rule without;
-    bool tells; /* a story */
+    bool tells; /* True when running a scripted schedule (rig_tell()). */
 };
 
 static uint32_t below(struct rig *r, uint32_t n)
@@ -91,7 +96,9 @@ static enum paxos_took promise(void *ctx, const struct paxos_stamp *s)
     return PAXOS_TOOK;
 }
 
-/* A change: u8 key + 1, u8 call; with call 255 the key goes.  Nothing: nothing changes. */
+/* Applies a change and returns whether it deleted a key. A change is two bytes: the key
+ * number plus 1, and the number of the appending call, or 255 to delete the key. An empty
+ * change does nothing. */
 static bool change(struct state *s, struct bytes change, struct ballot ballot)
 {
     if (change.len == 0) return false;
@@ -138,7 +145,7 @@ static void known(void *ctx, uint32_t bucket, struct buf *out)
 {
     (void)ctx;
     (void)bucket;
-    buf_put_u8(out, 0); /* the whole bucket travels */
+    buf_put_u8(out, 0); /* Send no summary, so that the peer sends the whole hash slot. */
 }
 
 static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
@@ -151,7 +158,8 @@ static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf
     return true;
 }
 
-/* u8 key, ballot of its last change, or of the last deletion. */
+/* Appends the key number (u8) and the key's version: the ballot of its last change, or of
+ * the hash slot's last deletion if the key does not exist. */
 static void look(const struct node *n, uint32_t key, struct buf *out)
 {
     const struct value *v = &n->now.keys[key];
@@ -176,7 +184,8 @@ static const struct paxos_log rig_log = {promise, write_entry, take_state,
 
 /* ---- members ---- */
 
-/* Epoch 1 has the first three, 3 those of later, and in between both count. */
+/* Gives member `n` the member list of `epoch`. Epoch 1 has the first three servers, epoch
+ * 3 has r->later, and epoch 2 needs a majority of both lists. */
 static void learn(struct rig *r, struct node *n, uint32_t epoch)
 {
     n->epoch = epoch;
@@ -250,7 +259,8 @@ static void restart(struct rig *r, struct node *n)
     begin(r, n);
 }
 
-/* Any message may come before those that were sent earlier. */
+/* Delivers the queued message at position `at`, possibly out of order. If `keeps` is
+ * true, the message stays queued as a duplicate. */
 static void deliver(struct rig *r, uint32_t at, bool keeps)
 {
     const struct packet p = r->wire[at];
@@ -330,7 +340,8 @@ static void go_on_all(struct rig *r)
         turn(r, &r->nodes[i]);
 }
 
-/* The first key is deleted now and then, the second one never. */
+/* Starts a client call. In a random run, some writes of key 0 are deletes. Key 1 is never
+ * deleted. */
 static void call(struct rig *r, uint32_t node, uint32_t key, bool reads)
 {
     const bool deletes = !r->tells && !reads && key == 0 && r->n_calls % 5 == 4;
@@ -339,9 +350,10 @@ static void call(struct rig *r, uint32_t node, uint32_t key, bool reads)
         .node = node, .key = key, .reads = reads, .deletes = deletes, .began = r->step};
 }
 
-/* ---- other members ---- */
+/* ---- membership changes ---- */
 
-/* A write of nothing in epoch 2 ends it: then most of those that stay have all that was agreed on. */
+/* Starts a sweep: an empty write in epoch 2, which ends that epoch. Afterwards a majority
+ * of the new members has every chosen write. */
 static void sweep(struct rig *r, uint32_t node)
 {
     for (uint32_t i = 0; i < r->n_calls; i++)
@@ -361,7 +373,7 @@ static void change_members(struct rig *r)
     if (n->epoch < r->epoch) learn(r, n, n->epoch > 0 ? n->epoch + 1 : r->epoch);
 }
 
-/* ---- the past ---- */
+/* ---- checking the history ---- */
 
 static bool begins_with(const struct value *all, const struct value *v)
 {
@@ -375,7 +387,7 @@ static int place_of(const struct value *v, uint32_t number)
     return -1;
 }
 
-/* One that may have come behind call `i`. */
+/* Returns whether some delete may have taken effect after call `i`. */
 static bool was_deleted(const struct rig *r, uint32_t i)
 {
     for (uint32_t k = 0; k < r->n_calls; k++) {
@@ -386,7 +398,8 @@ static bool was_deleted(const struct rig *r, uint32_t i)
     return false;
 }
 
-/* A call that had been there before `a` began, and was gone then, stays gone. */
+/* Returns whether `b` saw an append that had completed before `a` began and that `a` did
+ * not see. Such an append was deleted and must not reappear. */
 static bool is_back(const struct rig *r, const struct call *a, const struct call *b)
 {
     for (int k = 0; k < b->saw.n; k++) {
@@ -398,7 +411,8 @@ static bool is_back(const struct rig *r, const struct call *a, const struct call
     return false;
 }
 
-/* `a`, which is call `i`, had ended when `b` began. */
+/* Checks call `b` against call `i`, which ended before `b` began. Returns a description
+ * of the violation, or NULL. */
 static const char *wrong_after(const struct rig *r, uint32_t i, const struct call *b)
 {
     const struct call *a = &r->calls[i];
@@ -443,7 +457,7 @@ static void deliver_some(struct rig *r)
     if (!r->deaf[r->wire[at].from][r->wire[at].to]) deliver(r, at, below(r, 20) == 0);
 }
 
-/* Those whose bits are set hear each other only, and so do the others. */
+/* Partitions the members into those whose bit is set in `some` and the rest. */
 static void part(struct rig *r, uint32_t some)
 {
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
@@ -483,7 +497,8 @@ static void problem(struct rig *r)
     go_on_all(r);
 }
 
-/* Nothing goes wrong any more, and everybody reads. */
+/* Makes every member read every key, and runs without faults until all calls end. Returns
+ * an error text if they do not, or NULL. */
 static const char *heal(struct rig *r)
 {
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
@@ -517,7 +532,7 @@ static struct rig *rig_new(uint64_t seed, enum paxos_rule without, bool tells)
     r->epoch = r->step = 1;
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
         r->now[i].v = i + 1;
-    /* It comes to the others, or takes the place of the first. */
+    /* The fourth member either joins the other three or replaces the first. */
     const uint32_t gone = tells ? 1 : below(r, 2);
     for (uint32_t i = gone; i < RIG_MEMBERS; i++)
         r->later[r->n_later++] = r->now[i];
@@ -557,9 +572,10 @@ const char *rig_play(uint64_t seed, enum paxos_rule without)
     return rig_end(r);
 }
 
-/* ---- stories ---- */
+/* ---- scripted schedules ---- */
 
-/* All that is on its way from one to the other, in order.  `how`: as in the story. */
+/* Delivers or drops the queued messages from `from` to `to`, in order. `how` is one of
+ * the operators >, =, ] and / that rig.h describes. */
 static void post(struct rig *r, uint32_t from, uint32_t to, char how)
 {
     uint32_t left = 0, last = 0;

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rig - members of a Paxos shard, each with one bucket of two keys, a log and a disk, and clients that append to
- * the keys and read them.  A seed decides what is lost, late or doubled, who restarts, and whether a fourth member
- * comes to the three or takes the place of one.
+/* A simulated MODE paxos shard. Each member has a log, a disk, and one hash slot (bucket)
+ * with two keys. Clients append to the keys and read them. A seed determines which
+ * messages are lost, delayed or duplicated, which members restart, and whether a fourth
+ * member joins the three or replaces one.
  *
- * A value is the list of those that have appended to it, so it tells its whole past: all that anybody saw of a
- * key must be the beginnings of one list, in which each call that was answered is there once, behind those that
- * ended before it began. */
+ * A value is the list of the calls that appended to it, so the value shows its whole
+ * history. Every value that a client sees must be a prefix of one list. That list must
+ * contain each acknowledged call once, after all calls that ended before the call
+ * began. */
 #pragma once
 
 #include "replication/paxos/paxos_state.h"
@@ -14,20 +16,28 @@ enum {
     RIG_MEMBERS = 4,
     RIG_KEYS = 2,
     RIG_CALLS = 60,
-    RIG_CALLS_ALL = 120, /* with those that end a change of members, and the last reads */
+    /* Includes the sweeps that end a membership change, and the final reads. */
+    RIG_CALLS_ALL = 120,
     RIG_LOG_MAX = 20000,
     RIG_WIRE_MAX = 4000,
 };
 
-/* NULL: all is as it should be; else what is wrong. */
+/* Runs the random schedule for `seed` with the rule `without` disabled. Returns a
+ * description of the violation, or NULL if there was none. */
 const char *rig_play(uint64_t seed, enum paxos_rule without);
 
-/* The same of a story that is told, member (A to D) by member, and then all reach each other:
+/* Like rig_play(), but runs the scripted schedule `story` and then ends all faults. The
+ * members are A to D, and the steps are:
  *
- *     Aa Ar      A appends to the key that is never deleted, reads it      A!     A restarts
- *     Ax Ad Aq   A appends to the other one, deletes it, reads it          A2 A3  hears of that epoch
- *     A>B        what A has sent to B arrives, and B's disk has all        At     takes the bucket
- *     A=B A]B    a copy of it arrives; the last of it alone                Af     A's disk has all
- *     A/B        it is lost                                                As     a sweep, for epoch 3
- */
+ *      Aa Ar      A appends to, or reads, the key that is never deleted.
+ *      Ax Ad Aq   A appends to, deletes, or reads the other key.
+ *      A>B        A's queued messages to B arrive, and B syncs its log.
+ *      A=B        The same, but the messages also stay queued as duplicates.
+ *      A]B        Only the last of those messages arrives.
+ *      A/B        A's queued messages to B are lost.
+ *      A!         A restarts.
+ *      A2 A3      A learns of epoch 2 or 3.
+ *      At         A acquires the hash slot.
+ *      Af         A syncs its log.
+ *      As         A starts the sweep that allows epoch 3. */
 const char *rig_tell(const char *story, enum paxos_rule without);

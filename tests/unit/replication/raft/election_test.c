@@ -1,8 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Elections, step by step.  R numbers: docs/scenarios.md. */
+/* Tests Raft elections and leadership transfer on a single core (see rig.h). Ids such as
+ * R1 are scenarios in docs/internals/scenarios.md. A "mutant" is a deliberate bug that a
+ * bug_ setting enables, to show that the test detects it. */
 #include "rig.h"
 
-static void rig_stand(struct rig *rig) /* a candidate, with the grants of a pre-vote */
+/* Makes the core a candidate, by letting its election timer expire and granting its
+ * PreVote. */
+static void rig_stand(struct rig *rig)
 {
     const struct term term = {rig->raft->state.term.v + 1};
 
@@ -14,7 +18,7 @@ static void rig_stand(struct rig *rig) /* a candidate, with the grants of a pre-
     assert_int_equal(rig_info(rig).role, RAFT_CANDIDATE);
 }
 
-/* R1; the mutant lets it leave at once. */
+/* The mutant sends the vote requests without waiting for the disk. */
 static void R1_no_request_leaves_before_the_own_vote_is_durable(void **state)
 {
     (void)state;
@@ -47,8 +51,8 @@ static void R3_a_vote_is_granted_only_when_it_is_durable(void **state)
     assert_int_equal(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->after, rig.out.mark);
     rig_close(&rig);
 
-    /* and after a restart it is remembered; the first timeout after it is one of
-     * silence */
+    /* The vote survives a restart. Advance the clock, because a restarted server ignores
+     * vote requests for one election timeout. */
     rig_open(&rig, 1, rig_settings(),
              (struct raft_start){.state = {.term = {4}, .vote = {2}},
                                  .config = rig_voters(3)});
@@ -60,8 +64,8 @@ static void R3_a_vote_is_granted_only_when_it_is_durable(void **state)
     rig_close(&rig);
 }
 
-/* R4: changes of term and vote leave as one record, which is there whole or not at all;
- * so no crash can leave a new term with the vote of an old one. */
+/* R4: the term and the vote are written as one atomic record, so a crash cannot combine a
+ * new term with the vote of an old term. */
 static void R4_term_and_vote_are_one_record(void **state)
 {
     struct rig rig;
@@ -71,14 +75,14 @@ static void R4_term_and_vote_are_one_record(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {4}});
     assert_int_equal(rig.out.state.vote.v, 2);
-    rig_append(&rig, 3, 9, 0, 0, NO_ENTRIES,
-               0); /* a higher term, and no vote in it yet */
+    /* A higher term clears the vote. */
+    rig_append(&rig, 3, 9, 0, 0, NO_ENTRIES, 0);
     assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.term.v, 9);
     assert_int_equal(rig.out.state.vote.v, 0);
     rig.now.ns += 2 * SEC_NS;
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {300}});
-    want = rig.out.state; /* both at once */
+    want = rig.out.state; /* The term and the vote change together. */
     assert_int_equal(want.term.v, 300);
     assert_int_equal(want.vote.v, 2);
     assert_int_equal(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->after, rig.out.mark);
@@ -94,8 +98,8 @@ static void R4_term_and_vote_are_one_record(void **state)
     rig_close(&rig);
 }
 
-/* Two voters of three hand each other all they say, until one leads; how often they had to
- * stand, or 0 when it came to nothing. */
+/* Exchanges messages between two voters of a group of three until one of them leads.
+ * Returns the number of elections needed, or 0 if no leader was elected. */
 static uint64_t elections_of_two(struct rig *a, struct rig *b)
 {
     struct rig *const both[] = {a, b};
@@ -103,7 +107,8 @@ static uint64_t elections_of_two(struct rig *a, struct rig *b)
     for (uint32_t moment = 0; moment < 1000; moment++) {
         struct raft_msg said[2][RIG_MSGS_MAX];
         uint32_t n_said[2];
-        for (uint32_t i = 0; i < 2; i++) { /* at the same moment, before either hears */
+        /* Both timers advance before either server receives a message. */
+        for (uint32_t i = 0; i < 2; i++) {
             rig_durable(both[i]);
             rig_tick_after(both[i], 20 * MS_NS);
         }
@@ -133,8 +138,8 @@ static uint64_t elections_of_two(struct rig *a, struct rig *b)
     return 0;
 }
 
-/* R19: both have given the leader up at the same moment; with PreVote and the refusal of
- * votes while a leader is heard, one of them is elected soon, however the dice fall. */
+/* R19: two followers time out at the same moment. With PreVote, and with votes refused
+ * while a leader is active, one of them is elected quickly for every seed. */
 static void R19_two_that_suspect_the_leader_at_once_elect_one(void **state)
 {
     uint64_t most = 0;
@@ -149,12 +154,12 @@ static void R19_two_that_suspect_the_leader_at_once_elect_one(void **state)
         struct rig *const both[] = {&a, &b};
         for (uint32_t i = 0; i < 2; i++) {
             rig_append(both[i], 3, 1, 0, 0, NO_ENTRIES, 0);
-            if (seed % 3 == 0) /* it served reads under a lease */
+            if (seed % 3 == 0) /* The old leader held a read lease. */
                 rig_recv(both[i], (struct raft_msg){.kind = RAFT_APPEND,
                                                     .flags = RAFT_LEASE,
                                                     .from = {3},
                                                     .term = {1}});
-            if (seed % 2 == 0) /* and its connections break at once */
+            if (seed % 2 == 0) /* The connections to the old leader break immediately. */
                 rig_step(both[i],
                          (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
         }
@@ -167,8 +172,8 @@ static void R19_two_that_suspect_the_leader_at_once_elect_one(void **state)
     assert_in_range(most, 1, 12);
 }
 
-/* R20: a follower that takes in a snapshot, or still writes what it was sent, hears its
- * leader all the while, and does not stand. */
+/* R20: a follower that is receiving a snapshot, or still writing entries to disk, keeps
+ * receiving from its leader and must not start an election. */
 static void R20_a_follower_that_is_busy_does_not_stand(void **state)
 {
     struct rig rig;
@@ -189,11 +194,12 @@ static void R20_a_follower_that_is_busy_does_not_stand(void **state)
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         assert_int_equal(rig_info(&rig).leader.v, 2);
     }
-    for (uint32_t beat = 0; beat < 50;
-         beat++) { /* and its disk has not written entry 1 */
+    /* Send heartbeats while entry 1 is still not durable. */
+    for (uint32_t beat = 0; beat < 50; beat++) {
         rig_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 0);
         assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
-        assert_int_equal(rig.out.msgs[0].after, 0); /* the leader hears that it lives */
+        /* The reply does not wait for the disk. */
+        assert_int_equal(rig.out.msgs[0].after, 0);
         rig_tick_after(&rig, 900 * MS_NS);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     }
@@ -308,7 +314,8 @@ static void R21_R23_R24_a_learner_votes_but_never_stands(void **state)
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_tick_after(&rig, 3 * SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    assert_int_equal(rig_info(&rig).leader.v, 0); /* but nobody leads it, as it knows */
+    /* The server no longer knows a leader. */
+    assert_int_equal(rig_info(&rig).leader.v, 0);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {2}});
     assert_false(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
@@ -327,7 +334,7 @@ static void R21_one_whose_removal_is_not_committed_may_stand(void **state)
     rig_close(&rig);
 }
 
-/* A crashed leader is replaced without waiting for the timeout ... */
+/* A crashed leader is replaced without waiting for the election timeout. */
 static void a_lost_connection_to_the_leader_starts_a_pre_vote_soon(void **state)
 {
     struct rig rig;
@@ -343,7 +350,8 @@ static void a_lost_connection_to_the_leader_starts_a_pre_vote_soon(void **state)
     rig_close(&rig);
 }
 
-/* ... unless a lease may rest on our keeping still. */
+/* If the leader may hold a lease, the follower waits a full election timeout even after
+ * the connection breaks. */
 static void a_promise_outlives_the_connection(void **state)
 {
     struct rig rig;
@@ -360,7 +368,8 @@ static void a_promise_outlives_the_connection(void **state)
     assert_true(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
 
-    /* a restart forgets what was promised, so it waits as long as it could have been */
+    /* A restarted server does not know whether it promised a lease, so it ignores vote
+     * requests for one election timeout. */
     rig_open(&rig, 1, rig_settings(),
              (struct raft_start){.state = {.term = {3}}, .config = rig_voters(3)});
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {4}});
@@ -370,8 +379,8 @@ static void a_promise_outlives_the_connection(void **state)
     assert_false(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
 }
-/* A majority comes back: a candidate that has stood in vain does not wait for its next
- * timeout. */
+/* When a peer reconnects, a server whose last election failed retries without waiting for
+ * its next timeout. */
 static void one_more_to_ask_starts_a_pre_vote_soon(void **state)
 {
     struct rig rig;
@@ -380,7 +389,8 @@ static void one_more_to_ask_starts_a_pre_vote_soon(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {2}});
     rig_tick_after(&rig, 500 * MS_NS);
-    assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 0); /* it may yet hear of a leader */
+    /* The first election timeout still applies, because a leader may exist. */
+    assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 0);
     rig_tick_after(&rig, 2 * SEC_NS);
     assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {2}});
@@ -389,7 +399,8 @@ static void one_more_to_ask_starts_a_pre_vote_soon(void **state)
     rig_close(&rig);
 }
 
-/* It comes back as one of a majority: its promise is all that is waited for. */
+/* After a restart, a server waits only for a possible lease promise to expire before it
+ * starts a PreVote. */
 static void a_restart_stands_when_its_promise_ends(void **state)
 {
     (void)state;
@@ -406,7 +417,8 @@ static void a_restart_stands_when_its_promise_ends(void **state)
     }
 }
 
-/* ... and if its log is the shorter one, the other stands as soon as it hears of that. */
+/* A pre-candidate retries soon after it receives a PreVote from a server with a shorter
+ * log, because that server may grant its vote. */
 static void one_that_stands_in_vain_behind_us_may_vote_for_us(void **state)
 {
     struct rig rig;
@@ -456,8 +468,8 @@ static void alone_it_leads_at_once_and_commits_when_durable(void **state)
     rig_tick_after(&rig, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     assert_int_equal(rig.out.commit.v, 0);
-    assert_int_equal(rig.out.reads[0].index.v,
-                     0); /* asked of a leader that was not there */
+    /* The early read fails (index 0), because there was no leader when it arrived. */
+    assert_int_equal(rig.out.reads[0].index.v, 0);
     const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     assert_true(round > 0);
     rig_turn(&rig);
@@ -475,8 +487,8 @@ static void impossible_messages_are_counted_and_ignored(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
     const uint64_t before = rig_info(&rig).refused;
-    rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0); /* another leader of our term */
-    rig_ack(&rig, 2, 99);                        /* more than there is */
+    rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0); /* A second leader in the same term. */
+    rig_ack(&rig, 2, 99); /* An acknowledgement past the end of the log. */
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {2},
                                      .term = {(UINT64_C(1) << 44) - 1}});
@@ -490,14 +502,15 @@ static void impossible_messages_are_counted_and_ignored(void **state)
     assert_int_equal(rig_info(&rig).commit.v, 1);
     rig_close(&rig);
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 2, 0, 0, TERMS(2, 1), 0); /* terms that fall */
-    rig_append(&rig, 2, 2, 0, 0, TERMS(3), 0);    /* and one above its sender's */
+    rig_append(&rig, 2, 2, 0, 0, TERMS(2, 1), 0); /* The entries' terms decrease. */
+    /* The entry's term is above the sender's. */
+    rig_append(&rig, 2, 2, 0, 0, TERMS(3), 0);
     assert_int_equal(rig_info(&rig).refused, 2);
     assert_int_equal(rig_info(&rig).last.v, 0);
     rig_close(&rig);
 }
 
-/* --- transfer --- */
+/* --- leadership transfer --- */
 
 static void R99_a_transfer_ends_with_the_role(void **state)
 {
@@ -521,8 +534,8 @@ static void R100_only_a_voter_is_handed_leadership(void **state)
     c.learners[c.n_learners++].v = 4;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = c});
     rig_lead(&rig);
-    for (uint32_t id = 1; id <= 5;
-         id += id == 1 ? 3 : 1) { /* self, a learner, a stranger */
+    /* The targets are the leader itself (1), a learner (4) and a non-member (5). */
+    for (uint32_t id = 1; id <= 5; id += id == 1 ? 3 : 1) {
         rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {id}});
         assert_false(rig_info(&rig).transferring);
     }
@@ -531,10 +544,12 @@ static void R100_only_a_voter_is_handed_leadership(void **state)
     rig_durable(&rig);
     rig_ack(&rig, 3, 2);
     rig_apply(&rig);
-    rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO}); /* the fullest */
+    /* Without a target, the leader chooses the follower with the longest log. */
+    rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO});
     assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
     rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {3}});
-    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3)); /* the same: nothing new */
+    /* Repeating the same transfer sends nothing. */
+    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
     rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {2}});
     rig_ack(&rig, 2, 2);
     assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 2));

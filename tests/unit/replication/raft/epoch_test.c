@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Epochs: a group that is led without the consent of a majority, since the meta shard says so. */
+/* Tests epochs in the Raft core (see rig.h). In a forced failover, the meta shard starts
+ * a new epoch ("fence") and then names its first leader ("decree"), without an election.
+ * Ids such as P5 are scenarios in docs/internals/scenarios.md. A "mutant" is a deliberate
+ * bug that a bug_ setting enables. */
 #include "rig.h"
 
 static const struct raft_rules async = {.early = true};
@@ -21,7 +24,8 @@ static void decree(struct rig *rig, uint32_t epoch, const struct raft_config *co
                                       .config = config});
 }
 
-/* P5, P13: the epoch comes from the meta shard, and the older one is over, however far it got. */
+/* P5, P13: a new epoch from the meta shard ends the old epoch, however high the old
+ * epoch's term is. */
 static void P5_a_higher_epoch_ends_all_that_was(void **state)
 {
     struct rig rig;
@@ -36,7 +40,8 @@ static void P5_a_higher_epoch_ends_all_that_was(void **state)
     rig_close(&rig);
 }
 
-/* The mutant lets an epoch begin by an election, beside the one that the meta shard names. */
+/* The mutant allows an election in the new epoch, which could produce a second leader
+ * besides the one that the meta shard names. */
 static void nobody_is_elected_in_an_epoch_that_has_not_begun(void **state)
 {
     (void)state;
@@ -79,7 +84,8 @@ static void a_decree_needs_nobody_elses_vote_or_copy(void **state)
     decree(&rig, 1, &config);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     assert_int_equal(rig_info(&rig).term.v, in_epoch(1, 1).v);
-    assert_true(rig.out.write_state); /* and nothing leaves before that is on disk */
+    /* The new term must be durable before any message is sent. */
+    assert_true(rig.out.write_state);
     rig_durable(&rig);
     assert_int_equal(rig.out.commit.v, rig.raft->log.last.v);
     assert_int_equal(rig_info(&rig).config.n_voters, 1);
@@ -96,7 +102,7 @@ static void P31_a_decree_is_carried_out_once(void **state)
     rig_open_voter(&rig, 1, 3);
     decree(&rig, 1, &without_us);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    decree(&rig, 1, &config); /* the fence and the decree at once */
+    decree(&rig, 1, &config); /* A decree also acts as the fence. */
     rig_durable(&rig);
     const struct log_index last = rig.raft->log.last;
     const struct term term = rig_info(&rig).term;
@@ -104,12 +110,14 @@ static void P31_a_decree_is_carried_out_once(void **state)
     assert_int_equal(rig.raft->log.last.v, last.v);
     assert_int_equal(rig_info(&rig).term.v, term.v);
     fence(&rig, 3);
-    decree(&rig, 2, &config); /* of an epoch that is over */
+    decree(&rig, 2, &config); /* A decree for an old epoch is ignored. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
 
-/* P13: the order stands for as long as the epoch does, and the copy that it was for has gone. */
+/* P13: a decree stays in the cluster metadata for the whole epoch. If the named replica
+ * was since replaced by a new one on the same server, the new replica must ignore the
+ * decree. */
 static void P13_a_copy_that_was_placed_here_since_begins_no_epoch(void **state)
 {
     const struct raft_config config = {.n_voters = 1, .voters = {{1}}};
@@ -117,17 +125,18 @@ static void P13_a_copy_that_was_placed_here_since_begins_no_epoch(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     raft_doubt(rig.raft);
-    decree(&rig, 1, &config); /* nothing has arrived yet */
+    decree(&rig, 1, &config); /* The replica is still empty. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_append(&rig, 2, in_epoch(1, 2).v, 0, 0, TERMS(1, 1), 0);
     rig_durable(&rig);
-    decree(&rig, 1, &config); /* nothing of this epoch */
+    decree(&rig, 1, &config); /* The replica has no entry of this epoch yet. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     assert_int_equal(rig_info(&rig).term.v, in_epoch(1, 2).v);
     rig_close(&rig);
 }
 
-/* P31: also what lay below its checkpoint when it was started again, from where the logs part. */
+/* P31: after a restart, the reported range of lost entries also includes entries below
+ * the checkpoint, starting where the logs diverge. */
 static void what_an_epoch_gives_up_is_known_after_a_restart(void **state)
 {
     struct rig rig;
@@ -149,8 +158,9 @@ static void what_an_epoch_gives_up_is_known_after_a_restart(void **state)
     rig_close(&rig);
 }
 
-/* The leader of the epoch probes with nothing behind the place, since it has the entries there on
- * disk only: below what we committed, and it has committed more. */
+/* The new epoch's leader sends an empty probe, because the next entries are only on its
+ * disk. The probe is below the follower's commit index, and the leader's commit index is
+ * higher. The follower's commit index must not change. */
 static void an_empty_probe_below_commit_takes_nothing_back(void **state)
 {
     struct rig rig;
@@ -198,7 +208,8 @@ static void a_follower_vouches_for_nothing_it_has_not_compared(void **state)
     rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
     rig_durable(&rig);
     rig_apply(&rig);
-    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND, /* a probe that is too high */
+    /* This probe is past the end of the follower's log. */
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {2},
                                      .term = in_epoch(1, 1),
                                      .index = {7},
@@ -214,7 +225,8 @@ static void a_follower_vouches_for_nothing_it_has_not_compared(void **state)
     rig_close(&rig);
 }
 
-/* It had committed with others what the one that was named never had. */
+/* The replica has committed entries that the new epoch's leader never had, so the replica
+ * has diverged (`apart`). */
 static void who_committed_what_the_epoch_lacks_is_apart(void **state)
 {
     (void)state;
@@ -229,7 +241,8 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
         append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
         assert_true(rig.out.apart);
         assert_true(rig_info(&rig).apart);
-        assert_true(rig.out.n_discarded >= (below_base ? 0u : 2u)); /* kept aside */
+        /* The discarded entries are reported, unless they were compacted. */
+        assert_true(rig.out.n_discarded >= (below_base ? 0u : 2u));
         assert_int_equal(rig_info(&rig).apart_unknown.v, below_base ? 3 : 0);
         assert_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
         rig_tick_after(&rig, 5 * SEC_NS);
@@ -238,8 +251,9 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
     }
 }
 
-/* Entries above the place up to which the logs are one are given up, also committed ones;
- * the new leader's first try says nothing about where that place is. */
+/* All entries after the last common one are discarded, even committed entries. The new
+ * leader's first probe does not show where the logs diverge, so the follower rejects
+ * it. */
 static void the_place_where_an_epoch_split_off_is_looked_for(void **state)
 {
     struct rig rig;
@@ -282,7 +296,8 @@ static void what_is_given_up_and_not_in_memory_is_named(void **state)
     rig_close(&rig);
 }
 
-/* It would take the place of what was committed, and nobody could tell any more. */
+/* Installing the snapshot would overwrite committed entries and hide that the replica has
+ * diverged. */
 static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
 {
     (void)state;
@@ -305,7 +320,8 @@ static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
     }
 }
 
-/* In whatever mode: a majority that is gone may have acknowledged it. */
+/* Truncated entries are reported in every mode, because the lost majority may have
+ * acknowledged them. */
 static void what_an_epoch_truncates_is_discarded(void **state)
 {
     struct rig rig;

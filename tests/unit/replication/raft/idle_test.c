@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Groups that fall silent: src/replication/raft/idle.c. */
+/* Tests idle Raft groups, which stop their heartbeats (src/replication/raft/idle.c). Test
+ * names call an idle group "silent". While a group is idle, the servers' shared idle
+ * heartbeats show that the replicas are alive. Ids such as R114 are scenarios in
+ * docs/internals/scenarios.md. */
 #include "rig.h"
 
 enum { QUIET_MS = 2000 };
@@ -22,12 +25,14 @@ static void open(struct rig *rig, uint32_t self, uint32_t voters)
         rig_step(rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {id}});
 }
 
-/* Time passes at a heartbeat's pace, and those of the mask answer. */
+/* Advances time by up to `ms` in heartbeat intervals, until the group is idle. The
+ * followers whose bits are set in `mask` reply to each heartbeat. */
 static void idle(struct rig *rig, uint32_t mask, uint64_t ms)
 {
     for (uint64_t t = 0; t < ms && !rig->out.quiet; t += 100) {
         rig_tick_after(rig, 100 * MS_NS);
-        if (!rig->out.quiet) rig_durable(rig); /* the commit is noted */
+        /* Complete the write of the commit index. */
+        if (!rig->out.quiet) rig_durable(rig);
         for (uint32_t id = 1; id <= 5 && !rig->out.quiet; id++)
             if (mask & 1u << id) rig_ack(rig, id, rig->raft->log.last.v);
     }
@@ -62,13 +67,14 @@ static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
         assert_int_equal(last->commit.v, rig.raft->log.last.v);
     }
     assert_true(raft_rest(rig.raft));
-    rig_tick_after(&rig, 60 * SEC_NS); /* no heartbeat, no contact to be kept */
+    /* An idle leader sends no heartbeats and does not check its quorum. */
+    rig_tick_after(&rig, 60 * SEC_NS);
     assert_int_equal(rig.out.n_msgs, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     rig_close(&rig);
 }
 
-/* None of its followers was heard of late, and all of them are there. */
+/* The transfer must work although no follower has replied recently. */
 static void a_silent_leader_hands_over(void **state)
 {
     (void)state;
@@ -94,28 +100,30 @@ static void it_does_not_while_a_member_lacks_something(void **state)
     rig_durable(&rig);
     rig_ack(&rig, 2, rig.raft->log.last.v);
     rig_apply(&rig);
-    for (uint32_t i = 0; i < 100; i++) { /* 3 answers, but has not the last entry */
+    for (uint32_t i = 0; i < 100; i++) { /* Server 3 replies but lacks the last entry. */
         rig_tick_after(&rig, 100 * MS_NS);
         rig_durable(&rig);
         rig_ack(&rig, 2, rig.raft->log.last.v);
         rig_ack(&rig, 3, rig.raft->log.last.v - 1);
         assert_false(rig.out.quiet);
     }
-    /* nor while 3 is silent and its server is not known to be away */
+    /* The group also stays active while server 3 does not reply but is not known to be
+     * unreachable. */
     idle(&rig, 1u << 2, 10000);
     assert_false(rig.out.quiet);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
     idle(&rig, 1u << 2, 10000);
     assert_true(rig.out.quiet);
     assert_null(rig_sent(&rig, RAFT_APPEND, 3));
-    /* whose return wakes it */
+    /* The group wakes when server 3 reconnects. */
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {3}});
     assert_false(rig.out.quiet);
     assert_non_null(rig_sent(&rig, RAFT_APPEND, 3));
     rig_close(&rig);
 }
 
-/* Held up by a link while its server was taken to be away: it is not, and lacks something. */
+/* A delayed reply arrives from a server that was considered unreachable. The reply shows
+ * that the follower is running and lacks an entry. */
 static void a_late_answer_of_who_was_away_wakes_it(void **state)
 {
     (void)state;
@@ -174,7 +182,8 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
         }
         if (what < 3) rig_turn(&rig);
         expect_awake(&rig);
-        /* the time out of contact does not end its leadership, what follows does */
+        /* The idle period does not count against CheckQuorum. The leader steps down one
+         * election timeout after waking. */
         rig_tick_after(&rig, SEC_NS - MS_NS);
         assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
         rig_tick_after(&rig, MS_NS);
@@ -209,7 +218,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
     expect_awake(&rig);
     rig_close(&rig);
 
-    lead_silently(&rig); /* a deposed one is not silent either */
+    lead_silently(&rig); /* A deposed leader also leaves the idle state. */
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {2},
                                      .term = {rig.raft->state.term.v + 1},
@@ -220,7 +229,8 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
     rig_close(&rig);
 }
 
-/* A follower with one entry of term 1, told by leader 2 to keep still. */
+/* Delivers an empty append with RAFT_IDLE from leader 2 in term 1, which asks the
+ * follower to become idle. */
 static void tell_quiet(struct rig *rig, uint64_t index, uint64_t commit)
 {
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
@@ -250,19 +260,19 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
     (void)state;
     struct rig rig;
 
-    open(&rig, 1, 3); /* lacks the entry */
+    open(&rig, 1, 3); /* The follower lacks the entry. */
     tell_quiet(&rig, 1, 1);
     assert_false(rig.out.quiet);
     assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
     rig_close(&rig);
 
-    open(&rig, 1, 3); /* not on disk */
+    open(&rig, 1, 3); /* The entry is not durable yet. */
     rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
     tell_quiet(&rig, 1, 1);
     assert_false(rig.out.quiet);
     rig_close(&rig);
 
-    open(&rig, 1, 3); /* has more than that, from who knows whom */
+    open(&rig, 1, 3); /* The follower has more entries than the leader. */
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
     rig_durable(&rig);
     tell_quiet(&rig, 1, 1);
@@ -272,9 +282,10 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
     follow_silently(&rig);
     rig_tick_after(&rig, 3600 * SEC_NS);
     assert_true(rig.out.quiet);
-    tell_quiet(&rig, 1, 1); /* the same word again */
+    tell_quiet(&rig, 1, 1); /* Repeating the request changes nothing. */
     assert_true(rig.out.quiet);
-    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND, /* with an accusation */
+    /* This request also says that the follower needs repair. */
+    rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .flags = RAFT_IDLE | RAFT_NEEDS_REPAIR,
                                      .from = {2},
                                      .term = {1},
@@ -285,8 +296,8 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
     rig_close(&rig);
 }
 
-/* R115: a follower stands for election like any other when its leader's server vouches no
- * longer. */
+/* R115: an idle follower starts an election like any other follower once the idle
+ * heartbeats of the leader's server no longer cover the group. */
 static void R114_a_silent_follower_elects_within_a_timeout(void **state)
 {
     (void)state;
@@ -299,7 +310,8 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
                            .kind = what == 0   ? RAFT_SILENT
                                    : what == 1 ? RAFT_PEER_LOST
                                                : RAFT_WAKE,
-                           .peer = {3}}); /* another's, it does not follow that one */
+                           /* Server 3 is not the leader, so this has no effect. */
+                           .peer = {3}});
         assert_true(rig.out.quiet);
         rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_SILENT
                                                    : what == 1 ? RAFT_PEER_LOST
@@ -313,7 +325,8 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
     }
 }
 
-/* While the leader's server vouches for it, its leadership is heard. */
+/* While idle heartbeats arrive from the leader's server, the follower treats the leader
+ * as active. */
 static void a_silent_follower_refuses_who_would_depose_its_leader(void **state)
 {
     (void)state;
@@ -350,7 +363,8 @@ static void who_stands_first_is_agreed_and_differs_by_group(void **state)
     assert_true(at[3][1] <= 50 * MS_NS && at[2][1] >= 100 * MS_NS);
 }
 
-/* The followers' servers vouch for them while they are silent. */
+/* The followers of an idle group count as reachable, because their servers send idle
+ * heartbeats. */
 static void a_write_after_the_silence_finds_its_followers(void **state)
 {
     (void)state;

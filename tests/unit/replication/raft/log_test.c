@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* log against arrays that are slow and plainly right. */
+/* Tests the in-memory Raft log (src/replication/raft/log.h) against plain arrays. */
 #include "unit.h"
 
 #include <stdlib.h>
@@ -13,21 +13,23 @@ enum { MODEL_MAX = 20000 };
 
 struct model {
     uint64_t base, last, mem_first;
-    uint64_t terms[MODEL_MAX]; /* by index */
+    uint64_t terms[MODEL_MAX]; /* The arrays are indexed by log index. */
     uint64_t values[MODEL_MAX];
     uint32_t sizes[MODEL_MAX];
 };
 
 static uint8_t pattern[3 * LOG_CHUNK_BYTES];
 
-/* A payload is its value, then as much of a pattern as its size asks for. */
+/* Returns the payload of entry `i`: the entry's value, followed by filler bytes up to the
+ * entry's size. */
 static struct bytes payload_of(const struct model *m, uint64_t i)
 {
     memcpy(pattern, &m->values[i], sizeof m->values[i]);
     return (struct bytes){pattern, m->sizes[i]};
 }
 
-/* Some lie in blocks, small ones too: the log takes what it is given. */
+/* Appends entry `i` of the model to the log. A quarter of the payloads, including small
+ * ones, are passed in blocks, which the log must reference without copying. */
 static void append(struct log *log, const struct model *m, uint64_t i)
 {
     struct bytes payload = payload_of(m, i);
@@ -98,7 +100,8 @@ static void append_one(struct log *log, struct model *m, struct prng *p)
 static void do_one(struct log *log, struct model *m, struct prng *p)
 {
     const uint64_t what = prng_below(p, 100);
-    const uint64_t most = prng_chance(p, 20) ? 2 * LOG_PIECE : 30; /* at once */
+    /* Limit on the number of entries that this operation affects. */
+    const uint64_t most = prng_chance(p, 20) ? 2 * LOG_PIECE : 30;
 
     if (what < 80 && m->last < MODEL_MAX - 2 * LOG_PIECE) {
         for (uint64_t n = most == 30 ? 1 : prng_below(p, most); n > 0; n--)
@@ -158,7 +161,8 @@ static void append_small(struct log *log, uint64_t n)
         log_append(log, (struct term){3}, RAFT_COMMAND, BYTES_OF("x"), NULL);
 }
 
-/* A message is a slice of the log as it lies in memory.  Slices cover it without a gap. */
+/* Messages point directly at slices of the in-memory log, so consecutive slices must
+ * cover the log without gaps. */
 static void entries_lie_side_by_side_in_slices(void **state)
 {
     struct mem mem = mem_for_test();
@@ -187,7 +191,7 @@ static void entries_lie_side_by_side_in_slices(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* The largest piece of memory that was asked for at once. */
+/* An allocator that records the size of the largest allocation in *ctx. */
 static void *resize_noted(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     size_t *largest = ctx;
@@ -229,7 +233,8 @@ static void pieces_go_from_either_end(void **state)
     log_init(&log, &mem, (struct log_index){0}, (struct term){0});
     append_small(&log, 10 * LOG_PIECE);
     const size_t full = mem.used;
-    log_truncate(&log, (struct log_index){6 * LOG_PIECE - 1}); /* across a border */
+    /* Truncate across a boundary between pieces of the log. */
+    log_truncate(&log, (struct log_index){6 * LOG_PIECE - 1});
     assert_true(mem.used <= full - 3 * piece_bytes);
     append_small(&log, 2);
     assert_int_equal(log_at(&log, log.last)->index.v, 6 * LOG_PIECE + 1);
@@ -267,8 +272,8 @@ static void a_log_that_moves_along_allocates_nothing(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* However its last entry goes: a large value is not kept by a log that has nothing in memory,
- * where nobody counts it. */
+/* However the last in-memory entry is removed, the log must release that entry's block.
+ * An empty log reports zero bytes, so the block would not be counted anywhere. */
 static void an_empty_log_keeps_no_block(void **state)
 {
     (void)state;
@@ -298,7 +303,8 @@ static void an_empty_log_keeps_no_block(void **state)
     }
 }
 
-/* Cut anywhere, and put together again, the terms are those of the log that was never cut. */
+/* A log that is split at any index and rejoined by log_reach_back() has the same terms as
+ * the original. */
 static void a_log_reaches_back_to_what_led_up_to_it(void **state)
 {
     (void)state;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Changes of the membership, step by step.  R numbers: docs/scenarios.md. */
+/* Tests Raft membership changes on a single core (see rig.h). R numbers are scenarios in
+ * docs/internals/scenarios.md. */
 #include "rig.h"
 
 static void change(struct rig *rig, struct raft_config config)
@@ -29,16 +30,16 @@ static void R86_one_change_at_a_time(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
     with_learner.learners[with_learner.n_learners++].v = 4;
-    change(&rig, with_learner); /* learners need no joint phase */
+    change(&rig, with_learner); /* Adding a learner needs no joint consensus. */
     assert_false(rig_info(&rig).joint);
     assert_int_equal(rig_info(&rig).config_index.v, 2);
     change(&rig, rig_voters(3));
     assert_int_equal(rig_info(&rig).last.v, 2);
     rig_durable(&rig);
     rig_ack(&rig, 2, 2);
-    change(&rig, with_learner); /* nothing to change */
+    change(&rig, with_learner); /* This is already the configuration. */
     bad.learners[bad.n_learners++].v = 2;
-    change(&rig, bad); /* a voter is no learner */
+    change(&rig, bad); /* A server cannot be both voter and learner. */
     change(&rig, (struct raft_config){0});
     assert_int_equal(rig_info(&rig).last.v, 2);
     change(&rig, rig_voters(3));
@@ -60,7 +61,8 @@ static void R87_a_new_leader_finishes_the_joint_phase(void **state)
     rig_elect(&rig);
     assert_true(rig_info(&rig).joint);
     rig_ack(&rig, 2, 2);
-    assert_true(rig_info(&rig).joint); /* two of four */
+    /* Two of the four new voters are not a majority. */
+    assert_true(rig_info(&rig).joint);
     rig_ack(&rig, 4, 2);
     assert_int_equal(rig.out.commit.v, 2);
     assert_false(rig_info(&rig).joint);
@@ -77,7 +79,7 @@ static void R96_a_smaller_quorum_commits_what_was_waiting(void **state)
     rig_lead(&rig);
     change(&rig, rig_voters(1));
     rig_durable(&rig);
-    rig_ack(&rig, 2, 2); /* the joint one: both majorities */
+    rig_ack(&rig, 2, 2); /* The joint configuration now has both majorities. */
     assert_false(rig_info(&rig).joint);
     rig_propose(&rig, "a");
     rig_turn(&rig);

@@ -1,9 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Small random clusters of cores: a network that loses, doubles, delays and cuts, disks
- * that finish late, crashes that lose what was not durable, damaged logs, membership
- * changes, transfers, reads.  Invariants are checked as things happen, and mutants of the
- * core show that the checks see: those that a storm brings about too seldom are caught in
- * the tests of the core alone. */
+/* A randomized test of small clusters of Raft cores. Clients write and read while the
+ * test injects these events:
+ *
+ *    - lost, duplicated and delayed messages, and partitions
+ *    - slow disks, crashes that lose unsynced writes, and corrupt logs
+ *    - membership changes and leadership transfers
+ *
+ * Invariants are checked after each event. Mutants (deliberate bugs in the core) show
+ * that the checks detect errors. Mutants that random runs rarely expose are covered by
+ * the single-core tests in this folder. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -37,10 +42,10 @@ struct disk {
     uint64_t base, last;
     struct term base_term;
     struct raft_config config;
-    struct disk_entry *log; /* by index */
+    struct disk_entry *log; /* The entries, by log index. */
 };
 
-struct write { /* on its way to the disk */
+struct write { /* A disk write that is not durable yet. */
     uint64_t mark, done_at;
     bool has_state;
     struct raft_state state;
@@ -51,7 +56,7 @@ struct write { /* on its way to the disk */
 struct packet {
     uint64_t at;
     uint32_t from, to;
-    uint64_t after; /* held: the mark it waits for */
+    uint64_t after; /* For a held message, the disk write (mark) that it waits for. */
     struct buf bytes;
 };
 
@@ -63,7 +68,8 @@ struct read {
 struct node {
     struct raft *raft;
     struct disk disk;
-    uint64_t wake, offset, rate, up_at, applied; /* rate: of its clock, in thousandths */
+    /* `rate` is the speed of the node's clock, in thousandths. */
+    uint64_t wake, offset, rate, up_at, applied;
     struct write writes[WRITES_MAX];
     uint32_t n_writes;
     struct packet held[HELD_MAX];
@@ -76,7 +82,7 @@ struct node {
 
 struct plan {
     uint32_t nodes, voters;
-    uint32_t loss, dup; /* per thousand */
+    uint32_t loss, dup; /* Rates of message loss and duplication, per thousand. */
     uint64_t net_ns, disk_ns;
     uint32_t crash, damage, cut, change, transfer, propose, read, compact, lost;
     bool lease;
@@ -134,7 +140,7 @@ static struct instant node_now(const struct world *w, const struct node *n)
     return (struct instant){w->now / 1000 * n->rate + n->offset};
 }
 
-/* The first moment of the world at which a node's clock is past `at`. */
+/* Returns the earliest simulated time at which the node's clock is past `at`. */
 static uint64_t moment_of(const struct node *n, struct instant at)
 {
     return at.ns > n->offset ? ((at.ns - n->offset) / n->rate + 1) * 1000 : 0;
@@ -211,8 +217,8 @@ static bool same_config(const struct raft_config *a, const struct raft_config *b
            memcmp(a->learners, b->learners, a->n_learners * sizeof a->learners[0]) == 0;
 }
 
-/* Equal term at an index means equal logs up to there; and the configs in force at what
- * is committed are the same. */
+/* Checks the Log Matching property for two nodes: if their terms match at an index, their
+ * logs match up to that index. Also checks the configuration at node a's commit index. */
 static void check_logs(struct world *w, uint32_t a, uint32_t b)
 {
     struct raft *ra = w->nodes[a].raft, *rb = w->nodes[b].raft;
@@ -512,7 +518,7 @@ static void crash(struct world *w, uint32_t id)
     struct node *n = &w->nodes[id];
     const bool all_lost = prng_chance(&w->prng, 500);
 
-    /* Some of what was being written may have arrived, in order. */
+    /* A prefix of the pending writes may have reached the disk. */
     for (uint32_t i = 0; i < n->n_writes; i++) {
         static bool lost;
         if (i == 0) lost = all_lost;
@@ -532,7 +538,7 @@ static void crash(struct world *w, uint32_t id)
         damaged = damaged || w->nodes[i].disk.state.trust != RAFT_TRUST_WHOLE;
     const bool damage = !damaged && chance(w, w->plan.damage);
     drop_wire(w, id, damage);
-    if (damage) { /* the tail and what was promised since */
+    if (damage) { /* Lose the end of the log, and sometimes the latest term and vote. */
         uint64_t less = prng_below(&w->prng, 6);
         while (less-- > 0 && n->disk.last > n->disk.base)
             n->disk.last--;
@@ -544,8 +550,8 @@ static void crash(struct world *w, uint32_t id)
             n->disk.state.vote.v = 0;
         }
         n->disk.state.trust = RAFT_TRUST_DAMAGED;
-        /* The most dangerous moment: it is back at once, and who has the rest is cut
-         * off. */
+        /* Create the worst case: the node restarts immediately, during a partition that
+         * may isolate the nodes with the lost entries. */
         do_cut(w);
         n->up_at = w->now + MS_NS;
     }
@@ -571,7 +577,8 @@ static void install(struct world *w, uint32_t id, const struct raft_msg *m)
     struct raft_info info;
     raft_info(n->raft, &info);
     n->applied = m->index.v;
-    /* The store's switch is durable at once, and the log's beginning with it. */
+    /* The store installs the snapshot durably in one step, together with the new start of
+     * the log. */
     const bool kept = info.last.v > m->index.v;
     if (!kept || n->disk.last < m->index.v) n->disk.last = m->index.v;
     n->disk.base = m->index.v;
@@ -602,7 +609,7 @@ static void deliver(struct world *w, struct packet k)
     buf_free(&k.bytes);
 }
 
-/* --- what people do --- */
+/* --- client and operator actions --- */
 
 static void do_read(struct world *w, uint32_t id)
 {
@@ -632,7 +639,8 @@ static void do_read(struct world *w, uint32_t id)
 static void do_change(struct world *w, uint32_t id)
 {
     struct raft_config c = {0};
-    /* With damage about, three at least: one or two could not clear a doubtful one. */
+    /* With disk corruption, keep at least three voters. One or two voters cannot repair a
+     * replica. */
     const uint32_t least = w->plan.damage > 0 ? 3 : 1;
     const uint32_t voters = least +
                             (uint32_t)prng_below(&w->prng, w->plan.nodes - least + 1);
@@ -828,7 +836,8 @@ static struct plan plan_of(uint64_t seed)
     return plan;
 }
 
-/* A plan that brings a rare order of events about more often. */
+/* Returns a fault plan with high fault rates, which makes rare orders of events more
+ * likely. */
 static struct plan storm_of(uint64_t seed)
 {
     struct plan plan = plan_of(seed);
@@ -843,8 +852,9 @@ static struct plan storm_of(uint64_t seed)
     return plan;
 }
 
-/* R43: a third of what is sent is lost, half of it comes twice, and late.  (With less than a
- * third, answers to answers would fill the network for good.) */
+/* R43: returns a fault plan that loses a third of the messages, duplicates half, and
+ * delays them. With less loss, replies to duplicated replies would flood the network
+ * forever. */
 static struct plan lossy_of(uint64_t seed)
 {
     struct plan plan = plan_of(seed);
@@ -871,7 +881,8 @@ static struct world *world_new(uint64_t seed, struct raft_settings settings,
     case WEATHER_LOSSY: w->plan = lossy_of(seed); break;
     case WEATHER_CLOCKS:
         w->plan = plan_of(seed);
-        w->plan.lease = false; /* leases rest on clocks within drift_ns */
+        /* Leases are safe only if clocks drift by at most drift_ns. */
+        w->plan.lease = false;
         break;
     }
     w->settings = settings;
@@ -879,7 +890,8 @@ static struct world *world_new(uint64_t seed, struct raft_settings settings,
     for (uint32_t i = 1; i <= w->plan.nodes; i++) {
         struct node *n = &w->nodes[i];
         n->offset = prng_below(&w->prng, 1000) * SEC_NS;
-        n->rate = prng_range(&w->prng, 980, 1020); /* within drift_ns of each other */
+        /* These rates keep the clocks within drift_ns of each other. */
+        n->rate = prng_range(&w->prng, 980, 1020);
         if (weather == WEATHER_CLOCKS) n->rate = prng_range(&w->prng, 500, 2000);
         n->disk.log = calloc(LOG_MAX, sizeof *n->disk.log);
         for (uint32_t v = 1; v <= w->plan.voters; v++)
@@ -907,7 +919,8 @@ static void world_free(struct world *w)
     free(w);
 }
 
-/* Once the weather clears there is a leader, it commits, and all members get there. */
+/* Ends all faults. Then checks that a leader is elected, commits an entry, and that all
+ * members commit that entry. */
 static void calm_down(struct world *w)
 {
     uint32_t leader = 0;
@@ -964,7 +977,7 @@ static struct {
     uint64_t leaders;
 } seen;
 
-/* False: something was wrong, and `text` says what. */
+/* Runs one seed. Returns false if a check failed, with the description in `text`. */
 static bool run_seed(uint64_t seed, struct raft_settings settings, enum weather weather,
                      char text[200])
 {
@@ -1017,13 +1030,15 @@ static void clusters_keep_their_promises(void **state)
                   (unsigned long)seen.loads, (unsigned long)seen.joints,
                   (unsigned long)seen.cleared);
     if (one != NULL) return;
-    /* A storm that never reaches these shows nothing about them. */
+    /* Check that the runs reached each feature, because otherwise they prove nothing
+     * about it. */
     assert_true(seen.commits > 0 && seen.reads > 0 && seen.follower_reads > 0);
     assert_true(seen.lease_reads > 0 && seen.snapshots > 0 && seen.loads > 0);
     assert_true(seen.joints > 0 && seen.cleared > 0);
 }
 
-/* R43: nothing is violated, there is progress all the while, and calm comes after. */
+/* R43: on a lossy network all invariants hold, the group keeps making progress, and it
+ * recovers afterwards. */
 static void R43_loss_doubling_and_delay_cost_nothing_but_time(void **state)
 {
     char text[200];
@@ -1039,8 +1054,8 @@ static void R43_loss_doubling_and_delay_cost_nothing_but_time(void **state)
     }
 }
 
-/* R25: clocks at half and at twice the rate cost elections at most.  (There is no wall clock
- * in the core that could jump.) */
+/* R25: clocks that run at half to twice the normal rate cause at most extra elections.
+ * The core has no wall clock that could jump. */
 static void R25_clocks_of_other_rates_cost_elections_at_most(void **state)
 {
     char text[200];
@@ -1056,7 +1071,8 @@ static void R25_clocks_of_other_rates_cost_elections_at_most(void **state)
     assert_true(seen.commits > 1000 && seen.reads > 1000 && seen.leaders > 60);
 }
 
-/* A mutant must be found out by a checker, or by a check of the core itself. */
+/* Asserts that the mutant in `settings` is detected, either by this file's checks or by a
+ * check() in the core. */
 static void assert_caught(struct raft_settings settings)
 {
     volatile uint64_t seed = 1;
@@ -1111,7 +1127,8 @@ int main(void)
         cmocka_unit_test(bug_ack_before_durable_is_caught),
         cmocka_unit_test(bug_no_truncate_is_caught),
     };
-    /* RAFT_SEEDS=n runs more of the storm, RAFT_SEED=n one seed, and no mutants. */
+    /* RAFT_SEEDS=n runs n seeds of the random test and skips the other tests. RAFT_SEED=n
+     * selects one seed. */
     if (getenv("RAFT_SEEDS") != NULL) cmocka_set_test_filter("clusters*");
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The rules of the paper, in its order: [RAFT] Ongaro, Ousterhout, "In Search of an
- * Understandable Consensus Algorithm (Extended Version)", 2014; then the parts of
- * [THESIS] that the core rests on. */
+/* Tests the rules of the Raft paper in the paper's order, followed by the parts of
+ * Ongaro's thesis ([THESIS]) that the core uses. Comments quote [RAFT] by section: Ongaro
+ * and Ousterhout, "In Search of an Understandable Consensus Algorithm (Extended
+ * Version)", 2014. Ids such as R9 are scenarios in docs/internals/scenarios.md. A
+ * "mutant" is a deliberate bug that a bug_ setting enables. */
 #include "rig.h"
 
 #include <string.h>
 
-/* 5.1 "If a server receives a request with a stale term number, it rejects the
- * request." (R9: and the answer names the newer term.) */
+/* [RAFT 5.1] "If a server receives a request with a stale term number, it rejects the
+ * request." R9: the reply contains the newer term. */
 static void s5_1_a_stale_request_is_refused_with_the_newer_term(void **state)
 {
     struct rig rig;
@@ -23,7 +25,7 @@ static void s5_1_a_stale_request_is_refused_with_the_newer_term(void **state)
     rig_close(&rig);
 }
 
-/* 5.1 "If a candidate or leader discovers that its term is out of date, it immediately
+/* [RAFT 5.1] "If a candidate or leader discovers that its term is out of date, it immediately
  * reverts to follower state." (R8) */
 static void s5_1_a_higher_term_in_an_answer_ends_leadership(void **state)
 {
@@ -41,7 +43,7 @@ static void s5_1_a_higher_term_in_an_answer_ends_leadership(void **state)
     rig_close(&rig);
 }
 
-/* 5.2 "If a follower receives no communication over a period of time called the election
+/* [RAFT 5.2] "If a follower receives no communication over a period of time called the election
  * timeout, then it assumes there is no viable leader and begins an election." */
 static void s5_2_a_follower_that_hears_nothing_stands(void **state)
 {
@@ -58,8 +60,8 @@ static void s5_2_a_follower_that_hears_nothing_stands(void **state)
     rig_close(&rig);
 }
 
-/* 5.2 "Each server will vote for at most one candidate in a given term, on a
- * first-come-first-served basis." (R2: the same one may ask again.) */
+/* [RAFT 5.2] "Each server will vote for at most one candidate in a given term, on a
+ * first-come-first-served basis." R2: the same candidate may ask again. */
 static void s5_2_one_vote_a_term(void **state)
 {
     struct rig rig;
@@ -75,7 +77,7 @@ static void s5_2_one_vote_a_term(void **state)
     rig_close(&rig);
 }
 
-/* 5.2 "A candidate wins an election if it receives votes from a majority of the servers
+/* [RAFT 5.2] "A candidate wins an election if it receives votes from a majority of the servers
  * in the full cluster for the same term." */
 static void s5_2_a_majority_elects(void **state)
 {
@@ -97,7 +99,7 @@ static void s5_2_a_majority_elects(void **state)
     rig_close(&rig);
 }
 
-/* 5.2 "If the leader's term (included in its RPC) is at least as large as the candidate's
+/* [RAFT 5.2] "If the leader's term (included in its RPC) is at least as large as the candidate's
  * current term, then the candidate recognizes the leader as legitimate." (R7) */
 static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
 {
@@ -118,7 +120,7 @@ static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
     }
 }
 
-/* 5.2 "Raft uses randomized election timeouts to ensure that split votes are rare."
+/* [RAFT 5.2] "Raft uses randomized election timeouts to ensure that split votes are rare."
  * (R6) */
 static void s5_2_timeouts_differ_from_round_to_round(void **state)
 {
@@ -137,9 +139,9 @@ static void s5_2_timeouts_differ_from_round_to_round(void **state)
     rig_close(&rig);
 }
 
-/* 5.3 "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs
- * in parallel to each of the other servers."  With its own write under way (10.2.1 of
- * [THESIS]). */
+/* [RAFT 5.3] "The leader appends the command to its log as a new entry, then issues
+ * AppendEntries RPCs in parallel to each of the other servers." The leader does not wait
+ * for its own disk write [THESIS 10.2.1]. */
 static void s5_3_entries_go_out_with_what_precedes_them(void **state)
 {
     struct rig rig;
@@ -161,7 +163,7 @@ static void s5_3_entries_go_out_with_what_precedes_them(void **state)
     rig_close(&rig);
 }
 
-/* 5.3 "A log entry is committed once the leader that created the entry has replicated it
+/* [RAFT 5.3] "A log entry is committed once the leader that created the entry has replicated it
  * on a majority of the servers." */
 static void s5_3_a_majority_commits(void **state)
 {
@@ -179,7 +181,7 @@ static void s5_3_a_majority_commits(void **state)
     rig_close(&rig);
 }
 
-/* 5.3 "If the follower does not find an entry in its log with the same index and term,
+/* [RAFT 5.3] "If the follower does not find an entry in its log with the same index and term,
  * then it refuses the new entries." */
 static void s5_3_the_log_matches_before_it_grows(void **state)
 {
@@ -210,8 +212,8 @@ static const struct {
     {"f", {1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3}, 11},
 };
 
-/* Carries messages between two rigs until neither has any more to say; how many
- * appends. */
+/* Exchanges appends and replies between the two cores until no more are sent. Returns the
+ * number of appends. */
 static uint32_t converse(struct rig *leader, struct rig *follower, uint32_t follower_id)
 {
     uint32_t appends = 0;
@@ -230,8 +232,9 @@ static uint32_t converse(struct rig *leader, struct rig *follower, uint32_t foll
     }
 }
 
-/* 5.3, Figure 7: "When the leader at the top comes to power, it is possible that any of
- * scenarios (a-f) could occur in follower logs." (R29: whole terms are skipped.) */
+/* [RAFT 5.3], Figure 7: "When the leader at the top comes to power, it is possible that
+ * any of scenarios (a-f) could occur in follower logs." R29: the search for the matching
+ * index skips whole terms. */
 static void s5_3_figure_7_every_log_is_brought_into_line(void **state)
 {
     static const uint64_t top[] = {1, 1, 1, 4, 4, 5, 5, 6, 6, 6};
@@ -260,7 +263,7 @@ static void s5_3_figure_7_every_log_is_brought_into_line(void **state)
     }
 }
 
-/* 5.4.1 "If the logs have last entries with different terms, then the log with the later
+/* [RAFT 5.4.1] "If the logs have last entries with different terms, then the log with the later
  * term is more up-to-date.  If the logs end with the same term, then whichever log is
  * longer is more up-to-date." (R10) */
 static void s5_4_1_only_a_log_as_new_as_ours_gets_our_vote(void **state)
@@ -275,7 +278,8 @@ static void s5_4_1_only_a_log_as_new_as_ours_gets_our_vote(void **state)
         struct rig rig;
         rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
         rig_restore(&rig, TERMS(1, 2));
-        rig.now.ns += SEC_NS; /* the silence after a restart is over */
+        /* A restarted server ignores vote requests for one election timeout. */
+        rig.now.ns += SEC_NS;
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                          .from = {2},
                                          .term = {5},
@@ -288,8 +292,8 @@ static void s5_4_1_only_a_log_as_new_as_ours_gets_our_vote(void **state)
     }
 }
 
-/* 5.4.2, Figure 8: "Raft never commits log entries from previous terms by counting
- * replicas." (R27; the mutant shows what is looked for.) */
+/* [RAFT 5.4.2], Figure 8: "Raft never commits log entries from previous terms by counting
+ * replicas." R27. The mutant breaks this rule. */
 static void s5_4_2_old_entries_are_not_committed_by_counting(void **state)
 {
     (void)state;
@@ -311,7 +315,7 @@ static void s5_4_2_old_entries_are_not_committed_by_counting(void **state)
     }
 }
 
-/* 5.5 "Raft RPCs are idempotent." (R30) */
+/* [RAFT 5.5] "Raft RPCs are idempotent." (R30) */
 static void s5_5_a_message_may_come_twice(void **state)
 {
     struct rig rig;
@@ -320,15 +324,16 @@ static void s5_5_a_message_may_come_twice(void **state)
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
     assert_int_equal(rig.out.append_from.v, 0);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1); /* an older, shorter one */
+    /* An older, shorter append arrives late. */
+    rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
     assert_int_equal(rig_info(&rig).last.v, 3);
     assert_int_equal(rig_info(&rig).commit.v, 2);
     rig_close(&rig);
 }
 
-/* 6 "Once a given server adds the new configuration entry to its log, it uses that
- * configuration for all future decisions", and a joint one needs both majorities. (R88;
- * the mutant asks the new one only.) */
+/* [RAFT 6] "Once a given server adds the new configuration entry to its log, it uses that
+ * configuration for all future decisions". A joint configuration needs both majorities
+ * (R88). The mutant requires only the new majority. */
 static void s6_a_joint_config_needs_both_majorities(void **state)
 {
     (void)state;
@@ -350,13 +355,15 @@ static void s6_a_joint_config_needs_both_majorities(void **state)
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
         rig_ack(&rig, 3, 2);
         assert_int_equal(rig.out.commit.v, 2);
-        assert_false(rig_info(&rig).joint); /* left at once, though not yet for good */
+        /* The final configuration applies before it is committed. */
+        assert_false(rig_info(&rig).joint);
         rig_close(&rig);
     }
 }
 
-/* 6 "When a leader is not part of the new configuration, it steps down once it has
- * committed the C_new log entry", and does not count itself meanwhile. (R89, R90) */
+/* [RAFT 6] "When a leader is not part of the new configuration, it steps down once it has
+ * committed the C_new log entry". Until then the leader does not count its own copy (R89,
+ * R90). */
 static void s6_a_leader_that_is_removed_leads_until_that_is_committed(void **state)
 {
     struct rig rig;
@@ -369,10 +376,11 @@ static void s6_a_leader_that_is_removed_leads_until_that_is_committed(void **sta
     rig_ack(&rig, 2, 2);
     assert_int_equal(rig.out.commit.v, 2);
     rig_durable(&rig);
-    assert_int_equal(rig.out.commit.v,
-                     2); /* our own copy of the final one does not count */
+    /* The leader's own copy of the final configuration does not count. */
+    assert_int_equal(rig.out.commit.v, 2);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-    /* Nothing comes behind it, and what came before it is answered first. */
+    /* The leader accepts no more proposals, and steps down only after applying the
+     * earlier entries. */
     assert_int_equal(raft_may_propose(rig.raft), RAFT_TRANSFERRING);
     assert_int_equal(raft_propose(rig.raft, BYTES_OF("a"), NULL).v, 0);
     rig_ack(&rig, 2, 3);
@@ -385,7 +393,7 @@ static void s6_a_leader_that_is_removed_leads_until_that_is_committed(void **sta
     rig_close(&rig);
 }
 
-/* 6 "If a server receives a RequestVote RPC within the minimum election timeout of
+/* [RAFT 6] "If a server receives a RequestVote RPC within the minimum election timeout of
  * hearing from a current leader, it does not update its term or grant its vote." (R8,
  * R93) */
 static void s6_a_vote_is_refused_while_the_leader_is_heard(void **state)
@@ -406,7 +414,7 @@ static void s6_a_vote_is_refused_while_the_leader_is_heard(void **state)
     rig_close(&rig);
 }
 
-/* 7 "If instead the follower receives a snapshot that describes a prefix of its log, then
+/* [RAFT 7] "If instead the follower receives a snapshot that describes a prefix of its log, then
  * log entries covered by the snapshot are deleted but entries following the snapshot are
  * still valid and must be retained." */
 static void s7_a_snapshot_of_a_prefix_keeps_what_follows(void **state)
@@ -425,7 +433,7 @@ static void s7_a_snapshot_of_a_prefix_keeps_what_follows(void **state)
     rig_close(&rig);
 }
 
-/* 7 "... the follower discards its entire log; it is all superseded by the snapshot"
+/* [RAFT 7] "... the follower discards its entire log; it is all superseded by the snapshot"
  * (R73) */
 static void s7_a_snapshot_of_another_history_ends_the_log(void **state)
 {
@@ -445,7 +453,7 @@ static void s7_a_snapshot_of_another_history_ends_the_log(void **state)
     rig_close(&rig);
 }
 
-/* 8 "Raft handles this by having each leader commit a blank no-op entry into the log at
+/* [RAFT 8] "Raft handles this by having each leader commit a blank no-op entry into the log at
  * the start of its term." (R28) */
 static void s8_a_leader_begins_with_a_noop(void **state)
 {
@@ -460,8 +468,9 @@ static void s8_a_leader_begins_with_a_noop(void **state)
     rig_close(&rig);
 }
 
-/* [THESIS 3.10] transfer: catch up, commit, answer, TIMEOUT_NOW, nothing is proposed meanwhile;
- * given up after an election timeout. (R98, P15) */
+/* [THESIS 3.10] In a leadership transfer, the leader refuses proposals, brings the target
+ * up to date, finishes pending writes and reads, and then sends TimeoutNow. The leader
+ * abandons the transfer after an election timeout (R98, P15). */
 static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
 {
     struct rig rig;
@@ -475,13 +484,13 @@ static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
     assert_int_equal(raft_propose(rig.raft, BYTES_OF("b"), NULL).v, 0);
     assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0));
     rig_ack(&rig, 3, 2);
-    assert_null(
-        rig_sent(&rig, RAFT_TIMEOUT_NOW, 0)); /* not committed: somebody waits for it */
-    assert_true(raft_may_read(rig.raft));     /* meanwhile reads go on */
+    /* A client still waits for entry 2, which is not committed. */
+    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0));
+    assert_true(raft_may_read(rig.raft)); /* Reads are still allowed. */
     const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_durable(&rig);
     rig_apply(&rig);
-    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0)); /* somebody reads */
+    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0)); /* A read is still pending. */
     assert_false(raft_may_read(rig.raft));
     rig_ack(&rig, 2, 2);
     assert_int_equal(rig.out.confirmed_round, round);
@@ -494,7 +503,8 @@ static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
     rig_close(&rig);
 }
 
-/* [THESIS 6.4] a read waits for a round that began after it, and for the no-op. (R52) */
+/* [THESIS 6.4] A read waits for the leader's no-op to commit, and for a heartbeat round
+ * that started after the read arrived (R52). */
 static void t6_4_a_read_waits_for_a_round_of_its_own(void **state)
 {
     struct rig rig;
@@ -504,20 +514,21 @@ static void t6_4_a_read_waits_for_a_round_of_its_own(void **state)
     const uint64_t early = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
     rig_ack(&rig, 2, 0);
-    assert_true(rig.out.confirmed_round < early); /* the no-op is not committed */
+    assert_true(rig.out.confirmed_round < early); /* The no-op is not committed yet. */
     rig_ack(&rig, 2, 1);
     assert_true(rig.out.confirmed_round >= early);
     const uint64_t late = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     assert_true(late > rig.out.confirmed_round);
     rig_turn(&rig);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 2); /* nothing else to send */
+    /* The read triggers heartbeats to both followers. */
+    assert_int_equal(rig_count(&rig, RAFT_APPEND), 2);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->round, late);
     rig_ack(&rig, 3, 0);
     assert_int_equal(rig.out.confirmed_round, late);
     rig_close(&rig);
 }
 
-/* [THESIS 9.6] a server that can't win does not raise its term. (R11) */
+/* [THESIS 9.6] A server that cannot win an election does not raise its term (R11). */
 static void t9_6_a_pre_vote_raises_no_term(void **state)
 {
     struct rig rig;

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads, their rounds and leases, step by step.  R numbers: docs/scenarios.md. */
+/* Tests linearizable reads (ReadIndex), follower reads and leases on a single Raft core
+ * (see rig.h). A read round is a numbered round of heartbeats that confirms leadership.
+ * Ids such as R53 are scenarios in docs/internals/scenarios.md. A "mutant" is a
+ * deliberate bug that a bug_ setting enables. */
 #include "rig.h"
 
-/* R53; the mutant hands out a round that is under way already. */
+/* The mutant assigns a read to a round that has already started. */
 static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
 {
     (void)state;
@@ -20,7 +23,7 @@ static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
                                      .round = rig.raft->round};
         const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
         rig_turn(&rig);
-        rig_recv(&rig, old); /* sent before the read came */
+        rig_recv(&rig, old); /* This reply was sent before the read arrived. */
         assert_int_equal(rig.out.confirmed_round >= round, mutant == 1);
         rig_ack(&rig, 2, 1);
         assert_true(rig.out.confirmed_round >= round);
@@ -36,7 +39,7 @@ static void R51_rounds_of_a_cut_off_leader_are_never_confirmed(void **state)
     rig_lead(&rig);
     const uint64_t round = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
-    rig_ack(&rig, 2, 1); /* two of five */
+    rig_ack(&rig, 2, 1); /* Two of five voters are not a majority. */
     assert_true(rig.out.confirmed_round < round);
     rig_tick_after(&rig, SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -69,21 +72,24 @@ static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **sta
     assert_int_equal(rig.out.reads[0].round, number);
     assert_int_equal(rig.out.reads[0].index.v, 2);
     assert_int_equal(rig.out.commit.v, 2);
-    rig_recv(&rig, answer); /* once */
+    rig_recv(&rig, answer); /* A duplicate reply is ignored. */
     assert_int_equal(rig.out.n_reads, 0);
 
     const uint64_t next = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
-    rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0); /* the leader is another one now */
+    /* A leader change fails the pending read. */
+    rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
     assert_int_equal(rig.out.n_reads, 1);
     assert_int_equal(rig.out.reads[0].round, next);
     assert_int_equal(rig.out.reads[0].index.v, 0);
     const uint64_t last = raft_read(rig.raft, RAFT_READ_ROUND, rig.now);
     rig_turn(&rig);
     rig_tick_after(&rig, 100 * MS_NS);
-    assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX, 3)->round, last); /* once more */
+    /* The request is sent again. */
+    assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX, 3)->round, last);
     rig_tick_after(&rig, 900 * MS_NS);
-    assert_int_equal(rig.out.reads[0].round, last); /* R54: an error, not old data */
+    /* R54: the read fails instead of returning stale data. */
+    assert_int_equal(rig.out.reads[0].round, last);
     assert_int_equal(rig.out.reads[0].index.v, 0);
     rig_close(&rig);
 }
@@ -97,13 +103,14 @@ static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = 77});
     rig_ack(&rig, 2, 0);
-    assert_null(
-        rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3)); /* the no-op is not committed */
+    /* The leader does not reply before its no-op is committed. */
+    assert_null(rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
     rig_ack(&rig, 2, 1);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3);
     assert_int_equal(reply->index.v, 1);
     assert_int_equal(reply->round, 77);
-    /* two that wait for different rounds are answered each in its turn */
+    /* Requests that wait for different rounds each get their reply when their round is
+     * confirmed. */
     for (uint64_t n = 78; n <= 80; n++) {
         rig_recv(&rig,
                  (struct raft_msg){
@@ -128,7 +135,7 @@ static void ack_with_lease(struct rig *rig, uint32_t from, uint64_t sent_ns,
                                     .sent_ns = sent_ns});
 }
 
-/* P25: and ends early by as much as clocks may drift meanwhile. */
+/* P25: the lease is also shortened by the maximum clock drift. */
 static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
 {
     struct rig rig;
@@ -136,7 +143,8 @@ static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
     rig_open_voter(&rig, 1, 3);
     rig_lead(&rig);
     rig.now.ns += 10 * MS_NS;
-    assert_false(raft_lease_valid(rig.raft, rig.now)); /* nobody was asked to promise */
+    /* No follower has been asked for a lease yet. */
+    assert_false(raft_lease_valid(rig.raft, rig.now));
     assert_true(raft_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0);
     rig_turn(&rig);
     const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
@@ -150,7 +158,7 @@ static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
     rig_close(&rig);
 }
 
-/* R59; the mutant goes on. */
+/* The mutant keeps its lease during the transfer. */
 static void R59_a_transfer_ends_the_lease_first(void **state)
 {
     (void)state;
@@ -167,7 +175,8 @@ static void R59_a_transfer_ends_the_lease_first(void **state)
         rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {3}});
         assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
         assert_int_equal(raft_lease_valid(rig.raft, rig.now), mutant == 1);
-        /* given up: still none, until the target has answered a round begun since */
+        /* After the transfer is abandoned, the leader has no lease until the target
+         * replies to a new round. */
         const uint64_t old_round = rig.raft->round;
         rig.now.ns += SEC_NS / 2;
         ack_with_lease(&rig, 2, rig.now.ns, old_round);

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Snapshots, restarts and repair, step by step.  R numbers: docs/scenarios.md. */
+/* Tests snapshots, restarts and repair on a single Raft core (see rig.h). A replica that
+ * may have lost acknowledged data "needs repair"; test names call such a replica
+ * "doubtful". Ids such as R72 are scenarios in docs/internals/scenarios.md. A "mutant" is
+ * a deliberate bug that a bug_ setting enables. */
 #include "rig.h"
 
 /* --- snapshots and restarts --- */
@@ -23,7 +26,7 @@ static void R72_a_snapshot_of_what_we_have_is_answered_with_our_position(void **
     piece.index.v = 5;
     rig_recv(&rig, piece);
     assert_true(raft_snapshot_welcome(rig.raft, &piece));
-    piece.term.v = 0; /* R83: of an older leader */
+    piece.term.v = 0; /* R83: a snapshot from an older leader. */
     assert_false(raft_snapshot_welcome(rig.raft, &piece));
     rig_close(&rig);
 }
@@ -65,7 +68,7 @@ static void restore(struct rig *rig, uint64_t index, uint64_t term)
                                 {index}, {term}, RAFT_COMMAND, BYTES_OF("x"), NULL});
 }
 
-/* The store holds all up to 6, of term 2. */
+/* Opens a core whose store has a checkpoint at index 6, term 2. */
 static void open_with_six(struct rig *rig)
 {
     rig_open(rig, 1, rig_settings(),
@@ -84,7 +87,7 @@ static void a_start_knows_its_log_below_the_checkpoint(void **state)
     restore(&rig, 3, 1);
     for (uint64_t i = 4; i <= 7; i++)
         restore(&rig, i, 1);
-    for (uint64_t i = 5; i <= 8; i++) /* another leader's took their place */
+    for (uint64_t i = 5; i <= 8; i++) /* A later leader overwrote entries 5 to 7. */
         restore(&rig, i, 2);
     raft_restored(rig.raft);
     rig_turn(&rig);
@@ -98,8 +101,9 @@ static void a_start_knows_its_log_below_the_checkpoint(void **state)
     rig_close(&rig);
 }
 
-/* Entries that the log says are committed are read without a leader.  A command behind
- * them may have been committed, and been read: that takes a leader that knows. */
+/* After a restart, entries up to the saved commit index are applied without a leader. A
+ * later entry may also have been committed and read before the restart, so reads must
+ * then wait for a leader that knows the commit index. */
 static void a_start_reads_no_less_than_the_life_before(void **state)
 {
     struct rig rig;
@@ -117,7 +121,8 @@ static void a_start_reads_no_less_than_the_life_before(void **state)
         assert_false(rig_info(&rig).regained);
         rig_apply(&rig);
         assert_int_equal(rig_info(&rig).regained, noted == 8);
-        rig_append(&rig, 2, 3, 7, 2, TERMS(3), 7); /* it has committed nothing yet */
+        /* The new leader has committed nothing in its term yet. */
+        rig_append(&rig, 2, 3, 7, 2, TERMS(3), 7);
         rig_apply(&rig);
         if (noted == 7) {
             assert_false(rig_info(&rig).regained);
@@ -129,7 +134,7 @@ static void a_start_reads_no_less_than_the_life_before(void **state)
     }
 }
 
-/* In a pause, and not while more is written. */
+/* The commit index is written to disk once, when no more entries are arriving. */
 static void what_is_committed_is_noted_once(void **state)
 {
     struct rig rig;
@@ -148,7 +153,8 @@ static void what_is_committed_is_noted_once(void **state)
     rig_close(&rig);
 }
 
-/* A hole, another history, or an end before the checkpoint: then it begins there. */
+/* Entries before the checkpoint are kept only if they connect to it. A gap, a different
+ * term or an early end makes the log start at the checkpoint. */
 static void what_does_not_lead_up_to_the_checkpoint_does_not_count(void **state)
 {
     (void)state;
@@ -157,7 +163,8 @@ static void what_does_not_lead_up_to_the_checkpoint_does_not_count(void **state)
         open_with_six(&rig);
         restore(&rig, 2, 1);
         restore(&rig, 3, 1);
-        if (way == 1) restore(&rig, 5, 2); /* what lies behind the hole leads up to it */
+        /* The entries after the gap do connect to the checkpoint. */
+        if (way == 1) restore(&rig, 5, 2);
         if (way == 1) restore(&rig, 6, 2);
         for (uint64_t i = 4; i <= 6 && way == 2; i++)
             restore(&rig, i, 1);
@@ -198,7 +205,8 @@ static void what_a_start_finds_later_counts_for_the_promise_too(void **state)
     assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
     assert_int_equal(rig_info(&rig).term.v, 4);
     raft_restore_base(rig.raft, (struct log_index){7}, (struct term){4}, true);
-    assert_true(rig_info(&rig).needs_repair); /* the store has less than the log says */
+    /* The log's base is past the store's checkpoint. */
+    assert_true(rig_info(&rig).needs_repair);
     rig_close(&rig);
 }
 
@@ -213,7 +221,8 @@ static void R75_R76_R94_configs_follow_the_log_back_and_forth(void **state)
     rig_append_config(&rig, 2, 1, 1, 1, &five, 1);
     assert_int_equal(rig_info(&rig).config.n_voters, 5);
     assert_false(rig_info(&rig).config_committed);
-    rig_append(&rig, 3, 2, 1, 1, TERMS(2), 1); /* truncated: back to the one before */
+    /* Truncation restores the previous configuration. */
+    rig_append(&rig, 3, 2, 1, 1, TERMS(2), 1);
     assert_int_equal(rig_info(&rig).config.n_voters, 4);
     assert_true(rig_info(&rig).config_committed);
     rig_append_config(&rig, 3, 2, 2, 2, &five, 2);
@@ -222,7 +231,8 @@ static void R75_R76_R94_configs_follow_the_log_back_and_forth(void **state)
     assert_true(raft_config_at(rig.raft, (struct log_index){2}, &at));
     assert_int_equal(at.n_voters, 4);
     assert_false(raft_config_at(rig.raft, (struct log_index){1}, &at));
-    rig_append(&rig, 2, 3, 2, 2, TERMS(3), 2); /* truncated down to the base's */
+    /* Truncation restores the configuration at the base. */
+    rig_append(&rig, 2, 3, 2, 2, TERMS(3), 2);
     assert_int_equal(rig_info(&rig).config.n_voters, 4);
     rig_close(&rig);
 }
@@ -253,8 +263,9 @@ static void R75_a_snapshot_brings_its_config_and_newer_ones_stay(void **state)
     }
 }
 
-/* R78: while a snapshot comes in, the log is cut and grows, and writes are on their way; then it
- * is in force, then another one.  The next write follows on without a gap. */
+/* R78: while a snapshot arrives, the log is truncated and extended, with disk writes
+ * pending. Two snapshots are then installed. The next disk write must follow without a
+ * gap. */
 static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
 {
     struct rig rig;
@@ -271,7 +282,7 @@ static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
                                      .term = {2},
                                      .index = {9},
                                      .log_term = {2}});
-    rig_append(&rig, 3, 2, 2, 1, TERMS(2, 2), 1); /* cuts 3 to 5 */
+    rig_append(&rig, 3, 2, 2, 1, TERMS(2, 2), 1); /* Truncates entries 3 to 5. */
     assert_int_equal(rig_info(&rig).last.v, 4);
     assert_int_equal(rig.out.append_from.v, 3);
     const uint64_t second = rig.out.mark;
@@ -285,13 +296,16 @@ static void R78_a_snapshot_comes_between_appends_and_cuts(void **state)
     const uint64_t third = rig.out.mark;
     assert_true(first < second && second < third);
     rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = second});
-    assert_int_equal(rig_info(&rig).durable.v, 9); /* that was of what is no more */
+    /* That write covered entries that the snapshot replaced. */
+    assert_int_equal(rig_info(&rig).durable.v, 9);
     installed.index.v = 11;
     rig_step(&rig, installed);
     assert_int_equal(rig_info(&rig).base.v, 11);
-    assert_int_equal(rig_info(&rig).last.v, 12); /* it follows from it */
+    /* Entry 12 follows the snapshot and is kept. */
+    assert_int_equal(rig_info(&rig).last.v, 12);
     assert_int_equal(rig_info(&rig).durable.v, 11);
-    assert_int_equal(rig.out.append_from.v, 0); /* and is on its way already */
+    /* The write of entry 12 is already pending. */
+    assert_int_equal(rig.out.append_from.v, 0);
     rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .mark = third});
     assert_int_equal(rig_info(&rig).durable.v, 12);
     rig_append(&rig, 3, 2, 12, 2, TERMS(2), 12);
@@ -322,7 +336,7 @@ static void R77_R78_an_older_snapshot_changes_nothing(void **state)
     assert_int_equal(rig_info(&rig).base.v, 9);
     assert_int_equal(rig_info(&rig).last.v, 9);
     assert_int_equal(rig_info(&rig).durable.v, 9);
-    rig_durable(&rig); /* late completions of what the snapshot replaced */
+    rig_durable(&rig); /* Complete the writes of entries that the snapshot replaced. */
     assert_int_equal(rig_info(&rig).durable.v, 9);
     rig_close(&rig);
 }
@@ -361,7 +375,7 @@ static void ack_doubtful(struct rig *rig, uint32_t from, uint64_t match, uint64_
                                     .round = round});
 }
 
-/* The mutant counts what it says. */
+/* The mutant counts the replies of a follower that needs repair. */
 static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void **state)
 {
     (void)state;
@@ -374,8 +388,8 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         ack_doubtful(&rig, 2, 0, rig.raft->round);
         rig_recv(&rig, (struct raft_msg){
                            .kind = RAFT_SNAPSHOT_REPLY, .from = {2}, .term = {1}});
-        assert_true(
-            rig_peer(&rig, 2).needs_repair); /* only an answer to an append ends it */
+        /* Only an append reply can end the repair; a snapshot reply cannot. */
+        assert_true(rig_peer(&rig, 2).needs_repair);
         rig_propose(&rig, "a");
         rig_turn(&rig);
         rig_durable(&rig);
@@ -384,21 +398,22 @@ static void R102_a_doubtful_follower_counts_for_nothing_until_it_is_whole(void *
         ack_doubtful(&rig, 2, 2, round);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
         assert_int_equal(rig.out.confirmed_round >= round, mutant == 1);
-        assert_null(
-            rig_sent(&rig, RAFT_APPEND, 2)); /* the third has not answered since */
+        /* The leader does not end the repair before server 3 replies to a later round. */
+        assert_null(rig_sent(&rig, RAFT_APPEND, 2));
         rig_ack(&rig, 3, 1);
         const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
         assert_non_null(m);
         assert_true(m->flags & RAFT_CLEARED);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
-        rig_ack(&rig, 2, 2); /* it says so no longer */
+        rig_ack(&rig, 2, 2); /* This reply no longer has RAFT_NEEDS_REPAIR. */
         assert_false(rig_peer(&rig, 2).needs_repair);
         assert_int_equal(rig.out.commit.v, 2);
         rig_close(&rig);
     }
 }
 
-/* The third is dead, and is to be replaced by the one that comes back. */
+/* A replica that rejoins with its saved term and vote is cleared without replies from the
+ * other voters. This allows the replica to replace a dead third server. */
 static void who_comes_back_with_its_promises_waits_for_no_other(void **state)
 {
     struct rig rig;
@@ -424,7 +439,8 @@ static void who_comes_back_with_its_promises_waits_for_no_other(void **state)
     rig_close(&rig);
 }
 
-/* It restarts once more, and has lost more, before the first doubt is over. */
+/* The follower restarts again, and loses more data, before its first repair has
+ * finished. */
 static void R102_a_doubt_begins_again_with_the_next_life(void **state)
 {
     (void)state;
@@ -444,10 +460,12 @@ static void R102_a_doubt_begins_again_with_the_next_life(void **state)
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
     rig_turn(&rig);
     assert_true(rig_peer(&rig, 2).needs_repair);
-    assert_int_equal(rig_peer(&rig, 2).match.v, 0); /* that was the life before */
+    /* The match index of the previous incarnation is discarded. */
+    assert_int_equal(rig_peer(&rig, 2).match.v, 0);
     ack_doubtful(&rig, 2, 2, rig.raft->round);
     rig_turn(&rig);
-    for (uint32_t i = 0; i < rig.out.n_msgs; i++) /* not before a round that is new */
+    /* The repair must not end before a new round is confirmed. */
+    for (uint32_t i = 0; i < rig.out.n_msgs; i++)
         if (rig.out.msgs[i].to.v == 2) assert_false(rig.out.msgs[i].flags & RAFT_CLEARED);
     rig_ack(&rig, 3, 2);
     assert_true(rig_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_CLEARED);
@@ -478,7 +496,8 @@ static void R102_a_follower_is_cleared_by_an_append_that_matches(void **state)
     assert_int_equal(rig.out.state.trust, RAFT_TRUST_WHOLE);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_false(reply->flags & RAFT_NEEDS_REPAIR);
-    assert_int_equal(reply->after, rig.out.mark); /* not before that is durable */
+    /* The reply waits until the new state is durable. */
+    assert_int_equal(reply->after, rig.out.mark);
     rig_close(&rig);
 }
 
@@ -490,8 +509,8 @@ static struct raft_msg later_refusal(const struct rig *rig, uint32_t from, uint6
     return m;
 }
 
-/* R97: it refuses what it had acknowledged in this term.  That can only be true of a disk that
- * is older than the acknowledgement. */
+/* R97: a follower rejects entries that it acknowledged in this term. The follower's disk
+ * must therefore be older than the acknowledgement. */
 static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
 {
     struct rig rig;
@@ -502,14 +521,16 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     rig_propose(&rig, "b");
     rig_turn(&rig);
     rig_ack(&rig, 2, 3);
-    struct raft_msg stale = later_refusal(&rig, 2, 3, 1); /* sent before the ack came */
+    /* This rejection was sent before the acknowledgement. */
+    struct raft_msg stale = later_refusal(&rig, 2, 3, 1);
     rig_recv(&rig, stale);
     assert_false(rig_peer(&rig, 2).needs_repair);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
     rig_tick_after(&rig, 100 * MS_NS);
     rig_recv(&rig, stale);
     assert_false(rig_peer(&rig, 2).needs_repair);
-    rig_recv(&rig, later_refusal(&rig, 2, 5, 3)); /* it has all that it said it has */
+    /* The follower still has all entries that it acknowledged. */
+    rig_recv(&rig, later_refusal(&rig, 2, 5, 3));
     assert_false(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig_info(&rig).accusations, 0);
 
@@ -523,22 +544,26 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     assert_non_null(m);
     assert_int_equal(m->flags & (RAFT_NEEDS_REPAIR | RAFT_CLEARED), RAFT_NEEDS_REPAIR);
     rig_turn(&rig);
-    assert_int_equal(rig.out.accused.v, 0); /* told once */
+    assert_int_equal(rig.out.accused.v, 0); /* The data loss is reported only once. */
 
-    /* it does not know yet: what it says counts for nothing, and clears nothing */
+    /* The follower does not know yet that it needs repair. Its acknowledgements neither
+     * count nor end the repair. */
     rig.now.ns += MS_NS;
     rig_ack(&rig, 2, 3);
     rig_ack(&rig, 3, 1);
     assert_true(rig_peer(&rig, 2).needs_repair);
-    assert_null(rig_sent(&rig, RAFT_APPEND, 3)); /* nothing new to say */
+    /* The leader has nothing new for server 3. */
+    assert_null(rig_sent(&rig, RAFT_APPEND, 3));
     assert_int_equal(rig.out.commit.v, 1);
     rig_durable(&rig);
-    assert_int_equal(rig.out.commit.v, 1); /* our own copy and a doubtful one */
+    /* The leader and a replica that needs repair are not a quorum. */
+    assert_int_equal(rig.out.commit.v, 1);
     ack_doubtful(&rig, 2, 3, rig.raft->round);
     assert_true(rig_peer(&rig, 2).needs_repair);
     assert_false(rig_peer(&rig, 2).accused);
     rig.now.ns += MS_NS;
-    rig_ack(&rig, 3, 1); /* the others have answered since, and it has everything */
+    /* Server 3 has now replied again, and server 2 has all entries. */
+    rig_ack(&rig, 3, 1);
     rig_turn(&rig);
     assert_int_equal(rig.raft->peers[0].doubt, RAFT_REPAIR_CLEARING);
     rig_ack(&rig, 2, 3);
@@ -567,10 +592,10 @@ static void R97_who_is_told_of_its_loss_believes_it(void **state)
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_int_equal(reply->flags & (RAFT_REJECT | RAFT_NEEDS_REPAIR),
                      RAFT_REJECT | RAFT_NEEDS_REPAIR);
-    assert_int_equal(reply->after,
-                     rig.out.mark); /* a crash must not make it forget that */
+    /* The reply waits for the disk, so that a crash cannot lose the need for repair. */
+    assert_int_equal(reply->after, rig.out.mark);
     rig_recv(&rig, told);
-    assert_false(rig.out.write_state); /* once */
+    assert_false(rig.out.write_state); /* The state is written only once. */
     rig_tick_after(&rig, 5 * SEC_NS);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_recv(
@@ -581,7 +606,7 @@ static void R97_who_is_told_of_its_loss_believes_it(void **state)
     rig_close(&rig);
 }
 
-/* An answer from before the doubt, which was overtaken by it, does not end it. */
+/* A delayed reply from before the follower lost its data must not end the repair. */
 static void an_answer_from_before_the_doubt_does_not_end_it(void **state)
 {
     struct rig rig;
@@ -598,12 +623,14 @@ static void an_answer_from_before_the_doubt_does_not_end_it(void **state)
                                  .round = rig.raft->round,
                                  .sent_ns = rig.now.ns};
     rig.now.ns += MS_NS;
-    ack_doubtful(&rig, 2, 0, rig.raft->round); /* it has restarted without entry 2 */
+    /* The follower has restarted without entry 2. */
+    ack_doubtful(&rig, 2, 0, rig.raft->round);
     rig_recv(&rig, old);
     assert_true(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 1);
     rig_ack(&rig, 3, 1);
-    rig_recv(&rig, old); /* even while it is being cleared */
+    /* The old reply is also ignored in the last phase of the repair. */
+    rig_recv(&rig, old);
     assert_true(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 1);
     rig_close(&rig);

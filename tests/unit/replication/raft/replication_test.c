@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How a log is copied, step by step.  R numbers: docs/scenarios.md. */
+/* Tests Raft log replication, on the follower and on the leader, with a single core (see
+ * rig.h). Ids such as R31 are scenarios in docs/internals/scenarios.md. */
 #include "rig.h"
 
 #include <string.h>
 
-/* --- following --- */
+/* --- the follower --- */
 
 static void R31_entries_below_the_base_are_not_taken_again(void **state)
 {
@@ -47,12 +48,13 @@ static void R33_only_what_this_leader_matched_is_acknowledged(void **state)
     rig_append(&rig, 3, 2, 2, 1, NO_ENTRIES, 9);
     const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 3);
     assert_int_equal(reply->index.v, 2);
-    assert_int_equal(rig_info(&rig).commit.v, 2); /* R38: nor is more of it committed */
+    /* R38: the commit index also stops at the matching prefix. */
+    assert_int_equal(rig_info(&rig).commit.v, 2);
     rig_close(&rig);
 }
 
-/* The mark of a write that was overtaken twice says nothing about what stands there
- * now. */
+/* The entries are overwritten twice while their disk writes are pending. Completing an
+ * older write must not make the newest entries count as durable. */
 static void R34_a_late_completion_does_not_speak_for_a_newer_entry(void **state)
 {
     struct rig rig;
@@ -87,7 +89,9 @@ static void an_ack_waits_for_the_disk_and_a_heartbeat_does_not(void **state)
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
     assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 1);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after, rig.out.mark);
-    rig_append(&rig, 2, 1, 2, 1, NO_ENTRIES, 0); /* a slow disk is no dead follower */
+    /* A heartbeat gets an immediate reply, so a slow disk does not look like a dead
+     * follower. */
+    rig_append(&rig, 2, 1, 2, 1, NO_ENTRIES, 0);
     assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 2);
     assert_int_equal(rig.out.msgs[0].index.v, 0);
     assert_int_equal(rig.out.msgs[0].after, 0);
@@ -130,7 +134,8 @@ static void one_answer_serves_all_appends_of_a_turn(void **state)
     rig_close(&rig);
 }
 
-/* An answer to one leader is not told to the next, least of all its rounds. */
+/* A reply that was prepared for one leader, and especially its read round, must not go to
+ * the next leader. */
 static void an_answer_does_not_outlive_its_leader(void **state)
 {
     struct rig rig;
@@ -163,13 +168,14 @@ static void alone_by_an_uncommitted_change_it_does_not_hurry(void **state)
     assert_true(rig.out.wake.ns >= rig.now.ns + SEC_NS);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    rig_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1); /* and so leader 2 has left */
+    /* The configuration commits, which removes leader 2. */
+    rig_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     rig_close(&rig);
 }
 
-/* --- leading --- */
+/* --- the leader --- */
 
 static void R35_a_commit_does_not_wait_for_the_leaders_own_disk(void **state)
 {
@@ -256,11 +262,12 @@ static void R45_a_window_is_freed_by_index(void **state)
     for (uint32_t i = 0; i < 5; i++)
         rig_propose(&rig, "a");
     rig_turn(&rig);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 4); /* two each */
+    /* Two appends for each follower. */
+    assert_int_equal(rig_count(&rig, RAFT_APPEND), 4);
     assert_int_equal(rig_peer(&rig, 2).next.v, 4);
-    rig_ack(&rig, 2, 1); /* stale: frees nothing */
+    rig_ack(&rig, 2, 1); /* A stale acknowledgement frees no in-flight slot. */
     assert_int_equal(rig_count(&rig, RAFT_APPEND), 0);
-    rig_ack(&rig, 2, 3); /* frees both */
+    rig_ack(&rig, 2, 3); /* This acknowledgement frees both slots. */
     assert_int_equal(rig_count(&rig, RAFT_APPEND), 2);
     assert_int_equal(rig_peer(&rig, 2).next.v, 6);
     rig_close(&rig);
@@ -274,7 +281,7 @@ static void R46_lost_appends_are_found_by_the_next_heartbeat(void **state)
     rig_lead(&rig);
     rig_propose(&rig, "a");
     rig_propose(&rig, "b");
-    rig_turn(&rig); /* and nothing of it arrives */
+    rig_turn(&rig); /* These appends are lost. */
     rig_tick_after(&rig, 100 * MS_NS);
     const struct raft_msg *beat = rig_sent(&rig, RAFT_APPEND, 2);
     assert_int_equal(beat->n_entries, 0);
@@ -299,17 +306,19 @@ static void R48_a_probe_is_repeated_at_heartbeats_and_ends_with_an_answer(void *
     assert_int_equal(rig_count(&rig, RAFT_APPEND), 1);
     assert_true(rig_peer(&rig, 2).probing);
     rig_turn(&rig);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 0); /* one at a time */
+    /* Only one probe is in flight at a time. */
+    assert_int_equal(rig_count(&rig, RAFT_APPEND), 0);
     rig_tick_after(&rig, 100 * MS_NS);
     assert_non_null(rig_sent(&rig, RAFT_APPEND, 2));
     rig_ack(&rig, 2, 1);
     assert_false(rig_peer(&rig, 2).probing);
-    rig_recv(&rig, rig_refusal(&rig, 2, 1, 0, 0)); /* stale: at or below its match */
+    /* A rejection at or below the match index is stale. */
+    rig_recv(&rig, rig_refusal(&rig, 2, 1, 0, 0));
     assert_false(rig_peer(&rig, 2).probing);
     rig_close(&rig);
 }
 
-/* R47, R70, R80 */
+/* Scenarios R47, R70 and R80. */
 static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
 {
     struct rig rig;
@@ -328,11 +337,12 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     assert_int_equal(rig.out.snapshots_wanted[0].v, 3);
     rig_turn(&rig);
-    assert_int_equal(rig.out.n_snapshots_wanted, 0); /* once */
+    /* The snapshot is requested only once. */
+    assert_int_equal(rig.out.n_snapshots_wanted, 0);
     rig_step(&rig,
              (struct raft_event){
                  .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {10}, .term = {1}});
-    /* what the snapshot needs behind it is kept */
+    /* Compaction keeps the entries that follow the snapshot being sent. */
     for (uint32_t i = 0; i < 5; i++)
         rig_propose(&rig, "b");
     rig_turn(&rig);
@@ -341,7 +351,8 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     rig_apply(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {15}});
     assert_int_equal(rig_info(&rig).base.v, 10);
-    /* it ends badly: asked for again at a heartbeat's distance, not at once */
+    /* After a failed transfer, the leader waits one heartbeat interval before requesting
+     * another snapshot. */
     rig_step(&rig,
              (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = false});
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
@@ -381,7 +392,7 @@ static void the_log_is_not_cut_past_a_follower_that_answers(void **state)
     (void)state;
     cut_at_ten(&rig, false);
     assert_int_equal(rig_info(&rig).base.v, 5);
-    for (uint32_t i = 0; i < 12; i++) { /* the third says nothing any more */
+    for (uint32_t i = 0; i < 12; i++) { /* Server 3 stops replying. */
         rig.now.ns += 100 * MS_NS;
         rig_ack(&rig, 2, 10);
     }
@@ -395,8 +406,8 @@ static void the_log_is_not_cut_past_a_follower_that_answers(void **state)
     rig_close(&rig);
 }
 
-/* R71: any snapshot to which the log connects will do.  R81: and none is begun for a
- * follower that is not there. */
+/* R71: any snapshot that connects to the log can be sent. R81: no snapshot is started for
+ * an unreachable follower. */
 static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
 {
     struct rig rig;
@@ -409,7 +420,7 @@ static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
     rig_durable(&rig);
     rig_ack(&rig, 2, 10);
     rig_apply(&rig);
-    for (uint32_t i = 0; i < 12; i++) { /* the third says nothing */
+    for (uint32_t i = 0; i < 12; i++) { /* Server 3 does not reply. */
         rig.now.ns += 100 * MS_NS;
         rig_ack(&rig, 2, 10);
     }
@@ -417,7 +428,7 @@ static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {10}, .keep = {3}});
     rig_tick_after(&rig, 100 * MS_NS);
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
-    rig_recv(&rig, rig_refusal(&rig, 3, 10, 0, 0)); /* it is back */
+    rig_recv(&rig, rig_refusal(&rig, 3, 10, 0, 0)); /* Server 3 replies again. */
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     rig_step(&rig,
              (struct raft_event){
@@ -433,7 +444,7 @@ static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
     rig_close(&rig);
 }
 
-/* R49: one follower never gets done with what it was sent. */
+/* R49: one follower never finishes writing the entries that it receives. */
 static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state)
 {
     struct rig rig;
@@ -452,7 +463,7 @@ static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state
         rig_apply(&rig);
         rig_turn(&rig);
         rig.now.ns += MS_NS;
-        rig_ack(&rig, 3, 1); /* it lives, and has nothing more on disk */
+        rig_ack(&rig, 3, 1); /* Server 3 replies, but has no new durable entries. */
         assert_true(rig_info(&rig).log_bytes <= 4000);
         assert_true(rig.raft->peers[1].inflight_count <= s.inflight_max);
     }
@@ -461,8 +472,7 @@ static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state
     rig_close(&rig);
 }
 
-/* Applied entries are kept for followers that are behind, and only while memory has
- * room. */
+/* Applied entries stay in memory for lagging followers only while memory is available. */
 static void applied_entries_give_way_when_memory_is_short(void **state)
 {
     struct rig rig;
@@ -514,7 +524,7 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
     const uint64_t upto = rig.out.load.upto.v;
     assert_true(upto >= 4 && upto < 10);
     rig_turn(&rig);
-    assert_false(rig.out.load_wanted); /* one at a time */
+    assert_false(rig.out.load_wanted); /* Only one load is pending at a time. */
     for (uint64_t i = 2; i <= 4; i++)
         entries[i - 2] = (struct raft_entry){
             {i}, {1}, RAFT_COMMAND, BYTES_OF("aaaa"), NULL};
@@ -525,7 +535,8 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
     assert_int_equal(m->n_entries, 3);
     assert_true(rig.out.load_wanted);
     assert_int_equal(rig.out.load.from.v, 5);
-    /* gone from the disk: only a snapshot helps */
+    /* An empty load means that the entries are no longer on disk, so the follower needs a
+     * snapshot. */
     rig_step(&rig, (struct raft_event){.kind = RAFT_LOADED});
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     rig_close(&rig);
@@ -533,7 +544,7 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
 
 /* --- large entries --- */
 
-enum { LARGE = 2 << 20 }; /* more than append_bytes_max of the rig */
+enum { LARGE = 2 << 20 }; /* Larger than append_bytes_max in rig_settings(). */
 
 static struct log_index propose_large(struct rig *rig)
 {
@@ -546,7 +557,7 @@ static struct log_index propose_large(struct rig *rig)
     return at;
 }
 
-/* The log, a message and who else has it refer to one block. */
+/* The log and the messages all reference the same block. */
 static void a_large_entry_is_not_copied(void **state)
 {
     struct rig rig;
@@ -581,8 +592,8 @@ static void a_large_entry_is_not_copied(void **state)
     rig_close(&rig);
 }
 
-/* It travels in pieces, and what is smaller passes it: heartbeats name what matches, and small
- * entries wait. */
+/* A large entry is sent in pieces, and smaller messages can overtake it. Heartbeats
+ * therefore refer to the match index, and later entries wait. */
 static void heartbeats_pass_a_large_entry(void **state)
 {
     struct rig rig;
@@ -603,7 +614,8 @@ static void heartbeats_pass_a_large_entry(void **state)
         assert_int_equal(m->index.v, match);
         rig_ack(&rig, 2, match);
         rig_ack(&rig, 3, match);
-        rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE}); /* at work on it */
+        /* The leader's disk reports progress on the large entry. */
+        rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE});
     }
     assert_int_equal(rig.raft->role, RAFT_LEADER);
     rig_ack(&rig, 2, match + 1);
@@ -613,7 +625,7 @@ static void heartbeats_pass_a_large_entry(void **state)
     rig_close(&rig);
 }
 
-/* Not for a guess of where the logs meet. */
+/* A probe only guesses where the logs match, so a large entry in it could be wasted. */
 static void a_probe_brings_no_large_entry(void **state)
 {
     struct rig rig;
@@ -634,7 +646,8 @@ static void a_probe_brings_no_large_entry(void **state)
     rig_close(&rig);
 }
 
-/* One that vanished without a trace is sent again, when the slowest link had brought it. */
+/* A large entry that gets no reply is sent again, but only after the time that the
+ * slowest supported link would need. */
 static void a_large_entry_that_is_lost_is_sent_again(void **state)
 {
     struct rig rig;
@@ -661,7 +674,8 @@ static void a_large_entry_that_is_lost_is_sent_again(void **state)
     rig_close(&rig);
 }
 
-/* Bounded by memory, not by the bound of what is uncommitted: small writes go on. */
+/* A large entry does not count against the limit on uncommitted bytes, so small writes
+ * continue. Only memory limits large entries. */
 static void a_large_entry_does_not_fill_the_bound(void **state)
 {
     struct rig rig;
@@ -679,7 +693,8 @@ static void a_large_entry_does_not_fill_the_bound(void **state)
     rig_close(&rig);
 }
 
-/* A follower that can't take entries says so: a heartbeat would not show it. */
+/* A follower without memory for new entries must reject them explicitly, because
+ * heartbeats would not show the leader that they are missing. */
 static void entries_without_room_are_refused(void **state)
 {
     struct raft_settings settings = rig_settings();
@@ -690,7 +705,8 @@ static void entries_without_room_are_refused(void **state)
     rig_open(&rig, 1, settings, (struct raft_start){.config = rig_voters(3)});
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 2);
     rig_durable(&rig);
-    rig_append(&rig, 2, 1, 2, 1, TERMS(1), 2); /* 1 and 2 are committed, not applied */
+    /* Entries 1 and 2 are committed but not applied, so they stay in memory. */
+    rig_append(&rig, 2, 1, 2, 1, TERMS(1), 2);
     const struct raft_msg *m = NULL;
     for (uint32_t i = 0; i < rig.out.n_msgs; i++)
         if (rig.out.msgs[i].flags & RAFT_REJECT) m = &rig.out.msgs[i];
@@ -736,7 +752,8 @@ static void messages_survive_their_encoding(void **state)
     assert_int_equal(out[1].term.v, 5);
     assert_int_equal(out[1].index.v, 9);
     assert_true(bytes_equal(out[1].payload, BYTES_OF("command")));
-    assert_false(raft_msg_decode(buf_bytes(&bytes), &got, out, 1)); /* more than fit */
+    /* Two entries do not fit into an array of one. */
+    assert_false(raft_msg_decode(buf_bytes(&bytes), &got, out, 1));
     memset(&untouched, 0x5a, sizeof untouched);
     got = untouched;
     for (size_t len = 0; len < bytes.len; len++)

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the single-core Raft test fixture of rig.h. */
 #include "rig.h"
 
 #include <string.h>

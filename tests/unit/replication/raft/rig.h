@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rig - one core on a bench: events go in by hand, and what a turn gave lies in `out`. */
+/* A test fixture for one Raft core. The test plays all other servers, the disk and the
+ * clock. Each function that passes an event to the core also ends the event loop
+ * iteration, and leaves the core's output in `out`. */
 #pragma once
 
 #include "unit.h"
@@ -16,48 +18,65 @@ struct rig {
     struct raft_out out;
 };
 
-struct raft_settings rig_settings(void);   /* election 1 s, heartbeat 100 ms */
-struct raft_config rig_voters(uint32_t n); /* 1 .. n */
+/* Returns the default settings: an election timeout of 1 s and a heartbeat of 100 ms. */
+struct raft_settings rig_settings(void);
+/* Returns a configuration with the voters 1 to n. */
+struct raft_config rig_voters(uint32_t n);
+/* Creates the core of server `self`. */
 void rig_open(struct rig *rig, uint32_t self, struct raft_settings settings,
               struct raft_start start);
-void rig_open_voter(struct rig *rig, uint32_t self,
-                    uint32_t voters); /* the usual, fresh */
+/* Creates an empty core with the default settings, in a group of `voters` voters. */
+void rig_open_voter(struct rig *rig, uint32_t self, uint32_t voters);
+/* Frees the core. */
 void rig_close(struct rig *rig);
 
-/* Each steps and ends the turn. */
+/* Passes an event to the core at the current time. */
 void rig_step(struct rig *rig, struct raft_event event);
-void rig_recv(struct rig *rig, struct raft_msg msg); /* `to` is filled in */
+/* Delivers `msg`, after setting its `to` field. */
+void rig_recv(struct rig *rig, struct raft_msg msg);
+/* Ends the event loop iteration and checks the core's invariants. */
 void rig_turn(struct rig *rig);
+/* Advances the clock by `ns` and passes a tick to the core. */
 void rig_tick_after(struct rig *rig, uint64_t ns);
-void rig_durable(struct rig *rig); /* all that was given out */
-void rig_apply(struct rig *rig);   /* all that is committed */
+void rig_durable(struct rig *rig); /* Completes all pending disk writes. */
+void rig_apply(struct rig *rig);   /* Reports all committed entries as applied. */
 
+/* Returns the last message of this kind to server `to` in `out`, or NULL. If `to` is 0,
+ * any recipient matches. */
 const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind,
                                 uint32_t to);
+/* Returns the number of messages of this kind in `out`. */
 uint32_t rig_count(const struct rig *rig, enum raft_msg_kind kind);
+/* Returns the core's status. */
 struct raft_info rig_info(const struct rig *rig);
+/* Returns the status of peer `id`, or a zeroed struct for an unknown peer. */
 struct raft_peer rig_peer(const struct rig *rig, uint32_t id);
 
-/* Lets the timer run out and gives it every vote; its log is durable, nothing
- * acknowledged. */
+/* Makes the core the leader by letting its election timer expire and granting the votes.
+ * Afterwards the leader's log is durable, and no follower has acknowledged anything. */
 void rig_elect(struct rig *rig);
-/* The same, and its no-op is committed and applied. */
+/* Like rig_elect(), but also commits and applies the leader's no-op. */
 void rig_lead(struct rig *rig);
-void rig_ack(struct rig *rig, uint32_t from, uint64_t match); /* of the newest round */
-struct log_index rig_propose(struct rig *rig,
-                             const char *text); /* without a turn's end */
+/* Delivers an acknowledgement up to index `match`, for the latest read round. */
+void rig_ack(struct rig *rig, uint32_t from, uint64_t match);
+/* Proposes an entry and returns its index. Does not end the event loop iteration. */
+struct log_index rig_propose(struct rig *rig, const char *text);
 
-/* An append of `n` entries of the given terms behind (prev, prev_term). */
+/* Delivers an append of `n` entries with the given terms, which follow the entry (prev,
+ * prev_term). */
 void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
                 uint64_t prev_term, const uint64_t *terms, uint32_t n, uint64_t commit);
 #define TERMS(...) (const uint64_t[]){__VA_ARGS__}, sizeof((uint64_t[]){__VA_ARGS__}) / 8
 #define NO_ENTRIES NULL, 0
-/* One entry behind (prev, prev_term): a membership. */
+/* Delivers an append with one configuration entry, which follows the entry (prev,
+ * prev_term). */
 void rig_append_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
                        uint64_t prev_term, const struct raft_config *config,
                        uint64_t commit);
-/* The answer to an append behind `prev` by one whose log does not connect there. */
+/* Returns the rejection that a follower sends if its log does not match at index
+ * `prev`. */
 struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev,
                             uint64_t hint, uint64_t hint_term);
-void rig_restore(struct rig *rig, const uint64_t *terms,
-                 uint32_t n); /* right after open */
+/* Restores `n` entries with the given terms, as at startup. Call this directly after
+ * rig_open(). */
+void rig_restore(struct rig *rig, const uint64_t *terms, uint32_t n);

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Leader-follower as rules of the ordered core: the needs of an answer, a commit and an
- * election, losses by a power cut, changes kept aside, and the age of a follower's
- * state. */
+/* Tests the quorum rules that the Raft core uses for MODE primary (leader-follower): what
+ * a client reply, a commit and an election require. Also tests data loss in a power
+ * failure, the reporting of discarded entries, and the staleness of followers. Ids such
+ * as P1 are scenarios in docs/internals/scenarios.md. A "mutant" is a deliberate bug that
+ * a bug_ setting enables. */
 #include "rig.h"
 
 static const struct raft_rules async = {.early = true};
@@ -29,7 +31,7 @@ static void open_leader(struct rig *rig, uint32_t voters, struct raft_rules rule
     rig_lead(rig);
 }
 
-/* ---- answers ---- */
+/* ---- when a write is acknowledged to the client ---- */
 
 static void P1_an_async_answer_waits_for_our_own_log_only(void **state)
 {
@@ -41,13 +43,14 @@ static void P1_an_async_answer_waits_for_our_own_log_only(void **state)
     assert_true(rig.out.acked.v < at.v);
     rig_durable(&rig);
     assert_int_equal(rig.out.acked.v, at.v);
-    assert_true(rig.out.commit.v < at.v); /* it may still give way to another leader's */
+    /* The entry is not committed, so another leader may still overwrite it. */
+    assert_true(rig.out.commit.v < at.v);
     rig_ack(&rig, 2, at.v);
     assert_int_equal(rig.out.commit.v, at.v);
     rig_close(&rig);
 }
 
-/* The mutant takes the leader's own copy for a follower's. */
+/* The mutant counts the leader's own copy as a follower's. */
 static void P7_ack_one_waits_for_one_follower(void **state)
 {
     (void)state;
@@ -104,8 +107,9 @@ static void learners_count_beside_a_single_voter_only(void **state)
     }
 }
 
-/* Where one votes, a new copy may take minutes to make: writes go on meanwhile, with all others.  Once
- * it is nearly whole it is waited for, and whole when it has what was answered without it. */
+/* With a single voter and ACK all, a new replica may take minutes to fill, so writes do
+ * not wait for it at first. Writes wait for the replica once it has nearly caught up. The
+ * replica is complete when it has every write that was acknowledged without it. */
 static void ack_all_waits_for_no_copy_that_is_being_made(void **state)
 {
     struct rig rig;
@@ -154,7 +158,7 @@ static void P22_what_nobody_could_confirm_is_refused_before_it_is_taken(void **s
     (void)state;
     open_leader(&rig, 3, ack_all);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
-    for (int i = 0; i < 12; i++) { /* server 3 falls silent */
+    for (int i = 0; i < 12; i++) { /* Server 3 stops replying. */
         rig_tick_after(&rig, 100 * MS_NS);
         rig_ack(&rig, 2, rig.raft->log.last.v);
     }
@@ -165,8 +169,8 @@ static void P22_what_nobody_could_confirm_is_refused_before_it_is_taken(void **s
     rig_close(&rig);
 }
 
-/* From async to consensus and back: no answer leaves by the weaker rules while the change is
- * under way. */
+/* While the rules change between ACK async and Raft consensus, in either direction, no
+ * write is acknowledged under the weaker rules. */
 static void P33_the_stricter_rules_hold_while_they_change(void **state)
 {
     const struct raft_rules consensus = {0};
@@ -188,7 +192,8 @@ static void P33_the_stricter_rules_hold_while_they_change(void **state)
     }
 }
 
-/* It may be elected out at any time by a voter that has none of this. */
+/* A leader that is no longer a voter can be replaced at any time by a voter that lacks
+ * its latest entries. */
 static void a_leader_that_is_left_out_does_not_answer_early(void **state)
 {
     struct rig rig;
@@ -223,7 +228,8 @@ static void followers_hear_of_a_commit_at_once(void **state)
     assert_non_null(m);
     assert_int_equal(m->commit.v, at.v);
 
-    /* The next one may come with entries, for a little while. */
+    /* The next commit index is delayed briefly, so that it can travel with new
+     * entries. */
     at = rig_propose(&rig, "y");
     rig_turn(&rig);
     rig_durable(&rig);
@@ -261,7 +267,8 @@ static void an_async_commit_is_told_at_once_only_in_a_hurry(void **state)
     rig_close(&rig);
 }
 
-/* One more entry; returns what the follower acknowledges in that turn, or 0. */
+/* Delivers one more entry. Returns the index that the follower acknowledges in the same
+ * event loop iteration, or 0. */
 static uint64_t acknowledges(struct rig *rig)
 {
     const uint64_t last = rig_info(rig).last.v;
@@ -282,12 +289,14 @@ static void async_entries_share_an_acknowledgement(void **state)
         assert_int_equal(acknowledges(&rig), 0);
     assert_int_equal(acknowledges(&rig), 17);
 
-    assert_int_equal(acknowledges(&rig), 0); /* the last one leaves by time */
+    /* A timer sends this acknowledgement later. */
+    assert_int_equal(acknowledges(&rig), 0);
     assert_in_range(rig.out.wake.ns, rig.now.ns + MS_NS, rig.now.ns + 12 * MS_NS);
     rig_tick_after(&rig, rig.out.wake.ns - rig.now.ns);
     assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 18);
 
-    assert_int_equal(acknowledges(&rig), 0); /* ... or when the leader asks */
+    /* A heartbeat also triggers the delayed acknowledgement. */
+    assert_int_equal(acknowledges(&rig), 0);
     rig_append(&rig, 2, 1, 19, 1, NO_ENTRIES, 0);
     assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
     rig_close(&rig);
@@ -300,8 +309,8 @@ static void async_entries_share_an_acknowledgement(void **state)
 
 /* ---- elections ---- */
 
-/* One follower of five must hold a write: any four votes include one that does.  The mutant is
- * content with three. */
+/* With five voters and ACK 1, a write is on two servers. An election needs four votes to
+ * be sure of including one of them. The mutant wins with three. */
 static void P2_elections_meet_a_minority_of_copies(void **state)
 {
     (void)state;
@@ -344,14 +353,14 @@ static void a_smaller_number_of_copies_comes_through_a_joint_phase(void **state)
     const uint64_t last = rig.raft->log.last.v;
     rig_durable(&rig);
     rig_ack(&rig, 2, last);
-    assert_true(rig.out.commit.v < last); /* the old rules ask for three */
+    assert_true(rig.out.commit.v < last); /* The old rules still require three copies. */
     rig_ack(&rig, 3, last);
     assert_true(rig.out.commit.v >= last);
     assert_false(rig_info(&rig).joint);
     rig_close(&rig);
 }
 
-/* P11, P12: the mutant promotes by the bare index. */
+/* P11, P12: the mutant compares logs by index alone and ignores the term. */
 static void P12_a_longer_log_of_an_older_term_wins_nothing(void **state)
 {
     (void)state;
@@ -364,7 +373,8 @@ static void P12_a_longer_log_of_an_older_term_wins_nothing(void **state)
         raft_restored(rig.raft);
         rig_turn(&rig);
         rig_durable(&rig);
-        rig_tick_after(&rig, 2 * SEC_NS); /* nobody is heard, and no promise holds */
+        /* Wait until no leader is active and no lease promise applies. */
+        rig_tick_after(&rig, 2 * SEC_NS);
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                          .from = {2},
                                          .term = {9},
@@ -395,7 +405,9 @@ static void P29_only_entries_may_wait_for_their_sync(void **state)
     const struct raft_config next = ruled(3, async);
     rig_step(&rig, (struct raft_event){.kind = RAFT_CHANGE, .config = &next});
     assert_true(rig.out.mark > 0);
-    assert_false(rig.out.lazy); /* what says whether a power cut concerns us is synced */
+    /* A configuration entry is always synced, because it determines whether a power
+     * failure can lose data. */
+    assert_false(rig.out.lazy);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                      .flags = RAFT_TRANSFER,
                                      .from = {2},
@@ -407,7 +419,8 @@ static void P29_only_entries_may_wait_for_their_sync(void **state)
     rig_close(&rig);
 }
 
-/* A replica with a log of term 1, written in boot `written`, in a machine of boot `boot`. */
+/* Opens a replica whose log was written under the machine's boot id `written`. The
+ * current boot id is `boot`. */
 static void open_after(struct rig *rig, struct raft_rules rules, uint64_t written,
                        uint64_t boot)
 {
@@ -430,21 +443,22 @@ static void a_restart_of_the_machine_makes_a_replica_unsure(void **state)
 {
     struct rig rig;
     (void)state;
-    open_in_boot(&rig, in_memory, 7); /* only the process was ended */
+    open_in_boot(&rig, in_memory, 7); /* Same boot id: only the process restarted. */
     assert_false(rig_info(&rig).needs_repair);
     rig_close(&rig);
-    open_in_boot(&rig, async, 8); /* everything had been synced */
+    open_in_boot(&rig, async, 8); /* A reboot loses nothing if every write was synced. */
     assert_false(rig_info(&rig).needs_repair);
     rig_close(&rig);
     open_in_boot(&rig, in_memory, 8);
     assert_true(rig_info(&rig).needs_repair);
     assert_true(rig_info(&rig).rebooted);
-    assert_true(rig.out.write_state); /* before anybody hears of it */
+    /* The state is written to disk before any message is sent. */
+    assert_true(rig.out.write_state);
     assert_int_equal(rig.out.state.boot, 8);
     rig_close(&rig);
 }
 
-/* 0: the machine did not say.  That is no boot, and so never the same one. */
+/* A boot id of 0 means unknown, and never counts as equal to another boot id. */
 static void a_boot_that_is_not_known_is_not_the_same(void **state)
 {
     static const uint64_t boots[][2] = {{0, 0}, {7, 0}, {0, 7}};
@@ -467,7 +481,8 @@ static void vote_reply(struct rig *rig, enum raft_msg_kind kind, uint32_t from,
                       .kind = kind, .from = {from}, .term = {term}, .flags = flags});
 }
 
-/* The vote of one that is rebooted is good for nothing but making all of them. */
+/* A rebooted replica may have lost unsynced writes, so its vote counts only if all voters
+ * vote for the candidate. */
 static void a_quorum_is_of_those_that_lost_nothing_or_of_all(void **state)
 {
     struct rig rig;
@@ -501,7 +516,7 @@ static void two_that_lost_nothing_elect_one_that_has_all_they_have(void **state)
     vote_reply(&rig, RAFT_VOTE_REPLY, 2, 2, 0);
     vote_reply(&rig, RAFT_VOTE_REPLY, 3, 2, 0);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-    assert_int_equal(rig_info(&rig).power_losses, 0); /* nothing can be missing */
+    assert_int_equal(rig_info(&rig).power_losses, 0); /* No write can have been lost. */
     rig_close(&rig);
 }
 
@@ -511,7 +526,7 @@ static void who_is_rebooted_votes_and_says_so(void **state)
     (void)state;
     open_in_boot(&rig, in_memory, 8);
     rig_durable(&rig);
-    rig.now.ns += 2 * SEC_NS; /* what it may have promised is over */
+    rig.now.ns += 2 * SEC_NS; /* Wait until any lease promise has expired. */
     rig_recv(
         &rig,
         (struct raft_msg){
@@ -538,8 +553,9 @@ static void damage_weighs_more_than_a_power_cut(void **state)
 
 /* ---- reads ---- */
 
-/* P25: FORCE may name another beside the only voter, and is sure of itself once it has heard one of
- * those whose copies an answer needs. */
+/* P25: a forced failover can name a second leader while the single voter still runs. The
+ * failover is safe once it has fenced a replica that writes need, so reads must be
+ * confirmed by as many replicas as writes. */
 static void P25_a_lone_primary_reads_with_those_it_writes_with(void **state)
 {
     (void)state;
@@ -592,13 +608,14 @@ static void P3_P6_what_gives_way_to_another_leader_is_told(void **state)
             assert_memory_equal(rig.out.discarded[1].payload.at, "entry", 5);
         }
         rig_turn(&rig);
-        assert_int_equal(rig.out.n_discarded, 0); /* told once */
+        /* The discarded entries are reported only once. */
+        assert_int_equal(rig.out.n_discarded, 0);
         rig_close(&rig);
     }
 }
 
-/* Before the store switches: no start finds the entries that are in the log below it
- * then. */
+/* The entries must be saved before the store installs the snapshot. Afterwards, recovery
+ * would not find the entries below the snapshot. */
 static void what_a_snapshot_takes_the_place_of_is_told(void **state)
 {
     struct rig rig;
@@ -607,7 +624,8 @@ static void what_a_snapshot_takes_the_place_of_is_told(void **state)
     open_ruled(&rig, 3, async);
     rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 1);
     rig_durable(&rig);
-    rig_append(&rig, 3, 5, 9, 4, NO_ENTRIES, 0); /* another leader, far ahead */
+    /* A new leader whose log is far ahead. */
+    rig_append(&rig, 3, 5, 9, 4, NO_ENTRIES, 0);
     assert_false(raft_gives_way(rig.raft, (struct log_index){3}, (struct term){1}));
     assert_true(raft_gives_way(rig.raft, (struct log_index){9}, (struct term){4}));
     rig_step(&rig,
@@ -637,7 +655,8 @@ static void a_start_meets_what_was_discarded_again(void **state)
     rig_close(&rig);
 }
 
-/* So a file of it has another name than the two that there may be. */
+/* Recovery reports the entries of two truncations together. The file that saves those
+ * entries therefore gets a different name from the two files that may already exist. */
 static void a_start_meets_at_once_what_was_discarded_in_turn(void **state)
 {
     const struct raft_entry found[] = {
@@ -683,15 +702,18 @@ static void lag_is_the_age_of_the_newest_echo_whose_entries_are_applied(void **s
     rig.now.ns += 100 * MS_NS;
     const uint64_t first = rig.now.ns - 50 * MS_NS;
     stamped(&rig, first, 2, 0);
-    assert_int_equal(rig_info(&rig).fresh_ns,
-                     0); /* the leader has more than is applied */
+    /* The staleness is unknown, because the follower has not applied the leader's last
+     * entry. */
+    assert_int_equal(rig_info(&rig).fresh_ns, 0);
     assert_int_equal(rig_info(&rig).leader_last.v, 2);
     stamped(&rig, first + MS_NS, 2, 2);
     rig_apply(&rig);
     assert_int_equal(rig_info(&rig).fresh_ns, first + MS_NS);
-    stamped(&rig, first + 2 * MS_NS, 3, 2); /* it has taken one more by now */
+    /* The leader now has a third entry, which is not applied here. */
+    stamped(&rig, first + 2 * MS_NS, 3, 2);
     assert_int_equal(rig_info(&rig).fresh_ns, first + MS_NS);
-    stamped(&rig, rig.now.ns + SEC_NS, 2, 2); /* no echo of ours: it lies in the future */
+    /* A stamp in the future cannot be this follower's own, and is ignored. */
+    stamped(&rig, rig.now.ns + SEC_NS, 2, 2);
     assert_int_equal(rig_info(&rig).fresh_ns, first + MS_NS);
     rig_close(&rig);
 }
@@ -722,7 +744,7 @@ static void a_leader_echoes_the_newest_stamp_and_forgets_it_with_the_connection(
     rig_close(&rig);
 }
 
-/* It does not know yet what is committed, and may have been away for long. */
+/* A new leader does not know the commit index yet, and its state may be very old. */
 static void who_begins_to_lead_is_no_fresher_than_before(void **state)
 {
     struct rig rig;
@@ -734,7 +756,7 @@ static void who_begins_to_lead_is_no_fresher_than_before(void **state)
     rig_close(&rig);
 }
 
-/* ---- bytes ---- */
+/* ---- encoding ---- */
 
 static void rules_survive_their_encoding_and_unsound_ones_are_refused(void **state)
 {
@@ -749,11 +771,12 @@ static void rules_survive_their_encoding_and_unsound_ones_are_refused(void **sta
     raft_config_encode(&b, &c);
     assert_true(raft_config_decode(buf_bytes(&b), &got));
     assert_true(raft_rules_equal(&got.rules, &c.rules));
-    c.rules.copies = 3; /* a majority is written as 0 */
+    c.rules.copies = 3; /* Invalid: a majority must be encoded as 0. */
     b.len = 0;
     raft_config_encode(&b, &c);
     assert_false(raft_config_decode(buf_bytes(&b), &got));
-    c.rules.copies = 1; /* elections would need every vote, and one copy be enough */
+    /* Invalid: one copy would commit, and elections would need every vote. */
+    c.rules.copies = 1;
     b.len = 0;
     raft_config_encode(&b, &c);
     assert_false(raft_config_decode(buf_bytes(&b), &got));

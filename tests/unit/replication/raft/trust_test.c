@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* trust: every state and every event, against rules that are shorter than the table. */
+/* Tests the state machine that tracks whether a replica may have lost data
+ * (src/replication/raft/trust.h). Every pair of state and event is compared with a
+ * shorter statement of the rules. */
 #include "unit.h"
 
 #include "base/buf.h"
@@ -8,7 +10,8 @@
 
 static jmp_buf impossible;
 
-/* Instead of the one that aborts. */
+/* Replaces the usual check_failed(), so that a failed check() returns to the test instead
+ * of aborting. */
 _Noreturn void check_failed(const char *what, const char *file, int line)
 {
     (void)what;
@@ -17,7 +20,8 @@ _Noreturn void check_failed(const char *what, const char *file, int line)
     longjmp(impossible, 1);
 }
 
-/* RAFT_TRUST_END: it is a failed check. */
+/* Returns the state after `event`, or RAFT_TRUST_END if the transition fails a
+ * check(). */
 static enum raft_trust after(uint32_t trust, uint32_t event)
 {
     if (setjmp(impossible) != 0) return RAFT_TRUST_END;
@@ -29,10 +33,12 @@ static enum raft_trust expected(enum raft_trust from, enum raft_trust_event even
     const bool whole = from == RAFT_TRUST_WHOLE;
 
     switch (event) {
-    case RAFT_TRUST_ON_DAMAGE: return RAFT_TRUST_DAMAGED; /* nothing weighs more */
-    case RAFT_TRUST_ON_RETURN: /* with nothing it may not stand, whatever it had lost before */
+    /* Corruption overrides every other state. */
+    case RAFT_TRUST_ON_DAMAGE: return RAFT_TRUST_DAMAGED;
+    case RAFT_TRUST_ON_RETURN:
+        /* A returning replica is empty, so it must not take part in elections. */
         return raft_trust_elects(from) ? RAFT_TRUST_RETURNED : from;
-    /* these tell nothing new of one that is doubtful already */
+    /* The next two events do not change a replica that already needs repair. */
     case RAFT_TRUST_ON_POWER_CUT: return whole ? RAFT_TRUST_REBOOTED : from;
     case RAFT_TRUST_ON_ACCUSED: return whole ? RAFT_TRUST_DAMAGED : from;
     case RAFT_TRUST_ON_CLEARED:
@@ -61,7 +67,7 @@ static void what_is_no_state_or_no_event_is_a_failed_check(void **state)
     assert_int_equal(after(RAFT_TRUST_WHOLE, RAFT_TRUST_EVENT_END), RAFT_TRUST_END);
 }
 
-/* R102, R103 */
+/* Scenarios R102 and R103. */
 static void a_replica_may_do_what_its_state_allows(void **state)
 {
     static const struct {
@@ -80,7 +86,8 @@ static void a_replica_may_do_what_its_state_allows(void **state)
     }
 }
 
-/* docs/disk.md, STATE: bits that no state has are refused. */
+/* Checks the trust bits of the STATE record (docs/internals/disk-format.md). Bit patterns
+ * that belong to no state are refused. */
 static void each_state_has_its_bits_on_disk(void **state)
 {
     static const int trust_of[8] = {RAFT_TRUST_WHOLE,

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of the storage engine's keys and values
+ * (src/store/disk/record.c). */
 #include "unit.h"
 
 #include <stdlib.h>
@@ -63,7 +65,8 @@ static void a_node_holds_its_record_as_the_engine_will(void **state)
     grave_empty(&grave, UINT32_MAX);
 }
 
-/* Today's disks are read by it, and 0.1.0 reads it. */
+/* The format must not change: existing disks use it, and version 0.1.0 must be able to
+ * read it. */
 static void a_record_without_meta_is_as_ever(void **state)
 {
     (void)state;
@@ -84,7 +87,7 @@ static void a_record_without_meta_is_as_ever(void **state)
     grave_empty(&grave, UINT32_MAX);
 }
 
-/* Each on a heap block of its own, so that the sanitizer sees a byte read past the
+/* Each input has its own heap allocation, so that the sanitizer detects a read past the
  * end. */
 static void no_bytes_make_a_decoder_read_past_them(void **state)
 {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the arena allocator (src/store/memory/arena.h). An arena releases its chunks to a
+ * "grave", from which they are reused or freed later. */
 #include "unit.h"
 
 #include <string.h>
@@ -31,8 +33,8 @@ static void expect_whole(uint32_t first, uint32_t last)
             assert_int_equal(pieces[i].at[j], i % 251);
 }
 
-/* The address sanitizer sees it if a living piece was given back, for the grave is
- * emptied to the last chunk after every step. */
+/* The grave is emptied often, so the address sanitizer detects if a chunk with a live
+ * allocation was released. */
 static void what_is_not_released_stays_whole(void **state)
 {
     (void)state;
@@ -107,14 +109,15 @@ static void what_is_released_is_used_again_and_given_back_in_steps(void **state)
     const size_t left = mem.used;
     for (uint64_t i = 1; i <= 10000; i++)
         arena_alloc(&b, 400, i);
-    assert_true(mem.used < left + left / 2); /* most of it is what the other left */
+    /* The second arena mostly reuses the first arena's chunks. */
+    assert_true(mem.used < left + left / 2);
     arena_release_all(&b);
     grave_empty(&grave, UINT32_MAX);
     assert_int_equal(mem.used, 0);
 }
 
-/* An empty table of a store that was full takes little, or it would be due for a checkpoint
- * as soon as it is made. */
+/* A new memtable must not take a large chunk from a previous one, or its size would
+ * trigger a checkpoint immediately. */
 static void a_small_arena_takes_no_large_chunk_of_another(void **state)
 {
     (void)state;
@@ -131,7 +134,8 @@ static void a_small_arena_takes_no_large_chunk_of_another(void **state)
     assert_true(fresh.bytes <= 1024);
     for (uint32_t i = 2; i <= PIECES; i++)
         make(&fresh, i, 300);
-    assert_true(grave.bytes < left); /* what has grown as large takes them */
+    /* The arena reuses the large chunks once it has grown. */
+    assert_true(grave.bytes < left);
     expect_whole(1, PIECES);
     arena_release_all(&fresh);
     grave_empty(&grave, UINT32_MAX);
@@ -151,7 +155,8 @@ static void a_map_lives_in_an_arena_and_goes_with_it(void **state)
     for (int i = 0; i < 20000; i++)
         *omap_slot(map, prng_below(&rng, 5000)) = map;
     const uint64_t held = m.arena.bytes;
-    for (int turn = 0; turn < 5; turn++) { /* cells that were freed are used again */
+    /* Freed map nodes are reused, so the arena does not grow. */
+    for (int turn = 0; turn < 5; turn++) {
         for (uint64_t key = 0; key < 5000; key++)
             omap_remove(map, key);
         for (uint64_t key = 0; key < 5000; key++)
@@ -164,8 +169,8 @@ static void a_map_lives_in_an_arena_and_goes_with_it(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* A block goes with the piece that refers to it, and counts as much as it did when it was
- * held: others may add to it meanwhile. */
+/* A block is released together with the allocation that references it. The arena accounts
+ * for the block's size at the time of arena_hold(), although the block may grow later. */
 static void a_block_is_held_as_long_as_its_piece(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the hash index of committed versions (src/store/memory/index.h). */
 #include "unit.h"
 
 #include <stdio.h>
@@ -9,12 +10,12 @@
 #include "mem_test_alloc.h"
 #include "store/memory/index.h"
 
-enum {
-    KEYS = 500000,
-    STEPS = 2000000
-}; /* more sets than a tag's first bit can tell apart */
+/* KEYS is large enough for more than 2^16 buckets, from which size the index splits
+ * buckets by their tags (TAG_FROM in index.c). */
+enum { KEYS = 500000, STEPS = 2000000 };
 
-/* Two keys of each thousand share their place. */
+/* Returns a new version of `key`. In every thousand keys, two have the same place (hash),
+ * to cause collisions. */
 static struct node *version_new(struct arena *arena, uint32_t key, uint32_t version)
 {
     char name[16];

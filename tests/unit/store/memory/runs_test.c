@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the sorted runs that order the memtable's keys (src/store/memory/runs.h) against
+ * qsort(). */
 #include "unit.h"
 
 #include <stdlib.h>
@@ -9,7 +11,7 @@
 
 enum { MOST = 50000 };
 
-/* Those with the same key come in falling order. */
+/* Orders items with equal keys by descending number. */
 static int the_greater_first(const void *ctx, uint32_t a, uint32_t b)
 {
     (void)ctx;
@@ -27,7 +29,8 @@ static int compare(const void *a, const void *b)
 static void expect_same(const struct runs *r, const struct runs_item *sorted, uint32_t n,
                         uint64_t from)
 {
-    static struct runs_walk near; /* of other runs, as a rule */
+    /* The search hint is kept between calls, so it is often stale. */
+    static struct runs_walk near;
     struct runs_walk walk = near = runs_from(r, from, &near);
     struct runs_item item;
 
@@ -40,7 +43,7 @@ static void expect_same(const struct runs *r, const struct runs_item *sorted, ui
     assert_false(runs_next(r, &walk, &item));
 }
 
-/* Keys of 64 bits, of few bits, and all the same; one at a time, and thousands. */
+/* Covers keys from 64 bits down to a single bit, added in batches of one to thousands. */
 static void they_are_in_order_however_they_came(void **state)
 {
     (void)state;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the free lists of dead nodes (src/store/memory/spare.h). */
 #include "unit.h"
 
 #include "mem_test_alloc.h"
@@ -59,7 +60,7 @@ static void a_place_of_another_size_is_not_taken(void **state)
     struct spares spares = {.mem = &mem};
     const size_t size = node_size(node_of(&arena, 100));
 
-    /* As far apart as sizes of the same kind are. */
+    /* The first node has a different size but belongs to the same free list. */
     spares_put(&spares, node_of(&arena, 100 + SPARE_KINDS * arena_round(1)));
     spares_put(&spares, node_of(&arena, 300));
     spares_release(&spares);

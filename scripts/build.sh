@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# build.sh [release|asan|tsan|clang] [TARGET...] - configure (once) and build one of the build
-# trees, or only these targets of it.
+# Usage: build.sh [release|asan|tsan|clang] [TARGET...]
 #
-#   release  build/        what is shipped; the server is optimized as a whole, by a profile
-#   asan     build-asan/   address and undefined sanitizers, slow checks
-#   tsan     build-tsan/   thread sanitizer; the server only
-#   clang    build-clang/  by the second compiler: as asan, and the fuzz targets
+# Builds one of the configurations below, and sets up its build directory on first use. If targets
+# are given, only those are built.
+#
+#   release  build/        the default; uses link-time and profile-guided optimization
+#   asan     build-asan/   AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
+#   tsan     build-tsan/   ThreadSanitizer; builds only the server
+#   clang    build-clang/  like asan, but uses clang and also builds the fuzz targets
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -32,7 +34,7 @@ clang)
     cc=clang
     options=(-Db_sanitize=address,undefined -Db_lundef=false -Dslow_checks=true
         -Doptimization=1 -Dfuzzers=true "${line_numbers_only[@]}"
-        -Dc_link_args=-fuse-ld=lld) # 140 programs are linked
+        -Dc_link_args=-fuse-ld=lld) # lld is faster, and about 140 programs are linked.
     ;;
 *)
     echo "usage: $0 [release|asan|tsan|clang] [TARGET...]" >&2

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# deps.sh - the one list of the Debian 12 packages that sennit needs, and their installation.
+# Lists and installs the Debian 12 packages that sennit needs.
 #
-#   deps.sh [build|test|bench]...          install what is missing (default: all three)
-#   deps.sh --list [build|test|bench]...   print the list and do nothing
+#   deps.sh [build|test|bench]...          install missing packages (default: all three groups)
+#   deps.sh --list [build|test|bench]...   only print the package names
 set -euo pipefail
 
 build_packages=(
@@ -17,7 +17,7 @@ test_packages=(
     redis-server
     python3 python3-pytest python3-pytest-xdist python3-redis python3-django-redis
     python3-celery python3-rq
-    flake8 mypy python3-typeshed # typeshed has the types of python3-redis
+    flake8 mypy python3-typeshed # typeshed has the type stubs for python3-redis.
     nodejs npm
     iproute2 iptables procps btrfs-progs lmdb-utils
 )
@@ -48,7 +48,7 @@ for group; do
     *) usage ;;
     esac
 done
-mapfile -t wanted < <(printf '%s\n' "${wanted[@]}" | sort -u) # a package may be in two groups
+mapfile -t wanted < <(printf '%s\n' "${wanted[@]}" | sort -u) # A package may be in two groups.
 
 if [ "$list_only" = yes ]; then
     printf '%s\n' "${wanted[@]}"
@@ -57,7 +57,7 @@ fi
 
 is_installed() {
     case "$1" in
-    # Many install these two by other means than the package; any that runs will do.
+    # Node.js and npm are often installed without apt, so accept any version on the PATH.
     nodejs) command -v node >/dev/null && return 0 ;;
     npm) command -v npm >/dev/null && return 0 ;;
     esac
@@ -65,7 +65,7 @@ is_installed() {
 }
 
 if ! command -v dpkg-query >/dev/null; then
-    echo "deps.sh: this is not a Debian system; please provide the equivalents of:" >&2
+    echo "deps.sh: this is not a Debian system; install the equivalents of these packages:" >&2
     printf '  %s\n' "${wanted[@]}" >&2
     exit 1
 fi
@@ -79,16 +79,16 @@ done
 as_root=()
 if [ "$(id -u)" -ne 0 ]; then
     if ! sudo -n true 2>/dev/null; then
-        echo "deps.sh: these packages are missing, and installing them needs root:" >&2
+        echo "deps.sh: some packages are missing; run this command as root to install them:" >&2
         echo "  apt-get install --no-install-recommends ${missing[*]}" >&2
         exit 1
     fi
     as_root=(sudo -n)
 fi
 
-# An installed redis-server or etcd must not start: tests and measurements start their own, on
-# ports of their own.  Debian asks policy-rc.d before it starts a service; 101 means no.
-# Someone's own policy stays.
+# Installing redis-server or etcd must not start a service, because the tests and benchmarks start
+# their own servers. Debian runs policy-rc.d before it starts a service, and exit code 101 forbids
+# the start. An existing policy file is left unchanged.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
     trap '"${as_root[@]}" rm -f "$policy"' EXIT
@@ -101,11 +101,11 @@ install_missing() {
         apt-get install -y -qq --no-install-recommends "${missing[@]}" </dev/null
 }
 
-# The index on the machine may be good already; only if it is not, fetch it, and once.
+# Try the existing package index first. If the installation fails, update the index and retry once.
 log=$(mktemp)
 echo "deps.sh: installing ${missing[*]}"
 if ! install_missing >"$log" 2>&1; then
-    # One source of several may be down: whether it was needed shows below.
+    # Ignore errors here: an unreachable package source matters only if the retry fails.
     "${as_root[@]}" apt-get update -qq >>"$log" 2>&1 || true
     if ! install_missing >>"$log" 2>&1; then
         cat "$log" >&2

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# run.sh - build what is not built yet and start three servers; arguments go to `sennit up`.
+# Installs missing build dependencies, builds sennit, and starts a local cluster of three servers.
+# All arguments are passed to `sennit up`.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 

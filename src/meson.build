@@ -1,4 +1,4 @@
-# Each folder below the worlds adds its files to core_sources; a new one is one more line here.
+# Each module that does no I/O adds its files to core_sources. List a new module here.
 core_sources = []
 subdir('base')
 subdir('resp')
@@ -33,7 +33,7 @@ core = {
 fuzzer_args = get_option('fuzzers') ? ['-fsanitize=fuzzer-no-link'] : []
 sennit_core = static_library('sennit_core', core_sources, c_args: fuzzer_args, kwargs: core)
 
-# The two worlds and the command line; each sets its own list.
+# The host, the simulator and the command-line tools each define their own list of sources.
 subdir('host')
 subdir('sim')
 subdir('cli')

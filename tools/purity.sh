@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# purity.sh [build-dir] - the floors below the line do no I/O and keep no state of their own:
-# every symbol that their archive takes from outside is in purity.allow, and it holds no
-# writable global.  Made for the release build; sanitizers bring symbols of their own.
+# Usage: purity.sh [BUILD_DIR]
+#
+# Checks that the core library (libsennit_core.a) does no I/O and has no global state. Every
+# external symbol that the library uses must be listed in purity.allow, and the library must have
+# no writable global variable. Use the release build, because sanitizers add their own symbols.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 archive=${1:-$root/build}/src/libsennit_core.a
@@ -13,13 +15,13 @@ if [ ! -e "$archive" ]; then
     exit 1
 fi
 
-# Meson makes thin archives, which nm reads through the objects they name.  The sysv form has
-# the section of each symbol: "archive:object:name |value|class|type|size|line|section".
+# Meson creates thin archives, so nm reads the object files that the archive lists. The sysv format
+# includes each symbol's section: "archive:object:name |value|class|type|size|line|section".
 symbols=$(mktemp)
 trap 'rm -f "$symbols"' EXIT
 nm -A -f sysv "$archive" | sed -nE 's/ *\| */|/gp' >"$symbols"
 if ! grep -q . "$symbols"; then
-    echo "purity: nm found no symbol in $archive" >&2
+    echo "purity: nm found no symbols in $archive" >&2
     exit 1
 fi
 
@@ -34,8 +36,8 @@ foreign=$(awk -F '|' '
                 printf "  %s  (in %s)\n", name, user[name]
     }' "$allow" "$symbols" | sort)
 
-# A constant table of pointers is filled in by the loader and then sealed (.data.rel.ro): it
-# is not writable, although nm gives it the letter of data.
+# The loader fills in a constant table of pointers and then makes the table read-only (section
+# .data.rel.ro). nm classifies such a table as data, but the table is not writable.
 writable=$(awk -F '|' '
     { n = split($1, part, ":"); gsub(/ /, "", $3) }
     $3 ~ /^[DdBbCGgSs]$/ && $NF !~ /^\.data\.rel\.ro/ {
@@ -44,15 +46,15 @@ writable=$(awk -F '|' '
 
 status=0
 if [ -n "$foreign" ]; then
-    printf 'purity: symbols from outside that tools/purity.allow does not list:\n%s\n' "$foreign"
-    echo "  mend: let the world do it and hand in the result with an event, or take memory from"
-    echo "  struct mem; only a function without any state or effect may be added to the list."
+    printf 'purity: the core library uses symbols that tools/purity.allow does not list:\n%s\n' "$foreign"
+    echo "  To fix: make the call in the host and pass the result in as an event, or allocate through"
+    echo "  struct mem. Add a function to the list only if it has no state and no side effects."
     status=1
 fi
 if [ -n "$writable" ]; then
-    printf 'purity: writable globals below the line:\n%s\n' "$writable"
-    echo "  mend: make it const (also the pointers in a table: 'const char *const x[]'), or move"
-    echo "  it into the struct of the core that uses it."
+    printf 'purity: the core library has writable global variables:\n%s\n' "$writable"
+    echo "  To fix: make the variable const (including pointers in a table: 'const char *const x[]'),"
+    echo "  or move the variable into the state struct of the module that uses it."
     status=1
 fi
 exit $status

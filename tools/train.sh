@@ -1,24 +1,26 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# train.sh PROGRAM STAMP - gives servers of PROGRAM some usual work, so that the compiler learns
-# which ways through the code are taken.  The build calls it, in its directory: PROGRAM counts into
-# profile/ there, and STAMP is written when that is complete.  Code that does not run here is
-# compiled as it would be without a profile.
+# Usage: train.sh PROGRAM STAMP
+#
+# Runs a typical workload on servers of the instrumented binary PROGRAM, to collect the profile for
+# profile-guided optimization. The build runs this script in the build directory. PROGRAM writes
+# its counters to profile/, and the script writes the header file STAMP at the end. Code that the
+# workload does not execute is compiled as it would be without a profile.
 #
 # If the training fails, the script prints a notice, removes the partial profile and still
-# succeeds, so that the build continues without a profile.  TRAIN_TIMEOUT limits each step, in
+# succeeds, so that the build continues without a profile. TRAIN_TIMEOUT limits each step, in
 # seconds.
 set -uo pipefail
 
 sennit=$(realpath "${1:?usage: train.sh PROGRAM STAMP}")
 stamp=${2:?usage: train.sh PROGRAM STAMP}
 work=$PWD/training
-keys=30000 # enough for trees with pages on three levels
+keys=30000 # Enough for collection trees with three levels of pages.
 timeout_s=${TRAIN_TIMEOUT:-120}
 cluster=
 
 stop() {
-    if [ -n "$cluster" ] && kill -TERM "$cluster" 2>/dev/null; then # it may have ended by itself
+    if [ -n "$cluster" ] && kill -TERM "$cluster" 2>/dev/null; then # It may have exited already.
         timeout "$timeout_s" tail -s 0.1 -f --pid "$cluster" /dev/null ||
             kill -KILL "$cluster" || true
     fi
@@ -27,7 +29,8 @@ stop() {
     rm -rf "$work"
 }
 
-# start NODES.  Nothing is sent before our own servers have the ports.
+# start NODES: starts a cluster and waits until it is ready, so that no request can reach another
+# program that uses the same ports.
 start() {
     local port=$((12000 + RANDOM % 9000)) deadline=$((SECONDS + timeout_s))
     mkdir "$work"
@@ -47,7 +50,8 @@ ask() {
     timeout --foreground "$timeout_s" "$sennit" bench --server "$servers" --keys $keys "$@"
 }
 
-# load REQUESTS OPTION...: in pipelines, and a few of them one by one.
+# load REQUESTS OPTION...: sends REQUESTS pipelined requests, then an eighth as many without
+# pipelining.
 load() {
     ask --pipeline 16 --requests "$1" "${@:2}"
     ask --requests $(($1 / 8)) "${@:2}"
@@ -100,16 +104,16 @@ train() (
         waiting $((keys / nodes))
         stop
     done
-    [ -n "$(find profile -name '*.gcda')" ] # the servers have written their counts
+    [ -n "$(find profile -name '*.gcda')" ] # Fail unless the servers wrote a profile.
 )
 
 trap 'exit 130' INT TERM
 
-# A port may be taken, and a busy machine may make a server lose its lead.
+# Try three times, because a port may be in use, or a busy machine may cause a leader change.
 for _ in 1 2 3; do
-    train >training.log 2>&1 # not as a condition, where set -e would not hold
+    train >training.log 2>&1 # Not inside `if`, which would disable set -e.
     if [ $? -eq 0 ]; then
-        echo "/* The server is compiled anew whenever its profile is. */" >"$stamp"
+        echo "/* Rewriting this file makes the build recompile the server with the new profile. */" >"$stamp"
         exit 0
     fi
 done

@@ -1,4 +1,4 @@
-# No word of the domain, no I/O, no globals.
+# General-purpose utilities, without knowledge of sennit, I/O or global variables.
 core_sources += files(
     'block.c',
     'buf.c',

@@ -1,4 +1,4 @@
-# The simulated world; the program is build/sennit-sim.
+# The deterministic simulator, which is built as build/sennit-sim.
 sim_sources = files(
     'ci.c',
     'main.c',

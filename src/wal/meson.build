@@ -1,4 +1,4 @@
-# The log on disk; it gives out ops and performs none.
+# The write-ahead log. It returns file operations, and the host executes them.
 core_sources += files(
     'wal.c',
     'wal_batch.c',

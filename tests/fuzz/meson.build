@@ -1,4 +1,4 @@
-# One line a target: its name, and its files.  Corpora lie in corpus/<name>/.
+# Each line gives a fuzz target's name and source files. The target's corpus is in corpus/<name>/.
 fuzz_targets = [
     ['causal', 'causal_fuzz.c'],
     ['commands', 'commands_fuzz.c'],
@@ -21,7 +21,7 @@ fuzz_targets = [
     ['wal', 'wal_fuzz.c'],
 ]
 
-# A library, so that a target with a check_failed() of its own does not clash with this one.
+# This is a static library so that a target can define its own check_failed() without a link error.
 fuzz_support = static_library('fuzz_support',
     '../unit/check_abort.c', '../unit/mem_test_alloc.c',
     include_directories: src_inc,

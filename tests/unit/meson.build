@@ -5,7 +5,7 @@ unit_support = static_library('unit_support',
     include_directories: src_inc,
 )
 
-# One line a test: its name, and its files (the last of them a <module>_test.c).
+# Each line gives a test's name and source files. The last file is <module>_test.c.
 unit_tests = [
     ['base/block', ['base/block_test.c']],
     ['base/buf', ['base/buf_test.c']],
@@ -181,7 +181,8 @@ foreach t : unit_tests
     test(t[0], exe, suite: 'unit', timeout: 300)
 endforeach
 
-# Of src/host, each with the sources that it is about: name, files, files of src/host, libraries.
+# Tests of code outside the core library. Each entry gives the name, the test's files, the files
+# under test (relative to src/host), and the libraries to link.
 host_unit_tests = [
     ['cli/client', ['cli/client_test.c'], ['../cli/client.c', 'config/config.c', 'config/text_file.c'], []],
     ['host/net/socket_batch', ['host/net/socket_batch_test.c'], ['net/socket_batch.c', 'net/uring_probe.c'], [liburing]],

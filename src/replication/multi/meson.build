@@ -1,2 +1,2 @@
-# What travels between the sites of a multi-master shard.
+# The replication core of MODE multi (multi-master).
 core_sources += files('causal.c', 'spans.c', 'checkpoint.c', 'send.c', 'settled.c', 'stamp.c', 'status.c', 'receive.c', 'message.c')

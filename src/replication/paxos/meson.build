@@ -1,2 +1,2 @@
-# Agreement on groups of keys without a leader.
+# The core of MODE paxos: leaderless consensus for each hash slot.
 core_sources += files('acceptor.c', 'message.c', 'paxos.c', 'proposer.c', 'survey.c')

@@ -1,4 +1,4 @@
-# The ordered core.
+# The Raft core, which MODE raft and MODE primary use.
 core_sources += files(
     'election.c',
     'follower.c',

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the MODE multi replication core of one site (a server's replica of a shard). The
- * input is a sequence of messages from other sites, each preceded by its sender and
+ * input is a sequence of messages from other sites, each preceded by a sender and a
  * length. The site's invariants must hold whatever the messages contain. A stamp or
  * checkpoint that decodes must encode to the same bytes. */
 #include <stdint.h>

@@ -3,7 +3,7 @@
  * give exactly one reply, a refused or read-only command must produce no effects, and no
  * memory may leak.
  *
- * The input selects a command by its name and a space, so that the corpus survives
+ * The input selects a command by name, followed by a space, so that the corpus survives
  * changes of the command table, or otherwise by two bytes. The next byte sets the number
  * of arguments. One more byte selects each argument: either a word from the command's
  * synopsis, or a word from the array `usual`. */

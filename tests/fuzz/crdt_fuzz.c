@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the CRDT decoders. A version vector, counter, register or cell that decodes must
  * encode to the same bytes, and must not change when merged with itself. The first input
- * byte selects the type. A register's value is preceded by its metadata as a blob. A cell
- * is followed by a write from another replica. */
+ * byte selects the type. A register's value is preceded by a blob of metadata. A cell is
+ * followed by a write from another replica. */
 #include <stdint.h>
 
 #include "crdt/cell.h"

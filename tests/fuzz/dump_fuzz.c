@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the RESTORE payload parser and the validation of collection pages. The input is
- * a RESTORE payload without its checksum. If the first byte is 0xFF, the rest is instead
+ * a RESTORE payload without the checksum. If the first byte is 0xFF, the rest is instead
  * a page received from another server. An accepted payload must produce valid effects,
  * and an accepted page must be safe to iterate and search. */
 #include <stdint.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes one member of a MODE paxos shard. The input is a sequence of messages from two
- * other members, each preceded by its sender (u8) and length (u8). The member writes and
+ * other members, each preceded by a sender (u8) and a length (u8). The member writes and
  * reads between the messages. The member's invariants must hold whatever the messages
  * contain. */
 #include <stdint.h>

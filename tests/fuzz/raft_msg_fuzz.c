@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the Raft message decoder and the Raft core. The input is a sequence of messages,
- * each preceded by its length. A message that decodes must encode to the same bytes, and
- * is then delivered to a follower, a candidate and a leader. Their invariants must hold
- * for any message, because a faulty peer must not be able to crash a server. */
+ * each preceded by a length. A message that decodes must encode to the same bytes, and is
+ * then delivered to a follower, a candidate and a leader. Their invariants must hold for
+ * any message, because a faulty peer must not be able to crash a server. */
 #include <stdint.h>
 
 #include "mem_test_alloc.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The common header of all unit tests. It includes cmocka, after the standard headers
- * that cmocka requires. */
+/* The common header of all unit tests. The header includes cmocka, after the standard
+ * headers that cmocka requires. */
 #pragma once
 
 #include <setjmp.h>

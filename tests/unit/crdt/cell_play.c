@@ -134,7 +134,7 @@ static struct alive alive_at(const struct play *p, writes set, int64_t now_ms)
 
 static struct amount amount_of(const struct play *p, uint32_t i)
 {
-    /* Each write adds a different digit, so a sum shows which writes it includes.
+    /* Each write adds a different digit, so a sum shows which writes were applied.
      * Fractions are halves, which are exact in floating point. */
     const bool part = p->h->at[i].dot.n % 3 == 0;
 
@@ -201,7 +201,7 @@ static uint32_t first_of(const struct play *p, writes versions)
     return first;
 }
 
-/* Computes the model of write `i` from the writes that its site had seen. */
+/* Computes the model of write `i` from the writes that the write's site had seen. */
 static void model_write(struct play *p, uint32_t i)
 {
     const struct event *e = &p->h->at[i];

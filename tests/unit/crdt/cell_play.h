@@ -42,8 +42,8 @@ struct play {
 void play_begin(struct play *p, bool lww);
 /* Frees `p`. Only the caller's cells may still use p->mem. */
 void play_end(struct play *p);
-/* Creates each write of `h` from the state that its site had, and computes the model. If
- * `settled_ms` is not 0, some sites first remove the tombstones and expired parts that
+/* Creates each write of `h` from the state of the write's site, and computes the model.
+ * If `settled_ms` is not 0, some sites first remove the tombstones and expired parts that
  * are stable at that time, when all sites had the first `base` writes. */
 void play_history(struct play *p, const struct history *h, uint32_t base,
                   int64_t settled_ms);

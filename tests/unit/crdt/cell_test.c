@@ -58,7 +58,7 @@ static void see(struct two *t, uint32_t site, struct write *w, int64_t more,
     w->seen = buf_bytes(seen);
 }
 
-/* Creates a write, applies it on `site` only, and returns it. `what` is the value, or the
+/* Applies a new write on `site` only, and returns the write. `what` is the value, or the
  * increment as text. */
 static struct write write_at(struct two *t, uint32_t site, enum write_kind kind,
                              const char *what, int64_t deadline_ms)

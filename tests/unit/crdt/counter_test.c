@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the counter CRDT (crdt/counter.h) against a model that keeps every write. In the
- * model, an increment counts unless a reset (TAKE) has seen it. history.h defines the
- * terms. K1 to K3 are invariants in crdt/counter.h. Ids such as C9 are scenarios in
- * docs/internals/scenarios.md. */
+ * model, an increment counts unless a reset (TAKE) has seen that increment. history.h
+ * defines the terms. K1 to K3 are invariants in crdt/counter.h. Ids such as C9 are
+ * scenarios in docs/internals/scenarios.md. */
 #include "unit.h"
 
 #include <float.h>
@@ -67,7 +67,7 @@ static void end(struct play *p)
 /* ---- creating and applying writes ---- */
 
 /* Returns the increment of write `i`. Each write adds a different digit, so a sum shows
- * which writes it includes. Fractions are halves, which are exact in floating point. */
+ * which writes were applied. Fractions are halves, which are exact in floating point. */
 static struct amount amount_of(const struct history *h, uint32_t i)
 {
     const bool part = h->at[i].kind == ADD_PART;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Histories of writes, from which the tests of src/crdt compute their expected results. A
  * site is one replica. A history lists the writes of a few sites, and records for each
- * write which writes its site had already applied ("heard").
+ * write which writes the same site had already applied ("heard").
  *
- * A set of writes is a bit mask. A set is "closed" if, for each of its writes, the set
+ * A set of writes is a bit mask. A set is "closed" if, for each write in the set, the set
  * also contains all writes that the write's site had applied. Every closed set is a
  * possible state of a site.
  *

@@ -7,10 +7,10 @@
 #include "crdt/history.h"
 #include "crdt/reg.h"
 
-/* The kinds of write. SET replaces all versions on its site, ADD replaces none, and
- * RESOLVE replaces only the first. EXPIRE applies to all versions, so that none is
- * visible after the expiry time. PERSIST applies only to the version that its site
- * shows. */
+/* The kinds of write. SET replaces all versions on the writing site, ADD replaces none,
+ * and RESOLVE replaces only the first. EXPIRE applies to all versions, so that none is
+ * visible after the expiry time. PERSIST applies only to the version that the writing
+ * site shows. */
 enum { SET, DEL, EXPIRE, ADD, SET_EX, PERSIST, RESOLVE, KINDS };
 enum { NONE = WRITES_MAX };
 
@@ -38,7 +38,7 @@ struct play {
     struct change changes[WRITES_MAX];
     /* For each write, the versions whose expiry time the write sets in the model. */
     writes of[WRITES_MAX];
-    /* For each RESOLVE, the version that it replaces in the model. */
+    /* For each RESOLVE, the replaced version in the model. */
     uint32_t first[WRITES_MAX];
     struct writers writers;
     struct buf meta, room;
@@ -48,7 +48,7 @@ struct play {
 
 void play_begin(struct play *p, bool lww); /* Initializes `p` with empty sites. */
 void play_end(struct play *p); /* Frees `p` and checks that no memory leaked. */
-/* Creates each write of `h` from the state that its site had, and records in the model
+/* Creates each write of `h` from the state of the write's site, and records in the model
  * which versions the write affects. */
 void play_history(struct play *p, const struct history *h);
 /* Sets `out` to the result of applying the writes of `set`. `seed` selects a random

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A test fixture for src/meta. It holds a cluster's metadata and immediately applies the
- * effects of each change, as a server does after a commit. Tests set the fields below to
- * simulate the health of the servers. */
+/* A test fixture for src/meta. The fixture holds a cluster's metadata and immediately
+ * applies the effects of each change, as a server does after a commit. Tests set the
+ * fields below to simulate the health of the servers. */
 #pragma once
 
 #include "meta/meta.h"
@@ -36,10 +36,10 @@ void meta_world_free(struct meta_world *w);
 void meta_world_raise(struct meta_world *w, uint32_t level);
 /* Applies the effects in w->effects and moves them to w->log. */
 void meta_world_commit(struct meta_world *w);
-/* Adds a server in `zone` and returns its id. The server's name is "n" followed by the
- * id. */
+/* Adds a server in `zone` and returns the new id. The server's name is "n" followed by
+ * the id. */
 struct server_id meta_world_join(struct meta_world *w, const char *zone);
-/* Executes a KEYSPACE or SERVER command, applies its effects, and returns the RESP reply.
+/* Executes a KEYSPACE or SERVER command, applies the effects, and returns the RESP reply.
  * Also calls meta_world_settle(), unless w->unsettled is set. */
 const char *meta_world_command(struct meta_world *w, const char *line);
 /* Calls meta_settle() until nothing changes, and returns the number of changes. */

@@ -23,8 +23,8 @@ static int tear_down(void **state)
     return mem.used == 0 ? 0 : -1;
 }
 
-/* Returns the single effect written since the last call, after asserting that it is a PUT
- * of `key`. `fresh` is whether the PUT must create the key. */
+/* Returns the single effect written since the last call, after asserting that the effect
+ * is a PUT of `key`. `fresh` is whether the PUT must create the key. */
 static struct effect written(const char *key, bool fresh)
 {
     struct cursor c = cursor_of(buf_bytes(&effects));
@@ -40,7 +40,7 @@ static struct effect written(const char *key, bool fresh)
 }
 
 /* Asserts that `decode` refuses every truncation of `value`, an extra byte, and an
- * unknown version, without changing its output. */
+ * unknown version, without changing the output. */
 #define ASSERT_ONLY_WHOLE(value, decode, type)                                           \
     do {                                                                                 \
         uint8_t copy_[1200];                                                             \

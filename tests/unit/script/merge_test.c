@@ -309,7 +309,7 @@ static void pairs_come_in_the_order_of_their_keys(void **state)
            "", "false true -1 1 2 2.5 a b nil");
 }
 
-/* A program that makes heavy use of tables and memory. Its result includes the order of
+/* A program that makes heavy use of tables and memory. The result includes the order of
  * table iteration. */
 static const char busy[] =
     "local t, seen = {}, {}\n"

@@ -376,7 +376,7 @@ static void assert_same_digest(struct world *w, struct world *other)
 
 /* ---- backlogs ---- */
 
-/* Runs and commits a command, and asserts that its reply starts with `reply`. */
+/* Runs and commits a command, and asserts that the reply starts with `reply`. */
 static void expect(struct world *w, const char *reply, uint32_t n,
                    const struct bytes *args)
 {

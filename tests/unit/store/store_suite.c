@@ -1177,7 +1177,7 @@ static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
         batches++;
         /* The receiving store does not sweep an incoming snapshot. */
         assert_null(store_sweep(copy));
-        sweep(w, w->store); /* Other stores do not sweep it either. */
+        sweep(w, w->store); /* Other stores do not sweep the incoming snapshot either. */
     }
     assert_int_equal(batches, 2);
     transfer_end(&t);
@@ -1499,8 +1499,8 @@ static void fill_without_wipes(struct world *w, struct staged *log, uint32_t n)
     }
 }
 
-/* A partial checkpoint must not be visible, and replaying the log over it after a crash
- * must give the correct state. */
+/* A partial checkpoint must not be visible, and replaying the log after a crash must give
+ * the correct state. */
 static void a_checkpoint_in_parts_may_end_anywhere(void **state)
 {
     (void)state;

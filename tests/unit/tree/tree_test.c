@@ -325,7 +325,7 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
 }
 
 /* Looks up the key `due` and prefetches `next` in its place. A key is prefetched several
- * changes before its lookup, so its page may have been split or removed by then. */
+ * changes before its lookup, so the key's page may have been split or removed by then. */
 static void look_ahead(struct pack *p, struct pair *due, struct pair next)
 {
     struct tree t = tree_of(p);
@@ -430,7 +430,7 @@ static void test_damage_is_refused(void **state)
     }
     struct bytes whole = buf_bytes(&p->stored);
     for (size_t len = 0; len < whole.len; len++) {
-        /* Copy the prefix, so that the sanitizer detects a read past it. */
+        /* Copy the prefix, so that the sanitizer detects a read past the end. */
         uint8_t *part = malloc(len + 1);
         memcpy(part, whole.at, len);
         const bool sound = tree_is_sound((struct bytes){part, len});

@@ -31,8 +31,8 @@ struct disk {
     /* The power fails during this operation, counted from 1. 0 means never. */
     uint64_t crash_at;
     uint64_t error_at; /* This operation fails with EIO. 0 means never. */
-    /* Writing operations with numbers in [lacks_from, lacks_upto) fail with this errno,
-     * unless it is 0. */
+    /* Writing operations with numbers in [lacks_from, lacks_upto) fail with this errno. 0
+     * disables the failures. */
     int lack;
     uint64_t lacks_from, lacks_upto;
     /* A CREATE that would exceed this disk size fails with ENOSPC. 0 means unlimited. */
@@ -53,12 +53,12 @@ struct disk_file *disk_find(struct disk *disk, uint32_t file);
 void disk_add(struct disk *disk, uint32_t file, uint64_t length);
 /* Simulates a power failure that loses all, none or some of the unsynced writes. */
 void disk_crash(struct disk *disk, enum disk_loss loss);
-/* Frees the disk and its files. */
+/* Frees the disk and all files. */
 void disk_free(struct disk *disk);
 /* Returns a copy of the disk. */
 struct disk *disk_copy(const struct disk *disk);
 
-/* A record that recovery or a read returned, with a copy of its body. */
+/* A record that recovery or a read returned, with a copy of the body. */
 struct kept {
     struct wal_record record;
     uint8_t *body;
@@ -97,7 +97,7 @@ struct world {
 
 /* Returns a driver with an empty disk. The log is not started yet. */
 struct world *world_new(uint64_t seed, uint64_t segment_bytes);
-/* Frees the driver and its disk. */
+/* Frees the driver and the disk. */
 void world_free(struct world *world);
 /* Starts a log on the disk's current content, and runs recovery. */
 void world_start(struct world *world);
@@ -113,9 +113,9 @@ bool world_perform(struct world *world);
 void world_run(struct world *world);
 /* Advances time so that the idle log writes a MARK record. */
 void world_idle(struct world *world);
-/* Appends a record and returns its end LSN. */
+/* Appends a record and returns the end LSN. */
 uint64_t world_append(struct world *world, const struct wal_record *record);
-/* Appends an entry and returns its end LSN. The body is `serial`, followed by `len` bytes
+/* Appends an entry and returns the end LSN. The body is `serial`, followed by `len` bytes
  * derived from `serial`. */
 uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64_t serial,
                      size_t len);

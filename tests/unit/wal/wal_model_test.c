@@ -279,7 +279,7 @@ static void every_op_can_fail(void **state)
     }
 }
 
-/* The n-th disk operation and a few after it fail with a transient error, such as ENOSPC.
+/* The n-th disk operation and the next few fail with a transient error, such as ENOSPC.
  * The log must keep running and lose no durable record. When the errors end, all other
  * records must become durable. */
 static void every_op_can_lack_something(void **state)

@@ -162,8 +162,8 @@ static void a_truncation_is_one_groups_own(void **state)
     world_free(w);
 }
 
-/* R101: the last record is torn at each of its bytes in turn. The acknowledged records
- * before it must survive. */
+/* R101: the last record is torn at each of its bytes in turn. The earlier, acknowledged
+ * records must survive. */
 static void a_torn_last_record_is_cut_at_every_byte(void **state)
 {
     (void)state;
@@ -265,8 +265,8 @@ static void judge_middle(struct world *w, uint64_t at)
     assert_int_equal(w->damage[0].upto.v - w->damage[0].from.v, wal_record_size(45));
 }
 
-/* R102: a corrupt byte in an acknowledged record is reported as corruption, and the
- * records before and after it survive. */
+/* R102: a corrupt byte in an acknowledged record is reported as corruption, and all other
+ * records survive. */
 static void a_flip_in_a_synced_record_is_damage_at_every_byte(void **state)
 {
     (void)state;
@@ -1268,7 +1268,7 @@ static void a_body_in_a_block_is_synced_part_by_part(void **state)
     entries_put(w, 1, 3, 40);
     const size_t used = w->mem.used;
     world_entry(w, 1, 4, 7, len);
-    /* Memory holds the block, but no copy of it. */
+    /* Memory holds the block, but no second copy. */
     assert_true(w->mem.used < used + 2 * len);
     uint32_t syncs = 0;
     const uint64_t before = w->durable;

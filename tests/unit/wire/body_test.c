@@ -7,7 +7,7 @@
 #include "wire/frame.h"
 
 /* Asserts that `decode` refuses every truncation of the body `b`, and the body with an
- * extra byte, without changing its output. */
+ * extra byte, without changing the output. */
 #define ASSERT_ONLY_WHOLE(b, decode, type)                                               \
     do {                                                                                 \
         type out_, before_;                                                              \

@@ -38,7 +38,7 @@ static struct buf encoded(struct mem *mem, const struct report *r,
 }
 
 /* Asserts that report_decode() refuses every truncation of the body `b`, and the body
- * with an extra byte, without changing its output. */
+ * with an extra byte, without changing the output. */
 static void assert_only_whole(struct buf *b)
 {
     struct report got = {.id = 77};

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A test fixture for the MODE multi replication core. It has three sites (replicas),
- * numbered 1 to 3, with in-memory logs. Messages wait in a queue (`wire`) until the test
- * delivers them. */
+/* A test fixture for the MODE multi replication core. The fixture has three sites
+ * (replicas), numbered 1 to 3, with in-memory logs. Messages wait in a queue (`wire`)
+ * until the test delivers them. */
 #pragma once
 
 #include "replication/multi/causal_state.h"
@@ -50,10 +50,11 @@ struct rig {
 struct rig *rig_new(void);
 void rig_free(struct rig *r); /* Frees the fixture and checks that no memory leaked. */
 
-/* Makes a local write of `bytes` bytes on `site`, durable immediately, and returns its
- * dot. */
+/* Makes a local write of `bytes` bytes on `site`, durable immediately, and returns the
+ * write's dot. */
 struct dot rig_write(struct rig *r, uint32_t site, size_t bytes);
-/* Ends the site's event loop iteration, queues its messages, and returns its output. */
+/* Ends the site's event loop iteration, queues the messages, and returns the core's
+ * output. */
 const struct causal_out *rig_turn(struct rig *r, uint32_t site);
 void rig_deliver(struct rig *r); /* Delivers the first queued message. */
 void rig_carry(struct rig *r);   /* Delivers messages until no site sends any more. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A bit set of writes, which are numbered from 1. causal_cluster_test.c uses it to record
- * which writes a site has seen. */
+/* A bit set of writes, which are numbered from 1. causal_cluster_test.c uses the set to
+ * record which writes a site has seen. */
 #pragma once
 
 #include <stdbool.h>

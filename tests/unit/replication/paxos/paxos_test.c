@@ -51,7 +51,7 @@ static void stories_end_well_with_their_rule_alone(void **state)
         const char *story;
     } stories[] = {
         /* A loses its first write in a restart. B has that write and mistakes A's second
-         * write for it. */
+         * write for the first. */
         {RULE_ROUND_ONCE, "Aa A>C C>A A>B A/C B/A A! Aa A>C C>A"},
         /* A does not know that it is no longer a member, and writes with B. C reads with
          * D. */
@@ -75,12 +75,12 @@ static void stories_end_well_with_their_rule_alone(void **state)
          * ballot. */
         {RULE_NEW_BALLOT, "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C "
                           "At A/B A>C C>A A>C C>A Ar A>C C>A"},
-        /* As above, but A has the write in a new round and C has it in the old round,
-         * which is lower than B's. */
+        /* As above, but A has the write in a new round and C has the write in the old
+         * round, which is lower than B's. */
         {RULE_SAME_ROUND,
          "Aa A>C C>A A>C C/A A! A/B Ba B/C B>A A>B Bf B/A B/C At A/B A>C C>A A>C C>A A/C "
          "Ar A>C C>A A/C A/B B! Ba B>C C>B B>C C>B B>C C>B"},
-        /* A never had the key, B has deleted the key, and C still has it. */
+        /* A never had the key, B has deleted the key, and C still has the key. */
         {RULE_LAST_DELETION,
          "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
          "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},

@@ -4,7 +4,7 @@
  * bug_ setting enables, to show that the test detects it. */
 #include "rig.h"
 
-/* Makes the core a candidate, by letting its election timer expire and granting its
+/* Makes the core a candidate, by letting the election timer expire and granting the
  * PreVote. */
 static void rig_stand(struct rig *rig)
 {

@@ -252,8 +252,8 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
 }
 
 /* All entries after the last common one are discarded, even committed entries. The new
- * leader's first probe does not show where the logs diverge, so the follower rejects
- * it. */
+ * leader's first probe does not show where the logs diverge, so the follower rejects the
+ * probe. */
 static void the_place_where_an_epoch_split_off_is_looked_for(void **state)
 {
     struct rig rig;

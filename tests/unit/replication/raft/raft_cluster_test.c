@@ -56,7 +56,8 @@ struct write { /* A disk write that is not durable yet. */
 struct packet {
     uint64_t at;
     uint32_t from, to;
-    uint64_t after; /* For a held message, the disk write (mark) that it waits for. */
+    /* For a held message, the disk write (mark) that must complete first. */
+    uint64_t after;
     struct buf bytes;
 };
 
@@ -1030,15 +1031,15 @@ static void clusters_keep_their_promises(void **state)
                   (unsigned long)seen.loads, (unsigned long)seen.joints,
                   (unsigned long)seen.cleared);
     if (one != NULL) return;
-    /* Check that the runs reached each feature, because otherwise they prove nothing
-     * about it. */
+    /* Check that the runs reached each feature, because otherwise the runs prove nothing
+     * about that feature. */
     assert_true(seen.commits > 0 && seen.reads > 0 && seen.follower_reads > 0);
     assert_true(seen.lease_reads > 0 && seen.snapshots > 0 && seen.loads > 0);
     assert_true(seen.joints > 0 && seen.cleared > 0);
 }
 
-/* R43: on a lossy network all invariants hold, the group keeps making progress, and it
- * recovers afterwards. */
+/* R43: on a lossy network all invariants hold, the group keeps making progress, and the
+ * group recovers afterwards. */
 static void R43_loss_doubling_and_delay_cost_nothing_but_time(void **state)
 {
     char text[200];

@@ -546,8 +546,8 @@ static void R97_who_lacks_what_it_acknowledged_is_doubtful(void **state)
     rig_turn(&rig);
     assert_int_equal(rig.out.accused.v, 0); /* The data loss is reported only once. */
 
-    /* The follower does not know yet that it needs repair. Its acknowledgements neither
-     * count nor end the repair. */
+    /* The follower does not know yet that it needs repair. The follower's
+     * acknowledgements neither count nor end the repair. */
     rig.now.ns += MS_NS;
     rig_ack(&rig, 2, 3);
     rig_ack(&rig, 3, 1);

@@ -625,7 +625,8 @@ static void heartbeats_pass_a_large_entry(void **state)
     rig_close(&rig);
 }
 
-/* A probe only guesses where the logs match, so a large entry in it could be wasted. */
+/* A probe only guesses where the logs match, so sending a large entry with the probe
+ * could be wasted. */
 static void a_probe_brings_no_large_entry(void **state)
 {
     struct rig rig;

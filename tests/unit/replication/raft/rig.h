@@ -32,7 +32,7 @@ void rig_close(struct rig *rig);
 
 /* Passes an event to the core at the current time. */
 void rig_step(struct rig *rig, struct raft_event event);
-/* Delivers `msg`, after setting its `to` field. */
+/* Delivers `msg`, after setting `msg.to`. */
 void rig_recv(struct rig *rig, struct raft_msg msg);
 /* Ends the event loop iteration and checks the core's invariants. */
 void rig_turn(struct rig *rig);
@@ -52,14 +52,14 @@ struct raft_info rig_info(const struct rig *rig);
 /* Returns the status of peer `id`, or a zeroed struct for an unknown peer. */
 struct raft_peer rig_peer(const struct rig *rig, uint32_t id);
 
-/* Makes the core the leader by letting its election timer expire and granting the votes.
+/* Makes the core the leader by letting the election timer expire and granting the votes.
  * Afterwards the leader's log is durable, and no follower has acknowledged anything. */
 void rig_elect(struct rig *rig);
 /* Like rig_elect(), but also commits and applies the leader's no-op. */
 void rig_lead(struct rig *rig);
 /* Delivers an acknowledgement up to index `match`, for the latest read round. */
 void rig_ack(struct rig *rig, uint32_t from, uint64_t match);
-/* Proposes an entry and returns its index. Does not end the event loop iteration. */
+/* Proposes an entry and returns the log index. Does not end the event loop iteration. */
 struct log_index rig_propose(struct rig *rig, const char *text);
 
 /* Delivers an append of `n` entries with the given terms, which follow the entry (prev,

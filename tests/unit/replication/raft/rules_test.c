@@ -43,7 +43,7 @@ static void P1_an_async_answer_waits_for_our_own_log_only(void **state)
     assert_true(rig.out.acked.v < at.v);
     rig_durable(&rig);
     assert_int_equal(rig.out.acked.v, at.v);
-    /* The entry is not committed, so another leader may still overwrite it. */
+    /* The entry is not committed, so another leader may still overwrite the entry. */
     assert_true(rig.out.commit.v < at.v);
     rig_ack(&rig, 2, at.v);
     assert_int_equal(rig.out.commit.v, at.v);
@@ -108,8 +108,8 @@ static void learners_count_beside_a_single_voter_only(void **state)
 }
 
 /* With a single voter and ACK all, a new replica may take minutes to fill, so writes do
- * not wait for it at first. Writes wait for the replica once it has nearly caught up. The
- * replica is complete when it has every write that was acknowledged without it. */
+ * not wait for that replica until it has nearly caught up. The replica is complete when
+ * it has every write that was acknowledged earlier. */
 static void ack_all_waits_for_no_copy_that_is_being_made(void **state)
 {
     struct rig rig;

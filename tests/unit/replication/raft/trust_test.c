@@ -36,7 +36,7 @@ static enum raft_trust expected(enum raft_trust from, enum raft_trust_event even
     /* Corruption overrides every other state. */
     case RAFT_TRUST_ON_DAMAGE: return RAFT_TRUST_DAMAGED;
     case RAFT_TRUST_ON_RETURN:
-        /* A returning replica is empty, so it must not take part in elections. */
+        /* A returning replica is empty, and so must not take part in elections. */
         return raft_trust_elects(from) ? RAFT_TRUST_RETURNED : from;
     /* The next two events do not change a replica that already needs repair. */
     case RAFT_TRUST_ON_POWER_CUT: return whole ? RAFT_TRUST_REBOOTED : from;

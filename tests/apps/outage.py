@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import redis
 
-SERVER_FLAGS = ["--hang-up", "yes"]  # as docs/clients.md has it
+SERVER_FLAGS = ["--disconnect-on-outage", "yes"]  # as docs/guides/clients.md has it
 
 
 def retry(action):

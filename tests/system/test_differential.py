@@ -240,7 +240,7 @@ def info_of(conn):
 
 
 def test_info_names_its_fields_as_redis_does(one, redis_port):
-    """The fields that tools read; ours beside them are told in docs/operations.md."""
+    """The fields that tools read; ours beside them are told in docs/reference/info.md."""
     wanted = {
         "redis_version", "redis_mode", "os", "arch_bits", "process_id", "run_id", "tcp_port",
         "server_time_usec", "uptime_in_seconds", "uptime_in_days", "config_file",

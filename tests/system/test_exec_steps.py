@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""MULTI accepts server, connection and whole-database commands: docs/transactions.md."""
+"""MULTI accepts server, connection and whole-database commands: docs/guides/transactions.md."""
 import random
 import threading
 

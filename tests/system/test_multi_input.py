@@ -42,7 +42,8 @@ def test_a_context_of_something_else_is_refused(three, keyspace):
                "0" * 99999]
     for one in strange:
         for command in (("VSET", key, one, "y"), ("VDEL", key, one)):
-            assert a(*command) == "ERR invalid context; use a context that VGET returned for this key"
+            assert a(*command) == \
+                "ERR invalid context; use a context that VGET returned for this key"
     assert a("VGET", key) == before
     assert a("VSET", key, context, "y") == "OK"
 

@@ -52,7 +52,8 @@ def test_a_survivor_becomes_a_cluster_of_one(make_cluster):
         s.start(join=survivor.advertised)
         cluster.servers.append(s)
     cluster.wait_ready()
-    assert int(re.search(r"joined the cluster as server '\w+' \(id (\d+)", dead[0].log_text()[-2000:])[1])
+    assert int(re.search(r"joined the cluster as server '\w+' \(id (\d+)",
+                         dead[0].log_text()[-2000:])[1])
     cluster.wait_equal_digests("wide")
     survivor.kill9()
     cluster.wait_writes(dead[0], "wide:probe2")

@@ -10,7 +10,7 @@ from cluster import wait_until
 from load import Workers
 from wire import Closed, Conn, Error
 
-# Each runs with KEYS {s}a, {s}b and ARGV 1, two.  docs/scripts.md tells of differences.
+# Each runs with KEYS {s}a, {s}b and ARGV 1, two.  docs/guides/scripts.md tells of differences.
 SCRIPTS = [
     "return 1", "return 3.99", "return -3.99", "return 1e20", "return 'text'", "return ''",
     "return true", "return false", "return nil", "return", "", "return print == nil",

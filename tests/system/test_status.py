@@ -41,8 +41,8 @@ def test_losses_one_after_the_other(make_cluster):
     assert first.ask("KEYSPACE", "CREATE", "stale", "MODE", "raft", "READ", "any") == "OK"
     assert first.ask("SET", "stale:a", "1") == "OK"
     wait_until(lambda: health(second) == (WELL, 1, 1, 1), 20)
-    assert "healthy: every keyspace is writable, and the cluster tolerates 1 more server failure" in \
-        run("status", "--server", f"127.0.0.1:{second.port}").stdout
+    assert "healthy: every keyspace is writable, and the cluster tolerates 1 more server failure" \
+        in run("status", "--server", f"127.0.0.1:{second.port}").stdout
 
     third.kill9()
     wait_until(lambda: health(first) == (WEAK, 1, 1, 0), 20)
@@ -117,8 +117,8 @@ def test_who_is_cut_off_does_not_call_the_others_dead(make_cluster):
     cluster.isolate(lone)
     told = wait_until(lambda: [r for r in map(dict_of, lone.ask("KEYSPACE", "HEALTH"))
                                if r["name"] == "default" and not r["writable"]], 30)
-    assert f"{lone.name} (the server queried) cannot reach the other 2 servers: it is partitioned" in \
-        told[0]["why"]
+    assert f"{lone.name} (the server queried) cannot reach the other 2 servers: " \
+        "it is partitioned" in told[0]["why"]
     # The others can be asked from here, and know better.
     seen = wait_until(lambda: look(lone) if look(lone)["code"] == WEAK else None, 20)
     assert f"1 of 3 replicas is unreachable ({lone.name})" in seen["summary"]
@@ -189,7 +189,8 @@ def test_a_manual_failover_leaves_the_choice(make_cluster):
     primary.kill9()
     wait_until(lambda: health(other, "m")[2:] == (0, 0) and health(other)[2] == 1, 20)
     seen = look(other)
-    assert f"{primary.name}, the only server that can accept writes, is unreachable" in seen["summary"]
+    assert f"{primary.name}, the only server that can accept writes, is unreachable" in \
+        seen["summary"]
     command = re.search(r"sennit (cluster failover m --force)", seen["help"]).group(1)
     assert run(*command.split(), "--server", f"127.0.0.1:{other.port}").returncode == 0
     wait_until(lambda: is_written(other, "m:a"), 20)

@@ -238,8 +238,9 @@ static void exec_apart(struct server *s, struct client *c)
         transact(s, &c->client_ctx, p);
         return;
     }
+    char text[ERROR_FORMAT_MAX];
+    client_ctx_error(s, &c->client_ctx, plan_error_text(p, o, text));
     plan_free(p);
-    client_ctx_error_code(s, &c->client_ctx, o);
 }
 
 void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
@@ -257,8 +258,9 @@ void multi_across_shards(struct server *s, struct client *c, const struct bytes 
         transact(s, &c->client_ctx, p);
         return;
     }
+    char text[ERROR_FORMAT_MAX];
+    client_ctx_error(s, &c->client_ctx, plan_error_text(p, o, text));
     plan_free(p);
-    client_ctx_error_code(s, &c->client_ctx, o);
 }
 
 static bool watches_elsewhere(const struct client *c)

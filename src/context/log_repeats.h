@@ -36,8 +36,8 @@ enum notice_kind {
     NOTICE_PASSWORD, /* A client sent a wrong password. Keyed by address. */
     NOTICE_CLIENT,   /* Clients were disconnected. Keyed by reason. */
     NOTICE_BACKUP,   /* A client started a backup. Keyed by client. */
-    /* This server became the leader of a shard. Keyed by shard; used only while there are
-     * few shards. */
+    /* Summarizes the role changes that exceed the rate limit in server/role_log.c. The
+     * key is always 0. */
     NOTICE_LEADS,
     /* A server's writes are not accepted because its clock is too far ahead. Keyed by
      * server. */

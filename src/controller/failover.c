@@ -15,6 +15,7 @@
 
 #include "base/text.h"
 #include "controller/controller.h"
+#include "shard/keyspace_error.h"
 
 const struct meta_server *failover_server(const struct server *s, struct bytes text)
 {
@@ -159,17 +160,13 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
     struct server_id to;
     bool force;
     const char *wrong = read_options(s, args, n_args, &to, &force);
-    char text[160];
+    char text[ERROR_FORMAT_MAX];
 
     if (keyspace == NULL) {
         wrong = error_row(ERROR_NOKEYSPACE)->text;
     } else if (keyspace->policy.mode != MODE_RAFT &&
                keyspace->policy.mode != MODE_PRIMARY) {
-        snprintf(
-            text, sizeof text,
-            "MODE FAILOVER requires MODE raft or primary; keyspace '%.64s' is MODE %s",
-            keyspace->name.at, policy_mode_name(keyspace->policy.mode));
-        wrong = text;
+        wrong = keyspace_error(ERROR_NEEDS_LEADER, "failover", keyspace, text);
     }
     if (wrong != NULL) {
         client_ctx_error(s, c, wrong);

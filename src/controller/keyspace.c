@@ -62,9 +62,7 @@ static void created(struct server *s, const struct change *w,
     if (k != NULL)
         reply_ok(reply);
     else if (refused != NULL)
-        reply_errorf(reply,
-                     "KEYSEXIST %llu keys in keyspace 'default' have this name as their "
-                     "prefix; delete or move them first",
+        reply_errorf(reply, error_row(ERROR_KEYSEXIST)->text,
                      (unsigned long long)refused->keys);
     else
         reply_error(

@@ -20,6 +20,58 @@ const struct error_row *error_row(enum error_code o)
     return &rows[o];
 }
 
+/* Advances *text past `prefix` and returns true if *text begins with `prefix`. */
+static bool skip_prefix(const char **text, const char *prefix)
+{
+    const size_t len = strlen(prefix);
+
+    if (strncmp(*text, prefix, len) != 0) return false;
+    *text += len;
+    return true;
+}
+
+static size_t put_char(char *out, size_t len, char c)
+{
+    if (len + 1 < ERROR_FORMAT_MAX) out[len++] = c;
+    return len;
+}
+
+static size_t put_name(char *out, size_t len, const char *name)
+{
+    for (const char *c = name != NULL ? name : "unknown"; *c != 0; c++)
+        len = put_char(out, len, *c);
+    return len;
+}
+
+/* Appends a command's name in upper case, without the subcommand. */
+static size_t put_command(char *out, size_t len, const char *name)
+{
+    check(name != NULL);
+    for (const char *c = name; *c != 0 && *c != '|'; c++)
+        len = put_char(out, len, (char)(*c >= 'a' && *c <= 'z' ? *c - 'a' + 'A' : *c));
+    return len;
+}
+
+const char *error_format(enum error_code o, const char *command,
+                         struct error_keyspace keyspace, char out[ERROR_FORMAT_MAX])
+{
+    const char *text = error_row(o)->text;
+    size_t len = 0;
+
+    while (*text != 0) {
+        if (*text == '<' && skip_prefix(&text, "<command>"))
+            len = put_command(out, len, command);
+        else if (*text == '<' && skip_prefix(&text, "<keyspace>"))
+            len = put_name(out, len, keyspace.name);
+        else if (*text == '<' && skip_prefix(&text, "<mode>"))
+            len = put_name(out, len, keyspace.mode);
+        else
+            len = put_char(out, len, *text++);
+    }
+    out[len] = 0;
+    return out;
+}
+
 /* The texts that released versions use for PROTOCOL rows of error_code.def, where they differ from
  * the current texts.  Never edit an entry. */
 static const struct {

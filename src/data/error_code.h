@@ -26,6 +26,19 @@ struct error_row {
     enum error_retry retry;
 };
 
+/* The keyspace that an error names. Both fields are NULL if the keyspace is unknown. */
+struct error_keyspace {
+    const char *name;
+    const char *mode; /* The keyspace's mode, such as "raft". */
+};
+
+enum { ERROR_FORMAT_MAX = 512 }; /* Buffer size for error_format(). */
+
+/* Writes the text of the error `o` to `out`, with <command>, <keyspace> and <mode> filled
+ * in, and returns `out`. `command` is a name from the command table, so "lock|acquire"
+ * appears as LOCK. It may be NULL if the text has no <command>. */
+const char *error_format(enum error_code o, const char *command,
+                         struct error_keyspace keyspace, char out[ERROR_FORMAT_MAX]);
 /* Returns the table row for `o`, which must not be ERROR_NONE. */
 const struct error_row *error_row(enum error_code o);
 /* Returns whether the RESP `reply` is the error `o`, in the current wording or in that of a released

@@ -261,7 +261,12 @@ void eval_key_deadline(const struct command_call *call, struct bytes key,
 
 void eval_refuse(const struct command_call *call, enum error_code o)
 {
-    reply_error(call->reply, error_row(o)->text);
+    const struct view *view = call->view;
+    struct error_keyspace keyspace = {NULL, NULL};
+    char text[ERROR_FORMAT_MAX];
+
+    if (view != NULL && view->keyspace != NULL) keyspace = view->keyspace(view->ctx);
+    reply_error(call->reply, error_format(o, call->command->name, keyspace, text));
 }
 
 void eval_refuse_name(const struct command_call *call, enum error_code o)

@@ -67,7 +67,7 @@ unsigned eval_expire_condition(struct bytes word);
  * `now_ms` is the present expiry time (0 for no TTL), not the current time. */
 bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms);
 
-/* Replies with the error `o`. */
+/* Replies with the error `o`, filling in the command and keyspace if the text names them. */
 void eval_refuse(const struct command_call *call, enum error_code o);
 /* Replies with the error `o` and returns false, for use in a return statement. */
 static inline bool eval_refused(const struct command_call *call, enum error_code o)
@@ -77,6 +77,11 @@ static inline bool eval_refused(const struct command_call *call, enum error_code
 }
 /* Replies with the error `o`, replacing %s in its text with the command's name. */
 void eval_refuse_name(const struct command_call *call, enum error_code o);
+/* Returns the error for a collection command in a shard that has no collections. */
+static inline enum error_code eval_no_collections(const struct command_call *call)
+{
+    return call->view->strings_only ? ERROR_NO_TYPES : ERROR_TYPES_VERSION;
+}
 /* Checks whether a command that writes only if a key is absent (such as SETNX) may run.
  * In a STRICT keyspace of MODE multi, replies with an error and returns false, because
  * another replica may be creating the key concurrently. */

@@ -199,6 +199,8 @@ struct view {
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);
     /* Returns the number of the shard's database. NULL means database 0. */
     uint8_t (*database)(void *ctx);
+    /* Returns the name and mode of the shard's keyspace, for error texts. May be NULL. */
+    struct error_keyspace (*keyspace)(void *ctx);
     /* Evaluates LOCK and FENCE. NULL if the shard does not support locks. */
     void (*lock)(void *ctx, const struct command_call *call);
     /* Called when a script or SORT accesses a key that is not among the request's
@@ -211,6 +213,7 @@ struct view {
                                 struct key_place *begin, struct key_place *end);
     /* Returns the size of the effects emitted so far. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);
+    bool strings_only;  /* `page` is NULL because the shard is in MODE paxos. */
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;
 };

@@ -26,6 +26,7 @@
 #include "base/text.h"
 #include "meta/pattern.h"
 #include "route/route.h"
+#include "shard/keyspace_error.h"
 
 enum {
     SCAN_PARTS_MAX = 32, /* Maximum number of shards that one SCAN command visits. */
@@ -589,7 +590,12 @@ static bool locks_begin(struct server *s, struct fanout *f)
         only = meta_keyspace_named(&s->meta, f->args[2]);
         if (only == NULL || only->state != KEYSPACE_ACTIVE)
             return task_fail(&f->task, ERROR_NOKEYSPACE);
-        if (only->policy.mode != MODE_RAFT) return task_fail(&f->task, ERROR_MODE);
+        if (only->policy.mode != MODE_RAFT) {
+            char text[ERROR_FORMAT_MAX];
+            struct reply r = reply_of(f);
+            reply_error(&r, keyspace_error(ERROR_NEEDS_RAFT, "lock", only, text));
+            return true;
+        }
     }
     shards_list(s, f, 0, only);
     if (f->n_shards > 0) return false;

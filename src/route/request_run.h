@@ -52,7 +52,7 @@ static inline bool request_clock_off(const struct server *s, const struct policy
 static inline enum error_code request_no_locks(const struct server *s,
                                                const struct policy *p)
 {
-    if (p == NULL || p->mode != MODE_RAFT) return ERROR_MODE;
+    if (p == NULL || p->mode != MODE_RAFT) return ERROR_NEEDS_RAFT;
     return s->meta.cluster.feature < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
 }
 /* Returns whether the memory limit leaves enough space to copy the large arguments among

@@ -4,6 +4,7 @@
  * current log entry and stage them in the store's overlay. */
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
+#include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
 
 static bool shows_uncommitted(const struct shard *s)
@@ -274,6 +275,21 @@ static uint8_t view_database(void *ctx)
     return m == NULL ? 0 : meta_group_database(m, s->config.group);
 }
 
+static struct error_keyspace view_keyspace(void *ctx)
+{
+    const struct shard *s = ctx;
+
+    return keyspace_error_names(keyspace_of_group(s->config.meta, s->config.group));
+}
+
+void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o,
+                       const char *command)
+{
+    char text[ERROR_FORMAT_MAX];
+
+    reply_error(reply, error_format(o, command, view_keyspace(s), text));
+}
+
 /* Checks a key that a script accesses, in the same way as declared keys are checked
  * before evaluation. The script waits for a transaction lock. A closed key is an error
  * instead, because the script would be retried until the key belongs to another shard. */
@@ -321,6 +337,7 @@ void evaluation_open(struct shard *s)
         .peek_page = view_peek_page,
         .share = view_share,
         .database = view_database,
+        .keyspace = view_keyspace,
         .lock = lock_run,
         .touch = view_touch,
         .may_list = listing_check,
@@ -332,6 +349,7 @@ void evaluation_open(struct shard *s)
 void evaluation_refresh_view(struct shard *s)
 {
     s->view.page = has_collections(s) ? view_page : NULL;
+    s->view.strings_only = s->acceptor != NULL;
     s->view.orders_hashes = orders_hashes(s);
 }
 

@@ -212,7 +212,7 @@ bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply
     const enum error_code fenced = lock_fences(s, q);
 
     if (fenced != ERROR_NONE)
-        reply_error(reply, error_row(fenced)->text);
+        shard_reply_error(s, reply, fenced, "fence");
     else if (watches_hold(s, q))
         return evaluation_run_commands(s, q, reply, may_write_now);
     else
@@ -431,7 +431,7 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
 {
     if (s->site != NULL && s->site->strict) {
         *condition = (struct shard_reply_condition){0};
-        reply_error(reply, error_row(ERROR_STRICT_REQUEST)->text);
+        shard_reply_error(s, reply, ERROR_STRICT_REQUEST, NULL);
         return SHARD_TAKEN;
     }
     const size_t start = reply->out->len;
@@ -490,7 +490,7 @@ static enum txn_vote try_run(struct shard *s, const struct shard_request *q,
     const size_t start = reply->out->len;
 
     if (fenced != ERROR_NONE) {
-        reply_error(reply, error_row(fenced)->text);
+        shard_reply_error(s, reply, fenced, "fence");
         return TXN_REFUSED;
     }
     if (!watches_hold(s, q)) return TXN_CHANGED;

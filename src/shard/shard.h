@@ -745,6 +745,10 @@ struct group_id shard_group(const struct shard *s);
 /* Returns the Raft status. `transferring` is also set while locks are being logged for a
  * transfer. */
 struct raft_info shard_status(const struct shard *s);
+/* Replies with the error `o`, filling in `command` and the shard's keyspace as
+ * error_format() does. */
+void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o,
+                       const char *command);
 /* Returns the shard's Raft core. */
 const struct raft *shard_raft(const struct shard *s);
 /* Returns the shard's store. */

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "data/keys/database.h"
 #include "route/route.h"
+#include "shard/keyspace_error.h"
 #include "txn/compute.h"
 #include "txn/move.h"
 #include "txn/streams.h"
@@ -330,7 +331,10 @@ static enum error_code look_over(struct plan *p, const struct client_ctx *c)
     if (p->locks) return ERROR_TXN_LOCK;
     for (uint32_t i = 0; i < p->n_parts; i++) {
         struct plan_part *part = &p->parts[i];
-        if (meta_has_sites(m, meta_shard(m, part->group))) return ERROR_TXN_MODE;
+        if (meta_has_sites(m, meta_shard(m, part->group))) {
+            p->wrong_mode = part->group;
+            return ERROR_TXN_MODE;
+        }
         if (part->n_commands >= FORWARD_COMMANDS_MAX) return ERROR_TXN_LONG;
         part->position = part->n_watches > 0 ? client_ctx_position(c, part->group)
                                              : client_ctx_must_see(c, part->group);
@@ -362,6 +366,13 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
     buf_free(&learned);
     p->made = p->server->meta.version;
     return look_over(p, c);
+}
+
+const char *plan_error_text(const struct plan *p, enum error_code o,
+                            char out[ERROR_FORMAT_MAX])
+{
+    return keyspace_error(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode),
+                          out);
 }
 
 uint64_t plan_hash(const struct plan *p)

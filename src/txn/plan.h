@@ -57,6 +57,7 @@ struct plan {
     /* ---- computed by plan_make() ---- */
     /* The reason why the transaction cannot run, or ERROR_NONE. */
     enum error_code failure;
+    struct group_id wrong_mode; /* The shard that caused ERROR_TXN_MODE. */
     uint64_t made; /* Version of the cluster metadata with which the plan was made. */
     /* The database for the next planned key. At the end, the database after the last
      * SELECT. */
@@ -88,6 +89,9 @@ void plan_free(struct plan *p);
 /* Computes the parts from the client's commands and the replies learned so far. Returns
  * ERROR_NONE, or the reason why the transaction cannot run. */
 MUST_USE enum error_code plan_make(struct plan *p, const struct client_ctx *c);
+/* Writes the text of the error `o` from plan_make() to `out`, and returns `out`. */
+const char *plan_error_text(const struct plan *p, enum error_code o,
+                            char out[ERROR_FORMAT_MAX]);
 /* Adds one watched key to its shard's part without making the plan again. */
 MUST_USE enum error_code plan_watch(struct plan *p, const struct forward_watch *watch);
 /* Returns whether the command can run with keys in several shards. */

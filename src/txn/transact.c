@@ -412,6 +412,18 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
     return (struct bytes){in.at, cursor_left(&in)};
 }
 
+/* Ends the transaction with the error `o` from plan_make(). Returns true, like
+ * task_fail(). */
+static bool plan_failed(struct transaction *x, enum error_code o)
+{
+    struct reply reply = {&x->task.answer->bytes, x->task.resp};
+    char text[ERROR_FORMAT_MAX];
+
+    if (o != ERROR_TXN_MODE) return task_fail(&x->task, o);
+    reply_error(&reply, plan_error_text(x->plan, o, text));
+    return true;
+}
+
 /* Aborts the attempt and makes the plan again with the newly learned replies. Returns
  * true if the transaction has failed. */
 static bool replan(struct server *s, struct transaction *x)
@@ -424,7 +436,7 @@ static bool replan(struct server *s, struct transaction *x)
     task_pause(s, s->now);
     const enum error_code o = client_ctx == NULL ? ERROR_TXNABORT
                                                  : plan_make(x->plan, client_ctx);
-    return o != ERROR_NONE && task_fail(&x->task, o);
+    return o != ERROR_NONE && plan_failed(x, o);
 }
 
 /* Returns whether only some shards still remember the request id. The request was then
@@ -673,7 +685,7 @@ static bool step(struct server *s, struct task *t)
         const enum error_code o = x->plan->made < s->meta.version_keyspaces
                                       ? plan_make(x->plan, t->answer->client_ctx)
                                       : ERROR_NONE;
-        if (o != ERROR_NONE) return task_fail(t, o);
+        if (o != ERROR_NONE) return plan_failed(x, o);
         if (s->now.ns < x->begins.ns)
             task_pause(s, x->begins);
         else if (!has_earlier(t->answer))

@@ -90,7 +90,7 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     e->key = key;
     e->type = type;
     e->is_last = false;
-    const enum error_code o = call->view->page == NULL ? ERROR_NO_TYPES
+    const enum error_code o = call->view->page == NULL ? eval_no_collections(call)
                                                        : too_long(call, key, type);
     if (UNLIKELY(o != ERROR_NONE)) {
         eval_refuse(call, o);

@@ -109,7 +109,7 @@ static bool read_options(const struct command_call *call, struct options *o)
         return false;
     }
     if (call->many_write && (o->ttl == FIELD_TTL_SET || o->ttl == FIELD_TTL_PERSIST))
-        return eval_refused(call, ERROR_MANY_REFUSED);
+        return eval_refused(call, ERROR_MANY_FIELD_TTL);
     return !o->only_new || eval_knows_absence(call);
 }
 

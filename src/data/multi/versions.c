@@ -5,7 +5,7 @@
 
 static const struct view_many *many_of(const struct command_call *call)
 {
-    if (call->view->many == NULL) eval_refuse(call, ERROR_MODE);
+    if (call->view->many == NULL) eval_refuse(call, ERROR_NEEDS_MULTI);
     return call->view->many;
 }
 

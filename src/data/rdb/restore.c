@@ -252,8 +252,9 @@ static enum error_code payload_read(const struct command_call *call, struct undu
     if (!undump_is_whole(call->args[3])) return ERROR_DUMP_SUM;
     const enum error_code o = undump(call->args[3], u);
     if (o != ERROR_NONE || u->type == ITEM_STRING) return o;
-    if (call->view->page == NULL) return ERROR_NO_TYPES;
-    if ((u->type > ITEM_LIST || u->timed) && call->many_write) return ERROR_MANY_REFUSED;
+    if (call->view->page == NULL) return eval_no_collections(call);
+    if (call->many_write && u->type > ITEM_LIST) return ERROR_MANY_STREAM;
+    if (call->many_write && u->timed) return ERROR_MANY_FIELD_TTL;
     if (call->many_write && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
 
     const uint64_t logged = u->value.len + u->elements * call->args[1].len;

@@ -455,7 +455,7 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
         /* Refuse here, because the leader may already know a newer feature level and
          * would reply null immediately. */
-        client_ctx_error_code(s, c, ERROR_NO_TYPES);
+        client_ctx_error_code(s, c, ERROR_TYPES_VERSION);
         return true;
     }
     struct pending_reply *a = pending_reply_open(c);

@@ -584,7 +584,7 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
     if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
         reply_error(&t.reply, error_row(ERROR_SYNTAX)->text);
     } else if (shard_is_site(gs->shard) || shard_is_acceptor(gs->shard)) {
-        reply_error(&t.reply, error_row(ERROR_WAIT_MODE)->text);
+        shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
     } else if (d.n == 0) {
         t.lease = lease_renew(s, gs, r);
         compare_counts(s, &t, r, d.watches->change.v);

@@ -9,6 +9,7 @@
 
 #include "base/text.h"
 #include "route/route.h"
+#include "shard/keyspace_error.h"
 
 enum { COUNT = 10, COUNT_MAX = 1000 };
 
@@ -198,7 +199,9 @@ static bool read_args(struct server *s, struct client_ctx *a, const struct bytes
             return false;
         }
         if ((*only)->policy.mode != MODE_MULTI) {
-            client_ctx_error_code(s, a, ERROR_MODE);
+            char text[ERROR_FORMAT_MAX];
+            client_ctx_error(s, a,
+                             keyspace_error(ERROR_NEEDS_MULTI, "conflicts", *only, text));
             return false;
         }
     }

@@ -149,9 +149,10 @@ bool shard_prefetch(struct shard *s, struct bytes key, struct instant now)
     return paxos_prefetch(s->acceptor->core, key_slot(key), s->now);
 }
 
-static enum shard_refusal answer_with(struct reply *reply, enum error_code o)
+static enum shard_refusal answer_with(struct shard *s, struct reply *reply,
+                                      enum error_code o)
 {
-    reply_error(reply, error_row(o)->text);
+    shard_reply_error(s, reply, o, NULL);
     return SHARD_TAKEN;
 }
 
@@ -259,13 +260,13 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
     const bool writes = has_flag(q, CF_WRITE);
 
     *condition = (struct shard_reply_condition){0};
-    if (names.apart) return answer_with(reply, ERROR_BUCKETS);
+    if (names.apart) return answer_with(s, reply, ERROR_BUCKETS);
     if (has_flag(q, CF_FANOUT) && !paxos_may_survey(s->acceptor->core)) return SHARD_BUSY;
     if (!names.any && is_flush(q))
         return acceptor_flush_skips(s, q, reply, condition)
                    ? SHARD_TAKEN
                    : run_write(s, q, reply, condition);
-    if (!names.any && writes) return answer_with(reply, ERROR_MODE);
+    if (!names.any && writes) return answer_with(s, reply, ERROR_NEEDS_KEY);
     if (!names.any) {
         /* The request declares no keys, so a script in it may not access any. */
         s->acceptor->bucket = PAXOS_BUCKETS;

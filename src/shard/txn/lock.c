@@ -731,5 +731,5 @@ void lock_run(void *ctx, const struct command_call *call)
         case COMMAND_FENCE: reply_ok(call->reply); break;
         }
     }
-    if (o != ERROR_NONE) reply_error(call->reply, error_row(o)->text);
+    if (o != ERROR_NONE) shard_reply_error(s, call->reply, o, call->command->name);
 }

@@ -19,6 +19,13 @@ static void reply_pair_bytes(struct reply *r, const char *name, struct bytes v)
     reply_bulk(r, v);
 }
 
+/* Writes the "problem" field and its older name "trouble", which existing programs read. */
+static void reply_problem(struct reply *r, struct bytes problem)
+{
+    reply_pair_bytes(r, "trouble", problem);
+    reply_pair_bytes(r, "problem", problem);
+}
+
 static const char *name_of(const struct server *s, struct server_id id)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
@@ -115,18 +122,17 @@ static uint32_t digest_rows(struct server *s, const struct gather *g,
         char hex[20] = "";
         if (row != NULL)
             snprintf(hex, sizeof hex, "%016llx", (unsigned long long)row->digest);
-        reply_map(r, 7);
+        reply_map(r, 8);
         reply_pair_int(r, "shard", shard->group.v);
         reply_pair_int(r, "server", h.all[i].v);
         reply_pair_str(r, "name", name_of(s, h.all[i]));
         reply_pair_int(r, "position", row == NULL ? -1 : (int64_t)row->applied.v);
         reply_pair_str(r, "digest", hex);
         reply_pair_int(r, "keys", row == NULL ? -1 : (int64_t)row->keys);
-        reply_pair_str(r, "trouble",
-                       row != NULL ? ""
-                                   : missing_row_reason(
-                                         part, "replica not created yet, or its digest "
-                                               "was not ready in time; try again"));
+        const char *missing = missing_row_reason(
+            part,
+            "replica not created yet, or its digest was not ready in time; try again");
+        reply_problem(r, bytes_of_str(row != NULL ? "" : missing));
     }
     return h.n;
 }
@@ -334,7 +340,7 @@ static void reply_shard(const struct server *s, const struct meta_shard *shard,
 static void reply_replica(const struct server *s, const struct shard_view *a,
                           const struct replica *p, struct reply *r)
 {
-    reply_map(r, 18);
+    reply_map(r, 19);
     reply_shard(s, a->shard, p->server, r);
     reply_pair_str(r, "role", p->role);
     reply_pair_int(r, "leader", p->leader.v);
@@ -348,7 +354,7 @@ static void reply_replica(const struct server *s, const struct shard_view *a,
     reply_pair_str(r, "durability", a->rules.durability);
     reply_pair_int(r, "copies", a->rules.copies);
     reply_pair_int(r, "settled", a->shard->settled);
-    reply_pair_bytes(r, "trouble", p->problem);
+    reply_problem(r, p->problem);
 }
 
 /* ---- SHARD LIST: MODE multi ---- */
@@ -401,7 +407,7 @@ static void reply_site(const struct server *s, const struct gather *g,
     const bool told = row != NULL && report_site(row->more, &site);
     const int64_t lag = lag_of(g, shard->group, id);
 
-    reply_map(r, 18);
+    reply_map(r, 21);
     reply_shard(s, shard, id, r);
     reply_pair_str(r, "role", "site");
     reply_pair_int(r, "applied", told ? (int64_t)row->applied.v : -1);
@@ -415,10 +421,12 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_pair_str(r, "waits-for", name_of(s, site.waits_for));
     reply_pair_int(r, "conflicts", told ? (int64_t)site.conflicts : -1);
     reply_pair_int(r, "conflicts-minute", told ? (int64_t)site.conflicts_lately : -1);
-    reply_pair_bytes(
-        r, "trouble",
-        told ? row->problem
-             : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    reply_problem(
+        r, told ? row->problem
+                : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    /* These are the standard names of "to-forget" and "to-forget-ms". */
+    reply_pair_int(r, "tombstones", told ? (int64_t)site.to_forget : -1);
+    reply_pair_int(r, "tombstone-age-ms", told ? (int64_t)site.to_forget_ms : -1);
 }
 
 /* ---- SHARD LIST: MODE paxos ---- */
@@ -446,7 +454,7 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
     const struct report_row *row = gather_row(part, shard->group);
     struct report_acceptor a = {.reaches = cursor_of(BYTES_OF(""))};
     const bool told = row != NULL && report_acceptor(row->more, &a);
-    const struct {
+    const struct figure {
         const char *name;
         uint64_t v;
     } figures[] = {
@@ -462,19 +470,31 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
         {"reads-again", a.again},
         {"waiting", a.waits},
     };
-    enum { FIGURES = sizeof figures / sizeof *figures };
+    const struct figure standard_names[] = {
+        /* These repeat "buckets", "duels", "duels-minute" and "reads-again". */
+        {"owned-slots", a.owned},
+        {"ballot-conflicts", a.ballot_conflicts},
+        {"ballot-conflicts-minute", a.ballot_conflicts_recent},
+        {"read-retries", a.again},
+    };
+    enum {
+        FIGURES = sizeof figures / sizeof *figures,
+        STANDARD_NAMES = sizeof standard_names / sizeof *standard_names,
+    };
 
-    reply_map(r, 9 + FIGURES);
+    reply_map(r, 10 + FIGURES + STANDARD_NAMES);
     reply_shard(s, shard, id, r);
     reply_pair_str(r, "role", role_text(REPORT_ACCEPTOR));
     reply_pair_int(r, "settled", shard->settled);
     for (size_t i = 0; i < FIGURES; i++)
         reply_pair_int(r, figures[i].name, told ? (int64_t)figures[i].v : -1);
     reply_reaches(s, a, r);
-    reply_pair_bytes(
-        r, "trouble",
-        told ? row->problem
-             : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    reply_problem(
+        r, told ? row->problem
+                : bytes_of_str(missing_row_reason(part, "replica not created yet")));
+    for (size_t i = 0; i < STANDARD_NAMES; i++)
+        reply_pair_int(r, standard_names[i].name,
+                       told ? (int64_t)standard_names[i].v : -1);
 }
 
 /* ---- SHARD LIST: the command ---- */

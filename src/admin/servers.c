@@ -67,9 +67,10 @@ void admin_servers(struct server *s, struct reply *r)
         const struct meta_server *server = s->meta.servers[i];
         const uint32_t held = meta_held(&s->meta, server->id);
         const struct holds h = holds_of(s, server->id);
+        const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
         char problem[CLOCKS_PROBLEM_MAX];
 
-        reply_map(r, 14);
+        reply_map(r, 16);
         reply_pair_int(r, "id", server->id.v);
         pair_text(r, "name", &server->name);
         reply_bulk_str(r, "state");
@@ -82,7 +83,7 @@ void admin_servers(struct server *s, struct reply *r)
         reply_pair_int(r, "leads", h.leads);
         /* Number of shards that must still move off the server. 0 for an active
          * server. */
-        reply_pair_int(r, "to-go", server->state == SERVER_ACTIVE ? 0 : held);
+        reply_pair_int(r, "to-go", remaining);
         /* The highest feature level that the server supports, or 0 if the server is
          * unreachable. */
         reply_pair_int(r, "level", peer_feature(s, server->id));
@@ -93,5 +94,8 @@ void admin_servers(struct server *s, struct reply *r)
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, problem);
         pair_broken_links(s, server->id, r);
+        /* These are the standard names of "trouble" and "to-go". */
+        reply_pair_str(r, "problem", problem);
+        reply_pair_int(r, "shards-remaining", remaining);
     }
 }

@@ -110,6 +110,16 @@ static uint32_t values_in(struct cursor in)
     return n;
 }
 
+/* Writes a map field whose value is an array of the next `n` values of `in`. */
+static void put_values(const struct server *s, struct reply *r, const char *name,
+                       struct cursor in, uint32_t n)
+{
+    reply_bulk_str(r, name);
+    reply_array(r, n);
+    for (uint32_t i = 0; i < n; i++)
+        put_value(s, r, &in);
+}
+
 static void put_conflict(const struct server *s, const struct conflicts *c,
                          struct reply *r, const struct conflict *one)
 {
@@ -120,7 +130,7 @@ static void put_conflict(const struct server *s, const struct conflicts *c,
     const bool ok = get_u8(&in, &policy) && policy > 0 && policy < CONFLICT_END &&
                     get_blob(&in, &key);
     const uint32_t n = ok ? values_in(in) : 0;
-    reply_map(r, 6);
+    reply_map(r, 7);
     reply_pair_int(r, "time-ms", one->ms);
     reply_bulk_str(r, "key");
     reply_bulk(r, key);
@@ -131,12 +141,12 @@ static void put_conflict(const struct server *s, const struct conflicts *c,
         put_value(s, r, &in);
     else
         reply_null(r);
-    reply_bulk_str(r, "aside");
-    reply_array(r, n > 0 ? n - 1 : 0);
-    for (uint32_t i = 1; i < n; i++)
-        put_value(s, r, &in);
+    const uint32_t n_others = n > 0 ? n - 1 : 0;
+    put_values(s, r, "aside", in, n_others);
     reply_bulk_str(r, "error");
     reply_bulk(r, (struct bytes){c->told.at + one->at + one->len, one->error});
+    /* This is the standard name of "aside". */
+    put_values(s, r, "other-values", in, n_others);
 }
 
 static void answer(const struct server *s, struct conflicts *c)

@@ -23,7 +23,7 @@ enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 /* Flag in the epoch field of a report: the replica's log may lack entries that it
  * acknowledged. Epoch numbers never reach this bit. */
 static const uint32_t row_doubtful = 1u << 31;
-static_assert(64 - TERM_EPOCH_SHIFT < 31, "an epoch leaves room for row_doubtful");
+static_assert(64 - TERM_EPOCH_SHIFT < 31, "an epoch must not use the row_doubtful bit");
 
 struct force_reports {
     uint32_t epoch, n;

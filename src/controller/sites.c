@@ -19,7 +19,8 @@
 #include "route/outage.h"
 #include "route/route.h"
 
-static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX, "a list has room for a record");
+static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
+              "a site list must hold all servers of a shard's record");
 
 /* Records what the local site has, so that its clients see no older data at the next site. */
 static void note_site_left(struct server *s, struct group_state *gs)

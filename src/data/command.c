@@ -32,7 +32,7 @@ static const struct command rows[COMMAND_END] = {
  * which maps the hash of a name to a command ID. */
 #include "data/command_index.inc"
 
-static_assert(COMMAND_END <= UINT16_MAX + 1, "an id has 16 bits");
+static_assert(COMMAND_END <= UINT16_MAX + 1, "a command id must fit in 16 bits");
 
 const struct command *command_row(enum command_id id)
 {

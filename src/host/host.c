@@ -28,7 +28,7 @@ enum {
     CLIENTS_MIN = 16,
     READERS_MAX = 1 << 17,
     /* How long a newly created cluster waits for an old cluster to contact this server.
-     * Peers reconnect at least once a second (peer/peer.c). */
+     * Peers reconnect at least once a second (peer/connection.c). */
     CLAIM_MS = 1300,
 };
 

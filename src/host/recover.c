@@ -94,15 +94,16 @@ static bool remove_log(const struct data_dir *d)
     for (uint32_t i = 0; i < d->n_wal_files; i++) {
         snprintf(path, sizeof path, "%s/wal-%08x", d->wal, d->wal_files[i].file);
         if (unlink(path) != 0 && errno != ENOENT) {
-            fprintf(stderr, "sennit: cannot remove %s: %s; run this again\n", path,
-                    strerror(errno));
+            fprintf(stderr, "sennit: cannot remove %s: %s; run sennit recover again\n",
+                    path, strerror(errno));
             return false;
         }
     }
     const int fd = open(d->wal, O_RDONLY | O_CLOEXEC | O_DIRECTORY);
     const bool synced = fd >= 0 && fsync(fd) == 0;
     if (fd >= 0) close(fd);
-    if (!synced) fprintf(stderr, "sennit: cannot sync %s; run this again\n", d->wal);
+    if (!synced)
+        fprintf(stderr, "sennit: cannot sync %s; run sennit recover again\n", d->wal);
     return synced;
 }
 

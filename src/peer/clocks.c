@@ -218,9 +218,10 @@ static void say_state(struct server *s)
     case CLOCK_UNKNOWN: return;
     case CLOCK_GOOD:
         if (before != CLOCK_UNKNOWN)
-            server_log(s, LOG_INFO,
-                       "this server's clock is right again: it matches the cluster time, "
-                       "by which keys expire");
+            server_log(
+                s, LOG_INFO,
+                "this server's clock is correct again: it matches the cluster time, "
+                "by which keys expire");
         return;
     case CLOCK_OFF:
         server_log(s, LOG_WARNING,
@@ -233,8 +234,9 @@ static void say_state(struct server *s)
         server_log(
             s, LOG_WARNING,
             "this server's clock is %s the cluster time, by which keys expire, and the "
-            "cluster time does not follow so large a difference: correct the clock; if "
-            "the clock is right, stop all servers of the cluster, then start them again",
+            "difference is too large for the cluster time to adjust: correct the clock; "
+            "if the clock is correct, stop all servers of the cluster, then start them "
+            "again",
             span(-c->apart_ms, text));
         return;
     }

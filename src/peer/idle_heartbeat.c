@@ -33,7 +33,7 @@ enum { VOUCH_BEAT = 1, VOUCH_WAKE, VOUCH_DENY, BEATS_PER_ELECTION = 4 };
 /* ---- the sets ---- */
 
 /* A term is never 0, so the map can store it directly as a non-NULL pointer. */
-static_assert(sizeof(void *) >= sizeof(uint64_t), "a term fits into a pointer");
+static_assert(sizeof(void *) >= sizeof(uint64_t), "a term must fit in a pointer");
 
 static void *from_term(struct term term)
 {

@@ -8,7 +8,7 @@
  * (client-query-buffer-limit). The rest is space for the request's encoding. */
 #define BULK_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
 static_assert(BULK_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
-              "errors of an EXEC of FORWARD_COMMANDS_MAX fit, too");
+              "the largest reply plus one error per command of an EXEC must fit");
 
 /* ---- incoming messages ---- */
 

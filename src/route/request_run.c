@@ -8,7 +8,8 @@
  * write. */
 enum { SETTLES_AFTER = 3 };
 
-static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_DEDUP_MAX, "an id travels whole");
+static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_DEDUP_MAX,
+              "a forwarded request id must not be truncated");
 
 void decoded_free(struct server *s, struct decoded *d)
 {

@@ -207,10 +207,10 @@ bool recover_job_done(struct server *s, struct kv_job *job, int error)
         store_job_done(shard_store(gs->shard), job, error);
     }
     if (error != 0) {
-        server_exit(
-            s, 1,
-            "a shard could not be written to the store: %s; %s, then run this again",
-            file_error_text(error), file_error_remedy(error));
+        server_exit(s, 1,
+                    "a shard could not be written to the store: %s; %s, then run sennit "
+                    "recover again",
+                    file_error_text(error), file_error_remedy(error));
         return true;
     }
     if (--s->lifecycle->recover->n_jobs > 0) return true;

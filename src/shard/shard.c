@@ -856,7 +856,8 @@ const char *shard_problem(const struct shard *s)
     struct raft_info info;
     raft_info(s->raft, &info);
     if (info.rebooted)
-        return "lost power; not counted in quorums until it has caught up with a leader";
+        return "the machine lost power; the replica counts in no quorum until it has "
+               "caught up";
     if (info.needs_repair)
         return "log is corrupt; the replica does not vote until its peers have repaired "
                "it";

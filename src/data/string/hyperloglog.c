@@ -46,7 +46,8 @@ static void sketch_put(const struct command_call *call, const struct hll *h)
 static void write_changes(struct edit *e, const uint8_t *was, const uint8_t *now)
 {
     enum { BLOCK = 16 };
-    static_assert(HLL_DENSE_BYTES % BLOCK == 0, "a sketch is whole blocks");
+    static_assert(HLL_DENSE_BYTES % BLOCK == 0,
+                  "the dense size must be a multiple of BLOCK");
 
     for (size_t from = 0, to = 0; to <= HLL_DENSE_BYTES; to += BLOCK) {
         if (to < HLL_DENSE_BYTES && memcmp(was + to, now + to, BLOCK) != 0) continue;

@@ -489,7 +489,7 @@ static bool check_exposure(const struct config *c, struct config_error *why)
             why,
             "--peer %s is reachable from other machines, and there is no cluster "
             "secret: give --cluster-secret-file FILE (the same on every server), "
-            "or --insecure if the network itself is safe",
+            "or --insecure if the network is trusted",
             c->peer.host);
     return true;
 }

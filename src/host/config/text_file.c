@@ -155,13 +155,12 @@ static const char *quoted(struct bytes in, uint8_t quote, uint8_t *out, size_t *
             skip(&in, 1);
             if (in.len == 0 || (in.at[0] != '"' && in.at[0] != '\\'))
                 return "within double quotes a backslash is written \\\\ and a quote "
-                       "\\\"; single quotes keep both as they are";
+                       "\\\"; within single quotes neither is escaped";
         }
         out[n++] = in.at[0];
         skip(&in, 1);
     }
-    if (in.len == 0)
-        return "the value begins with a quote, and the closing one is missing";
+    if (in.len == 0) return "the value begins with a quote, but has no closing quote";
     skip(&in, 1);
     in = plain_trim(in);
     if (in.len > 0 && in.at[0] != '#')

@@ -116,7 +116,7 @@ struct parted { /* The header at the start of a huge page that is divided into p
     struct parted *next, *prev;
     uint32_t free; /* Bitmap of the free parts. */
 };
-static_assert(sizeof(struct parted) <= PARTS_AT, "the parts leave room for it");
+static_assert(sizeof(struct parted) <= PARTS_AT, "the header must end before PARTS_AT");
 
 static struct {
     pthread_mutex_t lock;

@@ -6,7 +6,7 @@
 #include "shard/paxos/acceptor.h"
 
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
-static_assert(PAXOS_BUCKETS == 1 << 14, "a bucket is a hash slot");
+static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot");
 
 /* ---- building an entry ---- */
 

@@ -9,7 +9,7 @@ static struct shard_reply_condition condition_at(uint64_t index, bool wrote)
     return (struct shard_reply_condition){.term = {1}, .index = {index}, .wrote = wrote};
 }
 
-/* One reply of a client's command, as request.c writes it. */
+/* One reply of a client's command, as request_client.c writes it. */
 static void reply_behind(struct client *c, const char *text,
                          const struct shard_reply_condition *condition)
 {

@@ -43,8 +43,8 @@ ANYWHERE = {
     "HSETEX cart:h EX 9 FIELDS 1 f v":
         "MODE TTLs on hash fields require MODE raft or primary; keyspace 'cart' is MODE multi",
     "SETNX strict:a 1":
-        "MODE SETNX is refused because keyspace 'strict' is STRICT: in MODE multi another server "
-        "may write the key concurrently; use MODE raft",
+        "MODE keyspace 'strict' is STRICT and refuses set-if-absent writes such as SET NX, because "
+        "in MODE multi another server may set the key concurrently; use MODE raft",
 }
 ALONE = {
     "LOCK ACQUIRE cache:a 1000": "MODE LOCK requires MODE raft; keyspace 'cache' is MODE primary",

@@ -239,7 +239,7 @@ static void exec_apart(struct server *s, struct client *c)
         return;
     }
     char text[ERROR_FORMAT_MAX];
-    client_ctx_error(s, &c->client_ctx, plan_error_text(p, o, text));
+    client_ctx_error(s, &c->client_ctx, txn_error_text(p, o, text));
     plan_free(p);
 }
 
@@ -259,7 +259,7 @@ void multi_across_shards(struct server *s, struct client *c, const struct bytes 
         return;
     }
     char text[ERROR_FORMAT_MAX];
-    client_ctx_error(s, &c->client_ctx, plan_error_text(p, o, text));
+    client_ctx_error(s, &c->client_ctx, txn_error_text(p, o, text));
     plan_free(p);
 }
 

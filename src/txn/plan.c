@@ -6,7 +6,6 @@
 #include "base/hash.h"
 #include "data/keys/database.h"
 #include "route/route.h"
-#include "shard/keyspace_error.h"
 #include "txn/compute.h"
 #include "txn/move.h"
 #include "txn/streams.h"
@@ -366,13 +365,6 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
     buf_free(&learned);
     p->made = p->server->meta.version;
     return look_over(p, c);
-}
-
-const char *plan_error_text(const struct plan *p, enum error_code o,
-                            char out[ERROR_FORMAT_MAX])
-{
-    return keyspace_error(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode),
-                          out);
 }
 
 uint64_t plan_hash(const struct plan *p)

@@ -89,9 +89,6 @@ void plan_free(struct plan *p);
 /* Computes the parts from the client's commands and the replies learned so far. Returns
  * ERROR_NONE, or the reason why the transaction cannot run. */
 MUST_USE enum error_code plan_make(struct plan *p, const struct client_ctx *c);
-/* Writes the text of the error `o` from plan_make() to `out`, and returns `out`. */
-const char *plan_error_text(const struct plan *p, enum error_code o,
-                            char out[ERROR_FORMAT_MAX]);
 /* Adds one watched key to its shard's part without making the plan again. */
 MUST_USE enum error_code plan_watch(struct plan *p, const struct forward_watch *watch);
 /* Returns whether the command can run with keys in several shards. */

@@ -10,6 +10,7 @@
 #include "route/outage.h"
 #include "route/request_wait.h"
 #include "route/route.h"
+#include "shard/keyspace_error.h"
 #include "txn/move.h"
 
 enum { READS_MAX = 2, PAUSE_MS = 1, DOUBLED_MAX = 6, OUT_OF_ORDER_MS = 30 };
@@ -412,6 +413,13 @@ static struct bytes replies_of(const struct transaction *x, uint32_t i)
     return (struct bytes){in.at, cursor_left(&in)};
 }
 
+const char *txn_error_text(const struct plan *p, enum error_code o,
+                           char out[ERROR_FORMAT_MAX])
+{
+    return keyspace_error(o, NULL, keyspace_of_group(&p->server->meta, p->wrong_mode),
+                          out);
+}
+
 /* Ends the transaction with the error `o` from plan_make(). Returns true, like
  * task_fail(). */
 static bool plan_failed(struct transaction *x, enum error_code o)
@@ -420,7 +428,7 @@ static bool plan_failed(struct transaction *x, enum error_code o)
     char text[ERROR_FORMAT_MAX];
 
     if (o != ERROR_TXN_MODE) return task_fail(&x->task, o);
-    reply_error(&reply, plan_error_text(x->plan, o, text));
+    reply_error(&reply, txn_error_text(x->plan, o, text));
     return true;
 }
 

@@ -32,6 +32,9 @@
 /* Runs the plan and replies to the client once the outcome is known. Takes ownership of
  * `plan`. */
 void transact(struct server *s, struct client_ctx *c, struct plan *plan);
+/* Writes the text of the error `o` from plan_make() to `out`, and returns `out`. */
+const char *txn_error_text(const struct plan *p, enum error_code o,
+                           char out[ERROR_FORMAT_MAX]);
 /* Resolves the in-doubt transactions of a shard that this server leads, and removes
  * finished ones (in_doubt.c). Call this periodically. */
 void doubt_sweep(struct server *s, struct group_state *gs);

@@ -103,7 +103,10 @@ enum error_code site_admit(void *ctx, const struct command_call *call)
     enum use use = use_of(call->command);
     uint32_t at = 0;
 
-    if (use == USE_REFUSED) return ERROR_MANY_REFUSED;
+    /* The only hash commands that are refused are those that change field TTLs. */
+    if (use == USE_REFUSED)
+        return strcmp(call->command->group, "hash") == 0 ? ERROR_MANY_FIELD_TTL
+                                                         : ERROR_MANY_REFUSED;
     begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
         if (call->args[i].len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;

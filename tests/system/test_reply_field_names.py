@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Structured replies end with the standard field names, and keep the released names."""
 import json
+import os
 
 import pytest
 
 from cluster import Cluster, run, wait_until
+from releases import LEVEL_3, build_release
 
 PROBLEM = {"problem": "trouble"}
 SHARD_NAMES = {
@@ -70,3 +72,16 @@ def test_conflicts(pair):
     rows = wait_until(lambda: isinstance(r := pair[0].ask("CONFLICTS", "m"), list) and r)
     assert_ends_with(as_dict(rows[0]), {"other-values": "aside"})
     assert as_dict(rows[0])["other-values"] != []
+
+
+def test_json_has_the_standard_names_with_a_released_server(tmp_path):
+    old = os.environ.get("SENNIT_LEVEL_3") or build_release(LEVEL_3, str(tmp_path), "-Dwhole=false",
+                                                            "-Doptimization=0")
+    with Cluster(1, binary=os.path.abspath(old)) as cluster:
+        assert b"problem" not in cluster[0].ask("SERVER", "LIST")[0]
+        server, status = (
+            json.loads(run(*command, "--json", "--server", f"127.0.0.1:{cluster[0].port}").stdout,
+                       object_pairs_hook=without_duplicates)
+            for command in (["cluster", "list"], ["status"]))
+        assert_ends_with(server[0], PROBLEM | {"shards-remaining": "to-go"})
+        assert_ends_with(status["shards"][0], PROBLEM)

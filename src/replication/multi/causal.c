@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The main file of the MODE multi replication core: creation, the member list, stamps for
- * local writes, tracking of the local log, and the output of each event loop iteration. A
- * site is one server's replica of the shard; causal.h defines the other terms. */
+/* The main file of the MODE multi replication core: creation, the member list, the
+ * headers (stamps) of local writes, tracking of the local log, and the output of each
+ * event loop iteration. The code calls one server's replica of the shard a site. causal.h
+ * defines the other terms. */
 #include "replication/multi/causal_state.h"
 
 /* ---- creation and destruction ---- */
@@ -18,8 +19,9 @@ static struct causal *new_core(const struct causal_config *config)
         c->mark.vector = vector_new(mem);
     c->writers = writers_new(mem);
     c->text = buf_new(mem);
-    /* A writer id is the server id plus random bits, so a site that was restored from an
-     * old disk does not reuse dots (M1). */
+    /* Each write is identified by a writer id and a sequence number. A new writer id is
+     * the server id plus random bits, so a replica that was restored from an old disk
+     * does not give a new write the id of an earlier one (M1). */
     c->drawn = (uint64_t)config->self.v << 32 | (uint32_t)config->start;
     c->ask_wait_ns = config->resend_ns;
     return c;
@@ -36,7 +38,7 @@ struct causal *causal_new(const struct causal_config *config, struct bytes saved
     }
     c->last = c->durable = c->saved = base;
     vector_join(&c->on_disk, &c->vector);
-    /* The first local write depends on everything in the checkpoint. */
+    /* The first local write causally depends on every write in the checkpoint. */
     vector_join(&c->grew, &c->vector);
     return c;
 }
@@ -45,7 +47,8 @@ void causal_begin(struct causal *c, struct instant now)
 {
     c->now = now;
     c->has_begun = true;
-    /* No SEEN is needed, because the first BEAT carries the whole vector. */
+    /* The entries replayed at startup need no acknowledgement (SEEN message), because the
+     * first heartbeat (BEAT) to each peer carries our whole version vector. */
     c->untold.n = 0;
 }
 
@@ -87,8 +90,9 @@ struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id
     return NULL;
 }
 
-/* Returns the peer state for site `id` in a new member list. A site that was already a
- * member keeps its state, whose vectors move to the result. */
+/* Returns the peer state for replica `id` in a new member list. A replica that was
+ * already a member keeps its state. The result then owns the version vectors, and the old
+ * element is left with empty ones. */
 static struct causal_peer take_over(struct causal *c, struct server_id id)
 {
     const struct vector none = vector_new(c->mem);
@@ -124,7 +128,8 @@ void causal_members(struct causal *c, uint64_t version, const struct server_id *
     if (version < c->members || (version == c->members && ready == c->ready)) return;
     if (version > c->members) {
         replace_peers(c, ids, n);
-        /* A buffered entry may come from a site that was just removed (M13). */
+        /* Discard the received entries that are waiting for their dependencies, because
+         * they may come from a replica that was just removed (M13). */
         causal_take_none(c);
         c->asked = 0;
         c->helps = false;
@@ -160,14 +165,14 @@ void causal_peer_lost(struct causal *c, struct server_id peer, struct instant no
 
 /* ---- local writes ---- */
 
-/* Returns true if this incarnation may continue with the server's previous writer id,
- * which keeps version vectors small (M2).
+/* Returns true if this server, after a restart, may continue to number its writes under
+ * its previous writer id. Reusing the id keeps version vectors small (M2).
  *
- * Reuse is safe only if no site has, or can still receive, a change of that writer that
- * is missing here; otherwise a dot would be assigned twice. So every peer must have
- * reported no later change. Every peer must also know the same incarnations and member
- * list, which shows that the peer has discarded any buffered entries of the previous
- * incarnation. */
+ * Reuse is safe only if no replica has, or can still receive, a write under that id that
+ * is missing here. Otherwise two writes would get the same sequence number. So every peer
+ * must have reported no later write. Every peer must also have the same member list and
+ * know the current process of every server (causal_starts()). That shows that the peer
+ * has discarded any buffered entries from before our restart. */
 static bool may_keep_writer(const struct causal *c)
 {
     const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
@@ -182,8 +187,8 @@ static bool may_keep_writer(const struct causal *c)
     return true;
 }
 
-/* Returns the writer id for the next local write. An incarnation uses a new id (M1)
- * unless the previous id is safe to reuse (M2). */
+/* Returns the writer id under which the next local write is numbered. After a restart,
+ * the server uses a new id (M1) unless the previous id is safe to reuse (M2). */
 static uint64_t writer_of(const struct causal *c)
 {
     if (c->writer != 0) return c->writer;
@@ -285,8 +290,10 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
     };
 }
 
-/* Updates `lag` to track a change that is in the vector `has` but not in `lacks`. Once
- * the tracked change has arrived, moves on to the next writer. */
+/* Updates `lag`, which measures how long one replica has been missing a write of another.
+ * `lag` tracks one write that the version vector `has` includes and the version vector
+ * `lacks` does not. Once `lacks` includes that write, a missing write of the next writer
+ * id is tracked. */
 static void watch(struct causal_lag *lag, const struct vector *has,
                   const struct vector *lacks, struct instant now)
 {
@@ -303,8 +310,8 @@ static void watch(struct causal_lag *lag, const struct vector *has,
     *lag = (struct causal_lag){next, now};
 }
 
-/* Frees the buffers when they are unused. A server can have thousands of shards, most of
- * them idle. */
+/* Frees the message and entry buffers when they are empty. This saves memory, because a
+ * server can have thousands of shards, most of them idle. */
 static void free_idle_buffers(struct causal *c)
 {
     if (c->n_msgs > 0 || c->n_fresh > 0 || c->n_aside > 0) return;

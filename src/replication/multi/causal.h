@@ -50,36 +50,38 @@ enum { CAUSAL_SITES_MAX = 32 };
 
 /* ---- entries and stamps ---- */
 
-/* The header of an entry. An entry uses `changes` consecutive sequence numbers, and the
- * writer's next entry starts after them. */
+/* The header (stamp) of a log entry in MODE multi. Each change in the entry gets its own
+ * sequence number from the replica that wrote the entry (the writer). The entry therefore
+ * uses `changes` consecutive numbers, and the writer's next entry starts after them. */
 struct stamp {
-    struct dot dot;   /* The dot of the entry's first change. */
+    struct dot dot; /* The id (writer id, sequence number) of the entry's first change. */
     uint16_t changes; /* The number of changes, at least 1 and capped at UINT16_MAX. */
     int64_t time;
-    /* The causal dependencies: the part of the writer's version vector that has grown
-     * since the writer's previous entry (M4). */
+    /* The entry's causal dependencies: the elements of the writing replica's version
+     * vector that have increased since that replica's previous entry (M4). */
     const struct dot *grew;
     uint32_t n_grew;
 };
 
-/* Appends the encoding of a stamp, which is stored as the metadata of a log entry
- * (data/effect.h). The layout is u16 changes, u64 writer, varint n, i64 time, followed by
- * u64 writer, varint n for each dependency. */
+/* Appends the encoding of the entry header `s` to `out`. The encoding is stored as the
+ * metadata of a log entry (data/effect.h). The layout is u16 changes, u64 writer, varint
+ * n, i64 time, followed by u64 writer, varint n for each dependency. */
 void stamp_encode(struct buf *out, const struct stamp *s);
-/* Overwrites the number of changes in an encoded stamp. That number is known only after
- * the command has run. */
+/* Overwrites the `changes` field in `meta`, an entry header from stamp_encode(). The
+ * header is encoded before the command runs, but the number of changes is known only
+ * afterwards. */
 void stamp_count(uint8_t *meta, uint16_t changes);
-/* Returns the dot of the entry's last change. */
+/* Returns the id (writer id, sequence number) of the entry's last change. */
 struct dot stamp_last(const struct stamp *s);
-/* Decodes a stamp. The dependencies replace the contents of the initialized vector
- * `grew`, and out->grew points into that vector. Returns false if the stamp is
- * malformed. */
+/* Decodes the entry header in `meta` into `out`. The causal dependencies replace the
+ * contents of the initialized vector `grew`, and out->grew points into that vector.
+ * Returns false if the header is malformed. */
 MUST_USE bool stamp_decode(struct bytes meta, struct vector *grew, struct stamp *out);
 
 struct causal_entry {
     struct stamp stamp;
-    struct bytes payload; /* The whole log entry, including the encoded stamp. */
-    struct block *block;  /* The block that contains a large payload, or NULL. */
+    struct bytes payload; /* The whole log entry, including its encoded header. */
+    struct block *block;  /* The reference-counted buffer of a large payload, or NULL. */
 };
 
 /* ---- the core ---- */
@@ -87,23 +89,25 @@ struct causal_entry {
 /* The result of the entry_at() callback. */
 enum causal_at {
     CAUSAL_THERE = 1,
-    CAUSAL_LOCAL, /* The entry has no stamp and is never replicated. */
+    CAUSAL_LOCAL, /* The entry has no struct stamp header and is never replicated. */
     CAUSAL_AWAY,  /* The entry is only on disk. */
 };
 
 struct causal_config {
     struct mem *mem;
     struct server_id self;
-    uint64_t start; /* A random, nonzero id of this incarnation of the server process. */
-    /* The interval between BEAT requests to a site, while its reply is needed. 1 s in
-     * production. */
+    uint64_t start; /* A random, nonzero id of this run of the server process. */
+    /* The interval at which a request for a status message (BEAT) is repeated to a peer,
+     * as long as the peer's status is needed. 1 s in production. */
     uint64_t beat_ns;
-    /* Send ASK after lacking an entry that another site has for this long. 100 ms in
-     * production. */
+    /* If a peer has an entry that is missing here for this long, the entry is requested
+     * with an ASK message. 100 ms in production. */
     uint64_t ask_ns;
-    /* SEEN messages are batched over this interval. 5 ms in production. */
+    /* Acknowledgements (SEEN messages) are batched over this interval. 5 ms in
+     * production. */
     uint64_t seen_ns;
-    /* The minimum interval between ASK messages. 1 s in production. */
+    /* The minimum interval between requests for missing entries (ASK messages). 1 s in
+     * production. */
     uint64_t resend_ns;
     /* An entry is rejected while its timestamp is more than this far ahead of the local
      * wall clock. */
@@ -112,14 +116,14 @@ struct causal_config {
     uint64_t aside_bytes_max;
     uint64_t flight_bytes_max;
     uint64_t message_bytes_max;
-    /* Start a new span after this many log entries. Catch-up reads begin at a span
-     * (spans.c). */
+    /* The log is indexed in ranges (spans) of this many entries. The search for a lagging
+     * peer's missing entries begins at the start of a span (spans.c). */
     uint32_t mark_entries;
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
      * log and apply the entry, and call causal_logged(), before returning true. The
-     * callback may return false to decline the entry for now; the entry is then delivered
-     * again later. Only causal_receive() calls this callback. */
+     * callback may return false to decline the entry for now; the core then delivers the
+     * entry again later. Only causal_receive() calls this callback. */
     bool (*take)(void *ctx, const struct causal_entry *e);
     /* Looks up a durable entry of the local log, and sets out->payload and out->block if
      * the entry is in memory. out->stamp need not be set, because the payload contains
@@ -138,16 +142,17 @@ struct causal_config {
 struct causal;
 
 /* Creates the core from `saved`, the output of causal_save() for the checkpoint at log
- * index `base`. `saved` is empty for a new site. Returns NULL if `saved` is malformed.
+ * index `base`. `saved` is empty for a new replica. Returns NULL if `saved` is malformed.
  *
  * To finish recovery, call causal_logged() for each log entry after the checkpoint, then
  * causal_log_begins(), then causal_begin(). The caller must supply the latest member list
  * before passing in any message. */
 struct causal *causal_new(const struct causal_config *config, struct bytes saved,
                           struct log_index base);
-/* Returns a new core for the result of a state transfer, in which the checkpoints of the
- * local site (`a`) and of another site (`b`) were merged. `base` is the index of the
- * merged checkpoint in the local log. */
+/* Returns a new replication core for a replica that has merged another replica's
+ * checkpoint into its own data (a state transfer). `a` is the core of the local
+ * checkpoint and `b` that of the other one. `base` is the index of the merged checkpoint
+ * in the local log. */
 struct causal *causal_joined(const struct causal *a, const struct causal *b,
                              struct log_index base);
 /* Ends recovery. From now on, a logged entry is durable only after causal_durable(). */
@@ -157,43 +162,48 @@ void causal_free(struct causal *c);
 /* Appends the core's state to `out`, for a checkpoint of all entries reported to
  * causal_durable(). checkpoint.c describes the encoding. */
 void causal_save(struct causal *c, struct buf *out);
-/* Returns the table that maps writer ids to the short indexes used in stored items. A
- * writer is added to the table when its first entry is logged. */
+/* Returns the table that maps 64-bit writer ids to the small numbers that stored values
+ * use in their place. A writer id is added to the table when its first entry is
+ * logged. */
 struct writers *causal_writers(struct causal *c);
 
-/* Sets the list of sites. `version` starts at 1, and an older version is ignored. The
- * list may or may not include this site. Afterwards, call causal_peer_up() for each
- * connected site.
+/* Sets the list of the shard's replicas to the `n` servers in `ids`. `version` starts at
+ * 1, and an older version is ignored. The list may or may not include this replica.
+ * Afterwards, call causal_peer_up() for each connected replica.
  *
- * `ready` is false for a new site that has not caught up (M14). Such a site receives
- * entries or a state transfer, but does not take part in causal stability. The caller
- * sets `ready` after causal_out.joined was reported and a checkpoint has been written. */
+ * `ready` is false if this replica is new and has not caught up (M14). Such a replica
+ * receives entries or another replica's checkpoint, but takes no part in deciding when
+ * tombstones can be removed. The caller sets `ready` after causal_out.joined was reported
+ * and a checkpoint has been written. */
 void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
                     uint32_t n, bool ready);
 
 /* ---- entries ---- */
 
-/* Fills `out` with the stamp for the next local write. The stamp takes effect only when
- * passed to causal_logged(), and is valid until the next call to the core. */
+/* Fills `out` with the header (id, timestamp and dependencies) for the next local write.
+ * The id counts as used only once the header is passed to causal_logged(). `out` is valid
+ * until the next call to the core. */
 void causal_stamp(struct causal *c, struct wall wall, struct stamp *out);
-/* Reports that the entry with stamp `s` was appended to the log at `index`, or was
- * replayed at startup. Every stamped entry must be reported, in log order. */
+/* Reports that the entry with header `s` was appended to the log at `index`, or was
+ * replayed at startup. The caller must report every entry that has such a header, in log
+ * order. */
 void causal_logged(struct causal *c, struct log_index index, const struct stamp *s);
 /* Reports that the log is durable and applied up to `upto`. Only such entries are sent or
- * acknowledged to other sites. */
+ * acknowledged to other replicas. */
 void causal_durable(struct causal *c, struct log_index upto);
 /* Reports that the entries before index `first` have been removed from the log. */
 void causal_log_begins(struct causal *c, struct log_index first);
 
-/* ---- other sites ---- */
+/* ---- other replicas ---- */
 
-/* Processes a message from site `from`. `block` is the block that contains `body`, or
- * NULL. Returns false if the message is malformed. */
+/* Processes a message from the replica on server `from`. `block` is the reference-counted
+ * buffer that contains `body`, or NULL. Returns false if the message is malformed. */
 MUST_USE bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
                              struct block *block, struct instant now, struct wall wall);
-/* Reports that a site is connected. Sending starts after an exchange of BEAT messages. */
+/* Reports that the replica on server `peer` is connected. Entries are sent to that
+ * replica once the two have exchanged version vectors (BEAT messages). */
 void causal_peer_up(struct causal *c, struct server_id peer, struct instant now);
-/* Reports that the connection to a site broke. If this server merely dropped outgoing
+/* Reports that the connection to a replica broke. If this server merely dropped outgoing
  * messages, call this function and then causal_peer_up(). */
 void causal_peer_lost(struct causal *c, struct server_id peer, struct instant now);
 /* Reports the result of a read requested by causal_out.load_wanted. If `there` is true,
@@ -220,69 +230,77 @@ struct causal_out {
     struct log_index load_from;
     /* When to call causal_end_iteration() again; 0 if no timer is needed. */
     struct instant wake;
-    /* True if another site reported its version vector, so clients blocked in WAIT should
-     * be checked again. */
+    /* True if another replica reported its version vector. More writes may now be known
+     * to be replicated, so the caller should check the clients blocked in WAIT again. */
     bool progressed;
-    bool settled; /* True if causal_settled() has advanced. */
-    /* True if this new site has caught up and will be ready after its next checkpoint. */
+    /* True if the point up to which tombstones can be removed, causal_settled(), has
+     * advanced. */
+    bool settled;
+    /* True if this new replica has caught up. After the next checkpoint, the caller may
+     * pass `ready` to causal_members(). */
     bool joined;
-    /* A site from which a state transfer is needed, because no reachable log still has
-     * the entries that are missing here; or 0. */
+    /* A replica whose checkpoint the caller must fetch and merge (a state transfer),
+     * because no reachable log still has the entries that are missing here. 0 if no
+     * transfer is needed. */
     struct server_id cut;
-    /* A site whose clock is too far ahead for its entries to be accepted, or 0. */
+    /* A replica whose clock is too far ahead for its entries to be accepted, or 0. */
     struct server_id early;
 };
 /* Fills `out` with the messages and results of this event loop iteration. `out` is valid
  * until the next call to the core.
  *
  * `forgets` must be true while tombstones or expired data are waiting for removal. Only
- * then does the core exchange the extra BEAT messages that advance causal_settled(). */
+ * then does the core exchange the extra status messages (BEAT) that advance
+ * causal_settled(), the point up to which removal is safe. */
 void causal_end_iteration(struct causal *c, struct instant now, struct wall wall,
                           bool forgets, struct causal_out *out);
 
 /* ---- status ---- */
 
-/* The causally stable point (M11). Every entry that can still arrive has a timestamp of
- * at least `time_ms`, and its writer had seen all entries of the local log up to `index`.
- * Both fields are 0 if nothing is stable yet. */
+/* The causally stable point, up to which tombstones can be removed (M11). Every write
+ * that can still arrive has a timestamp of at least `time_ms`, and was made by a replica
+ * that had already seen all entries of the local log up to `index`. Both fields are 0 if
+ * nothing is stable yet. */
 struct settled {
     int64_t time_ms;
     struct log_index index;
 };
-/* Returns the current causally stable point. */
+/* Returns the current causally stable point, up to which tombstones can be removed. */
 struct settled causal_settled(const struct causal *c);
 /* Returns the version vector of all logged entries, durable or not. */
 const struct vector *causal_vector(const struct causal *c);
 /* Returns the version vector of the durable entries. */
 const struct vector *causal_durable_vector(const struct causal *c);
-/* Returns the dot of this site's last change. Its n is 0 if the site has not written
- * since startup. */
+/* Returns the id of the last change that this replica wrote. The id's sequence number `n`
+ * is 0 if the replica has not written since startup. */
 struct dot causal_last(const struct causal *c);
-/* Returns the log index of this site's last durable entry, or 0 if the core has seen
- * none. */
+/* Returns the log index of the last durable entry that this replica wrote itself, or 0 if
+ * the core has seen none. */
 struct log_index causal_own_durable(const struct causal *c);
-/* Returns the number of other sites that have reported the change `own` as durable. */
+/* Returns the number of other replicas that have reported the change `own` as durable. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
 
-/* The replication status of one other site. */
+/* The replication status of one other replica (site). */
 struct causal_site {
     struct server_id id;
     bool up;
-    /* True if the site uses the same member list and its clock is not too far ahead. */
+    /* True if the replica uses the same member list and its clock is not too far
+     * ahead. */
     bool follows;
-    uint64_t to_send; /* Number of changes that the site is not known to have. */
-    /* Number of changes that the site has and that are not yet durable here. */
+    uint64_t to_send; /* Number of changes that the replica is not known to have. */
+    /* Number of changes that the replica has and that are not yet durable here. */
     uint64_t to_come;
-    /* How long the site has been missing a change that is durable here. */
+    /* How long the replica has been missing a change that is durable here. */
     uint64_t behind_ns;
     uint64_t bytes_sent;
     struct instant heard;
 };
-/* Fills `out` with the status of the other site number `i`. Returns false if `i` is past
- * the last site. */
+/* Fills `out` with the status of the `i`th other replica (site), counting from 0. Returns
+ * false if there is no such replica. */
 bool causal_site(const struct causal *c, uint32_t i, struct instant now,
                  struct causal_site *out);
-/* Returns a site that is holding up causal stability, or 0 if there is none. */
+/* Returns a replica that this replica must hear from before it can remove more
+ * tombstones, or 0 if there is none. */
 struct server_id causal_waits_for(const struct causal *c);
 /* Checks the invariants listed in causal_state.h and aborts if one is violated. */
 void causal_verify(const struct causal *c);

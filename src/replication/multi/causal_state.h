@@ -29,18 +29,19 @@ enum causal_kind {
     CAUSAL_CUT,
 };
 
-/* Tracks one change that a site is missing, and since when. Once that change arrives, a
- * missing change of the next writer is tracked. This rotation detects a writer whose
- * changes never arrive, even while other writers' changes keep arriving. */
+/* Tracks one write that a replica is missing, and since when, to measure replication lag.
+ * Once that write arrives, a missing write of the next writer id is tracked. This
+ * rotation detects a writer whose writes never arrive, even while other writers' writes
+ * keep arriving. */
 struct causal_lag {
-    struct dot dot; /* The missing change; n is 0 if nothing is missing. */
+    struct dot dot; /* The id of the missing write; dot.n is 0 if nothing is missing. */
     struct instant since;
 };
 
 /* The state of a peer's send cursor, the position in the local log from which entries are
  * sent to that peer. */
 enum causal_cursor {
-    CAUSAL_WAITS = 0, /* Waiting for a BEAT with the peer's version vector. */
+    CAUSAL_WAITS = 0, /* Waiting for the peer to send its version vector. */
     CAUSAL_LOST, /* The position must be recomputed from the peer's version vector. */
     CAUSAL_SET,
     /* The peer needs entries that the log no longer has. This is checked again in every
@@ -48,8 +49,8 @@ enum causal_cursor {
     CAUSAL_BEYOND,
 };
 
-/* A run of entries that were sent but not yet acknowledged: the last dot and the total
- * size. */
+/* A sequence of entries that were sent to a peer but not yet acknowledged: the id of the
+ * last entry, and the total size. */
 struct causal_flight {
     struct dot last;
     uint64_t bytes;
@@ -61,10 +62,10 @@ struct causal_peer {
     struct instant heard;
 
     /* What the peer has reported. */
-    uint64_t start;  /* The peer's incarnation id, or 0 before its first BEAT. */
+    uint64_t start;  /* The random id of the peer's process, or 0 if not yet received. */
     uint64_t starts; /* The peer's value of causal_starts(). */
-    /* The version of the peer's member list, or 0 if the peer is not ready or its clock
-     * is too far ahead. */
+    /* The version of the peer's member list, or 0 if the peer is new and still catching
+     * up, or if its clock is too far ahead. */
     uint64_t members;
     struct vector vector; /* The version vector of the peer's durable entries. */
     /* The version vector of entries that the peer has logged but not synced. */
@@ -72,27 +73,33 @@ struct causal_peer {
 
     struct causal_lag lacks;  /* A change that is durable here and missing on the peer. */
     struct causal_lag brings; /* A change that the peer has and that is missing here. */
-    /* True if the peer replied CUT: its log no longer has what is missing here. */
+    /* True if the peer replied with a CUT message, which means that its log no longer has
+     * the entries that are missing here. */
     bool cut;
-    /* True if the peer has confirmed the current stability mark (settled.c). */
+    /* True if the peer has reported that its clock and version vector have passed
+     * causal.mark, the next point up to which tombstones are to be removed
+     * (settled.c). */
     bool passed;
 
     /* The state of sending to the peer. */
     enum causal_cursor cursor;
     struct log_index next;
-    /* The unacknowledged entries, as two runs. New entries extend the second run while
-     * the first waits for its acknowledgement. */
+    /* The entries sent but not yet acknowledged, in two batches. New entries are added to
+     * the second batch while the first waits for its acknowledgement. */
     struct causal_flight flight[2];
     struct instant lost_at; /* When to assume that the entries in flight were lost. */
-    /* Until this time the peer also gets entries written by other sites, in response to
-     * an ASK. */
+    /* Until this time the peer also gets entries written by other replicas, because the
+     * peer has requested missing entries (ASK). */
     struct instant asked_until;
-    bool answer; /* True if a BEAT must be sent to the peer in this iteration. */
-    struct instant beat_at; /* The earliest time to request another BEAT from the peer. */
+    /* True if the peer must be sent a status message (BEAT) in this event loop
+     * iteration. */
+    bool answer;
+    /* The earliest time to request another status message (BEAT) from the peer. */
+    struct instant beat_at;
     uint64_t bytes_sent;
 };
 
-/* A logged entry that is not durable yet, with the dot of its last change. */
+/* A logged entry that is not durable yet: its log index and the id of its last change. */
 struct causal_fresh {
     struct log_index index;
     struct dot dot;
@@ -101,7 +108,8 @@ struct causal_fresh {
 /* A range of the log, from index `from` up to the next span. See spans.c. */
 struct causal_span {
     struct log_index from;
-    struct vector grew; /* The highest dot of each writer in the span. */
+    /* For each writer id, the highest sequence number in this range of the log. */
+    struct vector grew;
 };
 
 /* A buffered entry that arrived before its causal dependencies, or that the take()
@@ -109,16 +117,17 @@ struct causal_span {
 struct causal_aside {
     struct dot dot;
     struct bytes payload;
-    struct block *block; /* The block that owns the payload. */
+    struct block *block; /* The reference-counted buffer that holds the payload. */
 };
 
-/* The stability mark: a clock value and log position that are waiting to become causally
- * stable (settled.c). A new site that is not ready uses only `is_set` and `vector`, which
- * is then the version vector that the site must reach. */
+/* The "stability mark": a clock value and log position up to which this replica wants to
+ * remove tombstones. Removal must wait until no older or concurrent write can arrive
+ * (settled.c). A new replica that is still catching up uses only `is_set` and `vector`,
+ * which is then the version vector that the replica must reach. */
 struct causal_mark {
     bool is_set;
-    /* True once all peers have confirmed the mark. `vector` then includes the peers'
-     * version vectors at that time. */
+    /* True once every peer has reported that it has passed this clock value and version
+     * vector. `vector` then also includes the peers' version vectors at that time. */
     bool is_kept;
     int64_t clock;
     struct log_index index;
@@ -139,24 +148,27 @@ struct causal {
     uint32_t n_fresh, fresh_cap;
     struct log_index first; /* The first index that is still in the log. */
     struct log_index saved; /* The log index of the last checkpoint. */
-    struct vector before;   /* The version vector of all entries before the first span. */
+    /* The version vector of all entries that are older than the log ranges in `spans`. */
+    struct vector before;
     struct causal_span *spans;
     uint32_t n_spans, spans_cap;
 
     /* The hybrid logical clock, in microseconds. */
     int64_t time; /* The highest timestamp of any logged entry. */
-    /* The highest clock value announced in a BEAT or used for a stability mark. Later
+    /* The highest clock value that was announced to a peer or stored in `mark`. Later
      * local writes get higher timestamps. */
     int64_t clock;
 
     /* Local writes. */
-    uint64_t writer; /* This incarnation's writer id, or 0 before its first write. */
-    uint64_t drawn;  /* A new random writer id, used if last_writer cannot be reused. */
+    /* The id under which this process numbers its writes, or 0 before its first write. */
+    uint64_t writer;
+    uint64_t drawn; /* A new random writer id, used if last_writer cannot be reused. */
     /* The writer id of this server's most recent entry in the log. */
     uint64_t last_writer;
-    /* The log index of the last durable entry of `writer`. */
+    /* The log index of the last durable entry with the writer id `writer`. */
     struct log_index own_durable;
-    /* The dot issued by causal_stamp() and not yet logged; n is 0 if there is none. */
+    /* The write id that causal_stamp() issued and that is not yet logged; stamped.n is 0
+     * if there is none. */
     struct dot stamped;
     /* The remote changes logged since the last local write. They are the dependencies of
      * the next local write. */
@@ -174,21 +186,24 @@ struct causal {
     uint64_t aside_bytes;
     /* Scratch vectors for decoding and encoding messages. */
     struct vector read, read_too;
-    uint32_t asked; /* The index in `peers` of the last peer that was sent ASK. */
-    bool helps; /* True if that peer has relayed another site's entry since the ASK. */
-    struct instant ask_at; /* The earliest time for the next ASK. */
+    /* The index in `peers` of the peer that was last asked for missing entries (ASK). */
+    uint32_t asked;
+    /* True if peers[asked] has relayed another replica's entry since being asked. */
+    bool helps;
+    struct instant ask_at; /* The earliest time to ask for missing entries again. */
     uint64_t ask_wait_ns;
     bool progressed;
     struct server_id early;
 
     struct causal_mark mark;
-    struct instant mark_at; /* The earliest time to set the next stability mark. */
+    struct instant mark_at; /* The earliest time to set `mark` again. */
     struct settled settled;
 
     /* Output of the current event loop iteration. */
-    /* Changes that became durable and must be acknowledged in the next SEEN. */
+    /* Remote changes that became durable here and have not yet been acknowledged to the
+     * peers. */
     struct vector untold;
-    struct instant seen_at; /* The earliest time for the next SEEN. */
+    struct instant seen_at; /* The earliest time for the next acknowledgement. */
     struct log_index load;  /* The first log index to read back from disk, or 0. */
     bool load_out;          /* True if the caller has been asked to read from `load`. */
     uint64_t wake;
@@ -199,9 +214,9 @@ struct causal {
     uint32_t n_msgs, msgs_cap;
 };
 
-/* Returns true if entries of `writer` should be sent to peer `p`. A site normally sends
- * only the entries that its own server wrote, but sends all entries to a peer that has
- * recently sent ASK. */
+/* Returns true if entries with the writer id `writer` should be sent to peer `p`. A
+ * replica normally sends only the entries that its own server wrote, but sends all
+ * entries to a peer that has recently requested missing entries (ASK). */
 static inline bool causal_is_for(const struct causal *c, const struct causal_peer *p,
                                  uint64_t writer)
 {
@@ -226,20 +241,23 @@ void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
                  const struct far *far);
 
 /* --- stamp.c --- */
-/* Decodes the stamp of a whole log entry, like stamp_decode(). Returns false if the stamp
- * is missing or malformed. */
+/* Decodes the header (struct stamp) at the start of the log entry `payload`, like
+ * stamp_decode(). Returns false if the header is missing or malformed. */
 MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew,
                                 struct stamp *out);
-/* Returns the dot of an entry from the local log, which must have a valid stamp. */
+/* Returns the id (writer id, sequence number) of an entry from the local log. The entry
+ * must have a valid header. */
 struct dot causal_dot_of(struct bytes payload);
 
 /* --- spans.c --- */
-/* Appends an empty span that starts at log index `from`, and returns the span. */
+/* Adds an empty range (span) to the index of the log, starting at log index `from`, and
+ * returns the range. */
 struct causal_span *causal_span_new(struct causal *c, struct log_index from);
-/* Adds a durable entry to the last span, or starts a new span for the entry. */
+/* Records a durable entry in the index of the log. The entry extends the last range
+ * (span) or starts a new one. */
 void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot);
-/* Returns true if `v` contains a change that peer `p` is missing and that this site
- * should send. */
+/* Returns true if the version vector `v` includes a change that peer `p` is missing and
+ * that this replica should send. */
 bool causal_lacks(const struct causal *c, const struct causal_peer *p,
                   const struct vector *v);
 /* Returns the first log index, at or after `from`, that may hold an entry to send to peer
@@ -256,8 +274,8 @@ MUST_USE bool causal_load(struct causal *c, struct bytes saved, struct log_index
 void causal_send(struct causal *c);
 /* Releases the entries in flight that the peer's updated version vector acknowledges. */
 void causal_send_heard(struct causal *c, struct causal_peer *p);
-/* Handles ASK: sends the peer the missing entries of all writers for the next three
- * seconds. Always returns true. */
+/* Handles a request for missing entries (ASK). For the next three seconds, peer `p` is
+ * sent all entries that it lacks, whichever replica wrote them. Always returns true. */
 bool causal_send_all(struct causal *c, struct causal_peer *p);
 
 /* --- receive.c --- */
@@ -265,27 +283,33 @@ bool causal_send_all(struct causal *c, struct causal_peer *p);
  * false if the message is malformed. */
 MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
                           struct block *block, struct wall wall);
-/* Discards all buffered entries. */
+/* Discards all received entries that are still waiting for delivery. */
 void causal_take_none(struct causal *c);
 
 /* --- message.c --- */
-/* Returns the sum of the incarnation ids of all sites, as far as this site knows them. */
+/* Returns the sum of the random process ids (causal_config.start) of all replicas, as far
+ * as this replica knows them. The sum changes when any replica restarts. */
 uint64_t causal_starts(const struct causal *c);
-/* Advances the site's clock to the wall clock and returns the new value, in microseconds.
- * The result never decreases. */
+/* Advances the replica's clock to the wall clock and returns the new value, in
+ * microseconds. The result never decreases. */
 int64_t causal_clock(struct causal *c, struct wall wall);
-/* Queues the SEEN, ASK and BEAT messages that are due. Sets *cut to a site if a state
- * transfer from that site is needed. */
+/* Queues the acknowledgements (SEEN), requests for missing entries (ASK) and status
+ * messages (BEAT) that are due. If the missing entries are in no peer's log any more,
+ * sets *cut to a peer whose checkpoint must be fetched instead. */
 void causal_tell(struct causal *c, struct wall wall, struct server_id *cut);
 
 /* --- settled.c --- */
-/* Runs the causal stability protocol. Returns true if c->settled has advanced. */
+/* Runs the protocol that decides when tombstones can be removed (causal stability).
+ * `forgets` is true if any are waiting for removal. Returns true if c->settled has
+ * advanced. */
 bool causal_settle(struct causal *c, struct wall wall, bool forgets);
-/* Checks whether a BEAT from peer `p` confirms the stability mark. The BEAT's vectors
- * must be in c->read and c->read_too. */
+/* Checks whether a status message (BEAT) from peer `p` shows that the peer has passed
+ * c->mark, and records the result in p->passed. `clock` is the peer's clock. The
+ * message's version vectors must be in c->read and c->read_too. */
 void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock);
-/* Returns true if a BEAT from peer `p` is needed, to confirm the stability mark or to
- * give a new site its catch-up target. */
+/* Returns true if a status message (BEAT) from peer `p` is needed: either to remove more
+ * tombstones, or because this replica is new and must learn how far to catch up. */
 bool causal_settle_waits(const struct causal *c, const struct causal_peer *p);
-/* Returns true if this site is not ready yet but has reached its catch-up target. */
+/* Returns true if this new replica has caught up but has not yet been declared ready with
+ * causal_members(). */
 bool causal_has_joined(const struct causal *c);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Saves and restores the state of a MODE multi site's (replica's) replication core in a
- * checkpoint. The encoding is:
+/* Saves and restores the state of one replica's MODE multi replication core in a
+ * checkpoint. A writer is an id under which a replica numbers its writes. A span is a
+ * range of the log (spans.c). The encoding is:
  *
  *    i64 highest timestamp, i64 clock, u64 this server's last writer id
  *    varint count, then for each writer in index order:
@@ -9,9 +10,9 @@
  *        varint index of the span's first entry, vector `grew`
  *
  * A writer costs 9 to 13 bytes, plus the same again for each span in which the writer
- * wrote. Five sites need 1 to 3 KB. Thousands of writers would need tens of KB, but a
- * restart adds a writer only if the site could not check with its peers before its first
- * write (M2). */
+ * wrote. Five replicas need 1 to 3 KB. Thousands of writers would need tens of KB, but a
+ * restart adds a writer only if the replica could not check with its peers before its
+ * first write (M2). */
 #include "replication/multi/causal_state.h"
 
 void causal_save(struct causal *c, struct buf *out)
@@ -19,7 +20,8 @@ void causal_save(struct causal *c, struct buf *out)
     buf_put_u64(out, (uint64_t)c->time);
     buf_put_u64(out, (uint64_t)c->clock);
     buf_put_u64(out, c->last_writer);
-    /* Writers with durable entries have the lowest indexes. */
+    /* Save only the writer ids that have durable entries. c->writers lists the ids in the
+     * order of their first log entry, so these ids come first. */
     buf_put_varint(out, c->on_disk.n);
     for (uint32_t i = 0; i < c->on_disk.n; i++) {
         buf_put_u64(out, c->writers.at[i]);
@@ -80,8 +82,9 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
     return c->vector.n == c->writers.n;
 }
 
-/* Entries up to `base` cannot be sent from the new core, because the local log does not
- * contain the entries that came with the other site's checkpoint. */
+/* Creates the core for two merged checkpoints. The new core treats its log as starting
+ * after `base` and never sends earlier entries, because the local log does not contain
+ * the entries that came with the other replica's checkpoint. */
 struct causal *causal_joined(const struct causal *a, const struct causal *b,
                              struct log_index base)
 {

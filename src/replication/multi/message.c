@@ -21,7 +21,8 @@
  * one. */
 #include "replication/multi/causal_state.h"
 
-/* While ASK brings no entries, its interval doubles up to this multiple of resend_ns. */
+/* While requests for missing entries (ASK) bring no entries, the interval between them
+ * doubles, up to this multiple of resend_ns. */
 enum { ASK_WAIT_MAX = 8 };
 
 static uint64_t later(uint64_t a, uint64_t b)
@@ -31,9 +32,9 @@ static uint64_t later(uint64_t a, uint64_t b)
 
 /* ---- BEAT ---- */
 
-/* If two sites have the same sum, they know the same incarnation of every site. Both have
- * then discarded any buffered entries from earlier incarnations; see
- * on_peer_restart(). */
+/* Returns the sum of the random process ids of all replicas. If two replicas compute the
+ * same sum, they know about the same restarts. Both have then discarded any buffered
+ * entries from before those restarts; see on_peer_restart(). */
 uint64_t causal_starts(const struct causal *c)
 {
     uint64_t sum = c->config.start;
@@ -67,7 +68,8 @@ static void say_beat(struct causal *c, struct causal_peer *p, struct wall wall, 
     causal_post(c, p, at, c->text.len - at, NULL);
 }
 
-/* Returns when to request a BEAT from peer `p`, or UINT64_MAX if none is needed. */
+/* Returns when to request a status message (BEAT) from peer `p`, or UINT64_MAX if none is
+ * needed. */
 static uint64_t beat_due(const struct causal *c, const struct causal_peer *p)
 {
     if (p->cursor == CAUSAL_WAITS || causal_settle_waits(c, p)) return p->beat_at.ns;
@@ -87,7 +89,8 @@ static void say_beats(struct causal *c, struct wall wall)
     }
 }
 
-/* A decoded BEAT. Its two version vectors are stored in c->read and c->read_too. */
+/* A decoded status message (BEAT). Its two version vectors are stored in c->read and
+ * c->read_too. */
 struct beat {
     uint8_t asks;
     uint64_t start, starts, members, clock;
@@ -102,12 +105,12 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
            cursor_left(in) == 0;
 }
 
-/* Handles a new incarnation of peer `p`. The peer may have lost entries that it had
- * reported, for example by a restore from backup. Its version vector and the stability
- * mark are therefore reset, so that this site does not wait forever for those entries.
- * Buffered entries are discarded too, so that a lost entry cannot reappear from here
- * (M13). Every peer then gets a BEAT, which shows that this site knows the new
- * incarnation. */
+/* Handles a restart of peer `p`, whose new process has the id `start`. The peer may have
+ * lost entries that it had reported, for example by a restore from backup. Our copy of
+ * its version vector and the pending attempt to remove tombstones (c->mark) are therefore
+ * reset, so that we do not wait forever for those entries. Received entries that await
+ * delivery are discarded too, so that a lost entry cannot reappear from here (M13). Every
+ * peer then gets a status message (BEAT), which shows that we know of the restart. */
 static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t start)
 {
     p->start = start;
@@ -120,9 +123,9 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t st
         c->peers[i].answer = true;
 }
 
-/* Processes the clock and member list version in a BEAT. A peer whose clock is too far
- * ahead is treated as having a different member list, and so cannot confirm a stability
- * mark. */
+/* Processes the clock and member list version in a peer's status message (BEAT). A peer
+ * whose clock is too far ahead is treated as having a different member list. Reports from
+ * such a peer do not count towards removing tombstones. */
 static void on_clock(struct causal *c, struct causal_peer *p, const struct beat *b,
                      struct wall wall)
 {
@@ -131,9 +134,9 @@ static void on_clock(struct causal *c, struct causal_peer *p, const struct beat 
 
     p->members = is_early ? 0 : b->members;
     if (is_early) c->early = p->id;
-    /* A new site advances its clock to the peers' clocks. The other sites have removed
-     * tombstones up to those times without waiting for the new site, so its writes must
-     * not have older timestamps (M14). */
+    /* A new replica advances its clock to the peers' clocks. The peers may have removed
+     * tombstones up to those times without waiting for the new replica. A write with an
+     * older timestamp could no longer be compared with those deletes (M14). */
     if (!c->ready && !is_early && clock > c->clock) c->clock = clock;
     causal_settle_heard(c, p, clock);
 }
@@ -163,8 +166,9 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
 
 /* ---- SEEN ---- */
 
-/* Sends SEEN to all connected peers if there is something to acknowledge. The first SEEN
- * after a pause is sent immediately; later acknowledgements are batched for seen_ns. */
+/* Sends an acknowledgement (SEEN) to all connected peers if remote entries have become
+ * durable here. The first acknowledgement after a pause is sent immediately; later ones
+ * are batched for seen_ns. */
 static void say_seen(struct causal *c)
 {
     const size_t at = c->text.len;
@@ -181,10 +185,11 @@ static void say_seen(struct causal *c)
 
 /* ---- ASK and CUT ---- */
 
-/* Returns the peer to send ASK to, or NULL if no ASK is due. A peer qualifies if it has
- * had an entry for ask_ns that is still missing here. The peer that is already relaying
- * entries is preferred; otherwise peers are tried round-robin. A qualifying peer that has
- * replied CUT is stored in *cut instead, as a source for a state transfer. */
+/* Returns the peer to ask for missing entries (ASK), or NULL if no request is due. A peer
+ * qualifies if it has had an entry for ask_ns that is still missing here. The peer that
+ * is already relaying entries is preferred; otherwise peers are tried round-robin. If a
+ * qualifying peer has replied that its log no longer has the entries (CUT), that peer is
+ * stored in *cut instead, so that its checkpoint can be fetched. */
 static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
 {
     bool lacks = false;
@@ -213,8 +218,9 @@ static void say_ask(struct causal *c, struct server_id *cut)
     if (c->helps) c->ask_wait_ns = c->config.resend_ns;
     c->ask_at.ns = c->now.ns + c->ask_wait_ns;
     if (c->ask_wait_ns < ASK_WAIT_MAX * c->config.resend_ns) c->ask_wait_ns *= 2;
-    /* Forget earlier CUT replies. Every peer has been tried or new entries have arrived,
-     * so the peers' logs are worth trying again. */
+    /* Forget which peers replied that their logs lack our missing entries (CUT). Either
+     * every peer has been tried, or new entries have arrived and different ones are
+     * missing now, so the peers' logs are worth trying again. */
     if (p == NULL || c->helps)
         for (uint32_t i = 0; i < c->n_peers; i++)
             c->peers[i].cut = false;
@@ -244,7 +250,8 @@ static bool get_vector(struct causal *c, struct cursor *in)
 static bool on_cut(struct causal *c, struct causal_peer *p)
 {
     p->cut = true;
-    c->ask_at = c->now; /* Ask the next peer immediately. */
+    /* This peer's log lacks our missing entries, so ask the next peer immediately. */
+    c->ask_at = c->now;
     return true;
 }
 

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Receives entries from the other sites (replicas) of a MODE multi shard and delivers
+/* Receives entries from the other replicas (sites) of a MODE multi shard and delivers
  * them in causal order.
  *
- * An entry that arrives before its dependencies is buffered ("put aside") and retried
- * after each ENTRIES message. If the buffer is full, the entry is dropped. This site
- * later notices that the entry is missing and sends ASK. */
+ * An entry that arrives before its dependencies is buffered (in `aside`) and retried
+ * after each ENTRIES message. If the buffer is full, the entry is dropped. This replica
+ * later notices that the entry is missing and requests the entry with an ASK message. */
 #include "replication/multi/causal_state.h"
 
 /* The bytes charged per buffered entry in addition to its payload. */
 enum { ASIDE_COST = 256 };
 
-/* Returns true if the entry is its writer's next one and all its dependencies have been
- * delivered (M4). */
+/* Returns true if the entry with header `s` can be delivered: all earlier entries with
+ * the same writer id, and all the entry's causal dependencies, have been delivered
+ * (M4). */
 static bool may_come(const struct causal *c, const struct stamp *s)
 {
     if (!c->config.bug_no_holes && !vector_next(&c->vector, s->dot)) return false;
@@ -35,7 +36,8 @@ static struct block *large_block(struct bytes payload, struct block *block)
     return payload.len >= BLOCK_BYTES_MIN ? block : NULL;
 }
 
-/* Returns the position of `dot` in the buffer, or the insertion point if absent. */
+/* Returns the position of the entry with id `dot` in the sorted buffer of undelivered
+ * entries, or the insertion point if the entry is absent. */
 static uint32_t place_of(const struct causal *c, struct dot dot)
 {
     uint32_t from = 0, to = c->n_aside;
@@ -101,8 +103,9 @@ static bool try_again(struct causal *c, const struct causal_aside *a)
     return take(c, &e);
 }
 
-/* Delivers buffered entries until no more can be delivered. A writer's entries must be
- * delivered in sequence, so each pass skips to the next writer at the first failure. */
+/* Delivers buffered entries until no more can be delivered. The buffer is sorted by
+ * writer id and sequence number, and entries with the same writer id must be delivered in
+ * order. So when an entry cannot be delivered, the loop skips to the next writer id. */
 static void take_aside(struct causal *c)
 {
     bool again = c->n_aside > 0;
@@ -124,8 +127,9 @@ static void take_aside(struct causal *c)
 
 /* ---- handling an ENTRIES message ---- */
 
-/* Records that the peer that received our ASK is relaying other sites' entries, and makes
- * sure that the ASK is renewed before the relaying period ends. */
+/* Records that the peer that we asked for missing entries (ASK) is relaying other
+ * replicas' entries to us. The peer relays for only a few seconds per request, so this
+ * function schedules the next request before that period ends. */
 static void on_help(struct causal *c)
 {
     const uint64_t again = c->now.ns + c->config.resend_ns;
@@ -140,16 +144,18 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     const struct dot dot = e->stamp.dot;
     const uint32_t server = (uint32_t)(dot.writer >> 32);
 
-    /* The sender has this entry, and therefore all earlier entries of its writer. */
+    /* The sender has this entry, and therefore all earlier entries with the same writer
+     * id. */
     if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
     if (vector_sees(&c->vector, dot)) {
-        /* The entry is a duplicate. Send another acknowledgement, because the sender may
-         * have missed the first SEEN. */
+        /* The entry is a duplicate. Acknowledge the entry again, because the sender may
+         * have missed the first acknowledgement. */
         vector_raise(&c->untold,
                      (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
         return;
     }
-    /* An unknown entry with our own current writer id cannot be genuine. */
+    /* Only this process writes under the id c->writer, and has logged all those entries.
+     * An unknown entry with that id cannot be genuine. */
     if (dot.writer == c->writer) return;
     if (causal_is_early(c, e->stamp.time, wall)) {
         c->early.v = server;

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sends log entries to the other sites (replicas) of a MODE multi shard.
+/* Sends log entries to the other replicas (sites) of a MODE multi shard.
  *
  * Each peer has a cursor in the local log, which is initially computed from the peer's
  * version vector. Usually all cursors are at the same entry, so one encoded message
  * serves all peers. The sender has no retransmission timer. A peer that misses an entry
- * notices the gap in the version vectors and sends ASK. */
+ * notices the gap in the version vectors and requests the entry with an ASK message. */
 #include "replication/multi/causal_state.h"
 
 enum {
     /* Maximum log entries examined per peer and event loop iteration. */
     ENTRIES_PER_ITERATION = 4096,
-    /* Entries in flight count as lost after this time per byte, which allows for a link
-     * as slow as 1 MB/s. */
+    /* Unacknowledged entries count as lost after this many nanoseconds per byte, which
+     * allows for a link as slow as 1 MB/s. */
     LOST_NS_PER_BYTE = 1000,
 };
 
@@ -23,11 +23,13 @@ struct parcel {
     struct log_index from, next;
     size_t at, len; /* The position of the message in c->text. */
     struct far far;
-    /* The dots of the first and last entry; n is 0 if the message is empty. */
+    /* The ids of the message's first and last entry. Their sequence numbers are 0 if the
+     * message is empty. */
     struct dot first, last;
     uint64_t bytes;
-    /* True if the message can be reused for any peer whose cursor is at `from`, that has
-     * not sent ASK, and that is missing `first`. */
+    /* True if the message can be reused for any peer that is to be sent the log from
+     * index `from`, that is missing the entry `first`, and that has not requested other
+     * replicas' entries (ASK). */
     bool is_plain;
 };
 
@@ -65,8 +67,10 @@ void causal_send_heard(struct causal *c, struct causal_peer *p)
 
 /* ---- positioning a peer's cursor ---- */
 
-/* A repeated ASK only extends the period and leaves the cursor in place, unless all
- * entries in flight have been acknowledged or count as lost. */
+/* Handles a request for missing entries (ASK) from peer `p`. The position in the log from
+ * which we send to the peer is recomputed, and for ASKED_NS the peer also gets other
+ * replicas' entries. A repeated request only extends that period and keeps the position,
+ * unless all entries in flight have been acknowledged or count as lost. */
 bool causal_send_all(struct causal *c, struct causal_peer *p)
 {
     if (c->now.ns >= p->asked_until.ns || in_flight(p) == 0 || c->now.ns >= p->lost_at.ns)
@@ -75,10 +79,11 @@ bool causal_send_all(struct causal *c, struct causal_peer *p)
     return true;
 }
 
-/* Sets the peer's cursor from its version vector. Returns false if sending must wait, or
- * if the log no longer has entries that the peer needs; the peer is then sent CUT.
- * Entries that may still be in flight are awaited first, because resending them could
- * duplicate large transfers. */
+/* Computes, from the peer's version vector, the log index from which to send to peer `p`.
+ * Returns false if sending must wait, or if the log no longer has entries that the peer
+ * needs. In the second case the peer is informed with a CUT message. The function waits
+ * for entries that may still be in flight, because resending them could duplicate large
+ * transfers. */
 static bool find_place(struct causal *c, struct causal_peer *p)
 {
     if (in_flight(p) > 0 && !causal_due(c, p->lost_at.ns)) return false;
@@ -89,8 +94,8 @@ static bool find_place(struct causal *c, struct causal_peer *p)
         const size_t at = c->text.len;
         buf_put_u8(&c->text, CAUSAL_CUT);
         causal_post(c, p, at, 1, NULL);
-        /* Stop relaying. The log may still go back far enough for this site's own
-         * entries. */
+        /* Stop relaying other replicas' entries to the peer. The log may still go back
+         * far enough for the entries that this replica wrote itself. */
         p->asked_until.ns = 0;
         cut = causal_lacks(c, p, &c->before);
     }
@@ -134,9 +139,9 @@ static bool add(struct causal *c, const struct causal_peer *p, struct parcel *pa
     return true;
 }
 
-/* Handles a log entry that is only on disk. If its span holds nothing that the peer
- * needs, skips ahead and returns true. Otherwise requests a read from disk and returns
- * false. */
+/* Handles the case that the next log entry to send is only on disk. If the surrounding
+ * range of the log (span) holds nothing that peer `p` needs, skips that range and returns
+ * true. Otherwise requests a read from disk and returns false. */
 static bool pass_by(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
 {
     const struct log_index next = causal_first_for(c, p, parcel->next);
@@ -150,8 +155,8 @@ static bool pass_by(struct causal *c, const struct causal_peer *p, struct parcel
     return false;
 }
 
-/* Fills the message with durable entries from the cursor onward. Returns true if more
- * entries can be sent right away. */
+/* Fills the message `parcel` with durable log entries from index parcel->next onward.
+ * Returns true if more entries can be sent right away. */
 static bool fill(struct causal *c, const struct causal_peer *p, struct parcel *parcel)
 {
     const struct log_index upto = c->config.bug_before_durable ? c->last : c->durable;

@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Causal stability in MODE multi: decides when a site (replica) may remove tombstones and
+/* Causal stability in MODE multi: decides when a replica (site) may remove tombstones and
  * expired data (M11). tests/model/multi/settled.py models the same protocol.
  *
  * A tombstone is needed for as long as an older or concurrent write can still arrive. A
- * site rules that out in three steps:
+ * replica rules that out in three steps:
  *
- *   1. The site sets a "mark", which records its clock X and its version vector V.
- *   2. The site waits until every peer has sent a BEAT with a clock after X and a version
- *      vector that covers V. All later writes of that peer have timestamps after X and
- *      causally follow V. The site then adds the peers' version vectors to the mark.
- *   3. The site waits until it has all entries in the mark's vector on disk. These
+ *   1. The replica sets a "mark", which records its clock X and its version vector V.
+ *   2. The replica waits until every peer has sent a status message (BEAT) with a clock
+ *      after X and a version vector that covers V. All later writes of that peer have
+ *      timestamps after X and causally follow V. The replica then adds the peers'
+ *      version vectors to the mark.
+ *   3. The replica waits until it has all entries in the mark's vector on disk. These
  *      include every write that a peer made before its BEAT.
  *
  * After step 3, no entry can arrive that is older than X or concurrent with V, so the
@@ -17,9 +18,9 @@
  * something is waiting for removal. */
 #include "replication/multi/causal_state.h"
 
-/* Sets the catch-up target of a new site, from the first BEAT of a ready peer with the
- * same member list. The site has caught up once it has everything that this peer had
- * (M14). */
+/* Sets the version vector that this new replica must reach to have caught up (M14). The
+ * vector comes from the first status message (BEAT) of a peer that has the same member
+ * list and is not itself catching up. */
 static void join(struct causal *c)
 {
     struct causal_mark *m = &c->mark;
@@ -36,14 +37,16 @@ bool causal_has_joined(const struct causal *c)
     return !c->ready && c->mark.is_set && vector_covers(&c->on_disk, &c->mark.vector);
 }
 
-/* Only a BEAT can confirm the mark. Other messages carry no clock and omit the entries
- * that the peer has logged but not yet synced. */
+/* Checks whether a peer's status message (BEAT) shows that the peer has passed the clock
+ * value and version vector in c->mark. Other messages cannot show that, because they
+ * carry no clock and omit the entries that the peer has logged but not yet synced. */
 void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
 {
     const struct causal_mark *m = &c->mark;
     const struct causal_config *bug = &c->config;
 
-    /* A peer with another member list may still accept writes of a removed site (M13). */
+    /* Ignore the report of a peer with another member list. That peer may still accept
+     * writes of a removed replica (M13). */
     if (p->members != c->members && !bug->bug_same_members) return;
     if (!c->ready)
         join(c);
@@ -65,8 +68,10 @@ static void set_mark(struct causal *c, struct wall wall)
     m->is_set = true;
     m->is_kept = false;
     m->clock = causal_clock(c, wall);
-    /* Include log entries without a stamp, which `last` does not count. A stored item
-     * records the index of the last entry that changed the item, stamped or not. */
+    /* `last` counts only replicated entries, but the log also has local entries, which
+     * `durable` counts. Include those, because each stored item records the index of the
+     * last entry of either kind that changed the item, and that index is compared with
+     * m->index. */
     m->index = c->durable.v > c->last.v ? c->durable : c->last;
     m->vector.n = 0;
     vector_join(&m->vector, &c->vector);
@@ -74,8 +79,9 @@ static void set_mark(struct causal *c, struct wall wall)
         c->peers[i].passed = false;
 }
 
-/* Returns true if every peer has confirmed the mark, and in that case adds the peers'
- * version vectors to the mark. This is step 2 at the top of the file. */
+/* Returns true if every peer has reported that it has passed the clock value and version
+ * vector in c->mark. In that case, also merges the peers' version vectors into c->mark.
+ * This is step 2 at the top of the file. */
 static bool have_passed(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)

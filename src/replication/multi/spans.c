@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An index of the local log of a MODE multi site (replica), used to find the entries that
+/* An index of the local log of a MODE multi replica (site), used to find the entries that
  * a lagging peer needs without reading the whole log.
  *
- * The durable log is divided into "spans". Each span records the highest dot of each
- * writer in that span (`grew`). The version vector `before` covers everything before the
- * first span. If a peer has all of `before`, sending starts at the first span that
- * contains an entry that the peer is missing. Otherwise the log does not go back far
- * enough for that peer.
+ * The durable log is divided into ranges called "spans". Each span records, for each
+ * writer id, the highest sequence number in that span (`grew`). The version vector
+ * `before` covers everything before the first span. If a peer has all of `before`,
+ * sending starts at the first span that contains an entry that the peer is missing.
+ * Otherwise the log does not go back far enough for that peer.
  *
  *               spans[0].from      spans[1].from          durable
  *      before ..    │ grew             │ grew   ...          │ */
 #include "replication/multi/causal_state.h"
 
-/* Two adjacent spans are merged if together they are at most 1 / SPAN_PART as long as the
- * log after them. The number of spans is then logarithmic in the log's length, and a
- * catch-up reads few unneeded entries compared with the number of entries sent. */
+/* Two adjacent ranges of the log index (spans) are merged if together they are at most 1
+ * / SPAN_PART as long as the log after them. The number of spans is then logarithmic in
+ * the log's length. Sending to a lagging peer starts at the beginning of a span, and this
+ * rule keeps the unneeded entries read there few compared with the entries sent. */
 enum { SPAN_PART = 2 };
 
 static void drop(struct causal *c, uint32_t i)
@@ -25,9 +26,12 @@ static void drop(struct causal *c, uint32_t i)
 }
 
 /* Returns true if the log is likely to be compacted at a point between indexes `a` and
- * `b`: at the last checkpoint, the stable point or the stability mark. A span must not
- * cross such a point. Compaction drops a partly removed span entirely, which would force
- * a state transfer on peers that need only the span's remaining entries. */
+ * `b`. Such points are the last checkpoint, and the current and next limits for removing
+ * tombstones (c->settled and c->mark).
+ *
+ * A range of the log index (span) must not cross such a point, because compaction drops a
+ * partly removed span entirely. Peers that need only the span's remaining entries would
+ * then have to fetch a whole checkpoint. */
 static bool is_border(const struct causal *c, struct log_index a, struct log_index b)
 {
     const uint64_t cuts[] = {c->saved.v, c->settled.index.v, c->mark.index.v};
@@ -79,7 +83,7 @@ void causal_log_begins(struct causal *c, struct log_index first)
     if (first.v <= c->first.v) return;
     c->first = first;
     causal_durable(c, (struct log_index){first.v - 1});
-    /* Drop every span that has lost some or all of its entries. */
+    /* Drop every indexed range (span) that has lost some or all of its log entries. */
     while (c->n_spans > 0 && c->spans[0].from.v < first.v) {
         vector_join(&c->before, &c->spans[0].grew);
         drop(c, 0);

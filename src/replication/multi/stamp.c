@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes stamps, the headers that carry the dot, timestamp and causal
+/* Encodes and decodes stamps, the headers that carry the id (dot), timestamp and causal
  * dependencies of a MODE multi log entry. causal.h describes the layout. */
 #include "replication/multi/causal_state.h"
 

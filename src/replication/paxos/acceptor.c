@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The acceptor role of MODE paxos: handles the requests of proposers and readers for a
- * hash slot (bucket). A promise, acknowledgement or read confirmation is held until the
- * reported state is durable (P5 in paxos_state.h). */
+ * hash slot (bucket). The acceptor sends a promise, acknowledgement or read confirmation
+ * only once the state that the reply reports is on disk (P5 in paxos_state.h). */
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 
@@ -16,8 +16,9 @@ static void refuse(struct paxos *p, const struct paxos_heard *m, uint64_t round,
     paxos_say(p, m->from, &no);
 }
 
-/* Sends REFUSED and returns true if the request is from an older epoch, or if its round
- * is lower than the round that this acceptor has promised. */
+/* Sends REFUSED and returns true if the request was made under an older member list
+ * (epoch), or if `round`, its proposal number, is lower than the one that this acceptor
+ * has promised. */
 static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round,
                     const struct paxos_bucket *b)
 {
@@ -29,9 +30,10 @@ static bool refuses(struct paxos *p, const struct paxos_heard *m, uint64_t round
     return true;
 }
 
-/* Returns true if `round` is implausibly far above the promised round. No hash slot
- * changes owner 2^32 times while a member is offline. Promising such a round could
- * exhaust the round counter and make the hash slot unwritable. */
+/* Returns true if the proposal number `round` is implausibly far above the promised one.
+ * The counter in a proposal number grows by one when a server acquires the hash slot,
+ * which cannot happen 2^32 times while this member is offline. Promising such a number
+ * could exhaust the counter and make the hash slot unwritable. */
 static bool is_absurd(const struct paxos_bucket *b, uint64_t round)
 {
     const uint64_t ahead_max = UINT64_C(1) << 32;
@@ -96,8 +98,9 @@ static void behind(struct paxos *p, const struct paxos_heard *m, struct ballot b
     paxos_say(p, m->from, &no);
 }
 
-/* Returns true if the accepted state already includes the write `ballot`. Within a round,
- * each state includes all earlier writes. */
+/* Returns true if the hash slot's accepted state already includes the write `ballot`.
+ * Writes with the same proposal number (round) are numbered consecutively, and each state
+ * includes all earlier writes of its round. */
 static bool contains(const struct paxos_bucket *b, struct ballot ballot)
 {
     return b->now.accepted.round == ballot.round &&
@@ -126,8 +129,9 @@ static bool took(struct paxos *p, const struct paxos_heard *m, struct paxos_buck
 }
 
 /* Handles ACCEPT. The message carries only a change, which applies only to the exact
- * state that the owner had before the write. An acceptor with another state replies
- * BEHIND. Returns false if the message is malformed. */
+ * state of the hash slot that the proposer had before the write. An acceptor with another
+ * state replies BEHIND to request the whole state. Returns false if the message is
+ * malformed. */
 static bool on_accept(struct paxos *p, const struct paxos_heard *m,
                       struct paxos_bucket *b)
 {
@@ -169,10 +173,11 @@ static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_b
     return took(p, m, b, m->ballot, p->config.log->state(p->config.ctx, &s, m->body));
 }
 
-/* Handles READ. The acceptor confirms the read if the keys have the same versions here
- * and its accepted state is from the same round as the reader's. Equal versions in
- * different rounds are not enough: a third acceptor could have a state without these
- * versions in a round between the two, and a later Phase 1 could choose that state. */
+/* Handles READ, in which another server asks this acceptor to confirm a local read. The
+ * acceptor confirms if the keys have the same versions here and its accepted state has
+ * the same proposal number (round) as the reader's. Equal versions in different rounds
+ * are not enough: a third acceptor could have a state without these versions in a round
+ * between the two, and a later Phase 1 could choose that state. */
 static void on_read(struct paxos *p, const struct paxos_heard *m,
                     const struct paxos_bucket *b)
 {
@@ -193,7 +198,9 @@ bool paxos_answer(struct paxos *p, const struct paxos_heard *m)
     struct paxos_bucket *b = paxos_bucket(p, m->bucket);
 
     if (m->kind == SAY_READ) {
-        on_read(p, m, b); /* A read does not make this server adopt the sender's epoch. */
+        /* Unlike the requests below, a read does not make this server adopt the sender's
+         * member list version (epoch). */
+        on_read(p, m, b);
         return true;
     }
     if (is_absurd(b, m->kind == SAY_FILL ? m->ballot.round : m->round)) return false;

@@ -39,8 +39,8 @@ static inline struct server_id round_server(uint64_t round)
     return (struct server_id){(uint32_t)round & ((1u << ROUND_SERVER_BITS) - 1)};
 }
 
-/* Returns the round of server `self` with the next counter value after `round`, or 0 if
- * the counter would overflow. */
+/* Returns the proposal number (round) of server `self` whose counter is one higher than
+ * the counter in `round`, or 0 if the counter would overflow. */
 static inline uint64_t round_after(uint64_t round, struct server_id self)
 {
     const uint64_t counter = (round >> ROUND_SERVER_BITS) + 1;

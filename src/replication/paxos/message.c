@@ -31,7 +31,7 @@
 enum {
     HAS_ROUND = 1,
     HAS_BALLOT = 2,
-    HAS_OTHER = 4, /* The ballot of the last deletion. */
+    HAS_OTHER = 4, /* The message has the ballot of the last write that deleted a key. */
     HAS_BODY = 8,
     HAS_FLAG = 16,
     HAS_PROMISED = 32,
@@ -144,8 +144,9 @@ static void post(struct paxos *p, uint32_t to, struct far far)
     m->posted = m->text.len;
 }
 
-/* A large payload is referenced instead of copied. Such a payload must be the last part
- * of a batch, so the current batch ends with this message. */
+/* Queues an ACCEPT message that carries the log entry `payload`. A large payload is sent
+ * by reference instead of being copied. The transport can attach such a payload only at
+ * the end of a batch of messages, so the current batch ends with this message. */
 void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct bytes payload, struct block *block)
 {
@@ -178,7 +179,8 @@ void paxos_hold(struct paxos *p, const struct paxos_held *h)
     p->held[p->n_held++] = *h;
 }
 
-/* Sends the held replies whose log entries have become durable (P5). */
+/* Sends the replies that were waiting for log entries which have now become durable
+ * (P5). */
 static void release(struct paxos *p)
 {
     uint32_t kept = 0;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The parts of the Paxos core that proposer and acceptor share: creation and recovery,
- * the member list, tracking of log entries per hash slot (bucket), tickets and status. */
+ * the member list, tracking of log entries per hash slot (bucket), the handles of pending
+ * reads and writes (tickets), and status. */
 #include "replication/paxos/paxos_state.h"
 
 /* ---- creation, checkpoints and destruction ---- */
@@ -39,8 +40,8 @@ struct paxos *paxos_new(const struct paxos_config *config)
     p->config = *config;
     p->mem = config->mem;
     p->prng = prng_seed(config->seed);
-    /* Start ticket ids at a random value, so that a late reply to a previous incarnation
-     * of this server matches no read. */
+    /* Start request (ticket) ids at a random value, so that a late reply to a read from
+     * before this server restarted matches no new read. */
     p->last_ticket = prng_next(&p->prng) >> 8;
     p->buckets = hmap_new(p->mem);
     p->tickets = hmap_new(p->mem);
@@ -117,9 +118,10 @@ bool paxos_majority(const struct paxos *p, uint32_t members)
            (!both || has_more_than_half(p, p->sets[1], members));
 }
 
-/* Gives up all hash slots and fails all pending reads after an epoch change. Promises and
- * confirmations from the old member list are no longer a quorum, because a majority of
- * the new list may have promised a higher round. */
+/* Gives up ownership of all hash slots and fails all pending reads, because the member
+ * list has changed. Promises and confirmations from a majority of the old list are no
+ * longer a quorum, because a majority of the new list may have promised a higher proposal
+ * number. */
 static void own_nothing(struct paxos *p)
 {
     uint64_t at = 0, key;
@@ -190,7 +192,8 @@ void paxos_peer_up(struct paxos *p, struct server_id peer)
 
     if (place == p->n_members || place == p->self || p->members[place].up) return;
     p->members[place].up = true;
-    p->progressed = true; /* Surveys may be waiting for a majority. */
+    /* Range reads such as KEYS may be waiting for a majority to connect. */
+    p->progressed = true;
     paxos_tell_again(p, place);
 }
 
@@ -221,8 +224,9 @@ static void fresh_add(struct paxos *p, const struct paxos_fresh *f)
     p->fresh[(p->fresh_at + p->n_fresh++) % p->fresh_cap] = *f;
 }
 
-/* Updates the acceptor state `k` for a log entry. Accepting a write also counts as a
- * promise for its round, because the acceptor may have missed the PREPARE. */
+/* Updates the acceptor state `k` for the log entry with header `s`. `deletes` is true if
+ * the entry deletes a key. Accepting a write also counts as a promise for the write's
+ * proposal number (round), because the acceptor may have missed the PREPARE. */
 static void change(const struct paxos *p, struct paxos_kept *k,
                    const struct paxos_stamp *s, bool deletes)
 {

@@ -47,12 +47,12 @@ enum { PAXOS_MEMBERS_MAX = 32, PAXOS_BUCKETS = 16384 };
 /* ---- log entries ---- */
 
 enum paxos_entry {
-    PAXOS_PROMISE = 1, /* This acceptor promises to reject all lower rounds. */
-    /* The entry's effects change the hash slot from the state `base` to the state
-     * `ballot`. */
+    PAXOS_PROMISE = 1, /* This acceptor promises to reject lower proposal numbers. */
+    /* A write: the entry changes the hash slot from the state with ballot stamp.base to
+     * the state with ballot stamp.ballot. */
     PAXOS_WRITE,
-    /* The entry's effects replace the hash slot's contents with another server's copy, as
-     * the state `ballot`. */
+    /* The entry replaces the hash slot's whole contents with a copy from another server.
+     * The resulting state has the ballot stamp.ballot. */
     PAXOS_STATE,
     PAXOS_ENTRY_END,
 };
@@ -71,9 +71,10 @@ struct paxos_stamp {
      * slot. */
     struct ballot deleted;
 };
-/* Appends the encoding of a stamp to `out`. */
+/* Appends the encoding of the log entry header `s` to `out`. */
 void paxos_stamp_put(struct buf *out, const struct paxos_stamp *s);
-/* Decodes a stamp that fills all of `meta`. Returns false if the stamp is malformed. */
+/* Decodes a log entry header that fills all of `meta`. Returns false if the header is
+ * malformed. */
 MUST_USE bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out);
 
 /* ---- callbacks into the caller's log and data ---- */
@@ -81,8 +82,9 @@ MUST_USE bool paxos_stamp_get(struct bytes meta, struct paxos_stamp *out);
 /* The result of a callback that logs an entry. */
 enum paxos_took {
     PAXOS_TOOK = 1,
-    /* The sender omitted a value that this server was thought to have, but no longer
-     * has. */
+    /* The received copy of a hash slot omits a value, because this server had reported
+     * having that value. This server no longer has the value, so the copy must be sent
+     * again. */
     PAXOS_LACKS,
     PAXOS_NOT_NOW, /* The log has no space. The sender will retry. */
     PAXOS_SENSELESS,
@@ -92,20 +94,21 @@ struct paxos_log {
     /* Logs a promise. On success, this and the next two callbacks must call
      * paxos_logged() before they return. */
     enum paxos_took (*promise)(void *ctx, const struct paxos_stamp *s);
-    /* Logs and applies a write. `payload` is the log entry exactly as in the owner's log.
-     * `block` is the block that contains the payload, or NULL. */
+    /* Logs and applies a write. `payload` is the log entry exactly as in the proposer's
+     * log. `block` is the reference-counted buffer that contains the payload, or NULL. */
     enum paxos_took (*write)(void *ctx, const struct paxos_stamp *s, struct bytes payload,
                              struct block *block);
     /* Logs and applies a whole hash slot, as encoded by put_state(). */
     enum paxos_took (*state)(void *ctx, const struct paxos_stamp *s, struct bytes state);
     /* Appends the keys of a hash slot with their versions to `out`. */
     void (*known)(void *ctx, uint32_t bucket, struct buf *out);
-    /* Appends the contents of a hash slot to `out`. `known` is the receiver's output of
-     * known(); values that the receiver already has are omitted. Returns false if `known`
-     * is malformed. */
+    /* Appends the contents of a hash slot to `out`, for sending to another server.
+     * `known` lists the keys and versions that the other server has, as produced there by
+     * the known() callback. Their values are omitted. Returns false if `known` is
+     * malformed. */
     bool (*put_state)(void *ctx, uint32_t bucket, struct bytes known, struct buf *out);
-    /* Returns true if the keys listed in `looks` have the same versions on this server as
-     * on the reader; see paxos_read(). */
+    /* Returns true if the keys listed in `looks` have the listed versions on this server.
+     * `looks` comes from another server that wants a read confirmed; see paxos_read(). */
     bool (*agrees)(void *ctx, uint32_t bucket, struct bytes looks);
 };
 
@@ -130,7 +133,8 @@ enum paxos_rule {
     RULE_AGREED,
     RULE_BOTH_SETS,
     RULE_MORE_THAN_HALF,
-    /* A server that has seen a new epoch but not its member list confirms no reads. */
+    /* A server that knows that the member list has changed, but does not have the new
+     * list yet, completes no reads. */
     RULE_KNOWN_MEMBERS,
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
@@ -160,7 +164,7 @@ struct paxos;
 /* Creates the core. To recover from disk, call paxos_load() for each hash slot in the
  * checkpoint, and then paxos_logged() for each later log entry. */
 struct paxos *paxos_new(const struct paxos_config *config);
-/* Frees the core and all its tickets. */
+/* Frees the core, including the handles (tickets) of all reads and writes. */
 void paxos_free(struct paxos *p);
 /* Restores the acceptor state of a hash slot from a record written by paxos_save().
  * Returns false if the record is malformed. */
@@ -170,10 +174,11 @@ MUST_USE bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved);
  * deletion. */
 void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out);
 
-/* Sets the member list for `epoch`. During a membership change, `old` is the previous
- * list, and every quorum needs a majority of both lists. The call is ignored if the epoch
- * is older than one already seen. A new list ends all of this server's ownerships and
- * fails its pending requests. */
+/* Sets the member list to `ids`. `epoch` is the list's version number. During a
+ * membership change, `old` is the previous list, and every quorum needs a majority of
+ * both lists. The call is ignored if the epoch is older than one already seen. A new list
+ * makes this server give up all hash slots that it owns, and fails its pending
+ * requests. */
 void paxos_members(struct paxos *p, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old);
 /* Reports that a member is connected. The core resends what that member may have
@@ -182,8 +187,8 @@ void paxos_peer_up(struct paxos *p, struct server_id peer);
 /* Reports that the connection to a member broke. */
 void paxos_peer_lost(struct paxos *p, struct server_id peer);
 
-/* Reports that an entry with stamp `s` was appended to the log, or was replayed at
- * startup. `deletes` is true if the entry deletes a key. */
+/* Reports that an entry with header `s` was appended to the log at `index`, or was
+ * replayed at startup. `deletes` is true if the entry deletes a key. */
 void paxos_logged(struct paxos *p, struct log_index index, const struct paxos_stamp *s,
                   bool deletes);
 /* Reports that the log is durable up to index `upto`. */
@@ -191,23 +196,26 @@ void paxos_durable(struct paxos *p, struct log_index upto);
 
 /* ---- requests ---- */
 
-/* Returns true if this server owns the hash slot and may write now. Otherwise starts to
- * acquire the slot, and the caller tries again after paxos_out.progressed is set. */
+/* Returns true if this server owns the hash slot, meaning that it has completed Paxos
+ * Phase 1 for the slot, and may write now. Otherwise starts to acquire the slot, and the
+ * caller tries again after paxos_out.progressed is set. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
 /* Starts to acquire a hash slot that a queued request will need. Until paxos_owns() is
  * called for the slot, this server gives the slot up as soon as another server asks.
  * Returns false and does nothing if another server has wanted the slot recently, or if
  * this server is not a member of the current epoch. */
 bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
-/* Returns the stamp for the next write to a hash slot that this server owns. */
+/* Returns the log entry header, with the next ballot, for a write to a hash slot that
+ * this server owns. */
 struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket);
-/* Sends a write to the other members (Phase 2) and returns its ticket. The caller must
- * already have logged the write and called paxos_logged(). */
+/* Sends a write to the other members (Phase 2). Returns a handle (ticket) for
+ * paxos_outcome(). The caller must already have logged the write and called
+ * paxos_logged(). */
 uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes payload,
                      struct block *block);
-/* Starts to confirm a local read with a majority, and returns its ticket. `looks` lists
- * the keys that were read, with their versions. Each other member passes the list to its
- * agrees() callback. */
+/* Starts to confirm a local read with a majority, and returns a handle (ticket) for
+ * paxos_outcome(). `looks` lists the keys that were read, with their versions. Each other
+ * member passes the list to its agrees() callback. */
 uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
                     struct instant now);
 
@@ -216,14 +224,17 @@ uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
 struct paxos_range_read {
     uint32_t first, last;
     struct instant arrived; /* When the request arrived, before its first evaluation. */
-    /* True if some members run a version without the SURVEY message. Every hash slot in
-     * the range is then repaired instead. */
+    /* True if some members run an older release without the SURVEY message, which
+     * compares the members' ballots. This server then brings every hash slot in the range
+     * up to date by acquiring the slot and making an empty write. */
     bool without_messages;
 };
-/* Returns true if a majority is connected and the limits allow another survey (survey.c).
- * Otherwise the caller tries again after paxos_out.progressed is set. */
+/* Returns true if paxos_survey() may be called now: a majority is connected, and not too
+ * many range reads are being confirmed already. Otherwise the caller tries again after
+ * paxos_out.progressed is set. */
 bool paxos_may_survey(const struct paxos *p);
-/* Starts to confirm a range read with a majority (survey.c), and returns its ticket. */
+/* Starts to confirm a read of a range of hash slots with a majority (survey.c). Returns a
+ * handle (ticket) for paxos_outcome(). */
 uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
                       struct instant now);
 
@@ -234,17 +245,20 @@ enum paxos_outcome {
      * read: no majority confirmed the result, so the read must be evaluated again. */
     PAXOS_LOST,
 };
-/* Returns the current outcome of a ticket that has not been dropped. */
+/* Returns the current outcome of the read or write with the handle `ticket`. The handle
+ * must not have been released with paxos_drop(). */
 enum paxos_outcome paxos_outcome(const struct paxos *p, uint64_t ticket);
-/* Adds a second holder to a ticket. Each holder must call paxos_drop(). */
+/* Adds a second reference to the request handle `ticket`. paxos_drop() must then be
+ * called twice. */
 void paxos_share(struct paxos *p, uint64_t ticket);
-/* Releases a ticket. A pending request continues regardless. */
+/* Releases a reference to the request handle `ticket`. A pending read or write continues
+ * regardless. */
 void paxos_drop(struct paxos *p, uint64_t ticket);
 
 /* ---- other members ---- */
 
-/* Processes a batch of messages from server `from`. `block` is the block that contains
- * `body`, or NULL. Returns false if a message is malformed. */
+/* Processes a batch of messages from server `from`. `block` is the reference-counted
+ * buffer that contains `body`, or NULL. Returns false if a message is malformed. */
 MUST_USE bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
                             struct block *block, struct instant now);
 
@@ -260,8 +274,8 @@ struct paxos_out {
     uint32_t n_msgs;
     /* When to call paxos_end_iteration() again; 0 if no timer is needed. */
     struct instant wake;
-    /* True if a waiting request may be able to continue, for example because a ticket has
-     * its outcome or a hash slot was acquired. */
+    /* True if a waiting request may be able to continue, for example because a read or
+     * write has finished or a hash slot was acquired. */
     bool progressed;
 };
 /* Runs the expired timers and fills `out` with the messages of this event loop iteration.
@@ -271,7 +285,8 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
 /* ---- status ---- */
 /* Returns true if this server has logged a promise or a write for the hash slot. */
 bool paxos_knows(const struct paxos *p, uint32_t bucket);
-/* Returns true if this server currently owns the hash slot. */
+/* Returns true if this server currently owns the hash slot, meaning that it can write to
+ * the slot without repeating Paxos Phase 1. */
 bool paxos_has(const struct paxos *p, uint32_t bucket);
 /* Returns true if this server has never accepted a write to the hash slot. */
 bool paxos_is_empty(const struct paxos *p, uint32_t bucket);
@@ -279,7 +294,8 @@ bool paxos_is_empty(const struct paxos *p, uint32_t bucket);
 struct ballot paxos_accepted(const struct paxos *p, uint32_t bucket);
 /* Returns the ballot of the hash slot's last durable state. */
 struct ballot paxos_on_disk(const struct paxos *p, uint32_t bucket);
-/* Returns the highest epoch that this server has seen. */
+/* Returns the highest version number of the member list (epoch) that this server has
+ * seen. */
 uint64_t paxos_epoch(const struct paxos *p);
 /* Copies the member ids to `ids` and returns their number. Returns 0 while a membership
  * change is in progress. */
@@ -296,7 +312,9 @@ struct paxos_counts {
      * this server's own attempt. */
     uint64_t ballot_conflicts;
     uint64_t writes, reads; /* Number of requests that a majority confirmed. */
-    uint64_t trips; /* Round trips used for those writes and for acquiring hash slots. */
+    /* Number of network round trips used for confirmed writes and for acquiring hash
+     * slots. */
+    uint64_t trips;
     uint64_t again; /* Number of reads that had to be evaluated again. */
 };
 struct paxos_info {

@@ -45,11 +45,11 @@ enum paxos_kind {
 
 /* The acceptor state of one hash slot, apart from its keys. */
 struct paxos_kept {
-    uint64_t promised; /* The highest round promised. */
+    uint64_t promised; /* The highest proposal number (round) promised. */
     struct ballot accepted;
     struct ballot deleted; /* The ballot of the last write that deleted a key. */
-    /* The last ballot accepted in an earlier round than `accepted`. Not saved in
-     * checkpoints. */
+    /* The last ballot accepted with a lower proposal number (round) than that of
+     * `accepted`. Not saved in checkpoints. */
     struct ballot previous;
 };
 
@@ -69,32 +69,42 @@ struct paxos_owner {
     enum paxos_phase phase;
     struct instant since; /* When this server became the owner. */
     uint64_t round;
-    uint32_t promised;  /* The set of members that have promised `round`. */
+    uint32_t promised;  /* Bit mask of the members that have promised `round`. */
     struct ballot best; /* The highest accepted ballot in those promises. */
-    uint32_t best_from; /* The position of the member that has `best`. */
+    uint32_t best_from; /* The index in paxos.members of the member that has `best`. */
     uint32_t tries;     /* Number of retries in the current phase. */
-    uint32_t asked;     /* The set of members that have asked for the hash slot. */
+    /* Bit mask of the members that have asked this server to give up the hash slot. */
+    uint32_t asked;
     bool wrote;
-    bool prefetched; /* True if no request has needed the hash slot yet. */
+    /* True if the hash slot was acquired in advance and no request has used the slot
+     * yet. */
+    bool prefetched;
     /* In PHASE_RESTS, the new or next owner. In PHASE_ASKS, the server that was asked to
      * release the hash slot. */
     struct server_id heir;
     /* The writes that a majority has not yet accepted, oldest first (P4). */
     struct paxos_ticket *writes, **writes_end;
     struct paxos_told {
-        uint64_t acked;  /* The highest write number that the member has on disk. */
-        uint64_t filled; /* The write number of the last FILL sent to the member. */
-    } at[];              /* One element per member. */
+        /* The highest ballot.number in `round` that the member has on disk. */
+        uint64_t acked;
+        /* The ballot.number of the last full copy of the hash slot (FILL) sent to the
+         * member. */
+        uint64_t filled;
+    } at[]; /* One element per member. */
 };
 
 /* The state of one hash slot. */
 struct paxos_bucket {
     uint32_t number;
-    /* Consecutive losses of the hash slot; the exponent of the backoff. */
+    /* The number of consecutive times that this server lost the hash slot to another
+     * server. The backoff time doubles with each loss. */
     uint32_t losses;
-    /* The hash slot is not prefetched before this time. */
+    /* Another server has wanted the hash slot recently, so paxos_prefetch() does not
+     * acquire the slot before this time. */
     struct instant contended_until;
-    uint64_t heard;         /* The highest round reported in a REFUSED message. */
+    /* The highest promised proposal number that another acceptor has reported in a
+     * REFUSED message. */
+    uint64_t heard;
     struct paxos_kept now;  /* The acceptor state after the latest log entry. */
     struct paxos_kept disk; /* The acceptor state after the latest durable entry (P3). */
     struct log_index index; /* The log index of the hash slot's latest entry. */
@@ -107,10 +117,12 @@ struct paxos_bucket {
 struct paxos_ticket {
     uint64_t id;
     enum paxos_outcome outcome;
-    bool shared; /* True if the ticket has two holders. */
-    /* True if no holder is left, so the ticket is freed once it has an outcome. */
+    bool shared; /* True if the caller holds two references to this ticket. */
+    /* True if the caller has released all references. The core then frees this struct as
+     * soon as the request has an outcome. */
     bool dropped;
-    /* Used for a write: its number in the owner's round, and the next pending write. */
+    /* Used for a write: its ballot.number, and the next pending write to the same hash
+     * slot. */
     uint64_t number;
     struct paxos_ticket *next;
     /* Used for a read of named keys (`reads`) or of a range of hash slots (`surveys`). */
@@ -135,15 +147,16 @@ struct paxos_heard {
     uint32_t from; /* The sender's position in paxos.members. */
     uint64_t epoch;
     uint32_t bucket;
-    /* A round. READ, SEEN, SURVEY and BALLOTS store the ticket id here, and LEFT a server
-     * id. */
+    /* A proposal number (round). Other message kinds reuse the field: READ, SEEN, SURVEY
+     * and BALLOTS for the request (ticket) id, and LEFT for a server id. */
     uint64_t round;
-    /* A second round. SURVEY and BALLOTS store the last hash slot of the range here. */
+    /* In REFUSED, the promised proposal number (round). In READ, the round of the
+     * reader's accepted state. In SURVEY and BALLOTS, the last hash slot of the range. */
     uint64_t promised;
     struct ballot ballot, deleted;
     uint8_t agrees;
     struct bytes body;
-    struct block *block; /* The block that contains `body`, or NULL. */
+    struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
 };
 
 /* A reply that is held until the log is durable up to index `after` (P5). */
@@ -156,8 +169,9 @@ struct paxos_held {
 struct paxos_member {
     struct server_id id;
     bool up;
-    /* True if the member did not reply to an ASK and has sent nothing since. Its hash
-     * slots are then acquired without asking. */
+    /* True if the member did not reply to a request to give up a hash slot (ASK) and has
+     * sent nothing since. This server then acquires the member's hash slots without
+     * asking. */
     bool silent;
     /* The encoded messages to the member in this event loop iteration. */
     struct buf text;
@@ -180,13 +194,14 @@ struct paxos {
     struct instant now;
     struct prng prng;
 
-    uint64_t epoch;       /* The highest epoch seen in any message or log entry. */
-    uint64_t epoch_known; /* The epoch of the member list in `members`. */
+    uint64_t epoch; /* The highest member list version seen in a message or log entry. */
+    uint64_t epoch_known; /* The version of the member list in `members`. */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
     /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;
-    /* The sets of members of which a quorum needs a majority. sets[1] is the old member
-     * list during a change, and otherwise 0. */
+    /* Bit masks over `members`. A quorum needs a majority of sets[0], the current member
+     * list. During a membership change, a quorum also needs a majority of sets[1], the
+     * old list; otherwise sets[1] is 0. */
     uint32_t sets[2];
 
     struct hmap buckets;
@@ -203,9 +218,11 @@ struct paxos {
     struct paxos_ticket *reads, *last_read; /* The list of pending reads, oldest first. */
 
     struct paxos_survey *surveys;
-    /* n_surveyed is the total number of hash slots in all running surveys. */
+    /* n_surveys is the number of range reads being confirmed, and n_surveyed is the total
+     * number of hash slots in their ranges. */
     uint32_t n_surveys, n_surveyed;
-    /* A ring buffer of the latest completed catch-ups. */
+    /* A ring buffer of the ranges of hash slots that were most recently brought up to
+     * date. */
     struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX];
     uint32_t n_catch_ups;
 
@@ -235,12 +252,14 @@ struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number);
 bool paxos_majority(const struct paxos *p, uint32_t members);
 /* Returns the position of server `id` in p->members, or n_members for a non-member. */
 uint32_t paxos_place(const struct paxos *p, struct server_id id);
-/* Adopts `epoch` if newer than the current epoch. That ends all ownerships and fails the
- * pending requests. */
+/* Records that a member list with version `epoch` exists. If that version is newer than
+ * p->epoch, this server gives up all hash slots that it owns and fails its pending
+ * requests. */
 void paxos_hear_epoch(struct paxos *p, uint64_t epoch);
-/* Creates a ticket with the outcome PAXOS_WAITS. */
+/* Creates the handle (ticket) of a new read or write, with the outcome PAXOS_WAITS. */
 struct paxos_ticket *paxos_ticket(struct paxos *p);
-/* Sets the final outcome of a ticket, and frees a ticket that has been dropped. */
+/* Sets the final outcome of the read or write `t`. Also frees `t` if its holder has
+ * already called paxos_drop(). */
 void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome);
 
 /* --- message.c --- */
@@ -265,13 +284,14 @@ bool paxos_answer(struct paxos *p, const struct paxos_heard *m);
 /* --- proposer.c --- */
 /* Handles a reply to one of this server's requests. Always returns true. */
 bool paxos_hear(struct paxos *p, const struct paxos_heard *m);
-/* Handles ASK: gives up the hash slot once the pending writes are done, or refers the
- * sender to the server that probably owns the slot. */
+/* Handles another server's request to give up a hash slot (ASK). Gives up the slot once
+ * the pending writes are done, or refers the sender to the server that probably owns the
+ * slot. */
 void paxos_asked(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
 /* Stops waiting for a disconnected peer to release its hash slots. */
 void paxos_ask_no_more(struct paxos *p, struct server_id peer);
-/* Stops proposing for the hash slot and backs off, if `round` is higher than this
- * server's round. */
+/* Stops proposing for the hash slot and backs off, if another server's proposal number
+ * `round` is higher than this server's. */
 void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
 /* Counts this server's own promise or acceptance, after a log entry became durable. */
 void paxos_own_durable(struct paxos *p, struct paxos_bucket *b);
@@ -283,18 +303,22 @@ void paxos_look(struct paxos *p, struct paxos_ticket *t);
 void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);
 /* Schedules immediate resends after `member` has reconnected. */
 void paxos_tell_again(struct paxos *p, uint32_t member);
-/* Writes an entry without effects to a hash slot that this server owns. Returns the
- * write's ticket, or 0 if the log is full. */
+/* Makes a write that changes no key, in a hash slot that this server owns. Returns the
+ * write's handle (ticket), or 0 if the log is full. */
 uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
 
 /* --- survey.c --- */
-/* Handles a SURVEY request. Returns false if the request is malformed. */
+/* Handles a SURVEY request, which asks for this server's ballots in a range of hash
+ * slots. Returns false if the request is malformed. */
 bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m);
-/* Handles a BALLOTS reply. Returns false if the reply is malformed. */
+/* Handles a BALLOTS reply, which lists a member's ballots in a range of hash slots.
+ * Returns false if the reply is malformed. */
 bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m);
-/* Sends a held BALLOTS reply with the ballots that are on disk now. */
+/* Sends the reply to a SURVEY request to the member at position `to`, once the log is
+ * durable far enough. The reply lists the ballots that are on disk now. */
 void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply);
-/* Advances all surveys, and returns when the next one is due, or 0. */
+/* Advances the confirmation of all pending range reads (surveys). Returns when the next
+ * of their timers expires, or 0 if there is none. */
 struct instant paxos_surveys_on_iteration(struct paxos *p);
-/* Ends all surveys as PAXOS_LOST. */
+/* Ends all pending range reads (surveys) as PAXOS_LOST. */
 void paxos_surveys_free(struct paxos *p);

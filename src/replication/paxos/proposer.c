@@ -14,11 +14,11 @@
 
 enum {
     DOUBLED_MAX = 6,
-    /* Losing a hash slot after an ownership of this many pause_ns intervals does not
-     * count as a ballot conflict. */
+    /* If this server loses a hash slot after owning the slot for this many pause_ns
+     * intervals, the loss does not count as a ballot conflict. */
     STABLE_PAUSES = 64,
-    /* An owner that has been asked for its hash slot may still start writes until the
-     * ownership has lasted this many pause_ns intervals. */
+    /* When another server asks for a hash slot, the owner may still start writes until it
+     * has owned the slot for this many pause_ns intervals. */
     TENURE_PAUSES = 8,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
@@ -46,7 +46,8 @@ static void due_in(struct paxos *p, struct paxos_owner *o, uint64_t ns)
     heap_set(&p->dues, &o->due, p->now.ns + ns);
 }
 
-/* Returns true if this server is a member and has the member list of the latest epoch. */
+/* Returns true if this server is a member and has the latest member list that it has
+ * heard of. */
 static bool may_act(const struct paxos *p)
 {
     return p->self < p->n_members && p->epoch_known == p->epoch;
@@ -143,8 +144,9 @@ static void prepare(struct paxos *p, const struct paxos_owner *o)
         if (i != p->self && !(o->promised & bit(i))) paxos_say(p, i, &m);
 }
 
-/* Starts Phase 1 with a round above every round that this server knows for the hash slot.
- * If the promise cannot be logged, the timer retries. */
+/* Starts Phase 1 with a proposal number (round) above every one that this server knows
+ * for the hash slot. If this server cannot log its own promise, the resend timer tries
+ * again. */
 static void start_phase1(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
@@ -229,9 +231,10 @@ static void on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_b
     struct paxos_owner *o = b->owner;
 
     if (o->phase != PHASE_ASKS) return;
-    if (o->tries++ < p->n_members)
-        ask(p, b, (struct server_id){(uint32_t)m->round});
-    else /* The referrals form a cycle; start Phase 1 after a short pause. */
+    if (o->tries++ < p->n_members) ask(p, b, (struct server_id){(uint32_t)m->round});
+    /* Each server that we asked for the hash slot has named another server as the owner,
+     * in a cycle. Stop asking, and start Phase 1 after a short pause. */
+    else
         due_in(p, o, p->config.pause_ns);
 }
 
@@ -263,8 +266,8 @@ bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
     p->now = now;
     if (!may_act(p)) return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
-    /* Another server would request a contended hash slot before this server uses the
-     * slot. */
+    /* Another server has wanted this hash slot recently, and would probably take the slot
+     * back before our request uses it. Do not acquire the slot in advance. */
     if (now.ns < b->contended_until.ns) return false;
     if (b->owner != NULL) return true;
     acquire(p, b);
@@ -311,9 +314,9 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
 }
 
 /* Completes Phase 1 once a majority has promised. The majority must include this server's
- * own durable promise; otherwise the server could reuse the round after a crash (P1). As
- * Paxos requires, the proposer continues from the state with the highest accepted ballot,
- * and fetches that state if necessary. */
+ * own durable promise; otherwise the server could use the same proposal number again
+ * after a crash (P1). As Paxos requires, the proposer continues from the state with the
+ * highest accepted ballot, and fetches that state if necessary. */
 static void look_at_promises(struct paxos *p, struct paxos_owner *o)
 {
     if (!(o->promised & bit(p->self)) || !paxos_majority(p, o->promised)) return;
@@ -353,8 +356,8 @@ struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket)
     };
 }
 
-/* Returns the payload of an entry without effects. The payload is valid until p->scratch
- * changes. */
+/* Returns a log entry that has only the header `s` and changes no key. The result is
+ * valid until p->scratch changes. */
 static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
 {
     struct buf meta = buf_new(p->mem);
@@ -366,9 +369,9 @@ static struct bytes empty_payload(struct paxos *p, const struct paxos_stamp *s)
     return buf_bytes(&p->scratch);
 }
 
-/* Sends an ACCEPT without effects that moves the hash slot from `base` to `ballot`. An
- * acceptor that has either state replies ACCEPTED. Any other acceptor replies BEHIND and
- * then receives the whole state. */
+/* Sends an ACCEPT that changes no key and only moves the hash slot from the ballot `base`
+ * to `ballot`. An acceptor that has either ballot replies ACCEPTED. Any other acceptor
+ * replies BEHIND and then receives the hash slot's whole state. */
 static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct ballot ballot, struct ballot base)
 {
@@ -381,10 +384,11 @@ static void say_ballot(struct paxos *p, uint32_t to, uint32_t bucket,
     paxos_say_payload(p, to, bucket, empty_payload(p, &s), NULL);
 }
 
-/* Handles FETCHED: adopts the fetched state and proposes that state as the first write of
- * this server's round. The state must not be logged under its original ballot. That
- * ballot may be lower than one of a write that was never chosen, and a later Phase 1
- * would then prefer that write. */
+/* Handles FETCHED, which carries the hash slot's state with the highest ballot found in
+ * Phase 1. This server adopts that state and proposes it as the first write under its own
+ * proposal number (round). The state must not be logged under its original ballot.
+ * Another acceptor may hold a write with a higher ballot that was never chosen, and a
+ * later Phase 1 would then prefer that write. */
 static void on_fetched(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_owner *o)
 {
@@ -403,7 +407,8 @@ static void on_fetched(struct paxos *p, const struct paxos_heard *m,
     case PAXOS_TOOK: break;
     case PAXOS_LACKS: fetch(p, o); return;
     case PAXOS_NOT_NOW:
-    case PAXOS_SENSELESS: return; /* The timer restarts Phase 1. */
+    /* The state was not logged. The resend timer restarts Phase 1. */
+    case PAXOS_SENSELESS: return;
     }
     owns(p, o);
     for (uint32_t i = 0; i < p->n_members && paxos_keeps(p, RULE_NEW_BALLOT); i++)
@@ -494,7 +499,8 @@ void paxos_own_durable(struct paxos *p, struct paxos_bucket *b)
     if (b->disk.accepted.round == o->round) acked(p, o, p->self, b->disk.accepted.number);
 }
 
-/* Handles BEHIND by sending the acceptor the hash slot's whole current state (FILL). */
+/* Handles BEHIND, with which an acceptor reports that it missed an earlier write. Sends
+ * the acceptor the hash slot's whole current state in a FILL message. */
 static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
 {
     const struct paxos_bucket *b = o->bucket;
@@ -504,7 +510,8 @@ static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos
                                .deleted = b->now.deleted};
 
     if (o->phase != PHASE_OWNS || m->ballot.round != o->round) return;
-    /* A FILL that includes this write has already been sent. */
+    /* The acceptor has already been sent a full copy of the hash slot that includes this
+     * write. */
     if (m->ballot.number < o->at[m->from].filled) return;
     p->scratch.len = 0;
     if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
@@ -517,7 +524,8 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_bucket *b)
 {
     if (m->promised > b->heard) b->heard = m->promised;
-    paxos_hear_epoch(p, m->epoch); /* A newer epoch frees b->owner. */
+    /* This call frees b->owner if the reply has a newer member list version. */
+    paxos_hear_epoch(p, m->epoch);
     if (b->owner != NULL && b->owner->round == m->round && b->owner->phase != PHASE_RESTS)
         back_off(p, b, round_server(m->promised));
 }
@@ -632,8 +640,8 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         start_phase1(p, o->bucket);
         return;
     case PHASE_TAKES:
-        /* Give up. A request that still needs the hash slot starts over in
-         * paxos_owns(). */
+        /* If Phase 1 has been retried DOUBLED_MAX times without a majority, give up. A
+         * request that still needs the hash slot starts over in paxos_owns(). */
         if (o->tries++ == DOUBLED_MAX) {
             paxos_owner_free(p, o->bucket);
             p->progressed = true;
@@ -646,8 +654,8 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         }
         start_phase1(p, o->bucket);
         return;
-    /* The acceptor with the highest state may have failed. A new Phase 1 can complete
-     * without that acceptor. */
+    /* The fetch has timed out, so the acceptor with the highest ballot may have failed. A
+     * new Phase 1 can complete without that acceptor. */
     case PHASE_FETCHES: start_phase1(p, o->bucket); return;
     case PHASE_OWNS:
         if (resend_ballot(p, o)) due_in(p, o, p->config.resend_ns << o->tries);

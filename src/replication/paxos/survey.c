@@ -20,9 +20,10 @@
 #include "replication/paxos/paxos_state.h"
 
 enum {
-    /* Maximum total hash slots in all running surveys. */
+    /* Maximum total number of hash slots in all range reads that are being confirmed. */
     SURVEYED_MAX = 8 * PAXOS_BUCKETS,
-    REPAIRS_MAX = 256, /* Maximum concurrent repairs in one survey. */
+    /* Maximum number of hash slots that one range read brings up to date concurrently. */
+    REPAIRS_MAX = 256,
     RESEND_DOUBLINGS_MAX = 4,
 };
 
@@ -35,7 +36,7 @@ enum survey_phase {
     SURVEY_REPAIRS,
 };
 
-/* A survey's findings for one hash slot. */
+/* The ballots that the members reported for one hash slot of a range read. */
 struct surveyed {
     struct ballot read;    /* The ballot that the local read saw. */
     struct ballot highest; /* The highest ballot that any member has reported. */
@@ -45,7 +46,8 @@ struct surveyed {
 
 struct repair {
     uint32_t bucket;
-    /* The ticket of the empty write; 0 while the hash slot is being acquired. */
+    /* The handle of the empty write that brings the hash slot up to date; 0 while the
+     * slot is still being acquired. */
     uint64_t ticket;
 };
 
@@ -61,7 +63,8 @@ struct paxos_survey {
     uint32_t judged; /* The value of `replied` at the last comparison of ballots. */
     uint32_t resends;
     struct instant due;
-    uint32_t next_bucket; /* The catch-up has handled all hash slots before this one. */
+    /* All hash slots before this one are up to date or listed in `repairs`. */
+    uint32_t next_bucket;
     uint32_t n_repairs;
     struct repair repairs[REPAIRS_MAX];
     struct surveyed buckets[];
@@ -165,7 +168,8 @@ uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
     v->phase = read->without_messages ? SURVEY_REPAIRS : SURVEY_ASKS;
     if (!read->without_messages) ask_members(p, v);
     for (uint32_t i = 0; read->without_messages && i < length_of(v); i++)
-        /* Without a survey, any hash slot may be out of date. */
+        /* The other members cannot be asked for their ballots, so treat every hash slot
+         * as out of date. */
         v->buckets[i].highest.round = UINT64_MAX;
     return t->id;
 }
@@ -239,8 +243,9 @@ static bool is_chosen(const struct paxos *p, const struct paxos_survey *v,
            paxos_majority(p, b->holders | (v->judged & bit(p->self)));
 }
 
-/* Returns true if the replies confirm the read. Otherwise the survey may move to its next
- * phase. */
+/* Compares the ballots that the local range read saw with those in the members' replies.
+ * Returns true if the replies confirm the read. Otherwise may advance v->phase, to wait
+ * for more replies or to start catching up. */
 static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
 {
     const bool overdue = p->now.ns >= v->due.ns;
@@ -278,8 +283,8 @@ static bool needs_repair(const struct paxos *p, const struct paxos_survey *v,
            (ballot_is(now, b->read) && !is_chosen(p, v, b));
 }
 
-/* Advances the repair of one hash slot. Returns true once a majority has accepted the
- * empty write. */
+/* Brings one hash slot up to date by acquiring the slot and making an empty write. Call
+ * this repeatedly. Returns true once a majority has accepted the write. */
 static bool repair_step(struct paxos *p, struct repair *r)
 {
     if (r->ticket == 0 && paxos_owns(p, r->bucket, p->now))
@@ -292,14 +297,16 @@ static bool repair_step(struct paxos *p, struct repair *r)
     return outcome == PAXOS_AGREED;
 }
 
-/* Advances the catch-up. Returns true once no hash slot in the range needs repair. */
+/* Continues to bring the hash slots of a range read up to date. Returns true once no hash
+ * slot in the range is left to update. */
 static bool catch_up(struct paxos *p, struct paxos_survey *v)
 {
     uint32_t kept = 0;
 
     if (p->now.ns >= v->due.ns) {
         v->phase = SURVEY_REPAIRS;
-        /* The timer retries repairs that found the log full. */
+        /* Set the timer, so that an empty write that found the log full is tried
+         * again. */
         v->due.ns = p->now.ns + p->config.resend_ns;
     }
     for (uint32_t i = 0; i < v->n_repairs; i++)

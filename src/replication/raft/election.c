@@ -42,9 +42,9 @@ bool raft_elect_may_campaign(const struct raft *raft)
     if (!raft_trust_elects(raft->state.trust)) return false;
     if (raft->apart) return false;
     if (!raft_elect_begun(raft) && !raft->settings.bug_epoch_elects) return false;
-    /* A voter may campaign. So may a replica whose removal is not yet committed, because
-     * that replica may be the only one whose log is recent enough to win [THESIS
-     * 4.2.2]. */
+    /* A voter may campaign. So may a former voter whose removal from the group is not yet
+     * committed, because that replica may be the only one whose log is recent enough to
+     * win [THESIS 4.2.2]. */
     if (raft_members_has_voter(raft_member_config(raft), self)) return true;
     return at.v > raft->commit.v && raft->n_configs > 1 &&
            raft_members_has_voter(&raft->configs[raft->n_configs - 2].config, self);
@@ -81,10 +81,13 @@ void raft_elect_follow(struct raft *raft, struct term term, struct server_id lea
     if (term.v > raft->state.term.v) {
         enter_term(raft, term);
         raft->leader.v = 0;
-        /* The pending reply was meant for the old term's leader. */
+        /* Drop the AppendEntries reply that is waiting to be sent. That reply was meant
+         * for the old term's leader. */
         raft->ack = (struct raft_ack){0};
-        /* Committed entries match the log of every later leader [RAFT 5.4], except after
-         * a forced failover. In a new epoch, nothing is known to match yet. */
+        /* `verified` is the index up to which our log is known to match the leader's log.
+         * Committed entries match the log of every later leader [RAFT 5.4]. The exception
+         * is a leader that a forced failover appointed, so in that case no entry is known
+         * to match yet. */
         raft->verified = raft_elect_begun(raft) ? raft->commit : (struct log_index){0};
         raft->round_seen = 0;
     }
@@ -118,8 +121,9 @@ void raft_elect_leader_heard(struct raft *raft, const struct raft_msg *msg)
 /* Returns true if a leader other than `requester` is active or may hold a lease. */
 static bool leader_is_active(const struct raft *raft, struct server_id requester)
 {
-    /* A leader whose process was paused may receive a vote request before the CheckQuorum
-     * timer has fired. So check for contact with a quorum here. */
+    /* A leader whose process was paused may have lost its quorum, and may receive a vote
+     * request before the CheckQuorum timer makes it step down. So a leader counts as
+     * active only if a quorum has replied recently. */
     if (raft->role == RAFT_LEADER) return raft_is_answered(raft);
     if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
     if (raft->now.ns < raft->promised_until) return true;
@@ -135,8 +139,11 @@ bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
 
 /* Returns true if the candidate's log is at least as up-to-date as this replica's log
  * [RAFT 5.4.1]: its last term is higher, or the last terms are equal and its log is at
- * least as long. The candidate's last entry must also be from the epoch of the election,
- * so that no election can compete with a forced failover. */
+ * least as long.
+ *
+ * The candidate's last entry must also be from the same epoch (the high bits of a term)
+ * as the election. A forced failover starts a new epoch and appoints its first leader,
+ * and this rule keeps an election from producing a rival to that leader. */
 static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = log_term_at(&raft->log, raft->log.last);
@@ -182,7 +189,8 @@ void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg)
         raft_elect_on_leader_lost(raft);
 }
 
-/* check_term() has already adopted the request's term, or has dropped the request. */
+/* Replies to a vote request. check_term() has already run, and has raised our term to the
+ * request's term if necessary. */
 void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
 {
     const bool free_to = raft->state.vote.v == 0
@@ -226,10 +234,13 @@ static void become(struct raft *raft, enum raft_role role)
     raft_elect_reset_timer(raft);
 }
 
-/* The cluster metadata names the appointed server for as long as the epoch lasts, so
- * RAFT_DECREE can arrive again much later. The appointment is valid only for the replica
- * whose log the forced failover examined, and only until the epoch has begun. This
- * function therefore rejects three cases:
+/* Returns true if a forced failover may appoint this replica as the first leader of
+ * `epoch` (the range of terms that starts with that failover).
+ *
+ * The cluster metadata names the appointed server for as long as the epoch lasts, so the
+ * appointment (RAFT_DECREE) can arrive again much later. The appointment is valid only
+ * for the replica whose log the forced failover examined, and only until the epoch has
+ * had its first leader. This function therefore rejects three cases:
  *
  *   - The log already has an entry of the epoch.
  *   - The replica is empty and needs repair, so it was created on this server later.
@@ -245,9 +256,10 @@ bool raft_may_begin(const struct raft *raft, uint32_t epoch)
            (term_epoch(state->term) == epoch && state->vote.v == raft->settings.self.v);
 }
 
-/* The appointed replica becomes leader without requesting votes. The epoch still has only
- * one first leader: no other replica can be elected without an entry of the epoch, and
- * the meta shard appoints only one replica. */
+/* Makes this replica leader without requesting votes, because a forced failover has
+ * appointed the replica. The failover starts a new epoch (range of terms). The epoch
+ * cannot get two first leaders: no other replica can be elected without an entry of the
+ * epoch, and the cluster metadata names only one appointed replica. */
 void raft_elect_on_decree(struct raft *raft, const struct raft_event *event)
 {
     const uint32_t epoch = term_epoch(event->term);
@@ -356,9 +368,10 @@ static uint32_t campaign_position(const struct raft *raft)
     return n == 0 ? 0 : (self + n - raft->settings.spread % n) % n;
 }
 
-/* The election starts once any lease promise has expired, plus one heartbeat interval per
- * position in the campaign order, plus random jitter. The delay keeps the followers of a
- * dead leader from all campaigning at once. */
+/* Moves the next election forward because the leader is presumed dead. This replica first
+ * waits until the leader's read lease, if any, has expired. The replica then waits one
+ * heartbeat interval per follower that campaigns before it (campaign_position()), plus
+ * random jitter. The delay keeps the followers from all campaigning concurrently. */
 void raft_elect_on_leader_lost(struct raft *raft)
 {
     const uint64_t beat_ns = raft->settings.heartbeat_ns;
@@ -372,8 +385,8 @@ void raft_elect_on_leader_lost(struct raft *raft)
     if (at_ns < raft->deadline.ns) raft->deadline.ns = at_ns;
 }
 
-/* A pre-candidate has not reached a quorum so far. With the reconnected peer, a quorum
- * may be available again. */
+/* Makes a pre-candidate retry its PreVote soon. The PreVote has not reached a quorum so
+ * far, but a peer has just reconnected, so a quorum may be available again. */
 void raft_elect_on_peer_up(struct raft *raft)
 {
     if (raft->role == RAFT_PRECANDIDATE) raft_elect_on_leader_lost(raft);
@@ -381,8 +394,8 @@ void raft_elect_on_peer_up(struct raft *raft)
 
 static void on_timeout(struct raft *raft)
 {
-    /* This replica cannot campaign (a learner, for example) and so only forgets the
-     * leader. */
+    /* The election timer has expired, but this replica may not campaign (a learner, for
+     * example). The replica only records that the leader is now unknown. */
     if (!raft_elect_may_campaign(raft)) {
         raft_elect_step_down(raft);
         raft_elect_reset_timer(raft);
@@ -392,9 +405,10 @@ static void on_timeout(struct raft *raft)
     count_votes(raft);
 }
 
-/* The configuration with this replica as the only voter must be committed. Until then,
- * the previous leader may still be carrying out that membership change and serving lease
- * reads, so this replica waits for the normal election timeout. */
+/* A replica that is the only voter may become leader without waiting for the election
+ * timeout, but only if the configuration that made it the only voter is committed. Until
+ * then, the previous leader may still be executing that membership change and serving
+ * lease reads. */
 bool raft_elect_leads_at_once(const struct raft *raft)
 {
     return raft_member_is_alone(raft) && raft_elect_may_campaign(raft) &&

@@ -36,10 +36,10 @@ static bool is_sound(const struct raft_msg *msg)
     return true;
 }
 
-/* Rejects an append that failed the consistency check. The reply includes a hint for the
- * leader's next attempt: this replica's last entry, at or before prevLogIndex, whose term
- * is at most prevLogTerm. The hint is never below the commit index, because every leader
- * has the committed entries. */
+/* Rejects an AppendEntries request that failed the consistency check. The reply includes
+ * a hint for the leader's next attempt: this replica's last entry, at or before
+ * prevLogIndex, whose term is at most prevLogTerm. The hint is never below the commit
+ * index, because every leader has the committed entries. */
 static void refuse(struct raft *raft, const struct raft_msg *msg)
 {
     struct log_index hint = log_find_term(&raft->log, msg->index, msg->log_term);
@@ -54,10 +54,11 @@ static void refuse(struct raft *raft, const struct raft_msg *msg)
 /* Handles a conflict with the leader's log at or below the commit index. The logs agree
  * up to index `same`.
  *
- * Within one epoch, Raft rules out such a conflict, so one of the logs is corrupt.
- * Truncating could destroy committed data, so the append is only counted and ignored. If
- * the leader is from a newer epoch, a forced failover has deliberately given up these
- * entries. This replica then reports them as discarded and marks itself as diverged. */
+ * Raft normally rules out such a conflict, so one of the logs is corrupt. Truncating
+ * could destroy committed data, so the message is only counted and ignored. The exception
+ * is a leader from a newer epoch, which means that a forced failover has deliberately
+ * given up these entries. This replica then reports the entries as discarded and marks
+ * itself as diverged (`apart`). */
 static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
                                  struct log_index same)
 {
@@ -74,19 +75,22 @@ static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
     raft->apart_upto.v = raft->log.mem_first.v - 1;
 }
 
-/* Handles a conflict whose starting point cannot be found, because that part of the log
- * has been compacted. The whole remaining log counts as conflicting. A base of at most 1
- * hides nothing, because all replicas of a group start with the same index 1. */
+/* Handles a conflict with the leader's log whose first index cannot be found, because
+ * that part of our log has been compacted. All entries after the last compacted index
+ * (log.base) count as conflicting. Compacted entries may be lost too, which
+ * `apart_unknown` records. Index 1 cannot be lost, because that entry is the same on all
+ * replicas of a group. */
 static void cant_compare(struct raft *raft, const struct raft_msg *msg)
 {
     differs_below_commit(raft, msg, raft->log.base);
     if (raft->apart && raft->log.base.v > 1) raft->apart_unknown = raft->log.base;
 }
 
-/* Rejects an append from a new epoch's leader whose prevLogIndex conflicts with a
- * committed entry. Unlike refuse(), this lets the hint go below the commit index. The
- * leader then probes backward to the last matching entry, which shows exactly which
- * entries are lost. */
+/* Rejects an AppendEntries request whose prevLogIndex conflicts with a committed entry,
+ * which can happen after a forced failover. Unlike refuse(), this function lets the hint
+ * (the index that the leader should try next) go below the commit index. The leader then
+ * probes backward to the last matching entry, which shows exactly which entries are
+ * lost. */
 static void refuse_below_commit(struct raft *raft, const struct raft_msg *msg)
 {
     const struct log_index below = {msg->index.v - 1};
@@ -97,8 +101,8 @@ static void refuse_below_commit(struct raft *raft, const struct raft_msg *msg)
     raft->ack.hint_term = log_term_at(&raft->log, raft->ack.hint);
 }
 
-/* Returns the index of the last of the leading `entries` that the log already contains,
- * or `prev` if the first entry differs. */
+/* Compares the `n` `entries`, which start at index prev + 1, with our log. Returns the
+ * index up to which they match, which is `prev` if the first entry differs. */
 static struct log_index common(const struct raft *raft, struct log_index prev,
                                const struct raft_entry *entries, uint32_t n)
 {
@@ -109,9 +113,10 @@ static struct log_index common(const struct raft *raft, struct log_index prev,
     return (struct log_index){prev.v + i};
 }
 
-/* Rejects an append that passed the consistency check but whose entries do not fit in
- * memory. The rejection names the append's last entry, as if the following append had
- * been rejected, which makes the leader send the entries again. */
+/* Rejects an AppendEntries request that passed the consistency check but whose entries do
+ * not fit in memory. The reply gives the request's last index as the rejected
+ * prevLogIndex. To the leader this looks as if the request had been lost and the next
+ * request rejected, so the leader sends the entries again. */
 static void refuse_for_now(struct raft *raft, const struct raft_msg *msg)
 {
     refuse(raft, &(struct raft_msg){
@@ -145,13 +150,16 @@ static bool merge(struct raft *raft, struct log_index prev,
 static void accepted(struct raft *raft, const struct raft_msg *msg, struct log_index upto)
 {
     if (upto.v > raft->verified.v) raft->verified = upto;
-    /* Commit only entries that are known to match the leader's log. After a forced
-     * failover, `verified` restarts at 0 and can be below our commit index. */
+    /* Commit only up to `verified`, the index up to which our log is known to match the
+     * leader's log. After a forced failover, `verified` restarts at 0 and can be below
+     * our commit index. */
     const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v
                                                             : raft->verified.v;
     if (known > raft->commit.v) raft->commit.v = known;
-    /* A leader that has committed an entry of its own term knows the true commit index.
-     * This replica cannot have applied more than that before its restart. */
+    /* `once` is an upper bound on the index that this replica applied before its last
+     * restart. A leader that has committed an entry of its own term knows the true commit
+     * index, and only committed entries were applied. So the bound can be lowered to the
+     * leader's commit index. */
     if (msg->commit.v < raft->once.v &&
         log_term_at(&raft->log, msg->commit).v == msg->term.v)
         raft->once = msg->commit;
@@ -183,8 +191,9 @@ static void note_stamp(struct raft *raft, const struct raft_msg *msg)
 
     if (msg->last.v > raft->leader_last.v) raft->leader_last = msg->last;
     if (msg->stamp_ns <= newest || msg->stamp_ns > raft->now.ns) return;
-    /* If the array is full, replace the newest timestamp. Dropping the oldest instead
-     * could keep a slow follower from ever reaching the index of any stored timestamp. */
+    /* Each stored timestamp waits until the log index stored with it has been applied. If
+     * the array is full, replace the newest timestamp. Dropping the oldest instead could
+     * keep a slow follower from ever reaching the index of any stored timestamp. */
     if (raft->n_stamps == RAFT_STAMPS_MAX) raft->n_stamps--;
     raft->stamps[raft->n_stamps++] = (struct raft_stamp){msg->stamp_ns, msg->last};
     raft_follow_applied(raft);
@@ -230,7 +239,8 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
         cant_compare(raft, msg);
         return;
     }
-    /* Entries up to the base are committed and therefore match; skip them. */
+    /* Skip the entries that we have already compacted (up to log.base). They are
+     * committed and therefore match the leader's entries. */
     if (prev.v < raft->log.base.v) {
         const uint64_t skip = raft->log.base.v - prev.v;
         if (n <= skip) {
@@ -267,8 +277,9 @@ void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg)
 
     raft_elect_leader_heard(raft, msg);
     if (raft->apart) return;
-    /* After a forced failover, a snapshot that does not match our log may replace
-     * committed entries, and there is no way to find out which ones. */
+    /* After a forced failover, the new leader may lack entries that we have committed. If
+     * its snapshot does not match our log, the snapshot may replace such entries, and
+     * there is no way to find out which ones. */
     if (!raft_elect_begun(raft) && raft->commit.v > 0 && !fits) {
         cant_compare(raft, msg);
         return;
@@ -366,17 +377,19 @@ static bool may_wait(const struct raft *raft)
            raft_answers_at_once(raft);
 }
 
-/* The timer is set well after the time at which the acknowledgement becomes due, so that
- * usually the next append triggers the acknowledgement first. A timer that expires before
- * the kernel's next tick would cost as much as the message that batching saves. */
+/* Returns the latest time for sending a delayed acknowledgement. That time is three times
+ * the usual delay (RAFT_UNHURRIED_NS), so that normally the next AppendEntries request
+ * triggers the acknowledgement before the timer does. A timer shorter than one kernel
+ * tick would cost as much CPU time as the message that the delay saves. */
 struct instant raft_follow_wake(const struct raft *raft)
 {
     return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS
                                           : UINT64_MAX};
 }
 
-/* This function must run after give_writes(), because the acknowledgement needs the mark
- * of this iteration's disk write. */
+/* This function must run after give_writes(), which assigns a sequence number (mark) to
+ * this iteration's disk write. The acknowledgement carries that number, so that it is
+ * sent only once the write is durable. */
 void raft_follow_send(struct raft *raft)
 {
     const struct raft_ack *ack = &raft->ack;

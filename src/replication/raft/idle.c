@@ -31,14 +31,16 @@ void raft_idle_busy(struct raft *raft)
     raft->busy_at = raft->now;
 }
 
-/* Restarts the timers after an idle period, which must not count as time without contact.
- * For a leader, this runs again at the end of the iteration, because raft_propose() can
- * wake the group without updating the clock. */
+/* Restarts the timers when an idle group wakes, so that the idle period does not count as
+ * time in which the peers failed to respond. For a leader, this function runs again at
+ * the end of the event loop iteration, because raft_propose() can wake the group without
+ * updating raft->now. */
 static void stamp(struct raft *raft)
 {
     raft_idle_busy(raft);
     if (raft->role != RAFT_LEADER) {
-        /* Idle heartbeats have confirmed the leader until now. */
+        /* While the group was idle, the leader's server kept confirming the leadership
+         * with server-level heartbeats, so the leader counts as just heard from. */
         raft->leader_heard = raft->now;
         raft_elect_reset_timer(raft);
         return;
@@ -146,7 +148,9 @@ bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer)
     return !is_unreachable(raft, peer);
 }
 
-/* raft_follow_on_append() has already processed `msg` as a normal append. */
+/* Makes this follower idle if the follower is fully caught up. `msg` is an AppendEntries
+ * request with RAFT_IDLE, which raft_follow_on_append() has already processed like any
+ * other. */
 void raft_idle_follow(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_FOLLOWER || raft->leader.v != msg->from.v) return;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the in-memory Raft log: payload chunks, descriptor pieces and runs of terms.
- * log.h explains the layout. */
+/* Implements the in-memory Raft log. Payloads are stored in buffers called chunks, entry
+ * descriptors (struct raft_entry) in arrays called pieces, and terms in run-length
+ * encoded form. log.h explains the layout. */
 #include "replication/raft/log.h"
 
 #include <string.h>
@@ -160,9 +161,9 @@ static void pieces_free(struct log *log)
     mem_free(log->mem, log->pieces, log->pieces_cap * sizeof *log->pieces);
 }
 
-/* Makes space in a short log that has a single piece. If at least half of the piece lies
- * unused before `head`, moves the descriptors to the front; otherwise doubles the
- * piece. */
+/* Makes space for another entry in a short log, which keeps all its entry descriptors in
+ * one array (`piece`). If at least half of the array lies unused before `head`, moves the
+ * descriptors to the front. Otherwise doubles the array. */
 static void piece_grow(struct log *log)
 {
     if (log->head > 0 && log->head >= log->entries_cap / 2) {
@@ -178,8 +179,9 @@ static void piece_grow(struct log *log)
     log->entries_cap = cap;
 }
 
-/* Adds a full-size piece. This may reallocate the array of piece pointers, but that array
- * is thousands of times smaller than the pieces. */
+/* Adds a piece, which is an array of LOG_PIECE entry descriptors. This may reallocate the
+ * array of pointers to the pieces. That copy is cheap, because the pointer array is
+ * thousands of times smaller than the pieces. */
 static void piece_add(struct log *log)
 {
     const uint32_t n = log->entries_cap / LOG_PIECE;
@@ -211,8 +213,9 @@ static struct raft_entry *entry_place(struct log *log)
     return entry_in(log, log->head + count);
 }
 
-/* Frees the pieces that no longer hold entries, except for one spare at the end. The
- * spare lets a log of steady size advance without allocation. */
+/* Frees the arrays of entry descriptors (pieces) that no longer hold entries, except for
+ * one spare at the end. With the spare, a log that drops old entries as fast as it
+ * appends new ones needs no allocation. */
 static void pieces_fit(struct log *log)
 {
     const uint32_t behind = log->head / LOG_PIECE;
@@ -314,9 +317,10 @@ void log_reach_back(struct log *log, struct log *before)
     log_free(before);
 }
 
-/* Resets the storage after the last entry has left memory. Keeps at most one chunk for
- * reuse. An oversized chunk or one that references a block is freed, because `log->bytes`
- * no longer accounts for that memory. */
+/* Resets the payload storage when no entry is left in memory. Keeps at most one payload
+ * buffer (chunk) for reuse. A chunk that is oversized or that references a shared large
+ * payload (struct block) is freed, because `log->bytes` no longer accounts for that
+ * memory. */
 static void memory_restart(struct log *log)
 {
     log->head = 0;
@@ -460,8 +464,9 @@ void log_reset(struct log *log, struct log_index base, struct term base_term)
     memory_restart(log);
 }
 
-/* Returns the position of the run that contains `index`, which must be in base + 1 ..
- * last. */
+/* Returns the position, in the log's list of runs, of the run that contains `index`. A
+ * run is a range of consecutive entries with the same term. `index` must be in base + 1
+ * .. last. */
 static uint32_t run_of(const struct log *log, struct log_index index)
 {
     const struct log_run *runs = log->runs + log->runs_head;

@@ -24,15 +24,17 @@
 
 #include "replication/raft/raft.h"
 
-/* LOG_SPARE_MAX is the number of empty chunks kept for reuse. LOG_REST_STEP is the number
- * of bytes that one call to log_rest() evicts.
+/* LOG_SPARE_MAX is the number of empty payload buffers (chunks) kept for reuse.
+ * LOG_REST_STEP is the number of bytes that one call to log_rest() evicts from memory.
  *
- * LOG_REST_BYTES is the amount of recent entries that stays in memory even in an idle
- * group. All groups share the write-ahead log, so a busy group can cause an idle group's
- * entries to be deleted from disk. Without this reserve, a follower that missed a single
- * entry of the idle group would need a snapshot. */
+ * LOG_REST_BYTES is the size of the most recent entries that stay in memory even in an
+ * idle Raft group. All groups share the write-ahead log, whose old files are deleted by
+ * size, so a busy group can cause an idle group's entries to be deleted from disk.
+ * Without the entries in memory, a follower that missed a single entry of the idle group
+ * would need a snapshot. */
 enum { LOG_SPARE_MAX = 4, LOG_REST_BYTES = 2048, LOG_REST_STEP = 4 << 20 };
-enum { LOG_PIECE = MEM_PART / sizeof(struct raft_entry) }; /* Descriptors per piece. */
+/* Number of entry descriptors in one full-size descriptor array (piece). */
+enum { LOG_PIECE = MEM_PART / sizeof(struct raft_entry) };
 static_assert(LOG_PIECE * sizeof(struct raft_entry) == MEM_PART, "a piece is a part");
 
 /* Consecutive entries with the same term, from index `from` up to the next run. */
@@ -44,13 +46,13 @@ struct log_run {
 struct log_chunk {
     struct log_chunk *next, *prev;
     struct log_index first; /* The first entry whose payload is in this chunk. */
-    /* The block that holds the payload of entry `first`, or NULL if the payloads are in
-     * `data`. */
+    /* The reference-counted buffer that holds the large payload of entry `first`, or NULL
+     * if the payloads are in `data`. */
     struct block *block;
     size_t cap, used;
     uint8_t data[];
 };
-/* The capacity of a standard chunk. */
+/* The number of payload bytes that a full-size struct log_chunk holds. */
 enum { LOG_CHUNK_BYTES = MEM_PART - sizeof(struct log_chunk) };
 
 struct log {
@@ -61,13 +63,15 @@ struct log {
     struct log_run *runs;
     uint32_t runs_head, n_runs, runs_cap;
 
-    /* The descriptors. Entry mem_first is at position `head`, counted from the start of
-     * the first piece. */
+    /* The descriptors of the entries in memory, stored in one or more arrays called
+     * pieces. The descriptor of log index mem_first is at position `head`, counted from
+     * the start of the first piece. */
     union {
-        /* If pieces_cap is 0: the only piece, with entries_cap descriptors (at most
+        /* Used if pieces_cap is 0: a single array of entries_cap descriptors (at most
          * LOG_PIECE). */
         struct raft_entry *piece;
-        struct raft_entry **pieces; /* If pieces_cap > 0: the array of pieces. */
+        /* Used if pieces_cap > 0: pointers to arrays of LOG_PIECE descriptors each. */
+        struct raft_entry **pieces;
     };
     uint32_t head, entries_cap, pieces_cap;
 
@@ -89,8 +93,9 @@ struct log_index log_append(struct log *log, struct term term, enum raft_entry_k
 /* Appends an entry of which only the term is recorded, as if the entry had already been
  * evicted. The log must have no entries in memory. */
 void log_pass(struct log *log, struct term term);
-/* Extends `log` backward with the terms of `before`, whose last index must be the base of
- * `log`. Frees the contents of `before`. */
+/* Prepends the terms in `before` to `log`, so that `log` also knows the terms of those
+ * older entries. The last index of `before` must be log->base, the index just before the
+ * first entry of `log`. Frees the contents of `before`. */
 void log_reach_back(struct log *log, struct log *before);
 /* Removes all entries after index `last`. */
 void log_truncate(struct log *log, struct log_index last);
@@ -101,8 +106,8 @@ void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max);
  * spare capacity. To limit its running time, one call evicts about LOG_REST_STEP bytes.
  * Returns false if another call is needed. */
 MUST_USE bool log_rest(struct log *log);
-/* Removes all entries up to `base`, which must be between the current base and the last
- * index. */
+/* Removes all entries up to and including index `base`, which must be between log->base
+ * and log->last. */
 void log_compact(struct log *log, struct log_index base);
 /* Removes all entries, so that the next entry will be base + 1. */
 void log_reset(struct log *log, struct log_index base, struct term base_term);
@@ -110,13 +115,15 @@ void log_reset(struct log *log, struct log_index base, struct term base_term);
 /* Returns the term of the entry at `index`, or 0 if `index` is outside base .. last. */
 struct term log_term_at(const struct log *log, struct log_index index);
 /* Returns the highest index, at most `index`, whose entry has a term of at most `term`.
- * Returns the base if there is no such entry. */
+ * If there is no such entry, returns log->base, the index just before the log's first
+ * entry. */
 struct log_index log_find_term(const struct log *log, struct log_index index,
                                struct term term);
 /* Returns the entry at `index`, or NULL if the entry is not in memory. */
 const struct raft_entry *log_at(const struct log *log, struct log_index index);
 /* Returns the entry at `index` like log_at(), and sets *n to the number of entries that
- * are contiguous in memory from there. More entries may follow in the next piece. */
+ * are contiguous in memory from there. The log is stored in several arrays, so more
+ * entries may follow after those *n. */
 const struct raft_entry *log_slice(const struct log *log, struct log_index index,
                                    uint64_t *n);
 /* Returns the size with which an entry counts towards byte limits: its payload plus its

@@ -33,11 +33,14 @@ bool raft_member_is_alone(const struct raft *raft)
     return c->n_old == 0 && c->n_voters == 1 && c->voters[0].v == raft->settings.self.v;
 }
 
-/* A single voter cannot be replaced by an election, and so normally needs no confirmation
- * for a read. A forced failover can still appoint another leader. The failover is
- * considered safe if the meta shard has reached one of the followers that every
- * acknowledged write must reach. So if the ACK rule waits for followers, reads must be
- * confirmed by as many followers. Otherwise a deposed leader could serve stale reads. */
+/* Returns true if the leader may serve a linearizable read without contacting a follower.
+ *
+ * A sole voter cannot be replaced by an election, and so normally needs no confirmation.
+ * A forced failover can still appoint another leader. If writes wait for followers (the
+ * keyspace's ACK option), that failover is considered safe once it has reached one
+ * follower out of every set that could acknowledge a write. A read must then be confirmed
+ * by as many followers as a write, so that one of them rejects the deposed leader.
+ * Otherwise that leader could serve stale reads. */
 bool raft_member_reads_alone(const struct raft *raft)
 {
     const struct raft_rules *rules = raft_member_rules(raft);
@@ -94,7 +97,9 @@ static uint32_t needed_votes(const struct raft *raft, const struct set *set)
     return set->n - set->rules->copies + 1;
 }
 
-/* Returns the value of `what` for member `id`. A peer that needs repair counts as 0. */
+/* Returns the value that `what` selects (the match index, for example) for member `id`.
+ * Returns 0 for a peer that needs repair after losing data, so that the peer counts in no
+ * quorum. */
 static uint64_t value_of(const struct raft *raft, enum raft_count what,
                          struct server_id id)
 {
@@ -125,7 +130,8 @@ static void sort_in(uint64_t *sorted, uint32_t n, uint64_t v)
     sorted[n] = v;
 }
 
-/* Returns the highest value of `what` that a quorum of `set` has reached. */
+/* Returns the highest value that a quorum of `set` has reached. `what` selects the value
+ * to compare, such as the match index. */
 static uint64_t reached(const struct raft *raft, enum raft_count what,
                         const struct set *set)
 {
@@ -156,10 +162,11 @@ uint64_t raft_member_quorum(const struct raft *raft, enum raft_count what)
 
 /* --- replies before commit (MODE primary) --- */
 
-/* Returns true if `learner` counts as a follower for the ACK rule in a group with a
- * single voter. ACK all does not wait for a new learner that is still receiving its
- * initial data, which can take long. The member that the new learner replaces stays in
- * the group until then. */
+/* Returns true if the leader waits for `learner` before replying to a write, in a group
+ * with a single voter. Under ACK all, the leader does not wait for a new learner that is
+ * still receiving its initial data, which can take long. That loses no redundancy,
+ * because the member that the new learner replaces stays in the group until the learner
+ * has caught up. */
 static bool is_waited_for(const struct raft *raft, const struct raft_rules *rules,
                           struct server_id learner)
 {
@@ -169,10 +176,10 @@ static bool is_waited_for(const struct raft *raft, const struct raft_rules *rule
     return peer == NULL || rules->ack != RAFT_ACK_ALL || !peer->filling;
 }
 
-/* Returns the highest value of `what` that both the leader and `ack` followers of `set`
- * have reached. Returns the commit index if the rules allow no early replies. A leader
- * that is not in `set` is being removed from the group, so its own log does not count and
- * the commit index is used in its place. */
+/* Returns the highest value of `what` (the match index, for example) that both the leader
+ * and set->rules->ack followers have reached. Returns the commit index if the rules allow
+ * no client replies before commit. A leader that is not in `set` is being removed from
+ * the group, so its own log does not count and the commit index is used in its place. */
 static uint64_t acked_by(const struct raft *raft, enum raft_count what,
                          const struct raft_members *c, const struct set *set)
 {
@@ -203,9 +210,11 @@ static uint64_t acked_by(const struct raft *raft, enum raft_count what,
     return sorted[k - 1];
 }
 
-/* While a configuration change is uncommitted, an entry must meet the ACK rules of the
- * latest committed configuration and of all later ones. A reply therefore never has a
- * weaker guarantee than the rule in effect when the client sent its request. */
+/* Returns the highest log index that has reached enough followers for the client to get
+ * its reply (the keyspace's ACK option). While a configuration change is uncommitted, an
+ * entry must meet the ACK option of the latest committed configuration and of all later
+ * ones. A reply therefore never has a weaker guarantee than the option in effect when the
+ * client sent its request. */
 uint64_t raft_member_acked(const struct raft *raft)
 {
     uint64_t acked = UINT64_MAX;
@@ -244,9 +253,10 @@ const struct raft_rules *raft_member_rules(const struct raft *raft)
     return &raft_member_config(raft)->rules;
 }
 
-/* This check lets the leader reject a write up front, instead of appending the write and
- * later failing with UNCERTAIN. Safety does not depend on the result: an unreachable
- * follower may return in time, and a reachable one may fail. */
+/* If too few followers are reachable, this check lets the leader reject a write up front,
+ * instead of appending the write and later failing with UNCERTAIN (outcome unknown).
+ * Safety does not depend on the result: an unreachable follower may return in time, and a
+ * reachable one may fail. */
 bool raft_member_can_ack(const struct raft *raft)
 {
     const struct raft_members *c = raft_member_config(raft);
@@ -270,7 +280,7 @@ bool raft_member_can_ack(const struct raft *raft)
 
 /* Counts the votes of one voter set. The candidate wins with a quorum of voters that have
  * lost no data, or with the votes of all voters; see "Power loss" in trust.h. Sets
- * *unsure if the former kind of quorum has not been reached. */
+ * *unsure if the votes from voters that have lost no data do not form a quorum. */
 static enum raft_tally tally(const struct raft *raft, const struct set *set, bool *unsure)
 {
     const uint32_t need = needed_votes(raft, set);
@@ -345,8 +355,9 @@ static void window_free(struct raft *raft, struct raft_progress *peer)
 }
 
 /* Releases the state of a peer that is no longer a member. If the peer may still act on a
- * TimeoutNow, leases are disabled for the rest of the term, because the reply that would
- * rule this out will never arrive. */
+ * TimeoutNow from this leader, lease reads are disabled for the rest of the term. An
+ * election started by TimeoutNow ignores the lease, and a removed peer will never send
+ * the reply that proves that no such election can start. */
 static void peer_leaves(struct raft *raft, struct raft_progress *peer)
 {
     if (peer->lease_barrier > peer->round_heard) raft->lease_void = true;
@@ -476,7 +487,8 @@ void raft_member_truncated(struct raft *raft)
 
 void raft_member_compacted(struct raft *raft)
 {
-    /* The configuration in effect at the new base becomes the first in the list. */
+    /* The log has been compacted up to log.base. The configuration in effect at that
+     * index becomes the first in the list. */
     uint32_t keep = 0;
 
     while (keep + 1 < raft->n_configs &&
@@ -573,10 +585,10 @@ static bool proposal_is_valid(const struct raft *raft, const struct raft_config 
     return sound;
 }
 
-/* The request is ignored while another change is in progress, and until the leader has
- * committed an entry of its own term. Without the second condition, changes by two
- * successive leaders could have quorums that do not intersect (the 2015 erratum to
- * [THESIS 4.1]). */
+/* Handles a request for a membership change. The request is ignored while another change
+ * is in progress, and until the leader has committed an entry of its own term. Without
+ * the second condition, changes by two successive leaders could have quorums that do not
+ * intersect (the 2015 erratum to [THESIS 4.1]). */
 void raft_member_on_change(struct raft *raft, const struct raft_config *config)
 {
     const struct raft_members *current = raft_member_config(raft);

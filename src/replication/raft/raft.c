@@ -6,7 +6,8 @@
 
 #include <string.h>
 
-/* A group keeps applied entries in at most 1 / LOG_ROOM_PART of the free memory. */
+/* A Raft group may use at most 1 / LOG_ROOM_PART of the server's free memory for log
+ * entries that have already been applied. */
 enum { LOG_ROOM_PART = 32 };
 
 /* --- pending disk writes --- */
@@ -32,8 +33,9 @@ static void write_push(struct raft *raft, struct raft_write write)
     *write_at(raft, raft->n_writes - 1) = write;
 }
 
-/* If the log was truncated after a write was issued, the write covers only the entries
- * that remain; clamp() has lowered its `upto`. */
+/* Searches the pending disk writes for the first one that covers `index`. If the log was
+ * truncated after a write was issued, the write covers only the entries that remain,
+ * because clamp() has lowered the write's `upto`. */
 uint64_t raft_mark_of(const struct raft *raft, struct log_index index)
 {
     if (index.v <= raft->durable.v) return 0;
@@ -41,7 +43,8 @@ uint64_t raft_mark_of(const struct raft *raft, struct log_index index)
         const struct raft_write *write = write_at(raft, i);
         if (write->upto.v >= index.v) return write->mark;
     }
-    /* The caller asked before give_writes() issued this iteration's write. */
+    /* No pending disk write covers `index`. That is a bug: this function was called
+     * before give_writes() had issued this iteration's write. */
     check(false);
     return raft->mark;
 }
@@ -168,9 +171,9 @@ void raft_truncate(struct raft *raft, struct log_index last)
 {
     check(last.v >= raft->commit.v);
 
-    /* Report the removed entries if a client may have seen them acknowledged: with early
-     * replies (MODE primary), or after a forced failover, which can drop entries that the
-     * old epoch had committed. */
+    /* Report the removed entries if a client may have seen them acknowledged. That is
+     * possible in MODE primary, which replies before commit, and after a forced failover,
+     * which can drop committed entries. */
     if (raft_answers_early(raft) || !raft_elect_begun(raft))
         raft_note_discarded(raft, last);
     log_truncate(&raft->log, last);
@@ -238,9 +241,10 @@ static bool is_plausible(const struct raft *raft, const struct raft_msg *msg)
     if (msg->to.v != raft->settings.self.v || msg->from.v == raft->settings.self.v)
         return false;
     if (msg->from.v == 0 || msg->index.v > UINT64_MAX / 2) return false;
-    /* Reject a term in the upper half of its epoch's range. No group gets that far
-     * through real elections, and adopting such a term could make later elections
-     * overflow into the epoch bits. */
+    /* The high bits of a term are the epoch, which only a forced failover may change. The
+     * low bits count elections. Reject a term whose low bits are in the upper half of
+     * their range. No group gets that far through real elections, and adopting such a
+     * term could make later elections overflow into the epoch bits. */
     return low < UINT64_C(1) << (TERM_EPOCH_SHIFT - 1);
 }
 
@@ -355,8 +359,9 @@ static bool is_active(const struct raft *raft, const struct raft_progress *peer)
  * peer, or else the match index of an active peer. Returns UINT64_MAX if the peer imposes
  * no limit.
  *
- * Holding back compaction costs nothing. Entries in memory have a separate limit, and the
- * write-ahead log deletes old files by size regardless of this index (wal.h). */
+ * Delaying compaction for a peer cannot fill the memory or the disk. Entries in memory
+ * have a separate limit, and the write-ahead log deletes old files by size regardless of
+ * this index (wal.h). */
 static uint64_t needed_from(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->snapshot_ready) return peer->snapshot_index.v;
@@ -516,8 +521,9 @@ void raft_note_commit(struct raft *raft)
 
 /* Returns true if the commit index should be persisted now. Raft does not require this,
  * but a persisted commit index lets a restarted replica serve reads before finding a
- * leader. The index is written when writes pause, not with every write: under continuous
- * writes, recovery would find later entries of unknown status anyway. */
+ * leader. The index is written only when client writes pause. During continuous writes
+ * that would not help: a restart would find entries after the persisted index, and only a
+ * leader can say whether those are committed. */
 static bool note_is_due(const struct raft *raft)
 {
     if (raft->quiet || noted_commit(raft).v <= raft->state.commit.v) return false;
@@ -535,8 +541,9 @@ static void give_writes(struct raft *raft, struct raft_out *out)
 
     out->mark = ++raft->mark;
     if (raft->state_dirty || notes) {
-        /* Messages wait for a changed term, vote or trust state, but not for a write that
-         * only updates the commit index. */
+        /* Outgoing messages must wait until a changed term, vote or need for repair
+         * (state.trust) is on disk. They need not wait for a write that only updates the
+         * commit index. */
         if (raft->state_dirty) raft->state_mark = out->mark;
         raft->state_dirty = raft->note_wanted = false;
         raft->state.commit = noted_commit(raft);
@@ -548,17 +555,19 @@ static void give_writes(struct raft *raft, struct raft_out *out)
         out->append_upto = raft->log.last;
         raft->unwritten.v = 0;
     }
-    /* A configuration entry is always synced, even with DURABILITY memory. After a power
-     * loss, note_boot() relies on the log to show whether writes were unsynced. */
+    /* A configuration entry is always synced, even with DURABILITY memory. The entry
+     * contains the DURABILITY setting, which note_boot() reads after a power loss to
+     * decide whether unsynced entries may have been lost. */
     out->lazy = raft_member_rules(raft)->memory && !out->write_state &&
                 raft_member_config_index(raft).v < out->append_from.v;
     write_push(raft, (struct raft_write){out->mark, out->append_upto, raft->now});
 }
 
-/* Completes the outgoing messages with the sender and the repair flags, and makes each
- * message wait until the current term and vote are durable. Otherwise a replica could
- * crash, forget a vote that was already sent, and vote again in the same term. Snapshot
- * chunks, which the caller sends itself, need not wait; README.md explains why. */
+/* Sets the sender and the flags that report data loss (RAFT_NEEDS_REPAIR, RAFT_REMEMBERS)
+ * in the outgoing messages, and makes each message wait until the current term and vote
+ * are durable. Otherwise a replica could crash, forget a vote that was already sent, and
+ * vote again in the same term. Snapshot chunks, which src/shard sends directly, need not
+ * wait; README.md explains why. */
 static void seal_messages(struct raft *raft)
 {
     const uint64_t state_after = raft->state_mark > raft->mark_durable ? raft->state_mark
@@ -623,9 +632,9 @@ static void tell_role(struct raft *raft, struct raft_out *out)
 }
 
 /* Returns the number of bytes of log entries that this group may keep in memory. Applied
- * entries are only a cache that saves disk reads for lagging followers, so they have the
- * lowest priority. Each group gets a fraction of the memory that is currently free, which
- * leaves some memory free for any number of groups. */
+ * entries are only a cache that saves disk reads for lagging followers, so they should
+ * not take memory that other uses need. Each group gets a fraction of the memory that is
+ * currently free, which leaves some memory free for any number of groups. */
 static uint64_t log_bytes_max(const struct raft *raft)
 {
     const uint64_t share = mem_left(raft->mem) / LOG_ROOM_PART;
@@ -642,7 +651,8 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     raft->n_msgs = 0;
 
     raft_idle_on_iteration(raft);
-    /* The caller has released the replies up to the previous iteration's `acked`. */
+    /* By now the caller has sent the client replies for all entries up to the `acked`
+     * index that the previous iteration reported. */
     raft->answered = raft->acked;
     if (raft->role == RAFT_LEADER) lead(raft);
     log_evict(&raft->log,
@@ -691,21 +701,23 @@ struct raft *raft_new(const struct raft_settings *settings,
     raft->prng = prng_seed(settings->seed);
     raft->now = start->now;
     raft->state = start->state;
-    /* Persist the need for repair before sending any message with RAFT_NEEDS_REPAIR. */
+    /* If this replica may have lost data, write that fact to disk before any message
+     * reports it with RAFT_NEEDS_REPAIR. */
     raft->state_dirty = !raft_trust_counts(start->state.trust);
     raft->told_term = start->state.term;
     raft->loaded_bytes = buf_new(raft->mem);
     raft->discarded_bytes = buf_new(raft->mem);
     log_init(&raft->log, raft->mem, start->base, start->base_term);
     raft->commit = raft->applied = raft->durable = raft->verified = start->base;
-    raft->once.v = UINT64_MAX; /* Unknown until raft_restored(). */
+    /* The index applied before the restart is unknown until raft_restored(). */
+    raft->once.v = UINT64_MAX;
     raft_member_init(raft, &start->config);
     raft_own_up_to_term(raft, start->base_term);
     raft_keep_still(raft);
     for (uint32_t i = 0; i < raft->n_peers; i++)
         raft->peers[i].gone = true; /* Peers count as disconnected until RAFT_PEER_UP. */
     /* Start ReadIndex request numbers at a random value, so that a late reply to a
-     * previous incarnation of this server matches no request. */
+     * request sent before this server restarted matches no new request. */
     raft->read_asked = raft->read_answered = prng_next(&raft->prng) >> 24 << 20;
     raft_elect_reset_timer(raft);
     if (start->founder) raft->deadline.ns = start->now.ns + settings->heartbeat_ns;

@@ -107,8 +107,8 @@ struct raft_entry {
 struct raft_rules {
     /* If true (MODE primary), a client may get its reply before the entry is committed,
      * as soon as the leader and `ack` followers have the entry. Learners count towards
-     * `ack` only in a group with a single voter, where no election can choose another
-     * leader. */
+     * `ack` only in a group with a single voter. With several voters, an election could
+     * choose a leader that lacks an entry which only learners had received. */
     bool early;
     uint8_t ack; /* Number of followers to wait for, or RAFT_ACK_ALL. */
     /* If true (DURABILITY memory), an entry counts as durable once written, without
@@ -125,9 +125,9 @@ enum { RAFT_ACK_ALL = 255 };
  * n_old > 0, the configuration is joint [RAFT 6]: every decision needs a quorum of
  * `voters` under `rules` and a quorum of `old` under `old_rules`.
  *
- * `version` identifies the caller's placement plan that this configuration follows. A
- * change to a lower version is rejected, so a leader with an outdated plan cannot undo a
- * change made by an earlier leader.
+ * `version` is the version of the replica placement, in the cluster metadata, from which
+ * this configuration was derived. A change to a lower version is rejected, so a leader
+ * with outdated metadata cannot undo a change made by an earlier leader.
  *
  * This struct has space for the largest configuration and is used for building and
  * decoding. struct raft_members is the compact form. */
@@ -150,7 +150,7 @@ MUST_USE bool raft_config_decode(struct bytes in, struct raft_config *out);
 MUST_USE bool raft_config_get(struct cursor *in, struct raft_config *out);
 
 /* A read-only view of a configuration. The fields are those of struct raft_config, but
- * the arrays belong to whoever provided the view. */
+ * the view only points to the id arrays and does not own them. */
 struct raft_members {
     uint64_t version;
     uint16_t n_voters, n_old, n_learners;
@@ -189,8 +189,8 @@ enum raft_msg_flag {
      * append: the leader found that the receiver lacks entries which the receiver
      * acknowledged in this term. */
     RAFT_NEEDS_REPAIR = 2,
-    /* In an append: the receiver's repair is complete, and the receiver counts in quorums
-     * again. */
+    /* In an AppendEntries request: the receiver, which had lost data, has been repaired
+     * and counts in quorums again. */
     RAFT_CLEARED = 4,
     /* In a vote request: the leader asked for this election (leadership transfer), so
      * vote even if that leader is still active. */
@@ -202,8 +202,9 @@ enum raft_msg_flag {
     /* In an append: the leader serves lease reads, so the receiver must not vote for
      * another server for an election timeout. The reply echoes the flag. */
     RAFT_LEASE = 32,
-    /* In an append: the group becomes idle, and no more heartbeats follow. The caller's
-     * server-level idle heartbeats take their place; see idle.c. */
+    /* In an AppendEntries request: the group has no work and becomes idle, so its leader
+     * sends no more heartbeats. One heartbeat between the two servers then covers all
+     * their idle groups; see idle.c. */
     RAFT_IDLE = 64,
 };
 
@@ -225,8 +226,9 @@ struct raft_msg {
     /* In an append, the leader's commit index. In a rejected append reply, a hint: the
      * prevLogIndex that the leader should try next. */
     struct log_index commit;
-    /* In an append, the leader's read round. In RAFT_READ_INDEX, the follower's request
-     * number. The reply echoes the value. */
+    /* In an AppendEntries request, the number of the leader's latest heartbeat round for
+     * ReadIndex reads. In RAFT_READ_INDEX, the follower's request number. The reply
+     * echoes the value. */
     uint64_t round;
     /* In RAFT_SNAPSHOT and its reply, the byte offset in the snapshot. */
     uint64_t offset;
@@ -236,15 +238,16 @@ struct raft_msg {
     /* In an append reply, the send time on the follower's clock. Later appends echo the
      * value, which lets the follower measure its staleness. */
     uint64_t stamp_ns;
-    /* In an append with stamp_ns, the leader's last log index. A follower that has
-     * applied this index is stale by at most the time since stamp_ns. */
+    /* In an AppendEntries request that echoes a follower's stamp_ns, the leader's last
+     * log index. Once the follower has applied this index, its state is at least as
+     * recent as stamp_ns. */
     struct log_index last;
     uint32_t n_entries; /* Number of entries in an append, starting at index + 1. */
     const struct raft_entry *entries;
     /* In RAFT_SNAPSHOT, the chunk's bytes. The first chunk includes the configuration. */
     struct bytes data;
-    /* The caller must hold the message until the disk write with this mark is durable. 0
-     * means send immediately. */
+    /* The sequence number (raft_out.mark) of a disk write that must be durable before the
+     * caller sends this message. 0 means send immediately. */
     uint64_t after;
 };
 
@@ -270,9 +273,9 @@ struct raft_state {
     struct server_id vote; /* The server voted for in `term`, or 0. */
     enum raft_trust trust;
     uint64_t boot; /* The machine's boot id when this record was written. */
-    /* An index that is known to be committed and that was durable before this record was
-     * written. The value is stored as the WAL record's index; raft_state_encode() omits
-     * this field. */
+    /* A log index that is known to be committed and whose entry was on disk before this
+     * state was written. The index is stored in the header of the write-ahead log record,
+     * so raft_state_encode() omits this field. */
     struct log_index commit;
 };
 /* Appends the encoding of the persistent state to `out`. */
@@ -317,8 +320,8 @@ struct raft_settings {
         bug_cut_past_followers, bug_old_epoch_accepted, bug_shown_forgotten;
 };
 
-/* The initial state for raft_new(). Entries after `base` are added with
- * raft_restore(). */
+/* The initial state for raft_new(). The log entries after index `base` are added
+ * afterwards with raft_restore(). */
 struct raft_start {
     struct raft_state state;
     /* The last index that the store's checkpoint or snapshot includes. All entries up to
@@ -327,7 +330,8 @@ struct raft_start {
     struct term base_term;
     struct raft_config config; /* The configuration in effect at `base`. */
     /* True if this replica creates a new group. The replica then starts an election after
-     * one heartbeat interval, because no other replica will. */
+     * only one heartbeat interval, because no other replica will start the first
+     * election. */
     bool founder;
     struct instant now;
 };
@@ -335,8 +339,8 @@ struct raft_start {
 enum raft_event_kind {
     RAFT_TICK = 1, /* Time has advanced to `now`; check the timers. */
     RAFT_RECV,     /* The message `msg` was received. */
-    /* All writes up to `mark` are durable. Repeating the previous mark reports that the
-     * disk is still making progress. */
+    /* All disk writes up to the sequence number `mark` (from raft_out.mark) are durable.
+     * Repeating the previous number reports that the disk is still making progress. */
     RAFT_DURABLE,
     /* This server dropped outgoing messages to `peer`. A leader goes back to probing that
      * peer. */
@@ -346,11 +350,11 @@ enum raft_event_kind {
      * timeout. */
     RAFT_PEER_LOST,
     RAFT_PEER_UP, /* The connection to `peer` is established. */
-    /* The idle heartbeats of `peer` no longer confirm that the peer leads this idle
-     * group. */
+    /* `peer` was the leader of this idle group, but the server-level heartbeats from
+     * `peer` no longer confirm that. The replica restarts its election timer. */
     RAFT_WAKE,
-    /* `peer` is unreachable, and is either the leader of this idle group or a follower of
-     * this idle leader. */
+    /* This group is idle, and the server `peer` has become unreachable. `peer` is the
+     * leader, or a follower if this replica is the leader. */
     RAFT_SILENT,
     /* Proposes `config` as the new configuration. The core handles joint consensus. The
      * caller must add a new server as a learner first, and as a voter later. */
@@ -371,10 +375,11 @@ enum raft_event_kind {
      * longer on disk. */
     RAFT_LOADED,
     RAFT_APPLIED, /* The caller has applied all entries up to `index`. */
-    /* A forced failover has raised the group's epoch to the epoch of `term`. */
+    /* A forced failover has started a new epoch (the high bits of a term). `term` is in
+     * that epoch, and messages with older terms must now be rejected. */
     RAFT_EPOCH,
-    /* A forced failover appoints this replica as the first leader of the epoch of `term`,
-     * with the configuration `config`. */
+    /* A forced failover appoints this replica as leader without an election. `term` gives
+     * the new epoch (the high bits of a term), and `config` the new configuration. */
     RAFT_DECREE,
 };
 
@@ -399,8 +404,8 @@ struct raft_load {
     uint64_t bytes_max;
 };
 
-/* The result of a follower's ReadIndex request. The result applies to all pending reads
- * whose number from raft_read() is at most `round`. */
+/* The result of a follower's ReadIndex request. The result applies to every pending read
+ * for which raft_read() returned a number of at most `round`. */
 struct raft_read_done {
     uint64_t round;
     /* The reads may execute once this index is applied. 0 means that they failed because
@@ -425,18 +430,20 @@ struct raft_out {
     const struct raft_msg *msgs;
     uint32_t n_msgs;
     struct log_index commit; /* The commit index: entries up to here may be applied. */
-    /* On a leader, entries up to this index meet the keyspace's ACK rule, so client
-     * replies that depend only on them may be sent. Otherwise equal to `commit`. */
+    /* On a leader, entries up to this index have reached as many followers as the
+     * keyspace's ACK option requires, so client replies that depend only on these entries
+     * may be sent. On any other replica, equal to `commit`. */
     struct log_index acked;
     /* Entries that were removed from the log because they conflict with a new leader's
-     * log, and that a client may have seen acknowledged. This happens only with early
-     * replies (MODE primary) or after a forced failover. The caller must save these
-     * entries before reporting RAFT_DURABLE for this iteration's mark. */
+     * log, and that a client may have seen acknowledged. This happens only in MODE
+     * primary, which replies before commit, or after a forced failover. The caller must
+     * save these entries before reporting RAFT_DURABLE for this iteration's disk
+     * write. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
-    /* On a leader, the latest read round that a quorum has confirmed. A read that waits
-     * for this round or an earlier one may be answered if the term has not changed since
-     * raft_read(). */
+    /* On a leader, the number of the latest heartbeat round that a quorum has replied to.
+     * The caller may answer a read for which raft_read() returned at most this number,
+     * provided that the term has not changed since that call. */
     uint64_t confirmed_round;
     /* On a follower, the results of ReadIndex requests. */
     const struct raft_read_done *reads;
@@ -447,11 +454,11 @@ struct raft_out {
     uint32_t n_snapshots_wanted;
     struct server_id snapshots_wanted[RAFT_SNAPSHOTS_MAX];
     bool role_changed;
-    /* True if this replica has diverged, having committed entries that the leader of a
-     * newer epoch lacks. See "Epochs" at the top of this file. */
+    /* True if this replica has diverged: a forced failover appointed a leader that lacks
+     * entries which this replica has committed. See "Epochs" at the top of this file. */
     bool apart;
-    /* If `apart` is set, the range of discarded entries that are only on disk and are
-     * therefore missing from `discarded`. */
+    /* If this replica has diverged (`apart`), the range of discarded entries that are no
+     * longer in memory. They are missing from `discarded` and must be read from disk. */
     struct log_index apart_from, apart_upto;
     bool quiet; /* True if the group is idle and needs no timer; see idle.c. */
     /* On a leader, a peer that was found in this iteration to have lost acknowledged
@@ -473,9 +480,10 @@ void raft_free(struct raft *raft);
  * with the same or a higher index. */
 void raft_restore(struct raft *raft, const struct raft_entry *entry);
 
-/* Restores the term and vote that this server saved with raft_promises() on last leaving
- * the group. Call this before the other restore functions. The replica needs repair until
- * a leader has refilled its log. */
+/* Restores the term and vote of a server that left the group and now rejoins. `state` is
+ * what raft_promises() returned when the server left. Call this before the other restore
+ * functions. The replica's log was deleted, so the replica counts in no quorum until a
+ * leader has refilled the log. */
 void raft_return(struct raft *raft, const struct raft_state *state);
 /* Restores a state record found on disk. A record with an older term is ignored. */
 void raft_restore_state(struct raft *raft, const struct raft_state *state);
@@ -492,8 +500,8 @@ void raft_doubt(struct raft *raft);
 void raft_restored(struct raft *raft);
 /* Raises the commit index to `index` because the store already contains data from the
  * committed entry (index, term). Call this after raft_restored(). Returns false if the
- * log lacks that entry; the replica is then marked as diverged (`apart`), except in a
- * group with a single voter. */
+ * log lacks that entry. The store and the log then disagree, so the replica is marked as
+ * diverged (`apart`), except in a group with a single voter. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
                                   struct term term);
 
@@ -518,7 +526,7 @@ enum raft_propose_result {
     RAFT_NOT_LEADER,
     RAFT_TRANSFERRING, /* The leader is transferring leadership or leaving the group. */
     RAFT_FULL,         /* The uncommitted entries have reached uncommitted_bytes_max. */
-    RAFT_LONELY,       /* Fewer followers are reachable than the ACK rule requires. */
+    RAFT_LONELY,       /* Fewer followers are reachable than the ACK option requires. */
 };
 /* Returns RAFT_PROPOSED if a proposal would be accepted now, or else the reason why not.
  * The caller checks this before evaluating a command. */
@@ -535,20 +543,22 @@ struct log_index raft_propose(struct raft *raft, struct bytes payload,
                               struct block *block);
 
 /* Returns true if a forced failover may consider this replica's log and appoint the
- * replica as the first leader of `epoch`. */
+ * replica as leader. `epoch` is the number of the epoch (the high bits of a term) that
+ * the failover starts. */
 bool raft_may_begin(const struct raft *raft, uint32_t epoch);
 
 /* Registers a linearizable read and returns the number that the read must wait for.
  *
- * On a leader, the number is a read round, to be compared with raft_out.confirmed_round.
- * The result is 0 if the read need not wait, because the mode is RAFT_READ_LEASE and the
- * lease is valid, or because the group has a single voter that needs no confirmation.
+ * On a leader, the number identifies a heartbeat round (ReadIndex). The read may proceed
+ * once raft_out.confirmed_round reaches the number. The result is 0 if the read need not
+ * wait, because the mode is RAFT_READ_LEASE and the lease is valid, or because the group
+ * has a single voter that needs no confirmation.
  *
  * On a follower, the number identifies a ReadIndex request whose result will appear in
  * raft_out.reads. All reads of one event loop iteration share a request. */
 uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant now);
 /* Returns true if this replica is the leader and is not about to give up leadership, so
- * that a read round started now can be expected to complete. */
+ * that a ReadIndex heartbeat round started now can be expected to complete. */
 bool raft_may_read(const struct raft *raft);
 /* Returns true if this replica holds a valid leader lease at `now`. Check again after
  * reading the data, because the lease may expire during the read. */
@@ -574,13 +584,16 @@ struct raft_info {
     struct log_index acked;
     struct term last_term; /* The term of the entry at `last`. */
     bool rebooted, apart;
-    /* If `apart` is set, entries up to this index were compacted before they could be
-     * compared with the new leader's log, so some of them may be lost too. 0 means that
-     * all lost entries are known. */
+    /* If this replica has diverged from the leader after a forced failover (`apart`),
+     * entries up to this index were compacted before they could be compared with the
+     * leader's log, so some of them may be lost too. 0 means that all lost entries are
+     * known. */
     struct log_index apart_unknown;
     bool state_durable; /* True if the current term and vote are on disk. */
-    /* Number of elections that this replica won only by unanimous vote, because too many
-     * voters had lost power. Each may have lost acknowledged writes; see trust.h. */
+    /* Number of elections that this replica won although too many voters had lost
+     * unsynced entries in a power loss to form a normal quorum. Such an election needs
+     * the votes of all voters, and acknowledged writes may have been lost; see
+     * trust.h. */
     uint64_t power_losses;
     /* On a follower, the applied state includes every write that was acknowledged before
      * this time. 0 means unknown. */
@@ -606,8 +619,9 @@ struct log_index raft_base(const struct raft *raft);
  * leader's log. */
 struct log_index raft_verified(const struct raft *raft);
 /* Copies the term and vote to `out`, so that a replica that leaves the group can pass
- * them to raft_return() if it rejoins. Returns false if they cannot be relied on, because
- * the replica has diverged or may have lost state. */
+ * them to raft_return() if it rejoins. Returns false if the term and vote cannot be
+ * relied on, because the replica may have lost state or has diverged after a forced
+ * failover. */
 MUST_USE bool raft_promises(const struct raft *raft, struct raft_state *out);
 
 /* A leader's view of one other member of the group. */
@@ -647,9 +661,10 @@ bool raft_answers_early(const struct raft *raft);
  * committed configuration and all later ones. */
 bool raft_answers_at_once(const struct raft *raft);
 /* Asks a leader to commit without delay, up to and including its next entry. Under ACK
- * async, acknowledgements and commit notifications are normally delayed and batched,
- * because no client waits for them. Call this when something does wait for the commit.
- * Has no effect under other ACK rules. */
+ * async, followers' acknowledgements and the leader's commit notifications are normally
+ * delayed and batched, because no client waits for them. Call this function when a
+ * request does wait for the commit. Has no effect under other values of the ACK
+ * option. */
 void raft_hurry(struct raft *raft);
 /* Returns the log index of the latest committed configuration if that configuration
  * includes this replica, or else 0. */

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The internal state of the Raft core, and the functions that its files share. Only
- * src/replication/raft, its tests and the simulator's checkers may include this file.
- * raft.h defines the terms mark, read round and epoch.
+ * src/replication/raft, its tests and the simulator's checkers may include this file. A
+ * mark is the sequence number of a disk write. A read round is a numbered round of
+ * ReadIndex heartbeats. An epoch is the high bits of a term, which only a forced failover
+ * raises. `base` is the last compacted log index. raft.h has the details.
  *
  * These invariants hold between calls:
  *
@@ -47,8 +49,9 @@ enum {
     /* The leader sends a new commit index after at most 1 / RAFT_NOTIFY_PARTS of a
      * heartbeat interval. */
     RAFT_NOTIFY_PARTS = 10,
-    /* The minimum interval between empty appends to one follower in groups that send each
-     * new commit index immediately. */
+    /* The minimum interval between two empty AppendEntries requests that only announce a
+     * new commit index to a follower. Applies in MODE primary, where the leader announces
+     * each commit without waiting for further entries. */
     RAFT_NOTICES_NS = 300000,
     /* Under ACK async no client waits for followers, so a follower delays its
      * acknowledgement until this much time has passed or this many entries have
@@ -66,7 +69,8 @@ enum raft_flow {
     RAFT_FLOW_SNAPSHOT,
 };
 
-/* The leader's view of a peer's repair state. Only trust.c changes this state. */
+/* The leader's record of whether a peer has lost data, and of how far the peer's repair
+ * has progressed. Only trust.c changes this state. */
 enum raft_doubt {
     RAFT_REPAIR_NONE = 0, /* The peer is healthy and counts in quorums. */
     /* The leader found that the peer lost acknowledged entries. Appends carry
@@ -90,7 +94,8 @@ struct raft_progress {
     bool voter, learner; /* A voter may be in the new or the old voter set. */
 
     /* Used while this replica is a candidate or pre-candidate. `unsure` means that the
-     * peer needs repair, so its vote counts only in a unanimous election (trust.h). */
+     * peer may have lost log entries, so its vote counts only if all voters vote for this
+     * replica (trust.h). */
     bool answered, granted, unsure;
 
     /* Used while this replica is the leader. */
@@ -105,7 +110,8 @@ struct raft_progress {
     struct raft_inflight *inflight;
     uint32_t inflight_head, inflight_count, inflight_cap;
     uint64_t inflight_bytes;
-    /* The index of the last large entry sent, which is in flight while large > match. */
+    /* The index of the last entry sent that exceeds append_bytes_max. The entry is still
+     * in flight while large > match. */
     struct log_index large;
     struct instant large_lost; /* When to assume that the large entry was lost. */
     struct instant heard;      /* When the peer's last reply in this term arrived. */
@@ -116,14 +122,16 @@ struct raft_progress {
     uint64_t round_sent, round_heard;
     /* The send time of the latest append with RAFT_LEASE that the peer has replied to. */
     uint64_t lease_ns;
-    /* The lease is invalid until the peer has replied to this read round. Until then, the
-     * peer may still act on the TimeoutNow of an abandoned leadership transfer. */
+    /* The leader's lease is invalid until the peer has replied to the heartbeat round
+     * with this number. Until then, the peer may still act on the TimeoutNow of an
+     * abandoned leadership transfer, and the resulting election would ignore the
+     * lease. */
     uint64_t lease_barrier;
 
-    /* `filling` is true while a new member is far behind; ACK all does not wait for such
-     * a member. When `filling` ends, `whole_at` records the leader's last index. Once the
-     * member has that entry, the member has every entry that was acknowledged in the
-     * meantime. */
+    /* `filling` is true while a new member is far behind. Writes under ACK all do not
+     * wait for such a member. When `filling` ends, `whole_at` records the leader's last
+     * index. Once the member has that entry, the member has every write that was
+     * acknowledged without waiting for the member. */
     bool filling;
     struct log_index whole_at;
 
@@ -133,7 +141,9 @@ struct raft_progress {
     /* The leader's last index when the repair began. The peer must catch up to this
      * index. */
     struct log_index doubt_last;
-    uint64_t doubt_round; /* The first read round sent after the repair began. */
+    /* The number of the first ReadIndex heartbeat round sent after the peer's repair
+     * began. */
+    uint64_t doubt_round;
     /* True if the peer reports that it lost entries but not its term and vote. */
     bool remembers;
 
@@ -146,9 +156,10 @@ struct raft_progress {
     struct instant snapshot_after;
     struct log_index snapshot_index;
 
-    /* The peer's pending ReadIndex requests, as pairs of request number and required read
-     * round. The second pair covers all requests that arrived after the first pair's
-     * round began. */
+    /* The peer's pending ReadIndex requests. Each pair of fields holds a request number
+     * and the heartbeat round that a quorum must confirm before the leader replies. The
+     * `_next` pair covers all requests that arrived after the first pair's round
+     * began. */
     uint64_t read_number, read_round;
     uint64_t read_number_next, read_round_next;
 
@@ -180,11 +191,12 @@ struct raft_config_at {
 
 /* A follower's pending reply, which covers all appends of an event loop iteration. */
 struct raft_ack {
-    bool due, reject; /* Whether to send an acknowledgement, and a rejection. */
-    /* A heartbeat or a new read round arrived, so reply without waiting for the disk. */
+    bool due, reject; /* `due`: send an acknowledgement. `reject`: send a rejection. */
+    /* True if a heartbeat or a new ReadIndex round arrived. The follower then replies
+     * without waiting for its disk. */
     bool at_once;
-    /* A large entry arrived. The leader sends no small entries until the large entry is
-     * acknowledged, so do not delay the reply. */
+    /* True if an entry with a large payload arrived. The leader sends no small entries
+     * until the large entry is acknowledged, so the reply must not be delayed. */
     bool large;
     /* For a rejection: the rejected prevLogIndex, and the index that the leader should
      * try next. */
@@ -202,7 +214,8 @@ struct raft {
 
     struct raft_state state;
     bool state_dirty;
-    uint64_t state_mark; /* The mark of the disk write that persists `state`. */
+    /* The sequence number of the disk write that persists `state`. */
+    uint64_t state_mark;
     bool note_wanted; /* True if `state` should be written to persist the commit index. */
 
     enum raft_role role;
@@ -213,7 +226,9 @@ struct raft {
     struct log_index unwritten;
     /* The log is known to match the current leader's log up to this index. */
     struct log_index verified;
-    /* An upper bound on the index that was applied before the last restart. */
+    /* An upper bound on the log index that this replica had applied before its last
+     * restart. Local reads could go back in time until the replica has applied this index
+     * again. */
     struct log_index once;
     struct instant appended_at;
 
@@ -233,23 +248,26 @@ struct raft {
     struct instant leader_heard;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
-    /* Grant no vote before this time, because the leader's lease may depend on that. */
+    /* This replica grants no vote before this time, because the leader may be serving
+     * lease reads until then. */
     uint64_t promised_until;
     bool transfer_vote; /* True if this election was started by TimeoutNow. */
-    /* The highest read round received from the leader in this term. */
+    /* The highest ReadIndex heartbeat round received from the leader in this term. */
     uint64_t round_seen;
 
     /* Used while this replica is the leader. */
-    /* Entries up to this index meet the ACK rule; see raft_out.acked. */
+    /* Entries up to this index have reached enough followers for their clients to get a
+     * reply; see raft_out.acked. */
     struct log_index acked;
-    /* The value of `acked` in the previous iteration, for which the caller has already
-     * released the replies. */
+    /* The value of `acked` in the previous event loop iteration. The caller has already
+     * sent the client replies for the entries up to this index. */
     struct log_index answered;
     struct log_index noop_index;
     struct instant led_since;
     uint64_t uncommitted_bytes; /* Total size of the uncommitted entries. */
-    /* The part of uncommitted_bytes that is in blocks (large payloads). This part is
-     * limited by available memory, not by uncommitted_bytes_max. */
+    /* The part of uncommitted_bytes that consists of large payloads, each held in a
+     * struct block. This part is limited by available memory, not by
+     * uncommitted_bytes_max. */
     uint64_t uncommitted_blocks;
     /* Entries up to this index have been subtracted from uncommitted_bytes. */
     struct log_index counted;
@@ -267,7 +285,8 @@ struct raft {
     bool lease_void; /* True if leases are disabled for the rest of this term. */
     bool lease_used;
     uint64_t round, confirmed;
-    uint64_t read_round; /* The latest read round that a local read waits for. */
+    /* The latest heartbeat round that a read on this leader waits for. */
+    uint64_t read_round;
     bool round_wanted;
 
     /* Entries read back from disk for a lagging follower. Messages point to these
@@ -280,8 +299,10 @@ struct raft {
     struct buf loaded_bytes;
     struct block *loaded_block; /* Replaces loaded_bytes if the payloads are large. */
 
-    /* Timestamps of this follower that the leader has echoed, oldest first. A timestamp
-     * becomes `fresh_ns` once its index is applied. See "Staleness" in raft.h. */
+    /* Timestamps that this follower sent and the leader echoed, each with the leader's
+     * last log index at the time, oldest first. Once that index is applied, the
+     * follower's state is at least as recent as the timestamp, which is then moved to
+     * `fresh_ns`. See "Staleness" in raft.h. */
     struct raft_stamp stamps[RAFT_STAMPS_MAX];
     uint32_t n_stamps;
     uint64_t fresh_ns;
@@ -334,10 +355,12 @@ struct raft {
     bool woken;             /* True if the group stopped being idle in this iteration. */
     struct instant busy_at; /* When the leader last had work to do. */
 
-    /* The value for raft_out.accused in this iteration, or 0. */
+    /* A peer that the leader found, in this iteration, to have lost acknowledged entries,
+     * or 0. Reported in raft_out.accused. */
     struct server_id accused;
-    /* True if this replica has diverged after a forced failover and ignores all appends.
-     * See "Epochs" in raft.h. */
+    /* True if this replica has diverged: a forced failover appointed a leader that lacks
+     * entries which this replica has committed. The replica then ignores all
+     * AppendEntries requests. See "Epochs" in raft.h. */
     bool apart;
     struct log_index apart_from, apart_upto; /* See struct raft_out. */
     struct log_index apart_unknown;          /* See struct raft_info. */
@@ -361,26 +384,29 @@ void raft_truncate(struct raft *raft, struct log_index last);
 void raft_note_discarded(struct raft *raft, struct log_index kept);
 /* Discards the whole log, which then continues after a snapshot that ends at `base`. */
 void raft_reset_log(struct raft *raft, struct log_index base, struct term base_term);
-/* Returns the mark of the disk write that makes the log durable up to `index`, or 0 if
- * the log is already durable that far. */
+/* Returns the sequence number (mark) of the pending disk write that makes the log durable
+ * up to `index`, or 0 if the log is already durable that far. */
 uint64_t raft_mark_of(const struct raft *raft, struct log_index index);
 /* Returns true if this replica is the leader and has committed an entry of its term. */
 bool raft_is_ready(const struct raft *raft);
 
 /* --- trust.c --- */
-/* Applies `event` to this replica's trust state, and schedules a write if the state
- * changes. */
+/* Applies `event` to raft->state.trust, which records whether this replica may have lost
+ * data. Schedules a disk write if the value changes. */
 void raft_trust_move(struct raft *raft, enum raft_trust_event event);
-/* Updates the repair state of `peer` from one of its replies. */
+/* Updates the leader's record of whether `peer` has lost data and needs repair, based on
+ * the peer's reply `msg`. */
 void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
                       const struct raft_msg *msg);
-/* Restarts an unfinished repair of `peer` after messages or the connection were lost. */
+/* Restarts an unfinished repair of `peer`, a replica that has lost data. Called when
+ * messages to the peer were dropped or its connection broke. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer);
 /* Moves `peer` to RAFT_REPAIR_CLEARING if its repair is complete. */
 void raft_trust_clear(struct raft *raft, struct raft_progress *peer);
 
 /* --- restore.c --- */
-/* Withholds this replica's vote for one election timeout after a restart. */
+/* Keeps this replica from voting for one election timeout after a restart, because a
+ * leader may still hold a read lease that this replica granted before the restart. */
 void raft_keep_still(struct raft *raft);
 /* Raises the current term to `term`, if that is higher, and treats the vote in that term
  * as already cast. */
@@ -414,10 +440,12 @@ void raft_elect_on_prevote(struct raft *raft, const struct raft_msg *msg);
 void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg);
 /* Counts a reply to a vote or PreVote request. */
 void raft_elect_on_reply(struct raft *raft, const struct raft_msg *msg);
-/* Handles RAFT_DECREE: becomes the first leader of a new epoch without an election. */
+/* Handles RAFT_DECREE: becomes leader without an election, because a forced failover has
+ * appointed this replica. */
 void raft_elect_on_decree(struct raft *raft, const struct raft_event *event);
-/* Returns true if the log has an entry from the epoch of the current term. The result is
- * false after a forced failover, until the new leader's first entry arrives. */
+/* Returns true if the log has an entry from the current epoch (the high bits of the
+ * term). A forced failover starts a new epoch, so the result is false from then until the
+ * new leader's first entry arrives. */
 bool raft_elect_begun(const struct raft *raft);
 /* Starts an election immediately at the leader's request (leadership transfer). */
 void raft_elect_on_timeout_now(struct raft *raft, const struct raft_msg *msg);
@@ -429,8 +457,8 @@ bool raft_elect_leads_at_once(const struct raft *raft);
 
 /* --- membership.c --- */
 /* The per-member value for which raft_member_quorum() computes a quorum: the match index,
- * the latest read round replied to, the start of the lease, or the time of the last
- * reply. */
+ * the latest ReadIndex heartbeat round replied to, the start of the lease, or the time of
+ * the last reply. */
 enum raft_count {
     RAFT_COUNT_MATCH = 1,
     RAFT_COUNT_ROUND,
@@ -448,8 +476,9 @@ bool raft_member_is_joint(const struct raft *raft);
 bool raft_member_is_alone(const struct raft *raft);
 /* Returns true if this replica may serve linearizable reads without contacting a peer. */
 bool raft_member_reads_alone(const struct raft *raft);
-/* Returns the highest value of `what` that a quorum has reached. In a joint
- * configuration, both voter sets must have reached the value. */
+/* Returns the highest value that a quorum has reached. `what` selects the value to
+ * compare, such as the match index. In a joint configuration, both voter sets must have
+ * reached the value. */
 uint64_t raft_member_quorum(const struct raft *raft, enum raft_count what);
 /* Returns whether the current election or PreVote is won, lost or still open. */
 enum raft_tally raft_member_tally(const struct raft *raft);
@@ -458,13 +487,16 @@ enum raft_tally raft_member_tally(const struct raft *raft);
 bool raft_member_is_unsure(const struct raft *raft);
 /* Returns the quorum rules of the configuration in effect. */
 const struct raft_rules *raft_member_rules(const struct raft *raft);
-/* Returns the highest index that meets the ACK rule. Call this only on a leader. */
+/* Returns the highest log index that has reached as many followers as the keyspace's ACK
+ * option requires. Call this only on a leader. */
 uint64_t raft_member_acked(const struct raft *raft);
-/* Returns true if enough followers are reachable to meet the ACK rule. */
+/* Returns true if as many followers are reachable as the keyspace's ACK option requires
+ * for a write. */
 bool raft_member_can_ack(const struct raft *raft);
 /* Returns the peer with this id, or NULL if `id` is this replica or not a member. */
 struct raft_progress *raft_member_find(const struct raft *raft, struct server_id id);
-/* Sets `config` as the configuration at the log's base and creates the peers. */
+/* Sets `config` as the configuration in effect before the log's first entry, and creates
+ * the state for each peer. */
 void raft_member_init(struct raft *raft, const struct raft_config *config);
 /* Frees the configurations and the peers. */
 void raft_member_free(struct raft *raft);
@@ -472,9 +504,11 @@ void raft_member_free(struct raft *raft);
 void raft_member_appended(struct raft *raft, const struct raft_entry *entry);
 /* Drops the configurations whose entries were truncated from the log. */
 void raft_member_truncated(struct raft *raft);
-/* Drops the configurations that are older than the one in effect at the log's base. */
+/* Drops the configurations that were already superseded at the last compacted log
+ * index. */
 void raft_member_compacted(struct raft *raft);
-/* Sets `config`, from an installed snapshot, as the configuration at the log's base. */
+/* Sets `config`, from an installed snapshot, as the configuration in effect before the
+ * log's first entry. */
 void raft_member_installed(struct raft *raft, const struct raft_config *config);
 /* Handles RAFT_CHANGE: starts a membership change if one is allowed now. */
 void raft_member_on_change(struct raft *raft, const struct raft_config *config);
@@ -527,7 +561,8 @@ struct instant raft_replicate_wake(const struct raft *raft);
 void raft_idle_busy(struct raft *raft);
 /* Wakes an idle group and restarts its timers. */
 void raft_idle_wake(struct raft *raft);
-/* Restarts the timers of a just-woken leader again, with the iteration's current time. */
+/* If the leader stopped being idle in this event loop iteration, restarts its timers from
+ * the current time. The wake-up itself may have used an outdated time. */
 void raft_idle_on_iteration(struct raft *raft);
 /* Wakes an idle group for a message, unless the message contains nothing new. */
 void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg);
@@ -557,18 +592,20 @@ void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
 void raft_follow_send(struct raft *raft);
 /* Returns when a delayed acknowledgement must be sent, or UINT64_MAX if there is none. */
 struct instant raft_follow_wake(const struct raft *raft);
-/* Advances `fresh_ns` to the latest echoed timestamp whose index has been applied. */
+/* Updates `fresh_ns`, the time as of which this follower's state is known to be current,
+ * after more entries have been applied. See "Staleness" in raft.h. */
 void raft_follow_applied(struct raft *raft);
 
 /* --- read.c --- */
-/* Handles a follower's ReadIndex request. The reply follows after the next read round. */
+/* Handles a follower's ReadIndex request. The leader replies once a quorum has confirmed
+ * the next heartbeat round. */
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg);
 /* Handles the leader's reply to this follower's ReadIndex request. */
 void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg);
 /* Fails all of this follower's pending ReadIndex requests. */
 void raft_read_refuse(struct raft *raft);
-/* Advances the leader's confirmed read round and replies to the ReadIndex requests that
- * the round confirms. */
+/* Updates `confirmed`, the latest heartbeat round that a quorum has replied to, and
+ * replies to the followers' ReadIndex requests that waited for that round. */
 void raft_read_confirm(struct raft *raft);
 /* Sends or resends this follower's ReadIndex request, or fails the request if there is no
  * leader or the request has timed out. */

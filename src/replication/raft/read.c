@@ -21,8 +21,9 @@
 
 /* --- on the leader --- */
 
-/* Returns true if no peer can still act on a TimeoutNow from this leader. An election
- * started by TimeoutNow overrides lease promises, so the lease is unsafe until then. */
+/* Returns true if no peer can still act on a TimeoutNow from this leader. In an election
+ * started by TimeoutNow, followers vote even during the leader's lease. Lease reads are
+ * therefore unsafe while this function returns false. */
 static bool transfer_is_over(const struct raft *raft)
 {
     if (raft->transfer_to.v != 0 || raft->lease_void) return false;
@@ -83,9 +84,10 @@ uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant n
                                      : read_at_follower(raft);
 }
 
-/* The leader keeps at most two requests per follower. The first waits for a round that
- * has already started. The second stands for all requests that arrived since, because a
- * reply to the highest request number also answers the lower ones. */
+/* Handles a follower's ReadIndex request. The leader keeps at most two requests per
+ * follower. The first waits for a heartbeat round that has already started. The second
+ * stands for all requests that arrived since, because a reply to the highest request
+ * number also answers the lower ones. */
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
 {
     struct raft_progress *peer = raft_member_find(raft, msg->from);
@@ -169,9 +171,9 @@ void raft_read_on_answer(struct raft *raft, const struct raft_msg *msg)
     if (known.v > raft->commit.v) raft->commit = known;
 }
 
-/* A request also covers all lower request numbers, so the next request makes up for a
- * lost one. If no new read arrives, the latest request is resent every heartbeat
- * interval. */
+/* Sends this follower's ReadIndex request. A request also covers all lower request
+ * numbers, so the next request makes up for a lost one. If no new read arrives, the
+ * latest request is resent every heartbeat interval. */
 void raft_read_send(struct raft *raft)
 {
     if (raft->read_asked == raft->read_answered) return;
@@ -199,8 +201,9 @@ static void give(struct raft *raft, struct raft_out *out, struct raft_read_done 
     out->reads = raft->reads_out;
 }
 
-/* The results must be in ascending order, because each result applies to all pending
- * reads up to its number. */
+/* Adds this iteration's ReadIndex results to `out` in ascending order of request number.
+ * The order matters, because each result applies to all pending reads up to its
+ * number. */
 void raft_read_give(struct raft *raft, struct raft_out *out)
 {
     const struct raft_read_done done = raft->read_done;

@@ -18,8 +18,9 @@
 
 #include <string.h>
 
-/* ACK all starts to wait for a new member once the member is at most this many entries
- * behind. The remaining entries then delay replies only briefly. */
+/* Under ACK all, writes start to wait for a new member once the member is at most this
+ * many entries behind. The member receives the remaining entries quickly, so client
+ * replies are delayed only briefly. */
 enum { NEARLY_WHOLE_ENTRIES = 1000 };
 
 static uint64_t min_u64(uint64_t a, uint64_t b)
@@ -166,10 +167,11 @@ static void on_refused(struct raft *raft, struct raft_progress *peer,
     if (peer->flow == RAFT_FLOW_PROBE && msg->index.v + 1 != peer->next.v) return;
     if (peer->flow == RAFT_FLOW_PIPELINE && msg->index.v <= peer->match.v) return;
 
-    /* The hint is the follower's last entry that could match, with its term. Our entries
-     * with a higher term cannot match at or below the hint, so continue from our last
-     * entry with at most that term. This skips whole terms instead of one entry per round
-     * trip [RAFT 5.3]. */
+    /* The rejection contains a hint: the index (msg->commit) and term (msg->log_term) of
+     * the follower's last entry that could match our log. Our entries with a higher term
+     * cannot match at or below the hint, so continue from our last entry with at most
+     * that term. This skips whole terms instead of one entry per round trip [RAFT
+     * 5.3]. */
     const uint64_t refused = msg->index.v > 0 ? msg->index.v - 1 : 0;
     const struct log_index hint = {min_u64(msg->commit.v, refused)};
     const struct log_index meet = log_find_term(&raft->log, hint, msg->log_term);
@@ -239,7 +241,8 @@ void raft_replicate_on_peer_lost(struct raft *raft, struct server_id id)
     raft_trust_on_peer_lost(raft, peer);
     if (peer->flow == RAFT_FLOW_PIPELINE) raft_replicate_probe(peer, peer->match.v + 1);
     peer->read_number = peer->read_number_next = 0;
-    /* If the peer restarts, its clock restarts too, so do not echo the old timestamp. */
+    /* stamp_ns is a time on the peer's clock, which our messages echo. The peer may have
+     * restarted, which resets that clock, so stop echoing the old value. */
     peer->stamp_ns = 0;
 }
 
@@ -415,9 +418,10 @@ static uint32_t take(const struct raft *raft, const struct raft_entry *entries,
     return taken;
 }
 
-/* Sends an append that tests whether the logs match at next - 1. The probe includes
- * entries if they are in memory; an empty probe works equally well. A large entry is left
- * out, because that entry would be sent again with every rejected probe. */
+/* Sends an AppendEntries request that tests whether the logs match at peer->next - 1.
+ * This probe includes entries if they are in memory; an empty probe works equally well.
+ * An entry above append_bytes_max is left out, because that entry would be sent again
+ * with every rejected probe. */
 static void send_probe(struct raft *raft, struct raft_progress *peer)
 {
     const struct log_index prev = {peer->next.v - 1};
@@ -430,9 +434,9 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     peer->probe_sent = true;
 }
 
-/* Returns true if an append of this size may be sent now. A small append must wait while
- * a large one is in flight, because the small append would arrive first and be
- * rejected. */
+/* Returns true if an AppendEntries request of this size may be sent now. A small request
+ * must wait while a large one is in flight. The transport sends the large request in
+ * fragments, so the small request would overtake it and be rejected. */
 static bool may_follow(const struct raft *raft, const struct raft_progress *peer,
                        uint64_t bytes)
 {
@@ -484,8 +488,8 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
  * of a heartbeat interval for those. In MODE primary, followers serve reads locally and a
  * delay would make those reads staler. There the leader announces the index immediately,
  * but at most once per RAFT_NOTICES_NS, since under load the next entries carry the index
- * anyway. ACK async keeps the normal delay unless raft_hurry() was called, because its
- * followers show entries before they are committed. */
+ * anyway. Under ACK async, reads on a follower already include uncommitted entries, so
+ * the normal delay applies unless raft_hurry() was called. */
 static uint64_t notify_due(const struct raft *raft, const struct raft_progress *peer)
 {
     const uint64_t known = min_u64(raft->commit.v, peer->match.v);
@@ -550,8 +554,9 @@ static void send_to(struct raft *raft, struct raft_progress *peer)
         send_empty(raft, peer);
 }
 
-/* Makes the group idle and sends the final append, with RAFT_IDLE, to each reachable
- * peer. From now on the server's idle heartbeats replace this group's heartbeats. */
+/* Makes the group idle and sends a final heartbeat, with RAFT_IDLE, to each reachable
+ * peer. The group then sends no heartbeats of its own. Instead, the server sends one
+ * heartbeat that covers all its idle groups. */
 static void become_idle(struct raft *raft)
 {
     raft->quiet = true;
@@ -570,7 +575,8 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
         struct raft_progress *peer = &raft->peers[i];
         send_to(raft, peer);
         if (!peer->snapshot_wanted || raft->n_snapshotting == RAFT_SNAPSHOTS_MAX)
-            /* At the limit, a peer waits until another snapshot transfer has ended. */
+            /* Skip a peer that needs no snapshot. If RAFT_SNAPSHOTS_MAX transfers are
+             * running, the peer waits until one of them has ended. */
             continue;
         peer->snapshot_wanted = false;
         peer->snapshotting = true;
@@ -682,16 +688,17 @@ static struct server_id most_up_to_date_voter(const struct raft *raft)
     return best != NULL ? best->id : (struct server_id){0};
 }
 
-/* The target must be a voter in the new configuration. A repeated request for the same
- * target has no effect, and a request for another target replaces the current
- * transfer. */
+/* Starts a leadership transfer to server `id`, which must be a voter in the new
+ * configuration. A repeated request for the same target has no effect, and a request for
+ * another target replaces the current transfer. */
 void raft_replicate_transfer(struct raft *raft, struct server_id id)
 {
     const struct raft_members *c = raft_member_config(raft);
     bool voter = false;
 
     if (raft->role != RAFT_LEADER) return;
-    /* Wake first, or all peers of an idle group would look inactive below. */
+    /* Wake the group first. Peers send no replies while the group is idle, so
+     * most_up_to_date_voter() would otherwise consider all of them inactive. */
     raft_idle_wake(raft);
     if (id.v == 0) id = most_up_to_date_voter(raft);
     for (uint16_t i = 0; i < c->n_voters; i++)
@@ -704,11 +711,12 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
     raft->transfer_until.ns = raft->now.ns + raft->settings.election_ns;
 }
 
-/* If TimeoutNow was already sent, the target may start an election at any time, and that
- * election overrides lease promises. The lease therefore stays invalid until the target
- * has replied to a later read round. After that reply the TimeoutNow is harmless, because
- * a follower ignores a TimeoutNow older than the latest round received. If the target has
- * left the group, no reply will come, so leases are disabled for the rest of the term. */
+/* Ends or abandons the leadership transfer. If TimeoutNow was already sent, the target
+ * may start an election at any time, and in that election followers vote even during our
+ * lease. The lease therefore stays invalid until the target has replied to a later
+ * heartbeat round. After that reply the TimeoutNow is harmless, because a follower
+ * ignores a TimeoutNow older than the latest round received. If the target has left the
+ * group, no reply will come, so leases are disabled for the rest of the term. */
 void raft_replicate_transfer_end(struct raft *raft)
 {
     struct raft_progress *peer = raft_member_find(raft, raft->transfer_to);

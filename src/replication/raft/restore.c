@@ -16,9 +16,9 @@ void raft_keep_still(struct raft *raft)
     raft_elect_on_leader_lost(raft);
 }
 
-/* If the log contains a higher term than the state record, the record with that term's
- * vote may have been lost. Recording a vote for this replica itself rules out a second
- * vote in that term. */
+/* Raises the current term to `term`, which was found in the log. If the log has a higher
+ * term than the persisted state, the record with that term's vote may have been lost.
+ * Recording a vote for this replica itself rules out a second vote in that term. */
 void raft_own_up_to_term(struct raft *raft, struct term term)
 {
     if (term.v <= raft->state.term.v) return;
@@ -28,17 +28,18 @@ void raft_own_up_to_term(struct raft *raft, struct term term)
     raft_keep_still(raft);
 }
 
-/* The loss is remembered in `found`, because a state record that is replayed later was
- * written before the loss and must not reset the trust state. */
+/* Marks this replica as having lost log entries. The loss is also remembered in `found`,
+ * because recovery may replay another state record afterwards. That record was written
+ * before the loss and must not mark the replica as healthy again. */
 void raft_doubt(struct raft *raft)
 {
     raft->found = RAFT_TRUST_ON_DAMAGE;
     raft_trust_move(raft, raft->found);
 }
 
-/* A rejoining replica needs repair until a leader has refilled its log. Otherwise the
- * replica could install an old snapshot that lists this replica as the only voter, and
- * elect itself. */
+/* A replica that rejoins the group starts with an empty log, and may not vote or campaign
+ * until a leader has refilled that log. Otherwise the replica could install an old
+ * snapshot that lists this replica as the only voter, and elect itself. */
 void raft_return(struct raft *raft, const struct raft_state *state)
 {
     raft->found = RAFT_TRUST_ON_RETURN;
@@ -62,9 +63,9 @@ void raft_restore_state(struct raft *raft, const struct raft_state *state)
     if (raft->found != 0) raft_trust_move(raft, raft->found);
 }
 
-/* Records the term of an entry at or below the base, whose effects are already in the
- * store. With these terms, a leader can serve a lagging follower from the log on disk,
- * and a follower can find where its log diverges after a forced failover. */
+/* Records the term of an entry that the store's checkpoint already includes (index at
+ * most log.base). With these terms, a leader can serve a lagging follower from the log on
+ * disk, and a follower can find where its log diverges after a forced failover. */
 static void restore_below(struct raft *raft, struct log_index index, struct term term)
 {
     struct log *before = raft->before;
@@ -88,8 +89,8 @@ void raft_restore_free(struct raft *raft)
     raft->before = NULL;
 }
 
-/* Extends the log backward with the terms from restore_below(), provided that they end
- * exactly at the log's base index and term. */
+/* Prepends the terms that restore_below() collected to the log, provided that they end
+ * exactly at the index and term of the store's checkpoint (log.base). */
 static void reach_back(struct raft *raft)
 {
     struct log *before = raft->before, *log = &raft->log;
@@ -115,8 +116,9 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
     raft_truncate(raft, raft->log.base);
 }
 
-/* The write-ahead log is append-only and can therefore contain entries that were later
- * overwritten. Replay handles them as follows:
+/* Restores one log entry at startup. log.base is the last index that the store's
+ * checkpoint includes. The write-ahead log is append-only and can therefore contain
+ * entries that were later overwritten. Replay handles them as follows:
  *
  *   - An entry replaces all restored entries from its index onward. This also applies to
  *     an entry at or below the base, which replaces everything after the base.
@@ -159,10 +161,10 @@ static bool was_held_in_memory(const struct raft *raft)
     return false;
 }
 
-/* Detects a reboot of the machine, which may have lost unsynced writes, and sets the
- * trust state to REBOOTED if the group uses DURABILITY memory. Configuration entries are
- * always synced, so the log reliably shows the durability setting. An unknown boot id is
- * treated as a reboot. */
+/* Detects a reboot of the machine by comparing boot ids; an unknown boot id counts as a
+ * reboot. If the group uses DURABILITY memory, the reboot may have lost unsynced entries,
+ * so the replica is marked RAFT_TRUST_REBOOTED. The DURABILITY setting is read from the
+ * configuration entries in the log, which are always synced. */
 static void note_boot(struct raft *raft)
 {
     struct raft_state *state = &raft->state;
@@ -187,11 +189,11 @@ bool raft_restore_commit(struct raft *raft, struct log_index index, struct term 
     return false;
 }
 
-/* Restores the persisted commit index, so that those entries can be applied and read
- * without contacting a leader. Also sets `once`, the upper bound on what was applied
- * before the restart. Any later command in the log may have been committed and read, so
- * the bound is the last such command. If the log has lost entries, the bound is
- * unknown. */
+/* Restores the persisted commit index, so that the entries up to that index can be
+ * applied and read without contacting a leader. Also sets `once`, an upper bound on the
+ * index that was applied before the restart. Any command after the persisted commit index
+ * may have been committed and applied too, so the bound is the last command in the log.
+ * If the log has lost entries, the bound is unknown. */
 static void restore_noted(struct raft *raft)
 {
     struct log_index at = raft->log.last;
@@ -207,9 +209,10 @@ static void restore_noted(struct raft *raft)
     raft->once = raft->settings.bug_shown_forgotten ? raft->applied : at;
 }
 
-/* If this replica is the only voter, every durable entry is committed. This holds only
- * once that configuration is itself committed. Until then another leader may still be
- * carrying out the change; see raft_elect_leads_at_once(). */
+/* Finishes recovery. If this replica is the only voter, every durable entry is committed.
+ * This holds only once the configuration that made this replica the only voter is itself
+ * committed. Until then another leader may still be executing that membership change; see
+ * raft_elect_leads_at_once(). */
 void raft_restored(struct raft *raft)
 {
     note_boot(raft);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the repair protocol of trust.h. All transitions of a replica's own trust
- * state, and of the leader's repair state for each peer, are in this file. */
+/* Implements the detection and repair of Raft replicas that have lost data; see trust.h.
+ * This file has all transitions of a replica's own record of data loss (enum raft_trust),
+ * and of the leader's record for each peer (enum raft_doubt). */
 #include "replication/raft/trust.h"
 
 #include "replication/raft/raft_state.h"
@@ -13,9 +14,10 @@ enum {
     NEVER = RAFT_TRUST_END,
 };
 
-/* The next trust state, by event and current state. RAFT_TRUST_ON_ACCUSED does not change
- * a replica that already reports that it needs repair. NEVER marks impossible
- * transitions: a replica that may not become a candidate cannot be elected. */
+/* The transition table of enum raft_trust, indexed by event and current state.
+ * RAFT_TRUST_ON_ACCUSED (the leader reports a data loss) does not change a replica that
+ * already reports that it needs repair. NEVER marks impossible transitions: a replica
+ * that may not become a candidate cannot be elected. */
 /* clang-format off */
 static const uint8_t next[RAFT_TRUST_EVENT_END][RAFT_TRUST_END] = {
     /* current state:            WHOLE     REBOOTED  RETURNED  DAMAGED */
@@ -64,9 +66,10 @@ void raft_trust_move(struct raft *raft, enum raft_trust_event event)
 
 /* --- the leader's repair state for each peer --- */
 
-/* Starts or restarts the repair of `peer`. Resets the match index, because the peer's
- * earlier acknowledgements are no longer reliable, and records the log index and read
- * round that the repair must reach. */
+/* Starts or restarts the repair of `peer`, which has lost data. Resets the match index,
+ * because the peer's earlier acknowledgements are no longer reliable. Also records the
+ * two goals of the repair: the log index that the peer must reach, and the heartbeat
+ * round that the other voters must reply to. */
 static void begin_repair(struct raft *raft, struct raft_progress *peer,
                          enum raft_doubt doubt)
 {
@@ -104,9 +107,10 @@ static void accuse(struct raft *raft, struct raft_progress *peer)
     raft->accusations++;
 }
 
-/* A reply without RAFT_NEEDS_REPAIR ends the repair only if the reply accepts an append
- * that carried RAFT_CLEARED. Any other reply may predate the data loss, or come from a
- * peer that has not yet learned of the loss. */
+/* Updates the repair state of `peer` from its reply `msg`. A reply without
+ * RAFT_NEEDS_REPAIR ends the repair only if the reply accepts a request that carried
+ * RAFT_CLEARED (repair complete). Any other reply without the flag may predate the data
+ * loss, or come from a peer that has not yet learned of the loss. */
 void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
                       const struct raft_msg *msg)
 {
@@ -127,9 +131,9 @@ void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
     }
 }
 
-/* The peer may have restarted and lost more data. An unfinished repair therefore starts
- * over; otherwise the new process could be cleared on the basis of replies from the old
- * process. */
+/* Messages to `peer` were lost, so the peer may have restarted and lost more data. An
+ * unfinished repair therefore starts over. Otherwise replies from before the restart
+ * could make the leader consider the restarted peer repaired. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
 {
     const enum raft_doubt again = peer->doubt == RAFT_REPAIR_CLEARING ? RAFT_REPAIR_TOLD
@@ -139,13 +143,13 @@ void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
 }
 
 /* Returns true if the repair of `peer` is complete: the peer has every entry that could
- * have been committed when the repair began, and every other voter has replied to a read
- * round that started after that.
+ * have been committed when the repair began, and every other voter has replied to a
+ * heartbeat round that started after that.
  *
- * The read round guards against a forgotten vote. The peer may have voted for another
- * server in a higher term before losing its state. A reply from that server which was
- * already in flight would not reveal the higher term, but a reply to a new round does.
- * The check is unnecessary if the peer still has its term and vote. */
+ * The heartbeat round guards against a forgotten vote. The peer may have voted for
+ * another server in a higher term before losing its state. A reply from that server which
+ * was already in flight would not reveal the higher term, but a reply to a new round
+ * does. The check is unnecessary if the peer still has its term and vote. */
 static bool repair_is_complete(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->match.v < peer->doubt_last.v) return false;

@@ -72,7 +72,7 @@ enum raft_trust_event {
     RAFT_TRUST_EVENT_END,
 };
 
-/* Returns the trust state that follows `trust` after `event`. */
+/* Returns the state that a replica in state `trust` enters after `event`. */
 enum raft_trust raft_trust_after(enum raft_trust trust, enum raft_trust_event event);
 /* Returns true if a replica in this state may vote and become a candidate. */
 bool raft_trust_elects(enum raft_trust trust);

@@ -167,7 +167,7 @@ def test_strict_refuses_what_nobody_can_promise(three):
     a = three[0].conn()
     for command in (("SET", "strict:k", "1", "NX"), ("SETNX", "strict:k", "1"),
                     ("MSETNX", "strict:k", "1"), ("RENAMENX", "strict:k", "strict:l")):
-        assert a(*command).startswith("MODE this keyspace is STRICT")
+        assert a(*command).startswith("MODE keyspace 'strict' is STRICT")
     assert a("EXISTS", "strict:k") == 0
     assert a("SET", "strict:k", "1") == "OK"
 

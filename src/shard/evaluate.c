@@ -419,7 +419,10 @@ bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct rep
     const bool hold = evaluation_run(s, &plain, reply, true);
     if (s->refused != SHARD_TAKEN || !hold) return hold;
     const struct bytes answer = {reply->out->at + start, reply->out->len - start};
-    dedup_record(s, q, reply->version, answer);
+    /* A script that fails keeps its earlier writes, so a retry must not run it again. */
+    const bool failed = answer.len > 0 && answer.at[0] == '-';
+    if (!failed || (has_effects(s) && command_is_script(q->commands[0])))
+        dedup_record(s, q, reply->version, answer);
     return true;
 }
 

@@ -305,7 +305,7 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
                         /* Returns whether the shard can remember another request id. */
                         struct reply *reply);
 bool dedup_has_space(const struct shard *s);
-/* Adds the request's id and reply to the current entry, unless the reply is an error. */
+/* Adds the request's id and reply to the current entry. */
 void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
                   struct bytes answer);
 /* Samples the applied index, from which the age of request ids is derived. */

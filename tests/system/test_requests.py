@@ -90,6 +90,21 @@ def test_redis_py_repeats_with_an_id(three):
         assert py.get("py") == b"1"
 
 
+@pytest.mark.parametrize("mode", ["raft", "primary", "multi", "paxos"])
+def test_a_script_that_writes_and_then_fails_is_not_repeated(three, mode):
+    key, script = f"{mode}:n", "if ARGV[1] == 'w' then redis.call('INCR', KEYS[1]) end error('x')"
+    assert three[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
+    three.wait_ready()
+    with three[1].conn() as c:
+        first = once(c, f"fails-{mode}", "EVAL", script, 1, key, "w")
+        assert isinstance(first, Error)
+        assert once(c, f"fails-{mode}", "EVAL", script, 1, key, "w") == first
+        assert c("GET", key) == b"1"
+        # Without a write the id stays unused.
+        assert isinstance(once(c, f"reads-{mode}", "EVAL", script, 1, key, "r"), Error)
+        assert once(c, f"reads-{mode}", "INCR", key) == 2
+
+
 def test_exec_has_one_id(three, keys):
     a, b = keys + "{x}a", keys + "{x}b"
     for server in three.servers:

@@ -130,8 +130,6 @@ bool dedup_has_space(const struct shard *s)
 void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
                   struct bytes answer)
 {
-    if (answer.len > 0 && answer.at[0] == '-') return;
-
     const struct dedup_key key = key_of(s, q->dedup);
     const bool kept = answer.len <= DEDUP_ANSWER_MAX;
     struct buf value = buf_new(s->config.mem);

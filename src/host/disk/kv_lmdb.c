@@ -88,8 +88,8 @@ static _Noreturn void fatal(const char *why, const char *remedy)
 
 static _Noreturn void unreadable(const char *why)
 {
-    fatal(why, "fix the disk, restore the data directory, or start with an empty one to "
-               "resync from other replicas");
+    fatal(why, "fix the disk, or start with an empty data directory to resync from other "
+               "replicas");
 }
 
 /* Handles SIGBUS, which means that a mapped page is unreadable or missing from the file.
@@ -392,8 +392,8 @@ static const char *advice(int rc)
     case MDB_INVALID: return "data.mdb is not an LMDB file, or is corrupt";
     case MDB_CORRUPTED:
     case MDB_PAGE_NOTFOUND:
-        return "data.mdb is corrupt; restore it from a backup, or resync from other "
-               "replicas";
+        return "data.mdb is corrupt; start with an empty data directory to resync from "
+               "other replicas, or load a backup with sennit restore";
     case MDB_READERS_FULL: return "too many readers";
     case ENOENT: return "the directory does not exist";
     case EACCES:

@@ -352,14 +352,19 @@ static bool is_asked(const struct row *section, const struct bytes *asked, uint3
     return n == 0 && !section->by_name;
 }
 
-/* Returns the heading under which a section is printed, or NULL if the section was not requested. A
- * client that requests the old name gets the old heading. */
+/* Returns the heading under which a section is printed, or NULL if the section was not
+ * requested. A renamed section keeps its old heading unless the client requests the new
+ * name, because some programs look fields up by section. */
 static const char *heading_of(const struct row *section, const struct bytes *asked,
                               uint32_t n)
 {
-    for (uint32_t i = 0; section->old_name != NULL && i < n; i++)
+    if (section->old_name == NULL)
+        return is_asked(section, asked, n) ? section->title : NULL;
+    for (uint32_t i = 0; i < n; i++) {
+        if (bytes_equal_nocase(asked[i], section->title)) return section->title;
         if (bytes_equal_nocase(asked[i], section->old_name)) return section->old_name;
-    return is_asked(section, asked, n) ? section->title : NULL;
+    }
+    return is_asked(section, asked, n) ? section->old_name : NULL;
 }
 
 static void put_line(const struct row *line, const char *name, const struct info *i,

@@ -78,4 +78,5 @@ def test_info_prints_both_names(make_cluster):
 
     by_new, by_old = info_lines(server, "multi"), info_lines(server, "sites")
     assert (by_new[0], by_old[0]) == ("# Multi", "# Sites")
+    assert "# Sites" in info_lines(server, "default")
     assert fields(by_new).keys() == fields(by_old).keys()

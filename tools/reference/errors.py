@@ -27,7 +27,7 @@ class is not part of the reply.
 MESSAGES = """
 ## Messages
 
-In these messages, `<text>` and `<number>` stand for values that the server fills in. The server
+In these messages, a word in angle brackets stands for a value that the server fills in. The server
 can add details, such as the name of the keyspace. Administrative commands and scripts have
 further messages that are not listed here.
 """

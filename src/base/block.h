@@ -16,7 +16,8 @@
 
 #include "base/buf.h"
 
-/* Values below this size are copied, which is cheaper than sharing them in a block. */
+/* Values below this size are copied, which is cheaper than sharing them in a
+ * reference-counted buffer (struct block). */
 enum { BLOCK_BYTES_MIN = 256 * 1024 };
 
 struct block {
@@ -38,9 +39,9 @@ bool block_untake(struct block *b, struct buf *bytes);
 /* Frees the unused capacity of the block's buffer. The bytes may move. */
 void block_trim(struct block *b);
 
-/* A "far" part is a large section of a message that stays in a block instead of being
- * copied into the message's buffer. The block may still be filling up; far_there()
- * returns how much of the section is present. */
+/* struct far describes a large section of a message that stays in a reference-counted
+ * buffer (struct block) instead of being copied into the message's own buffer. The block
+ * may still be filling up; far_there() returns how much of the section is present. */
 struct far {
     /* The block that holds the section, or NULL if there is no section. */
     struct block *block;
@@ -49,7 +50,8 @@ struct far {
     size_t at;
 };
 
-/* Returns how many bytes of the section are already in the block. */
+/* Returns how many bytes of the message section `f` are already in its block, which may
+ * still be filling up. */
 static inline uint64_t far_there(const struct far *f)
 {
     const uint64_t there = f->block->bytes.len - f->from;

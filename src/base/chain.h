@@ -22,13 +22,15 @@ struct chain {
     struct chain_link *first, *last;
 };
 
-/* Returns whether `link` is in the chain. The link must not be in a different chain. */
+/* Returns whether `link` is in the linked list `c`. The link must not be in a different
+ * list. */
 static inline bool chain_has(const struct chain *c, const struct chain_link *link)
 {
     return link->before != NULL || c->first == link;
 }
 
-/* Appends `link` to the chain. A link that is already in the chain keeps its position. */
+/* Appends `link` to the linked list `c`. A link that is already in the list keeps its
+ * position. */
 static inline void chain_add(struct chain *c, struct chain_link *link)
 {
     if (chain_has(c, link)) return;
@@ -37,7 +39,7 @@ static inline void chain_add(struct chain *c, struct chain_link *link)
     c->last = link;
 }
 
-/* Removes `link` from the chain. Does nothing if the link is in no chain. */
+/* Removes `link` from the linked list `c`. Does nothing if the link is in no list. */
 static inline void chain_remove(struct chain *c, struct chain_link *link)
 {
     if (!chain_has(c, link)) return;

@@ -17,13 +17,15 @@
 /* Identifies a cluster. The first server picks the id at random. 0 means no cluster
  * yet. */
 struct cluster_id { uint64_t v; };
-/* Identifies a server. The meta shard assigns ids from 1 and never reuses them. */
+/* Identifies a server. The cluster assigns ids from 1 and never reuses them. */
 struct server_id { uint32_t v; };
 /* Identifies one run of a server process. Chosen at random at each start, and never 0. */
 struct incarnation { uint64_t v; };
-/* Identifies the Raft group of one shard. Group 0 is the meta shard. */
+/* Identifies the Raft group of one shard. Group 0 is the meta shard, which stores the
+ * cluster metadata. */
 struct group_id { uint32_t v; };
-/* A Raft term, packed as epoch << 44 | election term. 0 means before the first term. */
+/* A Raft term, packed as epoch << 44 | election term. The epoch increases only with a
+ * forced failover, a recovery or a restore. 0 means before the first term. */
 struct term { uint64_t v; };
 /* An index in a group's log, counted from 1. 0 means no entry. */
 struct log_index { uint64_t v; };
@@ -38,7 +40,8 @@ struct conn_id { uint64_t v; };
 
 enum { TERM_EPOCH_SHIFT = 44 };
 
-/* Returns the epoch of `t`. */
+/* Returns the epoch of `t`: the high bits, which increase only with a forced failover, a
+ * recovery or a restore. */
 static inline uint32_t term_epoch(struct term t)
 {
     return (uint32_t)(t.v >> TERM_EPOCH_SHIFT);

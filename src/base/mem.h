@@ -15,9 +15,10 @@
 /* An allocation of exactly this size is one huge page, if the machine supports them.
  * Touching 512 normal pages for the first time costs up to 40 times as much. */
 enum { MEM_HUGE = 2 << 20 };
-/* An allocation of exactly this size is cut from a huge page. Use this size for
- * structures that grow and shrink by hundreds of MB. malloc() would immediately return
- * free memory at the end of its heap to the kernel, which takes milliseconds. */
+/* The host's allocator serves an allocation of exactly this size from a huge page. Use
+ * this size for the nodes of structures that grow and shrink by hundreds of MB. With
+ * other sizes, malloc() would immediately return free memory at the end of its heap to
+ * the kernel, which takes milliseconds. */
 enum { MEM_PART = (64 << 10) - 64 };
 
 struct mem {

@@ -26,7 +26,9 @@
 enum {
     KEYS_MAX = 31,
     KEYS_MIN = 10,
-    HEIGHT_MAX = 20, /* No tree can be this high, because (KEYS_MIN + 1)^19 > 2^64. */
+    /* An upper limit for the tree's height. A tree of this height would hold more than
+     * 2^64 keys, because (KEYS_MIN + 1)^19 > 2^64. */
+    HEIGHT_MAX = 20,
 };
 
 struct leaf {

@@ -101,7 +101,8 @@ enum length_result { LENGTH_OK, LENGTH_MORE, LENGTH_BAD, LENGTH_LONG };
 
 /* Parses a length line that the fast path in length_read() did not accept: an incomplete
  * line, a negative number or malformed input. The result depends only on the bytes up to
- * the deciding byte, and so not on how the input was split into reads. */
+ * the line's end or the length limit, and so not on how the input was split into
+ * reads. */
 static enum length_result length_slow(struct resp_parser *p, uint32_t line_max,
                                       struct bytes line, int64_t *v, size_t *len)
 {

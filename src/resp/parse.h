@@ -20,8 +20,9 @@
 
 #include "base/buf.h"
 
-/* Limits for a client that has not authenticated, as in Redis. When a limit this small is
- * exceeded, the error text says "unauthenticated" to show the reason. */
+/* Limits for a client that has not authenticated, as in Redis. If a command exceeds a
+ * limit that is at most this large, the error text says "unauthenticated" to show the
+ * reason. */
 enum { RESP_UNAUTH_ARGS_MAX = 10, RESP_UNAUTH_BULK_MAX = 16384 };
 
 struct resp_limits {
@@ -66,8 +67,8 @@ struct resp_parsed {
 
 struct resp_peeked {
     struct bytes key; /* The first argument after the command name. */
-    /* The first and last of the arguments after `key`. Both are empty if there are
-     * none. */
+    /* The first and last of the arguments after `key`, which may name an element of a
+     * collection. Both are empty if there are no such arguments. */
     struct bytes next, last;
 };
 

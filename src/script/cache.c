@@ -125,8 +125,8 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     struct sandbox *sandbox = sandbox_of_text(s, text, why);
     if (sandbox == NULL) return NULL;
     struct script *other = hmap_find(&s->by_sha, key_of(sha));
-    /* Two different SHA1 digests have the same 64-bit map key, which happens only by a
-     * deliberate collision. Keep the newer script. */
+    /* The map is keyed by a 64-bit hash of the SHA1, and another script has the same
+     * hash. That happens only by a deliberate collision. Keep the newer script. */
     if (other != NULL) drop(s, other);
 
     script = mem_zero(s->mem, sizeof *script);

@@ -40,7 +40,8 @@ struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
     uint8_t flags; /* Bits of enum script_flag. */
-    /* NULL if the sandbox was evicted. script_sandbox() then creates a new sandbox. */
+    /* The Lua state that holds the compiled script, or NULL if that state was evicted.
+     * script_sandbox() then creates a new one. */
     struct sandbox *sandbox;
     struct script *older, *newer; /* Links in the list ordered by last use. */
 };
@@ -55,14 +56,14 @@ struct scripts {
     void (*monitor)(void *ctx, uint8_t database, const struct bytes *args,
                     uint32_t n_args);
     void *ctx;
-    /* The clock for the run time limit. NULL in the simulator, which limits scripts by
-     * counted steps instead. */
+    /* The clock for the run time limit. NULL in the simulator, which limits the number of
+     * Lua instructions instead. */
     uint64_t (*run_time_ns)(void);
     const uint64_t *limit_ns; /* Maximum run time of one script. */
     /* Total run time of scripts since the event loop last sent its messages. */
     uint64_t spent_ns;
-    /* scripts_must_yield() became true, and the event loop has sent its messages since
-     * then. */
+    /* Scripts were paused because scripts_must_yield() became true, and the event loop
+     * has sent its messages since then. */
     bool has_yielded;
     struct hmap by_sha;
     struct script *oldest, *newest;
@@ -70,8 +71,8 @@ struct scripts {
     /* Ring of the scripts that have a sandbox, in order of sandbox creation. */
     struct script *sandboxed[SCRIPT_SANDBOXES_MAX];
     uint32_t next_sandbox;
-    /* The FUNCTION libraries, which come from the meta shard. scripts_forget() does not
-     * remove them. */
+    /* The libraries from FUNCTION LOAD, which are replicated with the cluster metadata.
+     * scripts_forget() does not remove them. */
     struct functions functions;
     /* After a restart, `functions` may be older than the libraries that this server had
      * before. True until the server has caught up. */

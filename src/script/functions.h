@@ -52,8 +52,8 @@ bool function_name_good(struct bytes name);
 /* Returns a case-insensitive hash of `name`, which must pass function_name_good(). */
 uint64_t function_name_hash(struct bytes name);
 
-/* Appends the start of a library record. The caller must then call function_encode() for
- * each function. */
+/* Appends the start of a function library's stored form (its record): the library's name
+ * and code. The caller must then call function_encode() for each function. */
 void library_encode(struct buf *record, struct bytes name, struct bytes code);
 /* Appends one function to a library record. */
 void function_encode(struct buf *record, const struct function *f);

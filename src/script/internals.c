@@ -68,7 +68,8 @@ static void change_hash(lua_State *L, struct vm_string *string, unsigned hash)
     *link = string;
 }
 
-/* A sandbox never collects garbage, so a string that is found cannot be awaiting deletion. */
+/* Lua's own lookup must check whether the garbage collector is about to free the string
+ * that it found. A sandbox never collects garbage, so that check is not needed here. */
 void *internals_intern(lua_State *L, const char *text, size_t len, size_t *compared_bytes)
 {
     const unsigned hash = (unsigned)hash64((struct bytes){(const uint8_t *)text, len});
@@ -90,8 +91,9 @@ size_t internals_table_slots(lua_State *L, int at)
     return (size_t)table->array_slots + ((size_t)1 << table->log2_hash_slots);
 }
 
-/* An instruction has, from the lowest bit: opcode (6 bits), A (8), C (9), B (9).  B or C names a
- * constant if its highest bit is set.  Constants are ignored, because a program's text is short. */
+/* A Lua instruction has these fields, from the lowest bit: opcode (6 bits), A (8), C (9),
+ * B (9). B or C names a constant if its highest bit is set. Constants are ignored,
+ * because a script's text is short and so are its string constants. */
 struct string_operation internals_next_operation(lua_State *L)
 {
     enum { ADD = 12, POW = 17, NEGATE = 18, LESS = 24, AT_MOST = 25, BEGIN_FOR = 32 };

@@ -17,7 +17,8 @@
 #include <lua.h>
 #include <stdbool.h>
 
-/* Lua hashes every byte of a string that is shorter than this. */
+/* Lua hashes every byte of a string that is shorter than this, and only a sample of the
+ * bytes of a longer string. */
 enum { INTERNALS_SAMPLED_LEN = 32 };
 
 /* Returns the Lua string with this text, using Lua's original luaS_newlstr(), which
@@ -25,8 +26,9 @@ enum { INTERNALS_SAMPLED_LEN = 32 };
 void *internals_intern_sampled(lua_State *L, const char *text,
                                size_t len) __asm__("__real_luaS_newlstr");
 
-/* Returns the Lua string with this text, creating it if necessary.  All bytes are hashed.  Adds the
- * bytes of each existing string that was compared with the text to `*compared_bytes`. */
+/* Returns the Lua string with this text, creating it if necessary. Unlike Lua's own
+ * function, this hashes all bytes. Adds the length of each existing string that was
+ * compared with the text to `*compared_bytes`. */
 void *internals_intern(lua_State *L, const char *text, size_t len,
                        size_t *compared_bytes);
 
@@ -43,8 +45,10 @@ struct string_operation {
     int registers[3];
 };
 
-/* Decodes the instruction that runs next.  Only a count hook may call this function. */
+/* Decodes the Lua instruction that runs next. Call this only from Lua's instruction count
+ * hook. */
 struct string_operation internals_next_operation(lua_State *L);
 
-/* A lua_CFunction that aborts if Lua's strings or tables do not have the expected layout. */
+/* Aborts if Lua's strings or tables do not have the memory layout that internals.c
+ * expects. This is a lua_CFunction. */
 int internals_verify(lua_State *L);

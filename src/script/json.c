@@ -52,8 +52,9 @@ static const struct {
     [DECODE_INVALID] = {"decode_invalid_numbers", ON, OFF, ON, true},
 };
 
-/* Returns the address of a setting. The settings are the first upvalue of every function
- * of one `cjson` table. They are in sandbox memory, so they are reset after each run. */
+/* Returns the address of a cjson setting. Every function of one `cjson` table has the
+ * array of settings as its first upvalue. The array is in the sandbox's memory, so the
+ * settings are reset after each script run. */
 static int *setting(lua_State *L, enum setting which)
 {
     return (int *)lua_touserdata(L, lua_upvalueindex(1)) + which;

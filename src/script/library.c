@@ -13,10 +13,10 @@
 
 enum {
     MOVES_PER_STEP = 8,
-    /* Maximum elements that one call may shift. No array that fits in a sandbox is
-     * longer. */
+    /* Maximum elements that one table.insert() or table.remove() may shift. No array that
+     * fits into the sandbox's memory limit is longer. */
     MOVES_MAX = 1 << 23,
-    /* Number of arguments or results of a call that count as one step. */
+    /* This many arguments or results of a call count as one Lua instruction (step). */
     VALUES_PER_STEP = 8,
     UNPACKED_MAX = 8000, /* Lua's own limit on the results of unpack(). */
 };
@@ -30,7 +30,8 @@ static int call_original(lua_State *L)
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }
 
-/* Calls Lua's original function, and counts steps for the arguments and results. */
+/* Calls Lua's original function, and charges the script's instruction limit for the
+ * number of arguments and results. */
 static int count_values(lua_State *L)
 {
     const int n_args = lua_gettop(L), n_results = call_original(L);
@@ -39,8 +40,8 @@ static int count_values(lua_State *L)
     return n_results;
 }
 
-/* Counts steps for converting string arguments to numbers, starting at argument
- * `first`. */
+/* Charges the script's instruction limit for converting string arguments to numbers,
+ * starting at argument `first`. */
 static void count_parsing(lua_State *L, int first)
 {
     for (int i = lua_gettop(L); i >= first; i--)
@@ -103,11 +104,11 @@ static int next_pair(lua_State *L)
     return 2;
 }
 
-/* Implements pairs() for merge functions, iterating in sorted key order. Lua's own order
- * depends on the order of insertion, and on memory addresses if tables or functions are
- * keys. Lua 5.1 hashes strings without a seed, so string keys alone would be
- * deterministic. But the result of a merge, such as a set union, should also not depend
- * on which value was written first. */
+/* Implements pairs() with sorted key order, for the Lua functions of `CONFLICT merge`,
+ * which must give the same result on every replica. Lua's own order depends on the order
+ * of insertion, and on memory addresses if tables or functions are keys. String keys
+ * alone would be deterministic, because Lua 5.1 hashes strings without a seed. But a
+ * result such as a set union should also not depend on which value was written first. */
 static int pairs(lua_State *L)
 {
     int n = 0;
@@ -120,8 +121,9 @@ static int pairs(lua_State *L)
     for (lua_pushnil(L); lua_next(L, 1) != 0;) {
         const int type = lua_type(L, 4);
         if (type != LUA_TSTRING && type != LUA_TNUMBER && type != LUA_TBOOLEAN)
-            /* A merge function can catch this error and return the text, so the text must
-             * be the same in all versions of sennit. */
+            /* Keep this error text the same in all versions of sennit. A Lua function for
+             * `CONFLICT merge` can catch the error and return the text as a value, and
+             * all replicas must get the same value. */
             return luaL_error(L, "a %s as a key has no order", lua_typename(L, type));
         lua_pushvalue(L, 4);
         lua_rawseti(L, 3, ++n);
@@ -142,7 +144,8 @@ static void count_moves(lua_State *L, lua_Number n)
     if (n > 0) sandbox_count(L, (size_t)(n < INT32_MAX ? n : INT32_MAX) / MOVES_PER_STEP);
 }
 
-/* Counts the elements that table.insert() or table.remove() will shift.  Lua's loop cannot be
+/* Charges the script's instruction limit for the elements that table.insert() or
+ * table.remove() will shift. This must happen in advance: Lua's loop cannot be
  * interrupted, and a position far below 1 makes it run for billions of iterations. */
 static void count_shifts(lua_State *L)
 {
@@ -166,8 +169,9 @@ static int remove_element(lua_State *L)
     return call_original(L);
 }
 
-/* Wraps string.rep(), whose loop cannot be interrupted. The memory limit ends that loop
- * only if the string is not empty, so the empty string is handled here. */
+/* Wraps string.rep(), whose loop cannot be interrupted. For a non-empty string, the
+ * memory limit ends that loop. Repeating the empty string allocates nothing, so this
+ * function returns that result without running the loop. */
 static int repeat(lua_State *L)
 {
     count_moves(L, lua_tonumber(L, 2));
@@ -178,8 +182,8 @@ static int repeat(lua_State *L)
     return 1;
 }
 
-/* Wraps string.format(). Each argument costs extra steps, because converting a number to
- * text is slow. */
+/* Wraps string.format(). Each argument counts as several Lua instructions, because
+ * converting a number to text is slow. */
 static int format(lua_State *L)
 {
     enum { STEPS_PER_ARGUMENT = 4 };
@@ -188,8 +192,8 @@ static int format(lua_State *L)
     return on_range(L);
 }
 
-/* Wraps table.concat(). Each element costs one step, because the memory limit does not
- * restrict the joining of empty strings. */
+/* Wraps table.concat(). Each element counts as one Lua instruction, because joining empty
+ * strings allocates nothing and the memory limit would not stop it. */
 static int concat(lua_State *L)
 {
     if (!lua_istable(L, 1)) return call_original(L); /* Let Lua raise the type error. */
@@ -205,8 +209,9 @@ static int concat(lua_State *L)
     return n_results;
 }
 
-/* Wraps a comparison function that is written in C, and counts one step per call. Such a
- * function executes no Lua instructions, so its calls would otherwise be free. */
+/* Wraps a table.sort() comparison function that is written in C, and counts each call as
+ * one Lua instruction. Such a function executes no Lua instructions, so its calls would
+ * otherwise escape the script's limit. */
 static int compare_in_c(lua_State *L)
 {
     sandbox_count(L, 1);
@@ -216,8 +221,8 @@ static int compare_in_c(lua_State *L)
     return 1;
 }
 
-/* Wraps table.sort() so that every comparison counts as a step. Crafted input can make
- * Lua's quicksort compare every pair of values. */
+/* Wraps table.sort() so that every comparison counts against the script's instruction
+ * limit. Crafted input can make Lua's quicksort compare every pair of values. */
 static int sort(lua_State *L)
 {
     if (lua_isnoneornil(L, 2)) {
@@ -256,8 +261,9 @@ static int unpack(lua_State *L)
     return on_range(L);
 }
 
-/* The following tables list everything that a merge function can use. Each row has a name
- * and a replacement function, or NULL to keep Lua's original. */
+/* The tables `base`, `math`, `string` and `table` list everything that a Lua function for
+ * `CONFLICT merge` can use. Each row has a name and a replacement function, or NULL to
+ * keep Lua's original. */
 static const luaL_Reg base[] = {
     {"assert", count_values}, {"error", NULL},
     {"getmetatable", NULL},   {"ipairs", NULL},
@@ -269,7 +275,7 @@ static const luaL_Reg base[] = {
     {"unpack", unpack},       {NULL, NULL},
 };
 /* sin(), log() and similar functions are omitted, because their last digit depends on the
- * processor. */
+ * processor, and all replicas must get the same result. */
 static const luaL_Reg math[] = {
     {"abs", on_numbers},  {"ceil", on_numbers}, {"floor", on_numbers},
     {"fmod", on_numbers}, {"huge", NULL},       {"max", on_numbers},
@@ -371,9 +377,10 @@ static struct place place_of(lua_State *L, int key)
     };
 }
 
-/* Implements next() with step counting. A traversal may have to skip many empty slots, so
- * starting one costs steps for the whole table. A call that continues from the previously
- * returned key costs nothing extra. Any other call counts as a new traversal. */
+/* Implements next() and charges its work to the script's instruction limit. A traversal
+ * may have to skip many empty slots, so the cost of the whole table is charged when a
+ * traversal starts. A call that continues from the previously returned key costs nothing
+ * extra. Any other call counts as a new traversal. */
 static int next(lua_State *L)
 {
     struct place *last = lua_touserdata(L, lua_upvalueindex(1));
@@ -401,7 +408,8 @@ static int pairs_unsorted(lua_State *L)
     return 3;
 }
 
-/* Implements table.maxn(), because Lua's original would count no steps. */
+/* Implements table.maxn(). Lua's original would not count its work against the script's
+ * instruction limit. */
 static int largest_index(lua_State *L)
 {
     lua_Number most = 0;
@@ -436,7 +444,8 @@ static int collect(lua_State *L)
         lua_pushnumber(L,
                        lua_gc(L, LUA_GCCOUNT, 0) + lua_gc(L, LUA_GCCOUNTB, 0) / 1024.0);
         break;
-    /* Report a finished collection cycle, because a script may loop until then. */
+    /* For collectgarbage("step"), report a finished collection cycle, because a script
+     * may loop until the cycle has finished. */
     case STEP: lua_pushboolean(L, true); break;
     case SET_PAUSE:
     case SET_STEP_SIZE: lua_pushinteger(L, LUAS_PERCENT); break;

@@ -95,8 +95,8 @@ bool merge_run(struct merge *m, struct bytes key, const struct bytes *values, ui
 
     for (uint32_t i = 0; i < n; i++)
         bound.bytes += values[i].len;
-    /* Allow extra steps in proportion to the input size, so that the function can copy
-     * and parse values of any length. */
+    /* Raise the instruction limit in proportion to the input size, so that the Lua
+     * function can copy and parse values of any length. */
     if (!m->legacy)
         bound.steps += (bound.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP *
                        2;

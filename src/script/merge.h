@@ -33,12 +33,14 @@ struct merge;
 /* Compiles a merge function. Returns NULL and appends the reason to `why` if the text is
  * too long or is not valid Lua. */
 struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why);
-/* Like merge_new(), but the result of every run is the same as on a server of feature level 3. */
+/* Like merge_new(), but the function is limited exactly as in releases with feature level
+ * 3, so every run gives the same result as on a server of such a release. */
 struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why);
 /* Returns whether `m` was created by merge_new_legacy(). */
 bool merge_is_legacy(const struct merge *m);
 void merge_free(struct merge *m); /* Frees a merge function. Accepts NULL. */
-/* Runs the merge function on `n` values and appends the result to `out`. On failure,
- * returns false and appends the Lua error or the exceeded limit to `why`. */
+/* Runs the Lua merge function on the `n` concurrently written values of `key`, and
+ * appends the combined value to `out`. On failure, returns false and appends the Lua
+ * error or the exceeded limit to `why`. */
 MUST_USE bool merge_run(struct merge *m, struct bytes key, const struct bytes *values,
                         uint32_t n, struct buf *out, struct buf *why);

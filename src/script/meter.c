@@ -5,9 +5,11 @@
 #include "script/internals.h"
 
 enum {
-    /* Maximum Lua instructions between two calls of the hook. */
+    /* Maximum Lua instructions between two calls of the Lua hook that checks the script's
+     * limits. */
     HOOK_INTERVAL_MAX = 1000,
-    /* Maximum bytes that instructions may process between two calls of the hook. */
+    /* Maximum bytes that Lua instructions may process between two calls of the hook that
+     * checks the script's limits. */
     HOOK_BYTES_MAX = 32 << 20,
     UNTIMED_STEPS_MAX = 1000,
     TIMED_ALLOCATION_BYTES = 4096,
@@ -21,9 +23,9 @@ static bool is_timed(const struct meter *m)
     return m->timer.run_time_ns != NULL;
 }
 
-/* Returns whether the hook must examine every instruction. This is necessary if the run
- * has long strings and no clock, because only the operands then reveal an instruction's
- * cost. */
+/* Returns whether the Lua hook that checks the limits must examine every instruction. An
+ * instruction on a long string can take much longer than others. Without a clock, only
+ * the instruction's operands reveal that cost. */
 static bool inspects_instructions(const struct meter *m)
 {
     return m->has_long_string && !is_timed(m);
@@ -37,7 +39,8 @@ static int hook_interval(const struct meter *m)
     return 1 + (int)(HOOK_BYTES_MAX / m->largest_bytes);
 }
 
-/* lua_sethook() restarts the instruction count, so it is called only if the interval changes. */
+/* lua_sethook() restarts Lua's instruction count, so call it only if the interval between
+ * hook calls changes. */
 static void update_hook(const struct meter *m)
 {
     if (m->lua != NULL && lua_gethookcount(m->lua) != hook_interval(m))
@@ -86,8 +89,9 @@ bool meter_allocate(struct meter *m, size_t bytes)
     return bytes < TIMED_ALLOCATION_BYTES || meter_has_time(m);
 }
 
-/* The memory limit restricts the work of building new strings. Building a string that
- * already exists allocates no memory, so that work is counted as steps here. */
+/* Building a new string allocates memory, so the memory limit restricts that work.
+ * Building a string that already exists allocates nothing, because Lua keeps one copy of
+ * each string. That work is therefore charged to the instruction limit here. */
 void meter_intern(struct meter *m, size_t len, size_t compared_bytes)
 {
     const size_t steps = compared_bytes / SANDBOX_COPIED_BYTES_PER_STEP;
@@ -100,7 +104,9 @@ void meter_intern(struct meter *m, size_t len, size_t compared_bytes)
     update_hook(m);
 }
 
-/* Returns the steps that it takes to read the value in a register of the running function. */
+/* Returns the cost, in steps (Lua instructions), of reading the value in register `reg`
+ * of the running function. The value is compared if `compared` is true, and otherwise
+ * converted to a number. */
 static size_t operand_steps(lua_State *L, const lua_Debug *frame, int reg, bool compared)
 {
     size_t steps = 0;

@@ -16,37 +16,49 @@
 struct meter {
     lua_State *lua;
     lua_Hook hook;
-    bool legacy; /* Count steps as feature level 3 does; see sandbox_new_legacy(). */
+    /* Count work as releases with feature level 3 do; see sandbox_new_legacy(). */
+    bool legacy;
     struct sandbox_timer timer;
 
-    size_t steps_left;    /* Remaining steps. 0 means that the run has been stopped. */
-    size_t steps_untimed; /* Steps counted since the clock was last read. */
+    /* Remaining budget in steps (Lua instructions or equivalent work). 0 means that the
+     * script has been stopped. */
+    size_t steps_left;
+    /* Work counted since the clock was last read, in steps (Lua instructions). */
+    size_t steps_untimed;
     uint64_t deadline_ns;
     bool timed_out;
 
-    size_t largest_bytes; /* Size of the largest allocation that the run can access. */
-    /* The value of `largest_bytes` at the start of each run. */
+    /* Size of the largest allocation that the running script can access. */
+    size_t largest_bytes;
+    /* The value of `largest_bytes` at the start of each script run. */
     size_t largest_kept_bytes;
-    /* Whether a long string exists in the current run, and whether one exists at the
-     * start of each run. */
+    /* `has_long_string`: a string of at least LONG_STRING_BYTES exists in the current
+     * script run. `keeps_long_string`: such a string exists at the start of every run. */
     bool has_long_string, keeps_long_string;
 };
 
-/* Begins a run with a budget of `steps` steps and the timer's full time limit. */
+/* Begins a script run with the timer's full time limit and a budget of `steps` Lua
+ * instructions or equivalent work. */
 void meter_begin(struct meter *m, size_t steps);
-/* Records that the objects of the current run will exist at the start of all later
- * runs. */
+/* Records that the Lua objects that exist now will also exist at the start of all later
+ * script runs. Call this when the sandbox saves its state. */
 void meter_keep(struct meter *m);
-/* Counts steps.  Returns false if the run has reached a limit. */
+/* Subtracts `steps` (Lua instructions or equivalent work) from the script's budget.
+ * Returns false if the script has reached its instruction or time limit. */
 bool meter_count(struct meter *m, size_t steps);
-/* Reads the clock, if the meter has a timer. Returns false if the time is used up. */
+/* Reads the clock, if the meter has a timer. Returns false if the script has exceeded its
+ * time limit. */
 bool meter_has_time(struct meter *m);
-/* Records an allocation.  Returns false if the time is used up. */
+/* Records that the script allocates `bytes`. For a large allocation, also reads the
+ * clock, and returns false if the script has exceeded its time limit. */
 bool meter_allocate(struct meter *m, size_t bytes);
-/* Records that Lua has looked up a long string.  The next meter_count() reports a limit that this
- * work has reached, because an error cannot be raised during the lookup. */
+/* Counts the work of looking up a string of `len` bytes in Lua's string table, which
+ * compared `compared_bytes`. An error cannot be raised during the lookup, so if this work
+ * reaches a limit, the next meter_count() reports that. */
 void meter_intern(struct meter *m, size_t len, size_t compared_bytes);
-/* Returns the steps to count for one call of Lua's instruction hook. */
+/* Returns how much work to count, in steps (Lua instructions), for one call of Lua's
+ * instruction hook. */
 size_t meter_hook_steps(const struct meter *m, const lua_Debug *frame);
-/* Returns the steps to count for a traversal of the table at stack index `at`. */
+/* Returns the cost, in steps (Lua instructions), of a traversal of the table at stack
+ * index `at`. */
 size_t meter_walk_steps(const struct meter *m, int at);

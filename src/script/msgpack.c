@@ -152,7 +152,8 @@ static bool next_value(lua_State *L, struct walk *w)
     }
     if (w->is_array) {
         lua_rawgeti(L, -2, (int)w->done);
-        /* Pack the key first. The value stays on the stack for the next call. */
+        /* In a map, push the key first. The value stays on the stack for the next
+         * call. */
     } else if (w->done % 2 == 1) {
         lua_next(L, -2);
         lua_pushvalue(L, -2);
@@ -326,7 +327,8 @@ static int unpack_part(lua_State *L, struct part p)
     const bool all = p.limit == 0 && p.offset == 0;
     int n = 0;
 
-    /* As in Redis, this error prints the input length in place of the limit. */
+    /* The error text prints the input length where it names the limit. That is
+     * deliberate, because Redis does the same. */
     if (p.offset < 0 || p.limit < 0)
         return luaL_error(L,
                           "Invalid request to unpack with offset of %d and limit of %d.",

@@ -23,9 +23,9 @@ struct capture {
     size_t len;
 };
 
-/* A backtracking point: a repeated item (`*`, `+`, `-` or `?`) that could match fewer or
- * more bytes if the rest of the pattern fails. A match passes each item only once, so
- * there is at most one choice per item. */
+/* A backtracking point: a repeated pattern item (`*`, `+`, `-` or `?`) that could match
+ * fewer or more bytes if the rest of the pattern fails. A match passes each item only
+ * once, so there is at most one backtracking point per item. */
 struct choice {
     const char *item, *item_end;
     const char *at; /* Text position at which the rest of the pattern was last tried. */
@@ -161,8 +161,9 @@ static bool match_repeated(struct match *m, const char **s, const char **p)
             if (how == '?') break;
         }
     if (how != '-' && *s == least) return true;
-    /* A merge function can catch this error and return the text, so the text must be the
-     * same in all versions of sennit. */
+    /* Keep this error text the same in all versions of sennit. A Lua function for
+     * `CONFLICT merge` can catch the error and return the text as a value, and all
+     * replicas must get the same value. */
     if (m->n_choices == CHOICES_MAX)
         return luaL_error(m->L, "pattern has more than %d repeated items", CHOICES_MAX);
     m->choices[m->n_choices++] = (struct choice){
@@ -171,8 +172,8 @@ static bool match_repeated(struct match *m, const char **s, const char **p)
     return true;
 }
 
-/* Resumes matching at the most recent choice that has an untried alternative. Returns
- * false if no alternative is left. */
+/* Resumes matching at the most recent backtracking point (struct choice) that has an
+ * untried alternative. Returns false if no alternative is left. */
 static bool backtrack(struct match *m, const char **s, const char **p)
 {
     while (m->n_choices > 0) {

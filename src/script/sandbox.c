@@ -13,10 +13,11 @@
 #include "script/meter.h"
 
 enum {
-    /* One piece of this size holds the standard library and the allocations of a small
-     * run. */
+    /* Size of a chunk of the Lua state's memory. One chunk holds the standard library and
+     * the allocations of a small script. */
     PIECE_SIZE = 64 * 1024,
-    STEPS_PER_PCALL = 20, /* Cost of one pcall(), including catching an error. */
+    /* Cost of one pcall() in Lua instructions, including catching an error. */
+    STEPS_PER_PCALL = 20,
     /* Roughly how often Lua itself calls an error handler that keeps failing. */
     HANDLER_CALLS_MAX = 200,
     LOAD_BYTES_MAX = 16 << 20,
@@ -32,7 +33,9 @@ enum {
 struct piece {
     struct piece *below;
     size_t size, used;
-    size_t kept; /* Number of bytes that are restored from `copy` after each run. */
+    /* Number of bytes at the start of this chunk that are restored from `copy` after each
+     * script run. */
+    size_t kept;
     uint8_t *copy;
     alignas(max_align_t) uint8_t at[];
 };
@@ -200,10 +203,11 @@ static void handle(lua_State *L, int handler)
     lua_pushliteral(L, "error in error handling");
 }
 
-/* Unlike Lua's xpcall(), this function calls the handler after the stack is unwound. Lua
- * calls the handler where the error is raised. For the step limit, that is inside the
- * instruction hook, where the handler's steps would not be counted. Scripts cannot see
- * the difference, because they have no `debug` library. */
+/* Unlike Lua's xpcall(), this function calls the error handler after the stack is
+ * unwound. Lua calls the handler where the error is raised. An error for the instruction
+ * limit is raised inside the hook that counts instructions, and there the handler's own
+ * instructions would not be counted. Scripts cannot see the difference, because they have
+ * no `debug` library. */
 int sandbox_xpcall(lua_State *L)
 {
     luaL_checkany(L, 2);

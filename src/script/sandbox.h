@@ -24,10 +24,12 @@
 
 struct sandbox;
 
-enum { /* Number of string bytes that count as one step, for each kind of work. */
-       SANDBOX_COMPARED_BYTES_PER_STEP = 256,
-       SANDBOX_COPIED_BYTES_PER_STEP = 64,
-       SANDBOX_PARSED_BYTES_PER_STEP = 16, /* Converting a string to a number. */
+/* Number of string bytes that count as one step (the cost of one Lua instruction), for
+ * each kind of work. */
+enum {
+    SANDBOX_COMPARED_BYTES_PER_STEP = 256,
+    SANDBOX_COPIED_BYTES_PER_STEP = 64,
+    SANDBOX_PARSED_BYTES_PER_STEP = 16, /* Converting a string to a number. */
 };
 
 struct sandbox_timer {
@@ -42,12 +44,14 @@ struct sandbox_bound {
 
 /* Returns a new sandbox with the deterministic standard library (library.h). */
 struct sandbox *sandbox_new(struct mem *mem);
-/* Creates a sandbox that hashes strings and counts steps exactly as feature level 3 does, so that a
- * program gives the same result as on a server of that level. */
+/* Creates a sandbox that hashes strings and counts a script's work exactly as releases
+ * with feature level 3 do. A script then gives the same result as on a server of such a
+ * release. */
 struct sandbox *sandbox_new_legacy(struct mem *mem);
 /* Returns whether `L` belongs to a sandbox from sandbox_new_legacy(). */
 bool sandbox_is_legacy(lua_State *L);
-/* Limits the run time of all later runs, in addition to their steps and memory. */
+/* Sets a run time limit for all later script runs, in addition to their instruction and
+ * memory limits. */
 void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer);
 void sandbox_free(struct sandbox *b); /* Frees a sandbox. Accepts NULL. */
 /* Calls f(L) and keeps the changes for all later runs, for example to add globals. `f`
@@ -70,16 +74,20 @@ MUST_USE bool sandbox_prepare(struct sandbox *b, struct sandbox_bound bound,
 /* Returns whether the last run was ended by a limit or by sandbox_stop(). */
 bool sandbox_was_stopped(const struct sandbox *b);
 
-/* Counts `steps` for work done by a C function that the script called. Raises a Lua error
- * if the run has reached a limit. */
+/* Charges `steps` against the script's instruction limit, for work done by a C function
+ * that the script called. Raises a Lua error if the run has reached a limit. */
 void sandbox_count(lua_State *L, size_t steps);
-/* Like sandbox_count(), for work that a legacy sandbox does not count. */
+/* Like sandbox_count(), but does nothing in a sandbox from sandbox_new_legacy(). Use this
+ * for work that older releases do not count. */
 void sandbox_count_unless_legacy(lua_State *L, size_t steps);
-/* Counts a traversal of the table at stack index `at`, including its free slots. */
+/* Charges the script's instruction limit for a traversal of the table at stack index
+ * `at`, including the table's free slots. */
 void sandbox_count_walk(lua_State *L, int at);
-/* Returns the steps that it takes to convert the value at stack index `at` to a number. */
+/* Returns the cost, in Lua instructions (steps), of converting the value at stack index
+ * `at` to a number. */
 size_t sandbox_parse_steps(lua_State *L, int at);
-/* Stops the run if its run time is used up.  Call it after work whose steps are only an estimate. */
+/* Stops the script if it has exceeded its time limit. Call this after work whose cost in
+ * instructions can only be estimated. */
 void sandbox_check_time(lua_State *L);
 /* Ends the run with the error text `why`. As with a limit, the script cannot catch the
  * error. This function does not return. */

@@ -5,8 +5,8 @@
 
 #include "base/buf.h"
 
-/* The flags of a script or function. Library records store these bits, so the values must
- * not change. */
+/* The flags of a script or function. Stored function libraries contain these bits, so the
+ * values must not change. */
 enum script_flag {
     SCRIPT_NO_WRITES = 1 << 0,
     SCRIPT_ALLOW_OOM = 1 << 1,

@@ -139,7 +139,8 @@ static void put_string(struct output *out, const struct format *f, int arg)
     size_t len;
     const char *text = luaL_checklstring(f->L, arg, &len);
 
-    /* As in Redis, the error names the argument after the string. */
+    /* Redis reports this error for the argument number after the string, so `arg + 1` is
+     * deliberate. */
     luaL_argcheck(f->L, len >= f->size, arg + 1, "string too short");
     if (f->size > 0) len = f->size;
     sandbox_count(f->L, len / BYTES_PER_STEP);

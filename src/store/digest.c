@@ -102,8 +102,9 @@ static uint64_t hash_record(const struct look *l)
     return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, h) : h;
 }
 
-/* Hashes a value piece by piece, whether or not it is stored in pieces. Another MODE
- * multi replica may store the same value together with other versions. */
+/* Hashes a value in 1 MB steps, whether or not the storage engine holds the value in 1 MB
+ * pieces. Another MODE multi replica may store the same value differently, together with
+ * concurrent versions, and must get the same hash. */
 static uint64_t hash_value(void *ctx, struct bytes value)
 {
     uint64_t h = 0;
@@ -134,9 +135,9 @@ static uint64_t hash_cell(struct look *l)
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
-/* If the item is the Paxos state of a hash slot, adds its accepted ballots to the
- * digest's position. The promised ballot is left out because it differs between
- * servers. */
+/* If the item is the Paxos state of a hash slot, adds a hash of its accepted ballots to
+ * job->ballots, which identifies the state that the digest covers. The promised ballot is
+ * left out because it differs between servers. */
 static void note_bucket(struct look *l)
 {
     struct cursor in = cursor_of(l->r.value);
@@ -214,9 +215,9 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     return kv;
 }
 
-/* Returns the digest's position: replicas with equal positions must have equal hashes. In
- * MODE multi, data with a TTL is hashed only until it expires, so the position then
- * includes the time. */
+/* Returns a number that identifies the state that was hashed (digest.position): replicas
+ * with equal numbers must have equal hashes. In MODE multi, data with a TTL is hashed
+ * only until it expires, so the number also depends on the time if such data exists. */
 static uint64_t position_of(const struct job *job)
 {
     const struct cells *c = job->cells;

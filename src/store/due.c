@@ -12,8 +12,9 @@
 #include "base/check.h"
 #include "store/store_state.h"
 
-/* Returns the key at which to continue in the engine's expiry index. The start of the
- * index is built in `room`, so stores without TTLs allocate nothing. */
+/* Returns the index key at which the search of the storage engine's expiry index
+ * continues. If the search has not started, the key for the start of the index is built
+ * in `room`, so that stores without TTLs allocate nothing. */
 static struct bytes due_from(const struct store *s, struct ekey *room)
 {
     if (s->due_at.len > 0) return buf_bytes(&s->due_at);
@@ -25,8 +26,8 @@ static void look_from(struct store *s, struct bytes key)
 {
     s->due_at.len = 0;
     buf_put(&s->due_at, key.at, key.len);
-    /* Reserve the byte that engine_pass() appends, so that the buffer does not move
-     * then. */
+    /* engine_pass() later appends one byte. Reserve that byte now, so that the append
+     * does not reallocate the buffer. */
     buf_reserve(&s->due_at, 1);
 }
 
@@ -43,9 +44,9 @@ void due_renew(struct store *s)
     s->next_known = false;
 }
 
-/* Move the cursor back only as far as the frozen memtable's earliest remaining hint. If
- * every checkpoint reset the cursor, the search might never get past a long run of
- * deleted keys. */
+/* Move the cursor back only as far as the earliest expiry time that was still pending in
+ * the frozen memtable. If every checkpoint reset the cursor to the start, the search for
+ * expired keys might never get past a long run of deleted keys. */
 void due_take_over(struct store *s)
 {
     int64_t deadline_ms;
@@ -106,8 +107,8 @@ static void engine_pass(struct store *s)
 }
 
 struct candidate {
-    /* The memtable that has the hint, or NULL for an entry of the engine's expiry
-     * index. */
+    /* The memtable that recorded this expiry time in `hint`, or NULL if the candidate
+     * comes from the storage engine's expiry index. */
     struct memtable *memtable;
     struct hint *hint;
     struct data_key at;

@@ -11,8 +11,11 @@ struct shelf {
     struct store *s;
     struct log_index index;
     struct tree_id id;
-    const struct effect *e; /* The effect being applied. Its value may be in a block. */
-    bool is_final;          /* True when called from store_stage_final(). */
+    /* The effect being applied. If its value is in a reference-counted block, the value
+     * can be shared instead of copied. */
+    const struct effect *e;
+    /* The log entry is already committed, so committed pages may be modified in place. */
+    bool is_final;
 };
 
 static NOT_INLINED void turn_to(struct at_hand *h, struct tree_id id)
@@ -65,9 +68,9 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
                                                   : (struct bytes){NULL, 0};
 }
 
-/* Returns a page that the collection refers to and that must therefore exist. The engine
- * is searched even if kept.whole is set, because `evict_first` pages are evicted without
- * clearing that flag. */
+/* Returns a page that the collection refers to and that must therefore exist. The storage
+ * engine is searched even if kept.whole says that all keys are in memory, because pages
+ * with the `evict_first` flag are evicted without clearing kept.whole. */
 static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
                                           uint64_t number)
 {
@@ -304,8 +307,9 @@ static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
     return true;
 }
 
-/* Continue from the last result. Otherwise each call would rescan the deletion markers of
- * all collections that were swept since the last checkpoint. */
+/* The search continues from the previous result. Otherwise each call would rescan the
+ * deletion markers of all collections whose pages were removed since the last
+ * checkpoint. */
 bool store_dead(struct store *s, struct bytes *key)
 {
     if (s->may_be_dead)
@@ -314,9 +318,9 @@ bool store_dead(struct store *s, struct bytes *key)
     return s->may_be_dead;
 }
 
-/* Each call removes at most PAGES_MAX pages. The system item stores the place at which to
- * continue, so that removed pages are not scanned again. The item is deleted after the
- * last page. */
+/* Each call removes at most PAGES_MAX pages of the deleted collection. The system item
+ * `dead`, which lists the collection, stores the position at which to continue, so that
+ * removed pages are not scanned again. That item is deleted after the last page. */
 void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
 {
     enum { PAGES_MAX = 200 };

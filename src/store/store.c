@@ -37,7 +37,8 @@ struct store *store_open(const struct store_config *config, bool *found)
 
     s->config = *config;
     s->reader = config->kv.ops->reader_open(config->kv.engine);
-    /* The engine allows more readers than there can be shards. */
+    /* This cannot fail: each shard's store opens one read transaction, and the storage
+     * engine allows more of them than there can be shards. */
     check(s->reader != NULL);
     s->grave.mem = mem;
     s->grave_small.mem = mem;
@@ -98,8 +99,9 @@ static void hand_put(struct store *s, struct node *n, bool staged)
 
 /* ---- closing, sizes and maintenance ---- */
 
-/* Records the size of the surplus free chunks. They count as spare memory, so they never
- * cause a request to be refused. */
+/* Records that the store holds `bytes` of free chunks that it does not need. These bytes
+ * count as reclaimable (mem->spare), so they never cause a request to be refused for lack
+ * of memory. */
 static void count_unused(struct store *s, uint64_t bytes)
 {
     s->config.mem->spare += bytes - s->unused;
@@ -188,16 +190,18 @@ void store_renew(struct store *s)
         arena_release_all(&s->staging);
         overlay_clear(&s->overlay);
     }
-    /* S4: this store's job may have committed without being reported yet, and the reader
-     * must not see that commit. */
+    /* A background job of this store may have committed to the storage engine without
+     * being reported as done. The store must not see that commit yet, so keep the old
+     * read transaction (invariant S4). */
     if (store_busy(s)) return;
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->reader);
 }
 
 /* ---- finding ---- */
 
-/* Returns true unless the place belongs to a system item. A wipe hides everything except
- * system items. */
+/* Returns true if the sort position `place` belongs to a user key or a collection page,
+ * and false for a system item. A wipe (FLUSHALL) removes exactly the items for which this
+ * is true. */
 static bool is_key(uint64_t place)
 {
     return !key_place_is_system((struct key_place){place});
@@ -239,8 +243,8 @@ bool engine_find(struct store *s, uint64_t place, struct bytes key, struct recor
     return (out->flags & RECORD_LONG_KEY) == 0 || bytes_equal(out->key, key);
 }
 
-/* Converts a record to an item. For a value that is stored in pieces, the item has only
- * the length. */
+/* Converts a storage engine record to an item. A value above 1 MB is not part of the
+ * record, so the item then has only the value's length. */
 static void engine_item(const struct record *r, struct item *out)
 {
     *out = (struct item){
@@ -408,8 +412,9 @@ static struct node *make_node(struct store *s, struct log_index index,
     return n;
 }
 
-/* Copies the system items of `from` that a wipe must preserve, before their memory is
- * released. If `changed` is true, the copies are also added to the new memtable. */
+/* Copies the system items (internal records such as locks) out of the memtable `from`.
+ * They survive a wipe (FLUSHALL), but the wipe frees the memory that holds them. If
+ * `changed` is true, the copies are also added to the new memtable. */
 static void take_system(struct store *s, const struct memtable *from, bool changed)
 {
     struct runs_walk walk = memtable_walk_from(from, system_kind_place(0).v, NULL);
@@ -432,7 +437,8 @@ static void memtable_wipe(struct store *s)
     s->memtable->wiped = true;
     read_cache_forget(s);
     s->kept.whole = true;
-    /* System items have no TTL, so no expiry hints need copying. */
+    /* Keep the system items. They have no TTL, so the old memtable's expiry times need
+     * not be copied. */
     take_system(s, old, true);
     if (s->frozen != NULL) take_system(s, s->frozen, false);
     memtable_free(old);
@@ -507,7 +513,8 @@ static void enqueue(struct store *s, struct node *n)
     hand_put(s, n, true);
     struct node *hidden = overlay_put(&s->overlay, n);
     if (hidden == NULL) return;
-    /* Inherit the flag, because the replaced node may never reach the memtable. */
+    /* Inherit `late` (write in a checkpoint's last part) from the replaced version,
+     * because a commit may skip that version and the flag would then be lost. */
     n->late |= hidden->late;
     node_links(hidden)->hidden = node_change(n);
     node_links(hidden)->next = s->draft.hidden;
@@ -534,8 +541,8 @@ static void stage(struct store *s, struct log_index index, struct node *n)
 }
 
 /* Returns the version of a page or collection record that the same log entry has already
- * staged and may overwrite, or NULL. An entry that adds a million elements changes each
- * page many times, but then allocates each page only once or twice. */
+ * staged and may overwrite, or NULL. A log entry that adds a million elements changes
+ * each page many times; by overwriting, it allocates each page only once or twice. */
 static struct node *own_version(const struct store *s, const struct node_content *of)
 {
     bool hidden;
@@ -607,8 +614,9 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
     stage_effect(s, index, e, true);
 }
 
-/* Prefetches the index entry and old version that committing `n` will access, and returns
- * the next staged node. By the time of the commit, that data has left the CPU cache. */
+/* Prefetches the hash index entry and the old version that committing `n` will access,
+ * and returns the next staged node. The prefetch helps because that data has usually left
+ * the CPU cache between staging and commit. */
 static const struct node *expect_commit(const struct node *n)
 {
     if (n == NULL) return NULL;
@@ -669,8 +677,8 @@ static void queue_cut(struct store *s, struct node *last)
         s->first_staged = NULL;
 }
 
-/* Undoes the newest staged log index by using s->draft. Returns the first discarded
- * node. */
+/* Discards the changes of the newest staged log entry, using the undo information in
+ * s->draft. Returns the first discarded node. */
 static struct node *draft_undo(struct store *s)
 {
     const struct draft *d = &s->draft;
@@ -690,14 +698,15 @@ static struct node *draft_undo(struct store *s)
     return first;
 }
 
-/* Undoes all staged log indexes >= `from` by rebuilding the overlay from the earlier
- * nodes. Returns the first discarded node. */
+/* Discards the staged changes of the log entries with index >= `from`, by rebuilding the
+ * overlay from the earlier changes. Returns the first discarded node. */
 static struct node *restage(struct store *s, struct log_index from)
 {
     struct node *n = s->first_staged;
 
     queue_cut(s, NULL);
-    /* The discarded changes may include the final sweep of a deleted collection. */
+    /* The discarded changes may have removed the last pages of a deleted collection.
+     * Those pages then exist again, so store_dead() must search again. */
     s->may_be_dead = true;
     s->wipes = 0;
     s->staged = s->committed;

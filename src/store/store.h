@@ -55,7 +55,7 @@
  * The caller limits the overlay (through Raft's limit on uncommitted bytes) and the
  * memtable (by starting a checkpoint according to store_memtable_bytes()). The store
  * copies its arguments, except that it keeps a reference to a large value in a block.
- * Results of lookups and walks are valid until the next call that changes or renews the
+ * Results of lookups and walks are valid until the next store_renew() or change to the
  * store. For a value that the engine stores in pieces, a result has only the length; read
  * the bytes with store_read().
  *
@@ -97,8 +97,8 @@ struct store_config {
 struct store_base {
     struct log_index index;
     struct term term;
-    /* At most EXTRA_MAX bytes. When returned by the store, valid until the base
-     * changes. */
+    /* At most EXTRA_MAX bytes. In a struct that the store returns, the bytes are valid
+     * until the store completes another checkpoint or installs a snapshot. */
     struct bytes extra;
 };
 
@@ -120,9 +120,9 @@ struct store *store_open(const struct store_config *config, bool *found);
 /* Frees the store without writing anything. No job of this store may be running, and a
  * pending job must never run. */
 void store_free(struct store *s);
-/* Moves the store's reader to the newest state of the storage engine, so that the engine
- * can reuse older pages. Call this about once per second. store_job_done() and
- * store_sweep() call it too. */
+/* Restarts the store's read transaction on the storage engine, so that the engine can
+ * reuse the pages of older commits. Call this about once per second. store_job_done() and
+ * store_sweep() call this function too. */
 void store_renew(struct store *s);
 /* Frees some unused memory, and evicts some of the read cache if the cache is over its
  * limit. Each write does a little of this too. Returns true if more work remains. */
@@ -152,13 +152,15 @@ void store_prefetch_command(struct store *s, struct bytes key, struct bytes next
                             struct bytes last);
 /* Ends a batch of store_prefetch_*() calls by prefetching the items themselves. */
 void store_expected(struct store *s);
-/* Appends `len` bytes from offset `from` of a value that the storage engine holds in
- * pieces. Lookups and walks return only the length of such a value. */
+/* Appends `len` bytes of a key's value to `out`, starting at offset `from`. Use this for
+ * a value above 1 MB that is not in memory: the storage engine holds such a value in
+ * pieces, and lookups and walks return only its length. */
 void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
                 struct buf *out);
-/* Finds the first key at or after the place `from`, skipping `skip` keys of the first
- * place found (see `walk` in struct view, data/item.h). Includes staged changes and omits
- * MODE multi tombstones. Returns false at the end. */
+/* Finds the first key whose sort position (place) is at or after `from`. Several keys can
+ * share a position, so the first `skip` keys of the first position found are skipped.
+ * Sets *place, *key and *out to the key's position, name and item. Includes uncommitted
+ * changes and omits MODE multi tombstones. Returns false at the end. */
 bool store_walk(struct store *s, struct key_place from, uint32_t skip,
                 struct key_place *place, struct bytes *key, struct item *out);
 /* Like store_walk(), but includes MODE multi tombstones. */
@@ -166,49 +168,55 @@ bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
                     struct key_place *place, struct bytes *key, struct item *out);
 /* Returns the number of keys, including staged changes. */
 uint64_t store_count(const struct store *s);
-/* Looks up a system item (data/item.h) and returns true if the item exists. To iterate
- * over system items, start store_walk() at a system item's place. A walk never crosses
- * from user keys to system items. */
+/* Looks up a system item (an internal record such as a lock; see data/item.h) and returns
+ * true if the item exists. To iterate over system items, start store_walk() at a system
+ * item's sort position. A walk that starts at user keys never reaches system items. */
 bool store_find_system(struct store *s, struct bytes key, struct item *out);
 /* Returns the number of system items, including staged changes. */
 uint64_t store_count_system(const struct store *s);
 
-/* Finds a deleted collection that still has pages, and sets *key to the key for the
- * EFFECT_SWEEP that removes them. Returns false if there is none. */
+/* Finds a deleted collection whose B+tree pages are not all removed yet. Sets *key to the
+ * key that an EFFECT_SWEEP effect needs to remove those pages. Returns false if there is
+ * no such collection. */
 bool store_dead(struct store *s, struct bytes *key);
-/* Returns a page or large value of the collection `id`. The page must exist. `at` is NULL
- * for a value that is stored in pieces; use store_read_page() then. */
+/* Returns page `number` of the collection `id`, which is a B+tree page or one large
+ * element value. The page must exist. For a value above 1 MB that is not in memory, the
+ * result has only a length and its `at` is NULL; read such a value with
+ * store_read_page(). */
 struct bytes store_page(struct store *s, struct tree_id id, uint64_t number);
 /* Returns a collection's page if that page exists and is in memory, else empty bytes. */
 struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number);
-/* Returns the search hints that this store's trees share. */
+/* Returns the cache of recent search positions that all B+trees in this store share. */
 struct tree_finger *store_finger(struct store *s);
-/* Appends a collection's page or large value to `out`, even if it is stored in pieces. */
+/* Appends page `number` of the collection `id` to `out`. Unlike store_page(), this also
+ * works for a large element value that the storage engine holds in 1 MB pieces. */
 void store_read_page(struct store *s, struct tree_id id, uint64_t number,
                      struct buf *out);
 
-/* Starts loading a value that is stored in pieces. Returns a reference to a block that
- * store_fill() will fill with the value as it is now. Returns NULL if that is not
- * possible; the caller must then use store_read(). */
+/* Starts loading a large value from the storage engine incrementally. Returns a reference
+ * to a block (a reference-counted buffer) that later store_fill() calls fill with the
+ * value as it is now. Returns NULL if that is not possible; the caller must then use
+ * store_read(). */
 struct block *store_share(struct store *s, struct bytes key, const struct item *item);
-/* Loads a limited amount of the values that store_share() has promised. Call this once
- * per event loop iteration. Returns true if more remains. */
+/* Continues the loads that store_share() has started, by a limited number of bytes. Call
+ * this once per event loop iteration. Returns true if more remains. */
 bool store_fill(struct store *s);
 
-/* Stages an effect of log entry `index` in the overlay. Indexes must not decrease. */
+/* Applies an effect (state change) of log entry `index` to the overlay, which holds the
+ * uncommitted changes. `index` must not be lower than that of any staged change. */
 void store_stage(struct store *s, struct log_index index, const struct effect *e);
-/* Like store_stage(), for an entry that is already committed, when no other entry is
- * staged. Committed pages may be modified in place, so store_commit() must follow before
- * anything else reads the store. */
+/* Like store_stage(), but faster. Log entry `index` must already be committed, and no
+ * other entry may be staged. This function may modify committed collection pages in
+ * place, so call store_commit() before anything else reads the store. */
 void store_stage_final(struct store *s, struct log_index index, const struct effect *e);
 /* Moves the staged changes with index <= `upto` from the overlay to the memtable. */
 void store_commit(struct store *s, struct log_index upto);
 /* Discards all staged changes. */
 void store_drop_staged(struct store *s);
-/* Discards the staged changes with index >= `from`. The cost is proportional to the
- * discarded changes if they belong to the newest index only, contain no wipe, and nothing
- * was committed since that index was first staged. Otherwise the cost is proportional to
- * all staged changes. */
+/* Discards the uncommitted changes of the log entries with index >= `from`. The cost is
+ * proportional to the discarded changes if they all belong to the newest staged entry,
+ * include no FLUSHALL, and nothing was committed since that entry was first staged.
+ * Otherwise the cost is proportional to all uncommitted changes. */
 void store_unstage(struct store *s, struct log_index from);
 /* Returns true if the overlay is not empty. */
 bool store_has_staged(const struct store *s);
@@ -219,10 +227,11 @@ uint64_t store_staged_bytes(const struct store *s);
 /* Stages and commits an effect of a committed entry. The overlay must be empty. */
 void store_apply(struct store *s, struct log_index index, const struct effect *e);
 
-/* Finds the key with the earliest expiry time <= `now`, and returns false if there is
- * none. The same key is returned until it is deleted or gets another expiry time. Each
- * expiry entry that is examined decrements *steps, even if its key is gone. At 0 the
- * function returns false although expired keys may remain. */
+/* Sets *key to the expired key with the earliest expiry time <= `now`, and returns false
+ * if there is none. The same key is returned until it is deleted or gets another expiry
+ * time. *steps limits the work: it is decremented for each expiry time examined, even one
+ * whose key no longer exists. When *steps reaches 0, the function returns false although
+ * expired keys may remain. */
 bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *key);
 /* Sets *at to a lower bound for the next expiry time. Returns false if no key has a
  * TTL. */
@@ -259,8 +268,10 @@ bool store_wants_parts(const struct store *s);
 /* Returns the index, and sets the term, of a checkpoint that is only partly written.
  * Returns 0 if there is none. */
 struct log_index store_mixed(const struct store *s, struct term *term);
-/* Returns a job that deletes a batch of data from the dead generations of any shard.
- * Returns NULL if there is nothing to delete or the store already has a job. */
+/* Returns a background job that deletes a batch of obsolete data from the storage engine.
+ * FLUSHALL, snapshot installs and dropped shards leave such data, and it may belong to
+ * any shard. Returns NULL if there is nothing to delete or the store already has a
+ * job. */
 struct kv_job *store_sweep(struct store *s);
 /* Reports that the store's job has finished. `error` is 0 or an errno. */
 void store_job_done(struct store *s, struct kv_job *job, int error);
@@ -270,7 +281,8 @@ bool store_busy(const struct store *s);
 /* ---- sending a snapshot of the last checkpoint ---- */
 struct store_snapshot;
 /* Opens a snapshot of the last checkpoint. Returns NULL if there is no checkpoint, a
- * checkpoint is partly written, or the storage engine has too many readers. */
+ * checkpoint is partly written, or the storage engine has too many open read
+ * transactions. */
 struct store_snapshot *store_snapshot_open(struct store *s);
 /* Returns the log position of the snapshot. */
 struct store_base store_snapshot_base(const struct store_snapshot *snap);
@@ -280,17 +292,17 @@ struct store_base store_snapshot_base(const struct store_snapshot *snap);
  * checksums. */
 void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t bytes_max,
                          struct buf *out, bool *end);
-/* Closes the snapshot and releases its reader. */
+/* Closes the snapshot and ends its read transaction on the storage engine. */
 void store_snapshot_close(struct store_snapshot *snap);
 
-/* ---- receiving a snapshot into a new generation, which replaces the old at the end
- * ---- */
+/* ---- receiving a snapshot, which replaces the shard's data when complete ---- */
 enum store_install_result {
     STORE_INSTALL_MORE = 1,
     STORE_INSTALL_WHOLE,
     STORE_INSTALL_BROKEN
 };
-/* Starts receiving a snapshot as of `base`, and abandons any unfinished one. */
+/* Starts receiving a snapshot of the state at the log position `base`, and abandons any
+ * unfinished snapshot. */
 void store_install_begin(struct store *s, const struct store_base *base);
 /* Returns the number of snapshot bytes accepted so far. */
 uint64_t store_install_offset(const struct store *s);
@@ -299,9 +311,9 @@ uint64_t store_install_offset(const struct store *s);
  * store_install_job() has a job to return or that job is running. */
 MUST_USE enum store_install_result store_install_take(struct store *s,
                                                       struct bytes piece);
-/* Returns a job that writes the received records. The last such job also switches the
- * shard to the new generation. Returns NULL if no job is needed or the store already has
- * one. */
+/* Returns a background job that writes the snapshot records received so far. The job that
+ * writes the last records also makes the snapshot the shard's current data. Returns NULL
+ * if no job is needed or the store already has a job. */
 struct kv_job *store_install_job(struct store *s);
 /* Returns true once after the last install job is done. The store then contains exactly
  * the snapshot. */
@@ -309,8 +321,9 @@ bool store_installed(struct store *s);
 /* Abandons the snapshot that is being received. */
 void store_install_abort(struct store *s);
 
-/* Returns a job that removes the shard from this server, or NULL if the store already has
- * a job. The job deletes the root record and marks the generation for sweeping. */
+/* Returns a background job that removes the shard from this server, or NULL if the store
+ * already has a job. The job deletes only the shard's root record; store_sweep() deletes
+ * the data later. */
 struct kv_job *store_drop(struct store *s);
 
 /* Returns a job that makes `s`, which was filled under a temporary group id, replace
@@ -323,15 +336,17 @@ struct kv_job *store_take_place(struct store *s, const struct store *old);
 struct cells;
 struct digest {
     struct log_index index; /* Log index of the checkpoint, or 0 if there is none yet. */
-    /* Replicas with the same position must have the same hash. The position is normally
-     * the log index. In MODE multi and MODE paxos the position is a hash of the replica's
-     * progress, cut to 53 bits because some clients cannot represent larger integers. */
+    /* Identifies the state that was hashed: replicas with the same `position` must have
+     * the same `hash`. This is normally the log index. In MODE multi and MODE paxos,
+     * replicas have no common log, so this is a hash of the replica's progress. That hash
+     * is cut to 53 bits because some clients cannot represent larger integers. */
     uint64_t position;
     uint64_t hash, keys;
 };
-/* Returns a read-only job that computes the digest, or NULL if the store cannot start one
- * now. For MODE multi, pass `cells`, which must stay valid until the job is done. For
- * MODE paxos, set `agreed`. */
+/* Returns a read-only background job that computes the digest (a hash of the last
+ * checkpoint), or NULL if the store cannot start a job now. For MODE multi, pass the CRDT
+ * decoder `cells`, which must stay valid until the job is done. For MODE paxos, set
+ * `agreed` to true. */
 struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed);
 /* Copies the latest digest to *out. Returns false if there is none. */
 bool store_digest_result(const struct store *s, struct digest *out);

@@ -62,32 +62,45 @@ struct job {
     struct kv_job kv;
     enum job_kind kind;
     struct group_id group;
-    uint32_t gen; /* The shard's generation when the job was created. */
-    /* The generation of the snapshot being received, or 0. INSTALL writes there, and
-     * SWEEP must leave the generation alone. */
+    /* The shard's generation (the prefix of its keys in the storage engine) when the job
+     * was created. */
+    uint32_t gen;
+    /* The generation (storage key prefix) of the snapshot being received, or 0.
+     * JOB_INSTALL writes the snapshot under this generation, and JOB_SWEEP must not
+     * delete that data. */
     uint32_t gen_spared;
-    uint32_t gen_new; /* CHECKPOINT, INSTALL: the generation that the job writes to. */
+    /* JOB_CHECKPOINT, JOB_INSTALL: the generation (storage key prefix) that the job
+     * writes under. */
+    uint32_t gen_new;
     const struct memtable *frozen;
-    /* CHECKPOINT: the places at which this part and the next part start. `next` is 0
-     * after the last part. */
+    /* JOB_CHECKPOINT: a large checkpoint is written in parts, in key order. These are the
+     * sort positions at which this part and the next part start. `next` is 0 after the
+     * last part. */
     uint64_t from, next;
     uint32_t keys_max; /* CHECKPOINT: keys per part, or 0 to write everything at once. */
-    /* CHECKPOINT: the root record to write with every part but the last. */
+    /* JOB_CHECKPOINT: the shard's root record to write with every part but the last. The
+     * record still names the previous complete checkpoint. */
     struct root before;
     bool bug_part_is_whole;
-    struct bytes taken;       /* INSTALL: validated snapshot records to write. */
-    bool last;                /* INSTALL: also switch the shard to the new generation. */
-    struct kv_reader *reader; /* DIGEST: the job's own reader. */
-    struct cells *cells;      /* DIGEST: the CRDT decoder in MODE multi, else NULL. */
+    struct bytes taken; /* INSTALL: validated snapshot records to write. */
+    /* JOB_INSTALL: these are the snapshot's last records, so the job also makes the
+     * snapshot the shard's current data. */
+    bool last;
+    /* JOB_DIGEST: the job's own read transaction on the storage engine. */
+    struct kv_reader *reader;
+    struct cells *cells; /* DIGEST: the CRDT decoder in MODE multi, else NULL. */
     uint64_t digest;
-    bool timed;       /* DIGEST, MODE multi: the hash includes data that will expire. */
+    /* JOB_DIGEST in MODE multi: the hash covers data with a TTL, so the hash depends on
+     * the time. */
+    bool timed;
     bool agreed;      /* DIGEST: the shard is a MODE paxos acceptor. */
     uint64_t ballots; /* DIGEST, MODE paxos: sum of the hashes of all accepted ballots. */
-    /* TAKE_PLACE: the config of the store being replaced. `gen_old` is that store's
-     * generation. */
+    /* JOB_TAKE_PLACE: the config of the store being replaced. `gen_old` is that store's
+     * generation (storage key prefix). */
     struct store_config place_of;
     uint32_t gen_old;
-    /* The root record to write. For DIGEST, the root of the checkpoint being hashed. */
+    /* The shard's root record (its checkpoint metadata) that the job writes. JOB_DIGEST
+     * writes nothing and keeps the root record of the checkpoint being hashed here. */
     struct root root;
 };
 
@@ -96,46 +109,58 @@ struct job {
  * that job is still writing. */
 struct install {
     bool active, headed, ended, broken;
-    uint64_t number; /* Counts the installs of this store, from 1. */
+    /* Sequence number of this snapshot among those that the store has started to receive,
+     * from 1. */
+    uint64_t number;
     uint64_t offset; /* Number of stream bytes accepted so far. */
     struct buf in;
     /* Length of the prefix of `in` that consists of complete, validated records. */
     size_t checked;
     uint64_t chain; /* The previous record's checksum, which seeds the next checksum. */
     struct counts counts;
-    bool any;     /* At least one item has been received. */
-    uint32_t gen; /* The new generation, or 0 until the first batch is written. */
-    /* Place of the last item received. `last` holds that item's key suffix. */
+    bool any; /* At least one item has been received. */
+    /* The generation (storage key prefix) under which the snapshot is written, or 0 until
+     * the first batch is written. */
+    uint32_t gen;
+    /* Sort position of the last item received. `last` holds that item's key in its stored
+     * form. Both are used to check that the items arrive in order. */
     uint64_t place;
     struct buf last;
-    uint64_t length; /* Value length of the last item, used to validate its pieces. */
+    /* Value length of the last item. A large value follows in 1 MB pieces, whose sizes
+     * are checked against this length. */
+    uint64_t length;
     uint32_t pieces, pieces_seen;
     struct root root; /* The shard's root record after the install. */
 };
 
 struct taken {
     struct buf records;
-    uint64_t number; /* The install.number under which these records were received. */
+    /* The install.number of the snapshot that these records belong to. */
+    uint64_t number;
     bool last;
 };
 
-/* The information needed to undo the newest staged log index cheaply. */
+/* The information needed to undo the uncommitted changes of the newest staged log entry
+ * without rebuilding the overlay. */
 struct draft {
-    struct node *before; /* The last node that was staged before this index, or NULL. */
-    /* The nodes that this index replaced in the overlay, latest first, linked by
-     * `next`. */
+    struct node *before; /* The last node that an earlier log entry staged, or NULL. */
+    /* The staged nodes that this log entry replaced with newer versions, latest first,
+     * linked by `next`. */
     struct node *hidden;
     struct counts count_newest;
     uint64_t staged;
-    bool whole; /* The undo information is valid. A wipe or a commit invalidates it. */
-    /* Expiry entries were skipped since this index began, so an undo must restore
-     * them. */
+    /* The undo information is valid. Staging a FLUSHALL or committing any change
+     * invalidates it. */
+    bool whole;
+    /* The search for expired keys has skipped keys with staged changes since this log
+     * entry was first staged. An undo must make the search consider those keys again. */
     bool aside;
 };
 
-/* The "hand" is a small direct-mapped cache, keyed by place, of recently used collection
- * records and pages. A command looks up the same few nodes many times. The cache is
- * cleared whenever a node moves or is freed. */
+/* struct hand is a small direct-mapped cache of recently used collection records and
+ * B+tree pages, indexed by their sort position (place). The cache exists because a
+ * command looks up the same few nodes many times. The cache is cleared whenever a node
+ * moves or is freed. */
 enum { AT_HAND_BITS = 8 };
 struct hand {
     struct node *node[1 << AT_HAND_BITS];
@@ -148,9 +173,11 @@ struct at_hand {
     /* One bit for each valid item of hand->node. */
     uint64_t known[(1 << AT_HAND_BITS) / 64];
     struct tree_id id; /* The collection of the last place_of_page() call. */
-    /* Place of page 0 of the collection `id`, or 0 if not computed yet. */
+    /* Sort position (place) of page 0 of the collection `id`, or 0 if not computed
+     * yet. */
     uint64_t first;
-    uint64_t record; /* Place of the collection record that was looked up last. */
+    /* Sort position (place) of the key of the collection that was looked up last. */
+    uint64_t record;
 };
 
 struct store {
@@ -164,28 +191,36 @@ struct store {
     uint64_t staged, committed;
     struct counts count, count_newest;
     struct draft draft;
-    /* The next collection id within the latest log entry that created a collection. */
+    /* The id for the next new collection: the index of the latest log entry that created
+     * a collection, and the number of collections that this entry has created. */
     struct tree_id born;
-    bool may_be_dead; /* False if no deleted collection has pages left to sweep. */
-    /* Place of the deleted collection that store_dead() found last, or 0. */
+    /* False if it is certain that no deleted collection has pages left to remove. */
+    bool may_be_dead;
+    /* Sort position of the deleted collection that store_dead() found last, or 0. The
+     * next search continues there. */
     struct key_place dead_at;
     /* The cached result of store_may_have_pages(). */
     enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages;
 
     struct memtable *memtable;
     struct memtable *frozen; /* The memtable that a checkpoint is writing, or NULL. */
-    /* Where the last walk started in `memtable` and in `frozen`, as search hints. */
+    /* Where the last iteration started in `memtable` and in `frozen`. The next iteration
+     * searches near there first. */
     struct runs_walk near[2];
     struct root frozen_root;
-    /* A multi-part checkpoint has written the keys before this place. 0 before the first
-     * part. */
+    /* A large checkpoint is written in parts, in key order. This is the sort position at
+     * which the next part starts, or 0 before the first part. */
     uint64_t frozen_next;
     struct arena staging;
-    /* Free chunks for committed nodes. They have their own pool so that small chunks do
-     * not displace these large ones. */
+    /* The pool of free memory chunks for committed nodes. These chunks are large, and
+     * have their own pool so that the small chunks of `grave_small` do not displace
+     * them. */
     struct grave grave;
-    struct grave grave_small; /* Free chunks for staged nodes and expiry hints. */
-    /* Surplus bytes in `grave`. They are also counted in config.kept->unused. */
+    /* The pool of free memory chunks for staged nodes and for the memtable's expiry
+     * times. */
+    struct grave grave_small;
+    /* Bytes in the free chunk pool `grave` that exceed what the store keeps for reuse.
+     * They are also counted in config.kept->unused. */
     uint64_t unused;
 
     struct index index;
@@ -196,18 +231,21 @@ struct store {
         uint64_t place;
         const void *entry, *node;
     } last_found;
-    /* Places of the keys in the current prefetch batch. */
+    /* Sort positions (places) of the keys that are being prefetched into the CPU
+     * cache. */
     uint64_t expected[STORE_EXPECTED];
     uint32_t n_expected;
     struct kept {
         struct arena nodes; /* All committed nodes, including the read cache. */
-        /* Memory retired from `nodes` that the frozen memtable may still refer to. */
+        /* Chunks and large values that were removed from `nodes` but cannot be freed yet,
+         * because a running checkpoint may still read them. */
         struct arena limbo;
-        /* Dead nodes whose space can be reused. Compaction has not reached any of
-         * them. */
+        /* Free lists of replaced (dead) nodes, whose space new nodes can reuse. The lists
+         * never include a node that compaction has already processed. */
         struct spares spares;
         uint64_t used; /* Bytes of the nodes in `nodes`, including their large values. */
-        uint64_t dead; /* Bytes of dead nodes. */
+        /* Bytes of the dead nodes in `nodes`: those that a newer version has replaced. */
+        uint64_t dead;
         uint64_t evict_first; /* Bytes of live nodes that have the `evict_first` flag. */
         uint64_t gone;        /* Bytes of live deletion markers (NODE_GONE). */
         /* Bytes of nodes that were replaced while in the frozen memtable, during the
@@ -220,7 +258,8 @@ struct store {
          * config.kept. */
         uint64_t bytes;
         uint64_t changed; /* The rest of `used`. Also counted in config.kept. */
-        /* Every key is in memory, so a miss need not consult the engine (S10). */
+        /* Every user key is in memory, so a lookup that finds nothing in memory need not
+         * search the storage engine (invariant S10). */
         bool whole;
     } kept;
 
@@ -228,8 +267,9 @@ struct store {
     struct fill *fills; /* Large values that are being loaded (disk/fill.c). */
 
     enum due_state { DUE_UNREAD = 0, DUE_FOUND, DUE_NONE } due_state;
-    /* The cursor in the engine's expiry index. DUE_UNREAD: the key to seek from.
-     * DUE_FOUND: the current entry. */
+    /* The cursor in the storage engine's expiry index. If due_state is DUE_UNREAD, this
+     * is the index key to seek from. If due_state is DUE_FOUND, this is the index key of
+     * the current entry. */
     struct buf due_at;
     struct buf due_key; /* Holds the key that store_due() returned last. */
     bool next_known, next_any;
@@ -244,14 +284,15 @@ struct store {
 
 /* ---- functions shared within src/store ---- */
 
-/* Returns the index in struct hand (the cache of collection nodes) for a place. */
+/* Returns the array index at which struct hand (the cache of recently used collection
+ * nodes) stores the node with the sort position `place`. */
 static inline uint32_t hand_of(uint64_t place)
 {
     return (uint32_t)(place * UINT64_C(0x9E3779B97F4A7C15) >> (64 - AT_HAND_BITS));
 }
 
-/* Returns the cached collection node for `place`, or NULL. The node may belong to another
- * key with the same place. */
+/* Returns the cached collection node with the sort position `place`, or NULL. Two keys
+ * can have the same position, so the caller must still compare the node's key. */
 static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
 {
     const uint32_t at = hand_of(place);
@@ -287,8 +328,8 @@ static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
     return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
 }
 
-/* Returns the cached record of `key` if that is the collection that was looked up last,
- * else NULL. This avoids hashing the key. */
+/* Returns the cached node of `key` if `key` is the collection that was looked up last,
+ * else NULL. Unlike a normal lookup, this does not hash the key. */
 static inline struct node *hand_record(const struct at_hand *h, struct bytes key)
 {
     return hand_find(h, h->record, key);
@@ -297,32 +338,38 @@ static inline struct node *hand_record(const struct at_hand *h, struct bytes key
 /* Returns the key's newest node in memory, staged or committed, or NULL. Sets *hidden to
  * true if the storage engine need not be searched. */
 struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden);
-/* Like store_find(), for any kind of item whose place is already known. */
+/* Like store_find(), but the caller passes the item's sort position `place`. The item may
+ * be a user key, a system item or a collection page. */
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
 /* Looks up an item in the storage engine only, and adds the item to the read cache if
  * there is space. Returns true if the item exists. */
 bool engine_find_item(struct store *s, uint64_t place, struct bytes key,
                       struct item *out);
-/* Like store_read(), for any kind of item whose place is already known. */
+/* Like store_read(), but the caller passes the item's sort position `place`. The item
+ * need not be a user key. */
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out);
-/* Stages a node with the given content and returns the node. A collection record or page
- * that the same log entry has already staged is overwritten if possible. */
+/* Adds a new, uncommitted version of an item to the overlay and returns its node. If the
+ * same log entry has already staged a version of this collection record or page, that
+ * version is overwritten if possible. */
 struct node *stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
-/* Returns the place of a collection's page. */
+/* Returns the sort position (place) of page `number` of the collection `id`. */
 uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
 /* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id elements_new_id(struct store *s, struct log_index index);
-/* Applies an effect on an element, and stages the changed pages and the collection's
- * record. `is_final` is true when called from store_stage_final(). */
+/* Applies the effect `e` to one element of a collection, and stages the changed B+tree
+ * pages and the collection's record. `is_final` means that log entry `index` is already
+ * committed, so pages may be modified in place. */
 void elements_stage(struct store *s, struct log_index index, const struct effect *e,
                     bool is_final);
-/* Prepares the deletion of `key`. If the key is a collection with pages, stages a system
- * item that lists the collection for sweeping. */
+/* Prepares the deletion of `key`. If the key is a collection with separate B+tree pages,
+ * stages a system item (an internal record) that lists the collection, so that the pages
+ * are removed later in batches. */
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
-/* Stages the renaming of a collection. Its pages are named by id and stay unchanged. */
+/* Stages the renaming of a collection. The collection's pages stay unchanged, because
+ * they are stored under the collection's id and not under its name. */
 void elements_rename(struct store *s, struct log_index index, struct bytes from,
                      struct bytes to);
 /* Stages the removal of a batch of pages of a deleted collection. `dead` is the key of
@@ -335,12 +382,14 @@ bool engine_find(struct store *s, uint64_t place, struct bytes key, struct recor
  * storage engine need not be searched. */
 struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
                             bool *hidden);
-/* Returns the key's node in the overlay, or NULL. Sets *hidden to true if the overlay
- * hides the committed state, through that node or through a staged wipe. */
+/* Returns the key's uncommitted node in the overlay, or NULL. Sets *hidden to true if the
+ * key's committed state is out of date, because such a node exists or a wipe (FLUSHALL)
+ * is staged. */
 struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
                          bool *hidden);
 
-/* Returns a few surplus free chunks to the allocator. */
+/* Returns a few memory chunks to the allocator if the store's pools of free chunks are
+ * too large. */
 void grave_on_iteration(struct store *s);
 
 /* ---- the memory of committed nodes: read_cache.c ---- */
@@ -352,13 +401,14 @@ void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
                          const struct record *r);
 /* Marks a committed node as dead after a newer version has replaced it. */
 void read_cache_die(struct store *s, struct node *n);
-/* Does an amount of compaction proportional to the number of newly committed `nodes`. */
+/* Compacts the memory of committed nodes by a few steps. `nodes` is the number of nodes
+ * just committed, and the work is proportional to that number. */
 void read_cache_on_iteration(struct store *s, uint32_t nodes);
 /* Releases the memory that the frozen memtable needed, after its checkpoint is
  * complete. */
 void read_cache_written(struct store *s);
-/* Discards all committed nodes and the index. The nodes remain readable until
- * read_cache_release(). */
+/* Discards all committed nodes and their hash index. Their memory is not freed until
+ * read_cache_release(), so the caller can still read the nodes. */
 void read_cache_forget(struct store *s);
 /* Frees discarded nodes, unless a frozen memtable may still refer to them. */
 void read_cache_release(struct store *s);
@@ -367,18 +417,22 @@ bool read_cache_is_changed(const struct store *s, const struct node *n);
 /* Returns true if a committed node is in the frozen memtable (see S9). */
 bool read_cache_is_being_written(const struct store *s, const struct node *n);
 
-/* Finishes loading the large values that are still referenced, and frees the rest. */
+/* Finishes loading the large values from store_share() that a caller still references,
+ * and cancels the other loads. */
 void fills_free(struct store *s);
 /* Restarts the search for expired keys from the start of the engine's expiry index. */
 void due_reset(struct store *s);
-/* Invalidates the cached expiry index entry after the reader was renewed. */
+/* Invalidates the cached entry of the expiry index. Call this after s->reader has moved
+ * to a newer commit of the storage engine. */
 void due_renew(struct store *s);
-/* Moves the expiry index cursor back, if necessary, to cover the entries that a
- * checkpoint has just written from the frozen memtable. */
+/* Moves the cursor in the storage engine's expiry index back, if necessary, so that the
+ * search for expired keys finds the expiry times that a checkpoint has just written. */
 void due_take_over(struct store *s);
-/* Restores the expiry hints that were skipped because staged changes hid their keys. */
+/* Makes the search for expired keys reconsider the memtable keys that it skipped because
+ * they had uncommitted changes. Call this after discarding those changes. */
 void due_unpark(struct store *s);
-/* Updates the cached next expiry time after an expiry hint was added. */
+/* Lowers the cached earliest expiry time to `deadline_ms` if necessary. Call this after
+ * committing a key with that expiry time. */
 void due_add(struct store *s, int64_t deadline_ms);
 
 /* Initializes and returns the store's job. The store must not have a job already. */
@@ -394,7 +448,7 @@ void state_replace(struct store *s, const struct root *root);
 void install_done(struct store *s, int error);
 /* Frees the state of a snapshot that is being received. */
 void install_free(struct store *s);
-/* Saves the result of a digest job and closes the job's reader. */
+/* Saves the result of a digest job and ends the job's read transaction. */
 void digest_done(struct store *s, int error);
 
 /* The snapshot stream is a sequence of records. Integers are little-endian.
@@ -419,7 +473,8 @@ enum {
 struct stream_spot {
     uint64_t place;
     struct bytes suffix;
-    /* For ITEM, the record. For PIECE, the piece's number and bytes. */
+    /* The remaining bytes of the body. For STREAM_ITEM, this is the item's stored record.
+     * For STREAM_PIECE (1 MB of a large value), it is the piece's number and bytes. */
     struct bytes rest;
 };
 /* Decodes the body of an ITEM or PIECE record. Returns false if the body is malformed. */
@@ -430,21 +485,26 @@ struct batch {
     struct kv_txn *txn;
     const struct kv_ops *ops;
     uint32_t gen;
-    bool fresh; /* The generation is new, so there are no old records to replace. */
+    /* Nothing is stored under the generation (key prefix) `gen` yet, so there are no old
+     * records to replace. */
+    bool fresh;
 };
-/* Allocates a new generation number. */
+/* Allocates a new generation: a number that prefixes all of a shard's keys in the storage
+ * engine. */
 int batch_gen_new(const struct batch *b, uint32_t *gen);
-/* Lists a generation of `group` as dead or as partly received. */
+/* Adds the generation (storage key prefix) `gen` of `group` to the list of generations to
+ * delete. `state` says whether `gen` is unused or holds a partly received snapshot. */
 int batch_gen_mark(const struct batch *b, uint32_t gen, enum gen_state state,
                    struct group_id group);
 /* Writes a shard's root record. */
 int batch_put_root(const struct batch *b, struct group_id group, const struct root *root);
-/* Writes or deletes a node's record, and updates its pieces and its expiry index
- * entry. */
+/* Writes a node's record to the storage engine, or deletes the record if the node is a
+ * deletion marker. Also updates the expiry index and the 1 MB pieces of a large value. */
 int batch_write_node(const struct batch *b, const struct node *n);
 /* Writes an item of a received snapshot, and its expiry index entry. */
 int batch_put_item(const struct batch *b, const struct stream_spot *item);
-/* Writes one piece of a large value of a received snapshot. */
+/* Writes one 1 MB piece of a large value of a received snapshot. */
 int batch_put_piece(const struct batch *b, const struct stream_spot *piece);
-/* Copies the system items from generation `gen_from` to the batch's generation. */
+/* Copies the system items (internal records such as locks) from the generation (storage
+ * key prefix) `gen_from` to b->gen. */
 int batch_copy_system(const struct batch *b, uint32_t gen_from);

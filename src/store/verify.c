@@ -26,7 +26,8 @@ static void verify_overlay(const struct store *s)
     check(count.system == s->count_newest.system); /* S5 */
 }
 
-/* Checks S8: the undo information matches the newest staged log index. */
+/* Checks invariant S8 (store_state.h): s->draft, which is used to undo the newest staged
+ * log entry, matches the changes that this entry staged. */
 static void verify_draft(const struct store *s)
 {
     const struct draft *d = &s->draft;
@@ -50,7 +51,8 @@ static void verify_draft(const struct store *s)
     }
 }
 
-/* Checks S7 and S9: every memtable node is live and in the index. */
+/* Checks invariants S7 and S9 (store_state.h): no node in the memtable has been replaced,
+ * and the hash index points to each of them. */
 static void verify_table(const struct store *s)
 {
     for (uint32_t i = 0; i < s->memtable->n; i++) {
@@ -70,12 +72,14 @@ static void verify_frozen(const struct store *s)
 
         check(node_change(n).v <= s->frozen_root.index.v);
         if (entry != NULL) check(node_change(index_node(entry)).v >= node_change(n).v);
-        if (entry == NULL) /* Unwritten nodes leave the index only through a wipe. */
-            check(s->memtable->wiped);
+        /* This node is not on disk yet, so only a later wipe (FLUSHALL) can have removed
+         * its key from the hash index. */
+        if (entry == NULL) check(s->memtable->wiped);
     }
 }
 
-/* Checks S11: nodes listed for reuse are dead. */
+/* Checks invariant S11 (store_state.h): the free lists contain only dead nodes, which are
+ * those that a newer version has replaced. */
 static void verify_spares(const struct store *s)
 {
     for (uint32_t kind = 0; s->kept.spares.of != NULL && kind < SPARE_KINDS; kind++) {
@@ -87,7 +91,8 @@ static void verify_spares(const struct store *s)
     }
 }
 
-/* Checks S10, and that the read cache matches the storage engine. */
+/* Checks that the read cache matches the storage engine, and that every user key is in
+ * memory if kept.whole is set (invariant S10). */
 static void verify_engine(const struct store *s)
 {
     const struct kv_ops *ops = s->config.kv.ops;

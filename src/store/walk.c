@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Iterates over a store's keys. A walk merges the overlay, the memtable, the frozen
- * memtable and the storage engine in the order of (place, key suffix). If several layers
- * contain a key, the newest layer wins. */
+/* Iterates over a store's keys. A walk merges four layers: the overlay (uncommitted
+ * changes), the memtable, the frozen memtable and the storage engine. Keys are ordered by
+ * place (hash slot, then key hash), and then by their bytes. If several layers contain a
+ * key, the newest layer wins. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -108,7 +109,8 @@ static void add_engine(struct merge *m, uint64_t from)
 
 static void merge_from(struct merge *m, struct store *s, uint64_t from)
 {
-    /* A wipe does not hide system items. */
+    /* A wipe (FLUSHALL) hides the user keys of all older layers, but not system items
+     * such as locks. A walk over system items therefore needs every layer. */
     const bool system = key_place_is_system((struct key_place){from});
 
     m->s = s;
@@ -189,7 +191,9 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     merge_from(&m, s, from.v);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
-            return false; /* The walk has reached items of another kind. */
+            /* A walk stays within one kind of item: user keys, system items or collection
+             * pages. */
+            return false;
         if (!is_there(l, marks)) continue;
         if (!begun) first = l->place;
         begun = true;

@@ -7,7 +7,8 @@
 
 struct workbench {
     struct mem *mem;
-    /* Stays empty, because changes are only staged and never committed. */
+    /* The storage engine under `store`. It stays empty, because a workbench never commits
+     * its changes. */
     struct kv_memory *engine;
     struct store *store;
     struct wall now;

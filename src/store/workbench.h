@@ -20,5 +20,6 @@ void workbench_free(struct workbench *w);
 /* Executes a command on the workbench and writes the result to `reply`. */
 void workbench_run(struct workbench *w, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *reply);
-/* Returns the number of effects so far, which is about one per element written. */
+/* Returns the number of effects (state changes) that commands have produced on this
+ * workbench, which is about one per element written. */
 uint64_t workbench_effects(const struct workbench *w);

@@ -145,9 +145,10 @@ static inline uint64_t head_at(const uint8_t *at, size_t len)
     return load_u64be(at) & kept[len < sizeof(uint64_t) ? len : sizeof(uint64_t)];
 }
 
-/* Returns true if head_at() is safe on this page's prefix and suffixes and the end
- * offsets are u16. With three entries, the offsets and the count provide 8 readable bytes
- * after the last entry. */
+/* Returns true if the fast search can be used on this page. The fast search needs u16 end
+ * offsets, and head_at() loads 8 bytes even from a shorter prefix or suffix. With at
+ * least three entries, the offsets and the entry count provide 8 readable bytes after the
+ * last entry. */
 static inline bool has_heads(const struct page *p)
 {
     return p->n >= 3 && p->size <= UINT16_MAX;
@@ -165,7 +166,7 @@ static inline bool has_prefix(const struct page *p, struct bytes key)
 struct sought {
     struct bytes rest; /* The key without the page's prefix. */
     uint64_t head;     /* The first 8 bytes of `rest`, padded with zeros. */
-    bool too;          /* Treat an equal entry as being before the key. */
+    bool too; /* Count an entry that equals the search key as being before that key. */
 };
 
 static inline struct sought sought_of(struct bytes key, size_t prefix_len, bool too)
@@ -305,7 +306,8 @@ uint64_t page_count(const struct page *p, uint32_t upto)
     return count;
 }
 
-/* Count from the nearer end of the page, because queues access only their ends. */
+/* Sum the children's counts from the nearer end of the page, because lists that serve as
+ * queues access only their first and last elements. */
 uint32_t page_find_rank(const struct page *p, uint64_t count, uint64_t *rank)
 {
     uint64_t before = 0;

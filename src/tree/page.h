@@ -123,7 +123,7 @@ void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
 /* Builds a page from the positions [from, to) of `p`. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to);
 /* Builds a page from the entries of `a` followed by those of `b`. The first entry of `b`
- * gets the key `first`, because in an interior page that entry's own key need not be a
- * lower bound. */
+ * gets the key `first`. That is needed for interior pages, where searches ignore the
+ * first entry's key, so that key may not be a lower bound for its child. */
 void page_join(struct buf *out, const struct page *a, const struct page *b,
                struct bytes first);

@@ -323,8 +323,9 @@ static void split(struct change *c, uint64_t number, const struct page *up,
 
     put_border(&whole, at, &border);
     const struct bytes key = buf_bytes(&border);
-    /* Searches ignore the key of the parent's first entry, but that key must still sort
-     * before the separator. */
+    /* Searches ignore the key of the parent's first entry, but the page format requires
+     * sorted keys. So give that entry a key that sorts before the separator key of the
+     * second half. */
     if (below == 0)
         page_put(&c->next, up, 0, up->n > 0, (struct bytes){key.at, key.len - 1},
                  page_below_value(up, first, room), false);
@@ -362,7 +363,8 @@ static bool join(struct change *c, uint64_t number, const struct page *up, uint3
     c->next.len = 0;
     page_put_key(naming, &e, &c->next);
     page_join(&c->part, behind ? &ours : &theirs, second, buf_bytes(&c->next));
-    /* The shorter common prefix made the merged page too large. */
+    /* Keys are stored without the page's common prefix. The merged page has a shorter
+     * common prefix, which can make it too large. */
     if (c->part.len > TREE_FINE_MAX) return false;
     put_page(c, number, &c->part);
     c->t->pages->drop(c->t->pages->ctx, other);
@@ -515,8 +517,8 @@ bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint6
         page_put(&c.page, leaf, c.at, c.at, key, value, apart);
     c.more = !found;
     if (!found && t->pages->finger != NULL)
-        /* If keys are inserted in ascending order, the next key goes one position
-         * further. */
+        /* Advance the cached search position, because if keys are inserted in ascending
+         * order, the next key goes one position further. */
         t->pages->finger->last.at[0]++;
     change_end(&c);
     return found;

@@ -32,8 +32,9 @@
 enum {
     /* Maximum page size in bytes. A page with too few entries to split may be larger. */
     TREE_PAGE_MAX = 1900,
-    /* Lower size limit for a non-root page with at least TREE_FINE_ENTRIES entries. Every
-     * change copies a page, so small pages are cheaper. */
+    /* A smaller maximum page size, which replaces TREE_PAGE_MAX for a non-root page with
+     * at least TREE_FINE_ENTRIES entries. Every change copies a page, so small pages are
+     * cheaper. */
     TREE_FINE_MAX = 1024,
     TREE_FINE_ENTRIES = 16,
     /* Maximum size of a root that has children. The root is rewritten by every change. */
@@ -46,34 +47,38 @@ enum {
     TREE_LEVELS_MAX = 40,
 };
 
-/* A search hint that trees can share. `last` has the position on each level at which the
- * latest search ended, and the next search tries those positions first. This pays off
- * because a command finds an element and then changes it, and queues keep accessing their
- * ends. `expected` has the paths found by tree_prefetch(). Hints never affect results. */
+/* A cache of search positions, which several trees can share. `last` has the position on
+ * each level at which the latest search ended, and the next search tries those positions
+ * first. This pays off because a command finds an element and then changes it, and queues
+ * keep accessing their ends. `expected` has the paths found by tree_prefetch(). Each
+ * search verifies a cached position, so the cache never affects results. */
 struct tree_finger {
     struct tree_way {
         uint64_t head; /* The first 8 bytes of the key. */
-        /* In `expected`: the key's leaf page number, which may refer to another tree. */
+        /* Used in `expected` only: the number of the leaf page that holds the key. The
+         * number may be left over from another tree. */
         uint64_t number;
         uint16_t at[4];
     } last, expected[64];
 };
 
 struct tree_pages {
-    /* Returns a page or a large value. For a large value, `at` may be NULL; the caller
-     * must then read the value by its number. */
+    /* Returns a page, or a large value that is stored under its own page number. For a
+     * large value, the result may have only a length, with `at` NULL; the caller must
+     * then read the value from the tree's owner by that number. */
     struct bytes (*find)(void *ctx, uint64_t number);
     /* Stores a page, or a large value if `apart` is true. */
     void (*put)(void *ctx, uint64_t number, struct bytes content, bool apart);
     void (*drop)(void *ctx, uint64_t number);
     void *ctx;
-    /* Stores `page`, which find() returned, and returns a pointer through which the tree
-     * can modify the stored copy. An owner that already has a writable copy need not make
-     * another. If this callback is NULL, the tree uses put(). */
+    /* Makes the page `number` writable, and returns a pointer through which the tree
+     * modifies the page in place. `page` is the content that find() returned. The tree's
+     * owner copies `page` unless it already has a writable copy. If this callback is
+     * NULL, the tree uses put(). */
     uint8_t *(*own)(void *ctx, uint64_t number, struct bytes page);
-    struct tree_finger *finger; /* Search hints, or NULL. */
-    /* Like find(), but accepts any number. Returns empty bytes if the number is not a
-     * page or the page is not in memory. This callback may be NULL. */
+    struct tree_finger *finger; /* The cache of recent search positions, or NULL. */
+    /* Like find(), but `number` need not exist in this tree. Returns empty bytes if there
+     * is no page with that number in memory. This callback may be NULL. */
     struct bytes (*peek)(void *ctx, uint64_t number);
 };
 
@@ -94,31 +99,33 @@ struct element {
     uint64_t apart;
 };
 
-/* Opens a tree from its stored form, which must be valid. Empty bytes open a new, empty
- * tree. */
+/* Opens a tree from `stored`, which must be valid output of tree_encode(). Empty bytes
+ * open a new, empty tree. */
 void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
                struct mem *mem);
-/* Appends the tree's stored form to `out`. */
+/* Appends the tree's serialized form (its counts and its root page) to `out`. */
 void tree_encode(const struct tree *t, struct buf *out);
 /* Frees the tree's copy of its root. */
 void tree_close(struct tree *t);
 /* Returns true if the root is the tree's only page. */
 bool tree_is_whole(const struct tree *t);
-/* Returns true if `stored` is a well-formed stored form. Only the root page is
+/* Returns true if `stored` is well-formed output of tree_encode(). Only the root page is
  * checked. */
 MUST_USE bool tree_is_sound(struct bytes stored);
 
 /* Looks up `key` and returns true if it exists. Leaves out->key empty. */
 bool tree_find(const struct tree *t, struct bytes key, struct element *out);
-/* Prepares for a lookup of `key`, of which the first 8 bytes suffice. Returns the number
- * of the key's leaf without reading that leaf, or 0 if the root is the leaf. */
+/* Prepares for a lookup of `key` by searching the interior pages and caching the path.
+ * The first 8 bytes of the key suffice. Returns the page number of the key's leaf without
+ * reading that leaf, or 0 if the root is the leaf. */
 uint64_t tree_prefetch(const struct tree *t, struct bytes key);
 /* Returns the number of elements whose keys are less than `key`. */
 uint64_t tree_rank(const struct tree *t, struct bytes key);
 
 /* Inserts or replaces an element. Returns true if the key already existed. */
 bool tree_put(struct tree *t, struct bytes key, struct bytes value);
-/* Does the same as tree_put().  If the element is new, *rank is set to its rank. */
+/* Does the same as tree_put(). If the element is new, sets *rank to its index in key
+ * order. */
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value,
                      uint64_t *rank);
 /* Removes an element. Returns true if the key existed. */

@@ -61,7 +61,7 @@ void wal_free(struct wal *wal)
 
 /* ---- ops ---- */
 
-/* The returned pointer is valid only until the next op is issued. */
+/* The returned pointer is valid only until the next call of this function. */
 struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg)
 {
     check(!wal->failed); /* W8 */
@@ -72,8 +72,9 @@ struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg)
     return &flying->op;
 }
 
-/* Copies the ops issued during this call into `ops`. Op ids increase, so these ops are at
- * the end of `flying`. */
+/* Copies the file operations issued during the current call into wal->ops. Their ids are
+ * >= `id_from`. Ids increase, so these operations are at the end of wal->flying, the list
+ * of outstanding operations. */
 static void ops_collect(struct wal *wal, uint64_t id_from)
 {
     size_t i = wal->n_flying;
@@ -142,8 +143,8 @@ static struct wal_part *part_of(struct wal *wal, const struct wal_segment *segme
     return part;
 }
 
-/* Adds a record body that is in a block to the batch without copying it. The body is
- * split into parts of at most WAL_SYNC_BYTES. */
+/* Adds a record body that is in a reference-counted buffer (record->block) to the batch
+ * without copying the body. The body is split into parts of at most WAL_SYNC_BYTES. */
 static void block_put(struct wal *wal, struct wal_segment *segment,
                       const struct wal_record *record)
 {
@@ -215,8 +216,8 @@ static uint64_t opening_size(const struct wal *wal)
     return size;
 }
 
-/* Starts a segment with the latest STATE and BASE record of every group, so that older
- * segments can be dropped. */
+/* Starts a segment with a copy of every group's latest WAL_STATE record (term and vote)
+ * and WAL_BASE record (start of its log), so that older segments can be dropped. */
 static void opening_put(struct wal *wal, struct wal_segment *segment)
 {
     uint64_t at = 0, key;
@@ -360,10 +361,10 @@ static uint32_t part_give(struct wal *wal, const struct wal_part *part)
     return segment->file;
 }
 
-/* Issues the writes of the batch in flight, up to and including the next required sync.
- * Later parts wait until these ops succeed. Recovery relies on this order: a segment
- * proves that the previous segment was durable, and a record proves that its segment's
- * header was durable. */
+/* Issues the writes of the current batch, up to and including the next required sync.
+ * Later parts wait until these operations succeed. Recovery relies on this order: a
+ * segment's existence proves that the previous segment was durable, and a record's
+ * existence proves that its segment's header was durable. */
 static void parts_give(struct wal *wal)
 {
     const struct wal_batch *batch = &wal->flight;
@@ -401,7 +402,8 @@ static uint64_t beside_bytes(const struct wal *wal)
  * already running. */
 static struct instant beside_due(const struct wal *wal)
 {
-    /* The sync of the batch in flight will also cover the earlier lazy records. */
+    /* If the batch that is being written will be synced, that sync also covers the
+     * earlier unsynced records. */
     const bool flies = wal->flight_left > 0 && wal->flight.sync;
 
     if (wal->written <= wal->durable || wal->beside.active || flies || wal->stuck)
@@ -497,9 +499,10 @@ static void write_again(struct wal *wal)
     wal->stuck = false;
     wal_batch_again(wal);
     wal->flight_at = 0;
-    if (wal->flight.n_parts > 0)
-        parts_give(wal);
-    else /* The background sync failed, but a later sync covered the data. */
+    if (wal->flight.n_parts > 0) parts_give(wal);
+    /* Nothing needs rewriting: the background sync failed, but a later sync made the data
+     * durable. */
+    else
         wal->full = 0;
 }
 
@@ -547,8 +550,9 @@ static void segment_begin_when_due(struct wal *wal)
     mark(wal);
 }
 
-/* Appends a MARK record when the log is idle. The MARK's watermark lets recovery
- * distinguish corruption in the last batch from a torn tail. */
+/* Appends a WAL_MARK record when the log is idle. That record stores how far the log is
+ * durable, which lets recovery distinguish corruption in the last batch from an
+ * incomplete write. */
 static void mark_when_idle(struct wal *wal)
 {
     if (wal->gather.n_parts > 0) wal->active = wal->now;
@@ -602,7 +606,8 @@ static void begin(struct wal *wal, struct instant now)
 
 static void finish(struct wal *wal, uint64_t id_from, struct wal_out *out)
 {
-    /* After a fatal error, withhold even the ops that this call has already issued. */
+    /* After a fatal error, return no file operations to the host, not even those that
+     * this call has already created. */
     if (wal->failed) id_from = wal->op_next;
     ops_collect(wal, id_from);
     *out = (struct wal_out){

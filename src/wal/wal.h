@@ -158,7 +158,8 @@ enum {
     WAL_SYNC_BYTES = 16 << 20,
     /* This much unsynced data starts a background sync, which keeps each sync short. */
     WAL_BESIDE_BYTES = 8 << 20,
-    /* With more unsynced data than this, even a batch of lazy records is synced. */
+    /* With more unsynced data than this, the next batch is synced even if all its records
+     * allow a delayed sync (`lazy`). */
     WAL_UNSYNCED_BYTES = 32 << 20,
     /* The first LSN. It is not 0, so that zeros never look like a record with the right
      * LSN. */
@@ -175,14 +176,16 @@ enum wal_kind {
     /* A Raft log entry with an index, a term and an opaque body. It replaces the group's
      * entries from that index on. */
     WAL_ENTRY = 1,
-    /* A group's Raft state. The WAL does not interpret the index (the commit index) or
-     * the body (vote and flags). */
+    /* A group's Raft state: its term, its commit index (in the field `index`), and its
+     * vote and flags (in the body). The WAL does not interpret these fields. */
     WAL_STATE,
     /* The group's log now starts after (index, term), and entries up to that index are
      * obsolete. If the first body byte is 1, later entries are discarded too. */
     WAL_BASE,
     WAL_FORGET, /* The group was removed from this server. */
-    WAL_MARK,   /* An empty record that only stores a watermark. */
+    /* An empty record that only stores how far the log was durable (the watermark).
+     * Recovery uses that LSN to distinguish corruption from an incomplete write. */
+    WAL_MARK,
     WAL_KIND_END,
 };
 
@@ -193,10 +196,11 @@ struct wal_record {
     struct term term;
     uint8_t tag; /* A value from 0 to 15, chosen by the caller. */
     bool lazy;   /* True if the record need not be synced immediately. */
-    /* In a BASE record, a first byte of 1 also discards the entries after the index. */
+    /* The record's payload. In a WAL_BASE record, a first byte of 1 also discards the
+     * group's entries after `index`. */
     struct bytes body;
-    /* For wal_append(): the block that contains `body`, or NULL. A body in a block is
-     * written without being copied. */
+    /* For wal_append(): the reference-counted buffer that contains `body`, or NULL. With
+     * a buffer, the WAL takes a reference and does not copy the body. */
     struct block *block;
 };
 
@@ -220,8 +224,8 @@ struct wal_op {
     uint64_t length;
     /* For CREATE: the file will hold one oversized record and will not be recycled. */
     bool once;
-    /* A background op. Later ops need not wait for it, unless they are background ops
-     * too. */
+    /* The operation runs in the background. The host need not finish it before later
+     * operations, except for later background operations. */
     bool beside;
     struct bytes data; /* Bytes to write. Valid until the op completes. */
     uint8_t *into;     /* Buffer to read into. Valid until the op completes. */
@@ -236,16 +240,17 @@ struct wal_config {
     struct cluster_id cluster;
     struct server_id server;
     uint64_t segment_bytes; /* Size of a segment file, normally 64 MB. */
-    /* Bytes of released segments to keep for lagging followers. These segments are
-     * dropped when disk space is short. */
+    /* Bytes of old segments to keep for lagging followers after all groups have released
+     * them. These segments are dropped when disk space is short. */
     uint64_t keep_bytes;
     /* wal_room() returns false once this many bytes are gathered but not yet
      * submitted. */
     uint64_t batch_bytes_max;
     uint64_t read_bytes_max;
-    /* Write a MARK record after the log has been idle this long; normally 50 ms. */
+    /* Write a WAL_MARK record, which stores how far the log is durable, after the log has
+     * been idle this long; normally 50 ms. */
     uint64_t idle_mark_ns;
-    /* Longest time before a lazy record is synced; normally 1 s. */
+    /* Longest time before a record with the `lazy` flag is synced; normally 1 s. */
     uint64_t sync_every_ns;
     struct mem *mem;
     /* Deliberate bugs (mutants) that the simulator must catch. All are false in the
@@ -284,7 +289,8 @@ struct wal_read_done {
 };
 
 struct wal_out {
-    /* Ops to execute in order. The array is valid until the next call. */
+    /* File operations for the host to execute in order. The array is valid until the next
+     * call into the WAL. */
     const struct wal_op *ops;
     uint32_t n_ops;
     struct lsn durable;
@@ -299,11 +305,12 @@ struct wal_out {
     const char *open_text;
     const struct wal_damage *damage; /* The corrupt ranges. Set together with `opened`. */
     uint32_t n_damage;
-    /* Set with `opened` if a torn tail was truncated, which is normal after a crash. */
+    /* Set together with `opened` if recovery discarded incomplete records at the end of
+     * the log, which is normal after a crash. */
     bool torn;
     const struct wal_read_done *reads;
     uint32_t n_reads;
-    /* A fatal I/O error occurred. `failed_text` names the op and the file. */
+    /* A fatal I/O error occurred. `failed_text` names the operation and the file. */
     bool failed;
     const char *failed_text;
     /* The errno of a resource shortage such as a full disk, or 0. While it is set, the
@@ -325,15 +332,16 @@ void wal_free(struct wal *wal);
 /* Starts recovery from the existing files, which may be listed in any order. With no
  * files, the log opens empty.
  *
- * No recovered segment is retired until the records appended between `opened` and the
- * next wal_end_iteration() are durable. The caller can therefore record that a group
- * needs repair before the corrupt segment, which is the evidence, disappears. */
+ * When recovery ends (wal_out.opened), the caller may append records, for example that a
+ * group needs repair. No recovered segment is reused or removed until the records
+ * appended before the next wal_end_iteration() are durable. A corrupt segment therefore
+ * never disappears before the corruption is recorded. */
 void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n,
               struct wal_out *out);
 
 /* Appends a record to the current batch and returns the LSN after the record. The record
- * is durable once wal_out.durable reaches that LSN. The body is copied unless it is in a
- * block. The log must be open and must not have failed. */
+ * is durable once wal_out.durable reaches that LSN. The body is copied unless
+ * record->block is set. The log must be open and must not have failed. */
 struct lsn wal_append(struct wal *wal, const struct wal_record *record);
 /* Returns false if the current batch is full or the disk cannot take more. The caller
  * must then propose nothing, but may still append entries received from leaders. */
@@ -353,17 +361,19 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
 /* Allows the log to retry the operation that failed for lack of a resource. Call this
  * periodically while wal_out.full is set. */
 void wal_retry(struct wal *wal);
-/* Tells the log whether the store has run out of space on the same disk. While `make_way`
- * is true, the log creates no file (it reports `full` instead) and removes spares and
- * released segments. A checkpoint may need that space, and only a checkpoint allows the
- * log to be truncated. */
+/* Sets whether the storage engine, which shares the disk with the log, has run out of
+ * space. While `make_way` is true, the log creates no file (it reports `full` instead),
+ * and removes unused files and segments that no group needs. A checkpoint may need that
+ * space, and only a checkpoint allows the log to be truncated. */
 void wal_make_way(struct wal *wal, bool make_way);
 
-/* Ends an event loop iteration and fills `out` with the ops to execute: usually one write
- * and one sync, plus any file creations, removals and reads. */
+/* Ends an event loop iteration and fills `out` with the file operations for the host to
+ * execute: usually one write and one sync, plus any file creations, removals and
+ * reads. */
 void wal_end_iteration(struct wal *wal, struct instant now, struct wal_out *out);
-/* Reports that op `id` has completed. `error` is 0 or an errno, and `got` is the number
- * of bytes read. `out` may contain further ops. */
+/* Reports that the host has completed the file operation `id`. `error` is 0 or an errno,
+ * and `got` is the number of bytes read. `out` may contain further operations to
+ * execute. */
 void wal_op_done(struct wal *wal, uint64_t id, int error, uint64_t got,
                  struct instant now, struct wal_out *out);
 /* Checks the invariants in wal_state.h and aborts if one is violated. */

@@ -12,7 +12,8 @@
 /* An emptied batch frees its buffer if the buffer has grown to more than this multiple of
  * `batch_bytes_max`. */
 enum { BATCH_SLACK = 4 };
-/* Largest buffer that `syncing` or `unsynced` keeps while no data awaits a sync. */
+/* The batches wal.syncing and wal.unsynced free their buffers above this size when no
+ * data awaits a sync. */
 enum { IDLE_BYTES = 1 << 20 };
 
 static void blocks_let_go(struct wal_batch *batch)
@@ -31,8 +32,8 @@ void wal_batch_empty(struct wal *wal, struct wal_batch *batch)
         buf_free(&batch->bytes);
 }
 
-/* One second of lazy writes can take many MB. Keep the large buffers only while such
- * writes continue. */
+/* Records that are synced only once per second can fill many MB of buffer. Keep such
+ * large buffers only while those writes continue. */
 void wal_batch_synced(struct wal *wal)
 {
     wal_batch_empty(wal, &wal->syncing);

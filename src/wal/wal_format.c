@@ -211,8 +211,8 @@ bool wal_record_probe(struct bytes in, uint64_t room, uint64_t seq_max,
     if (lsn % 8 != 0 || lsn > UINT64_MAX / 2 || watermark > lsn || size > room)
         return false;
 
-    /* The record stores only the low bits of its seq. Assume the highest seq up to
-     * `seq_max` that ends in these bits. */
+    /* The record stores only the low bits of its segment's number. Assume the highest
+     * number up to `seq_max` that ends in these bits. */
     const uint64_t seq_short = load_u32le(at + 56) >> 8;
     const uint64_t back = (seq_max - seq_short) & SEQ_SHORT_MASK;
     if (back >= seq_max) return false;

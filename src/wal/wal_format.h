@@ -11,7 +11,8 @@
 struct wal_head {
     uint64_t seq, base, first;
     uint64_t length; /* Size of the file in bytes. */
-    /* Size in bytes of the STATE and BASE records that start the segment. */
+    /* Size in bytes of the copies of every group's WAL_STATE and WAL_BASE record that
+     * start the segment. */
     uint64_t opening;
     struct cluster_id cluster;
     struct server_id server;
@@ -24,17 +25,19 @@ enum wal_head_verdict {
     WAL_HEAD_NEWER,
 };
 
-/* Encodes a segment header. Returns the `chain` value for the segment's first record. */
+/* Encodes a segment header. Returns the low half of the header's checksum, which the
+ * segment's first record must store in its `chain` field. */
 uint32_t wal_head_put(uint8_t at[WAL_SEGMENT_HEAD], const struct wal_head *head);
-/* Decodes a segment header. If the header is valid, sets *chain_out to the `chain` value
- * that the first record must have. */
+/* Decodes a segment header. If the header is valid, sets *chain_out to the low half of
+ * its checksum, which the first record must have in its `chain` field. */
 MUST_USE enum wal_head_verdict wal_head_get(const uint8_t at[WAL_SEGMENT_HEAD],
                                             struct wal_head *out, uint32_t *chain_out);
 
-/* Encodes the note that retires the segment described by `of`. */
+/* Encodes a retirement note, which records that the segment `of` and all earlier segments
+ * are no longer needed. */
 void wal_note_put(uint8_t at[WAL_NOTE], const struct wal_head *of);
-/* Decodes a retirement note into the retired segment's seq. Returns false if the bytes
- * are not a valid note. */
+/* Decodes a retirement note, and sets *seq_out to the number of the newest segment that
+ * the note declares no longer needed. Returns false if the bytes are not a valid note. */
 MUST_USE bool wal_note_get(const uint8_t at[WAL_NOTE], uint64_t *seq_out);
 
 /* Returns a record's size on disk, including its header and padding. */
@@ -49,8 +52,8 @@ struct wal_stand {
     uint32_t chain;
 };
 
-/* Encodes a record into wal_record_size() bytes. Returns the `chain` value for the next
- * record. */
+/* Encodes a record into wal_record_size() bytes. Returns the low half of the record's
+ * checksum, which the next record must store in its `chain` field. */
 uint32_t wal_record_put(uint8_t *at, const struct wal_record *record,
                         const struct wal_stand *stand);
 

@@ -44,8 +44,9 @@ void wal_groups_free(struct wal *wal)
     hmap_free(&wal->groups);
 }
 
-/* Adds a place to the group's sparse index. Before the array grows, places in retired
- * segments are dropped, so the index stays proportional to the log. */
+/* Adds an item (log index and LSN) to the group's sparse index. Before the array grows,
+ * items that point into retired segments are dropped, so the index stays proportional to
+ * the log. */
 static void place_put(struct wal *wal, struct wal_group *group, struct wal_place place)
 {
     if (group->n_places == group->cap_places) {
@@ -96,9 +97,9 @@ static void on_entry(struct wal *wal, struct wal_segment *segment,
         group->cut_seq = segment->seq;
         group->cut_index = index;
     }
-    /* Add an index place at every gap or truncation and at the group's first entry in
-     * each segment. A scan from a place then never crosses into another segment or
-     * returns a truncated entry. */
+    /* Add an item to the group's sparse index at every gap or log truncation, and at the
+     * group's first entry in each segment. A scan that starts at an index item then never
+     * crosses into another segment or returns a truncated entry. */
     if (!goes_on || ++group->since_place >= WAL_INDEX_EVERY)
         place_put(wal, group, (struct wal_place){index, lsn});
 
@@ -135,8 +136,9 @@ static void on_base(struct wal *wal, struct wal_segment *segment,
     group->base_index = record->index;
     group->base.len = 0;
     buf_put(&group->base, record->body.at, record->body.len);
-    /* This BASE record is repeated at the start of later segments. Those copies must not
-     * discard the entries that were appended in the meantime. */
+    /* The first body byte 1 means "discard all entries". This record is repeated at the
+     * start of later segments, so clear that byte: the copies must not discard the
+     * entries that were appended in the meantime. */
     if (clears) group->base.at[0] = 0;
 }
 

@@ -46,8 +46,8 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
     };
 }
 
-/* Ends the fetch and reports the entries found so far. Finding none is a failure, unless
- * `later` says that the entry exists but is not written yet. */
+/* Ends the current wal_read() request and reports the entries found so far. Finding none
+ * is a failure, unless `later` says that the entry exists but is not written yet. */
 static void fetch_end(struct wal *wal, bool later)
 {
     struct wal_fetch *fetch = &wal->fetch;
@@ -82,8 +82,8 @@ static void fetch_begin(struct wal *wal)
     fetch->n_records = 0;
 }
 
-/* Returns the number of the group's places at or before `index`. The scan for that entry
- * starts at the last of them. */
+/* Returns how many items of the group's sparse index (`places`) have a log index <=
+ * `index`. A scan for the entry `index` starts at the last of those items. */
 static size_t places_upto(const struct wal_group *group, uint64_t index)
 {
     size_t low = 0, high = group->n_places;
@@ -132,7 +132,7 @@ static void window_give(struct wal *wal, const struct wal_segment *segment)
     fetch->flying = true;
 }
 
-/* Issues the next read op of the fetch, or ends the fetch. */
+/* Issues the next file read for the current wal_read() request, or ends the request. */
 static void fetch_next(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
@@ -179,8 +179,8 @@ void wal_reads_tend(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
-    /* Return at most one non-empty result per call, because the next fetch would
-     * overwrite its records. */
+    /* Return at most one non-empty result per call, because all requests share one result
+     * buffer and the next request would overwrite the records. */
     while (wal->n_dones < WAL_DONE_MAX && !fetch->flying) {
         if (!fetch->active) {
             if (wal->n_requests == 0) return;
@@ -205,8 +205,9 @@ static void record_keep(struct wal_fetch *fetch, struct wal *wal,
     kept->body.at = (const uint8_t *)(uintptr_t)at;
 }
 
-/* Returns the lowest LSN that entry `next` can have. An earlier record with that index
- * was truncated. */
+/* Returns the lowest LSN that the group's entry with index `next` can have. An earlier
+ * record with that index is obsolete, because Raft truncated the log and replaced that
+ * entry. */
 static uint64_t run_floor(const struct wal_group *group, uint64_t next)
 {
     const size_t n = places_upto(group, next);

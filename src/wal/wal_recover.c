@@ -25,8 +25,8 @@ enum {
     /* Maximum number of corrupt ranges to report. Further corruption extends the last
      * range. */
     DAMAGE_MAX = 1024,
-    /* Probing accepts records whose seq exceeds the highest known seq by at most this
-     * much. */
+    /* When a file without a valid header is searched for records, a record's segment
+     * number may exceed the highest known segment number by at most this much. */
     SEQ_AHEAD = 1024,
     HEAD_AND_NOTE = WAL_SEGMENT_HEAD + WAL_NOTE,
 };
@@ -55,8 +55,8 @@ static void open_now(struct wal *wal)
     wal->phase = WAL_OPEN;
     wal->submitted = wal->written = wal->durable = wal->end;
     wal->active = wal->now;
-    /* A MARK record will tell the next recovery that the recovered records are
-     * durable. */
+    /* If no record on disk shows that all recovered records are durable, write a WAL_MARK
+     * record later, so that the next recovery knows this. */
     wal->unmarked = wal->n_segments > 0 && wal->rec.watermark < wal->end;
 }
 
@@ -186,8 +186,9 @@ static bool has_lost_all(const struct wal_found *found)
 static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *at)
 {
     found->verdict = wal_head_get(at, &found->head, &found->chain);
-    /* Bytes past the end of the file appear as zeros, so a truncated header that ended in
-     * zeros would pass its checksum. */
+    /* Bytes past the end of the file appear as zeros in the read buffer. A header whose
+     * lost last bytes were zeros would therefore pass its checksum, so check the file's
+     * length too. */
     if (found->verdict == WAL_HEAD_OK && found->length < WAL_SEGMENT_HEAD)
         found->verdict = WAL_HEAD_BROKEN;
     if (found->verdict == WAL_HEAD_NEWER) {
@@ -207,7 +208,9 @@ static bool head_judge(struct wal *wal, struct wal_found *found, const uint8_t *
         found->made = found->head.length;
     else if (found->made < found->length)
         found->made = found->length;
-    /* A truncated file has lost its retirement note, so ignore its last bytes. */
+    /* The retirement note, which lists segments as no longer needed, occupies the last 64
+     * bytes of a complete file. A truncated file has lost those bytes, so treat it as
+     * having no note. */
     if (has_lost_end(found) || !wal_note_get(at + WAL_SEGMENT_HEAD, &found->over))
         found->over = 0;
     return true;
@@ -288,13 +291,15 @@ static uint64_t probe_upto(const struct wal_recovery *rec, const struct wal_foun
 {
     const uint64_t upto = records_upto(found->length, found->made);
 
-    /* An all-zero header usually means an unused file, so probe only the first read. If
-     * the header was lost instead, records appear within that range. */
+    /* An all-zero header usually means an unused file, so search for records only in the
+     * first block read. If the header was lost instead, records appear within that
+     * block. */
     return found->verdict == WAL_HEAD_EMPTY ? least(upto, rec->piece) : upto;
 }
 
-/* Issues the next read of the file being probed, or moves to the next file. Starts the
- * scan after the last file. */
+/* Issues the next read of the file with an invalid header that is being searched for
+ * records, or moves to the next such file. After the last file, starts to scan the
+ * segments. */
 static void probe_next(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -393,10 +398,10 @@ static void damage_add(struct wal *wal, uint64_t from, uint64_t upto, uint64_t o
     damage_add_of(wal, scanned(wal)->file, from, upto, offset);
 }
 
-/* Turns the files without a live segment (seq below `lowest`, or none) into spares or
- * queues them for removal. A file that lost both its header and its records may have held
- * the segment after the newest. Such a file is kept as long as that segment would be, so
- * that every restart reports the corruption again. */
+/* Keeps for reuse, or queues for removal, each file that holds no segment numbered
+ * `lowest` or higher. A file that lost both its header and its records may have held the
+ * segment after the newest. Such a file is kept as long as that segment would be, so that
+ * every restart reports the corruption again. */
 static void idle_sort(struct wal *wal, uint64_t lowest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -440,8 +445,9 @@ static bool has_lost_note(const struct wal_recovery *rec, uint32_t at)
            (has_lost_end(found) || memcmp(note, none, sizeof none) != 0);
 }
 
-/* A retirement note may be the only evidence that a segment was retired. For each lost or
- * corrupt note, accept one missing segment at the start of the log. */
+/* A file's retirement note may be the only evidence that an old segment is no longer
+ * needed. So for each lost or corrupt note, accept one missing segment at the start of
+ * the log. */
 static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
 {
     for (uint32_t i = 0; i < rec->n_found; i++)
@@ -450,8 +456,8 @@ static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
             rec->first++;
 }
 
-/* Returns the base LSN of the segment after `seq`. If there is no such segment, returns
- * an LSN beyond the capacity of every segment with a valid header. */
+/* Returns the LSN at which the segment after segment `seq` starts. If there is no such
+ * segment, returns an LSN beyond the capacity of every segment with a valid header. */
 static uint64_t base_behind(const struct wal_recovery *rec, uint64_t seq)
 {
     const struct wal_found *behind = found_with(rec, seq + 1);
@@ -485,10 +491,11 @@ static bool stand_in(struct wal *wal, uint64_t seq)
     return false;
 }
 
-/* Looks for missing segments from the newest down, and assigns them to unidentified
- * files. If a gap remains below a segment with a corrupt header, the log starts after the
- * gap: the lost header may have been the evidence that the older segments were retired.
- * The corrupt segment is kept until the caller's record of the corruption is durable. */
+/* Looks for missing segments from the newest down, and assigns each to an unidentified
+ * file with a corrupt header. If a segment is still missing and a newer segment has a
+ * corrupt header, the log starts after the missing segment, because the corrupt header
+ * may have been the evidence that the older segments were no longer needed. The corrupt
+ * segment is kept until the caller has durably recorded the corruption. */
 static void missing_fill(struct wal *wal, uint64_t highest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -566,7 +573,8 @@ static void scan_begin(struct wal *wal)
         open_now(wal);
         return;
     }
-    /* The oldest needed segment must exist. */
+    /* Segment rec->first, the oldest needed one, must exist. Extend the range to include
+     * it, so that segments_sort() reports the segment if it is missing. */
     if (highest < rec->first) highest = rec->first;
     if (!segments_sort(wal, highest)) return;
 
@@ -576,7 +584,8 @@ static void scan_begin(struct wal *wal)
     wal->second_written = wal->second_durable = rec->head_second;
     wal->phase = WAL_SCANNING;
     rec->at = 0;
-    /* A segment is started only after all earlier segments are durable. */
+    /* A segment is started only after all earlier segments are durable, so everything
+     * before the last segment's first LSN is known to be durable. */
     const uint64_t base = wal_segment_last(wal)->base;
     if (rec->watermark < base) rec->watermark = base;
     scan_segment(wal);
@@ -603,8 +612,10 @@ static void scan_segment(struct wal *wal)
         damage_add(wal, segment->base, segment->base, 0);
 }
 
-/* Checks whether a scanned segment's opening STATE and BASE records are intact. If they
- * are not, this segment does not allow older segments to be retired. */
+/* Checks whether the WAL_STATE and WAL_BASE records at the start of a scanned segment are
+ * intact. Those records repeat every group's state. If they are corrupt, the copies in
+ * older segments are still needed, so this segment does not allow older segments to be
+ * retired. */
 static void opening_judge(struct wal *wal, struct wal_segment *segment)
 {
     const struct wal_recovery *rec = &wal->rec;
@@ -615,9 +626,9 @@ static void opening_judge(struct wal *wal, struct wal_segment *segment)
         if (rec->damage[i - 1].from.v < segment->opened) segment->opened = WAL_NOT_OPENED;
 }
 
-/* Returns true if truncation of the last segment's file may have removed records. No
- * record is lost if the position of the next record is still within the file and was
- * never written in this segment. */
+/* Returns true if the last segment's file was truncated and that may have removed
+ * records. No record is lost if the remaining file still contains the position after the
+ * last valid record, and nothing was written there. */
 static bool end_is_lost(const struct wal *wal, const struct wal_segment *last)
 {
     const uint64_t room_upto = last->made - WAL_NOTE;
@@ -650,8 +661,9 @@ static void scan_finish(struct wal *wal)
     opening_judge(wal, last);
     wal->end = last->end;
     lost_files_tell(wal);
-    /* Keep appending to this segment only if it is intact and of normal size. After a
-     * torn tail or corruption, leftover records could become valid again. */
+    /* Keep appending to this segment only if it is intact and of normal size. Complete
+     * old records may follow an incomplete or corrupt record, and new records written
+     * before them could make them valid again. */
     wal->sealed = rec->torn || last->opened == WAL_NOT_OPENED ||
                   last->length != wal->config.segment_bytes;
     for (size_t i = 0; i < rec->n_damage; i++)
@@ -689,9 +701,11 @@ static bool looks_torn(const uint8_t *at, uint64_t lsn)
     return load_u64le(at + 16) == lsn;
 }
 
-/* Decides whether an invalid record in the last segment is corruption or a torn tail. A
- * watermark beyond the record proves that the record was durable, so the scan resumes
- * there and reports corruption. Otherwise the log ends there. */
+/* Decides whether an invalid record in the last segment is corruption or an incomplete
+ * write from a crash (a torn tail). Each record stores a watermark: the LSN that was
+ * durable when the record was written. A later record's watermark beyond the invalid
+ * record proves that the invalid record was durable, so the scan resumes there and
+ * reports corruption. Otherwise the log ends there. */
 static void survey_end(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -718,8 +732,9 @@ static void survey_begin(struct wal *wal, const uint8_t *at, uint64_t size)
     rec->seen_behind = false;
     rec->survey_from = pos;
     rec->torn = looks_torn(at, lsn_at(wal, pos));
-    /* An unreadable range may well have been durable. Raise the watermark so that the
-     * range counts as corruption and not as a torn tail. */
+    /* A range that cannot be read may well have been durable. Treat the log as durable up
+     * to the end of that range, so that the range counts as corruption and not as an
+     * incomplete write from a crash. */
     if (pos < rec->io_upto && pos + size > rec->io_from) {
         const uint64_t upto = lsn_at(wal, rec->io_upto);
         if (rec->watermark < upto) rec->watermark = upto;
@@ -735,8 +750,8 @@ static void record_emit(struct wal *wal, const struct wal_seen *seen)
     if (lsn > segment->end) {
         damage_add(wal, segment->end, lsn, wal_offset_of(segment, segment->end));
     } else if (rec->chain_known && rec->chain != seen->chain) {
-        /* The chain checksum shows that this record originally followed a different
-         * record. */
+        /* Each record stores part of the previous record's checksum (`chain`). A mismatch
+         * shows that this record originally followed a different record. */
         damage_add(wal, rec->last_lsn, lsn, rec->pos);
     }
     if (rec->watermark < seen->watermark) rec->watermark = seen->watermark;
@@ -751,8 +766,9 @@ static void record_emit(struct wal *wal, const struct wal_seen *seen)
     rec->in_problem = false;
 }
 
-/* Examines one position after an invalid record in the last segment, and collects the
- * watermark if a valid header is there. */
+/* Examines one position after an invalid record in the last segment. If a valid record
+ * header is there, notes its watermark: the LSN that was durable when that record was
+ * written. */
 static void survey_place(struct wal_recovery *rec, enum wal_verdict verdict,
                          const struct wal_seen *seen)
 {
@@ -765,8 +781,9 @@ static void survey_place(struct wal_recovery *rec, enum wal_verdict verdict,
     rec->pos += seen->size;
 }
 
-/* Processes one position of a segment: returns a valid record to the caller, skips
- * corrupt bytes, or starts a survey (see the top of this file). */
+/* Processes one position of a segment. A valid record is returned to the caller, and
+ * corrupt bytes are skipped. An invalid record in the last segment starts a look-ahead
+ * (survey) that decides between corruption and an incomplete write from a crash. */
 static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdict,
                        const struct wal_seen *seen)
 {
@@ -779,9 +796,9 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
         rec->pos += seen->size;
         return;
     }
-    /* An invalid record in the last segment may be a torn tail, so survey the rest of the
-     * segment. That is unnecessary if an earlier survey found a watermark beyond this
-     * position. */
+    /* An invalid record in the last segment may be an incomplete write from a crash.
+     * Search the rest of the segment for evidence that the record was durable, unless an
+     * earlier search already proved that the log was durable beyond this position. */
     if (scans_last(wal) && !rec->in_problem &&
         (!rec->surveyed || lsn_at(wal, rec->pos) >= rec->watermark)) {
         survey_begin(wal, in.at,
@@ -795,7 +812,7 @@ static void scan_place(struct wal *wal, struct bytes in, enum wal_verdict verdic
     rec->pos += verdict == WAL_RECORD_BROKEN ? 8 : seen->size;
 }
 
-/* Decodes the record at the scan position. The record must have this segment's seq and
+/* Decodes the record at the scan position. The record must have this segment's number and
  * the expected LSN. */
 static enum wal_verdict record_at(struct wal *wal, struct bytes in, struct wal_seen *out)
 {
@@ -879,9 +896,11 @@ static void again_next(struct wal *wal)
     }
 }
 
-/* Rewrites and syncs the retirement notes that no segment header confirms yet. Such a
- * note may exist only in the page cache. If its file were recycled, a power failure could
- * lose both the note and the retired segment. */
+/* Rewrites and syncs the retirement notes that no segment header confirms yet. A
+ * retirement note records that a segment is no longer needed, and after a process crash
+ * it may exist only in the page cache. If the log then reused the file, a power failure
+ * could lose both the note and the old segment, and the segment would appear to be
+ * missing. */
 static void notes_again(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -945,7 +964,7 @@ static void on_again(struct wal *wal, const struct wal_flying *done, int error,
     if (--rec->left == 0 && rec->pos >= rec->again_upto) open_now(wal);
 }
 
-/* Returns whether a read failed for lack of a resource or a permission.  Such an error
+/* Returns whether a read failed for lack of a resource or a permission. Such an error
  * says nothing about the file, so the unread records must not be treated as corrupt. */
 static bool is_environment_error(int error)
 {
@@ -970,6 +989,7 @@ void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
     case WAL_NEW:
     case WAL_OPEN: break;
     }
-    /* If this op ended the probing phase, issue the first read of the scan. */
+    /* If this operation ended the phase WAL_PROBING, issue the first read of the phase
+     * WAL_SCANNING. */
     if (wal->phase == WAL_SCANNING && wal->n_flying == 0) scan_next(wal);
 }

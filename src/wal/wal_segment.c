@@ -12,13 +12,13 @@
 #include "base/file_error.h"
 #include "wal/wal_state.h"
 
-/* TRASH_WAIT_MS: how long files awaiting removal wait for a new segment header before a
- * segment is started early. TEND_AGAIN_MS: the retry interval after a resource
- * shortage. */
+/* TRASH_WAIT_MS: an old file can be removed only after later segment headers are written.
+ * If a file is waiting for that and the current segment is this old, a new segment is
+ * started early. TEND_AGAIN_MS: the retry interval after a resource shortage. */
 enum { TRASH_WAIT_MS = 1000, TEND_AGAIN_MS = 1000 };
-/* A lightly loaded log needs SEGMENTS_USUAL segments beyond `wal-keep`: two awaiting a
- * checkpoint, one in use and one spare. Surplus spares are removed once no segment has
- * been started for CALM_MS. */
+/* A lightly loaded log needs SEGMENTS_USUAL files beyond the setting `wal-keep`: two that
+ * await a checkpoint, one in use and one for the next segment. Further unused files are
+ * removed once no segment has been started for CALM_MS. */
 enum { SEGMENTS_USUAL = 4, CALM_MS = 5000 };
 
 struct wal_segment *wal_segment_last(struct wal *wal)
@@ -58,10 +58,10 @@ struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *f
     return segment;
 }
 
-/* Returns the index that the group must release before the group stops needing the
- * segment. Truncated entries are needed only until the entry that replaced them is
- * released. Otherwise a group whose log never regains its old length would keep the
- * segment forever. */
+/* Returns the log index up to which the group must call wal_release() before the group
+ * stops needing the segment. Entries that a Raft log truncation has overwritten are
+ * needed only until the entry that replaced them is released. Otherwise a group whose log
+ * never regains its old length would keep the segment forever. */
 static uint64_t needed_upto(const struct wal_segment *segment,
                             const struct wal_need *need, const struct wal_group *group)
 {
@@ -72,8 +72,8 @@ static uint64_t needed_upto(const struct wal_segment *segment,
 
 bool wal_segment_pinned(const struct wal *wal, struct wal_segment *segment)
 {
-    /* A group never needs a finished segment again after releasing the entries, so
-     * continue where the last call stopped. */
+    /* A group that has released its entries in this segment never needs the segment
+     * again. So skip the groups that earlier calls found to be done. */
     for (; segment->satisfied < segment->n_needs; segment->satisfied++) {
         const struct wal_need *need = &segment->needs[segment->satisfied];
         const struct wal_group *group = wal_group_find(wal, need->group);
@@ -117,11 +117,12 @@ void wal_segments_bind(struct wal *wal)
 
 static bool may_be_removed(const struct wal *wal, const struct wal_idle_file *idle)
 {
-    /* A seq of 0 means that the file never held a segment. */
+    /* A segment number (seq) of 0 means that the file never held a segment. */
     return idle->seq == 0 || idle->seq < wal->second_durable;
 }
 
-/* Returns true if writing a new segment header would help to remove a file. */
+/* Returns true if a file is waiting to be removed and only lacks the confirmation that
+ * new segment headers would give. */
 static bool trash_waits(const struct wal *wal)
 {
     for (size_t i = 0; i < wal->n_trash && wal->n_segments > 0; i++)
@@ -153,9 +154,10 @@ static uint64_t wanted_length(const struct wal *wal)
 }
 
 /* After a write or sync has failed for lack of space (`tight`), only deletes are accepted
- * until a whole file can be created again. When no spare can be created, the last quarter
- * of the segment is reserved for deletes, which free space. The last sixteenth is
- * reserved for entries that were already accepted or that come from leaders. */
+ * until a whole file can be created again. When no file for the next segment can be
+ * created, the last quarter of the current segment is reserved for deletes, which free
+ * space. The last sixteenth is reserved for entries that were already accepted or that
+ * come from leaders. */
 int wal_lacks(const struct wal *wal, uint32_t parts)
 {
     if (wal->full != 0) return wal->full;
@@ -186,8 +188,9 @@ static void refused(struct wal *wal, int error)
 static void create(struct wal *wal)
 {
     if (wal->creating) return;
-    /* Assign existing spares first. A segment whose batch is merely waiting for the
-     * previous batch needs no new file. */
+    /* Assign existing unused files to segments first. Otherwise a segment that has no
+     * file only because its batch is not submitted yet would cause a needless file
+     * creation. */
     wal_segments_bind(wal);
     const uint64_t length = wanted_length(wal);
     if (length == 0) return;
@@ -220,8 +223,9 @@ void wal_create_done(struct wal *wal, const struct wal_op *op, int error)
     }
 }
 
-/* Returns true if some segment after the oldest has durably stored every group's opening
- * STATE and BASE records. The test of `base` ensures that the header is durable even when
+/* Returns true if some segment after the oldest durably holds a copy of every group's
+ * latest WAL_STATE and WAL_BASE record, so that the oldest segment's copies are not
+ * needed. The test of `base` ensures that the later segment's header is durable even when
  * there are no groups. */
 static bool opened_later(const struct wal *wal)
 {
@@ -242,9 +246,10 @@ static void segment_drop(struct wal *wal)
     memmove(wal->segments, wal->segments + 1, wal->n_segments * sizeof *wal->segments);
 }
 
-/* Retires the oldest segment without a retirement note, because its file is truncated.
- * The file is kept until later segment headers confirm the retirement. After an earlier
- * restart, recovery treats the file as a live segment again. */
+/* Releases the oldest segment without recording that in its file. The record (the
+ * retirement note) belongs in the file's last 64 bytes, and this file is truncated. The
+ * file is kept until later segment headers confirm that the segment is not needed. If the
+ * server restarts before then, recovery treats the file as a live segment again. */
 static void drop_without_note(struct wal *wal)
 {
     const struct wal_segment *oldest = &wal->segments[0];
@@ -254,8 +259,8 @@ static void drop_without_note(struct wal *wal)
     segment_drop(wal);
 }
 
-/* Retires the oldest segment by writing its retirement note, if the segment is no longer
- * needed. */
+/* Retires the oldest segment if it is no longer needed. Retiring writes and syncs a note
+ * in the file's last 64 bytes, after which the file can be reused. */
 static void retire(struct wal *wal)
 {
     if (wal->retiring || wal->n_segments < 2 || wal->now.ns < wal->tend_at.ns) return;
@@ -294,8 +299,9 @@ static void retire(struct wal *wal)
     wal->retiring = true;
 }
 
-/* Postpones retirements and removals after a failure. On copy-on-write file systems, even
- * an overwrite can fail for lack of space. */
+/* Postpones retiring segments and removing files after a failure. Retiring only
+ * overwrites existing bytes, but on copy-on-write file systems even that can fail for
+ * lack of space. */
 static void tend_later(struct wal *wal)
 {
     wal->tend_at.ns = wal->now.ns + TEND_AGAIN_MS * MS_NS;
@@ -306,7 +312,8 @@ void wal_retire_done(struct wal *wal, int error)
     const struct wal_segment *oldest = &wal->segments[0];
 
     wal->retiring = false;
-    /* A partly written note is invalid, so the segment stays live. */
+    /* If writing or syncing the retirement note failed, the note may be invalid on disk,
+     * so keep the segment and retry later. */
     if (error != 0 || wal->note_failed) {
         tend_later(wal);
         return;
@@ -315,7 +322,7 @@ void wal_retire_done(struct wal *wal, int error)
     segment_drop(wal);
 }
 
-/* A burst of writes leaves more spares than a lightly loaded log needs. */
+/* A burst of writes leaves more unused files (spares) than a lightly loaded log needs. */
 struct instant wal_spares_due(const struct wal *wal)
 {
     const uint64_t most = wal->config.keep_bytes +
@@ -335,10 +342,11 @@ static bool has_too_many_spares(const struct wal *wal)
     return due.ns != 0 && due.ns <= wal->now.ns;
 }
 
-/* Queues spares for removal when there are too many or the store needs the space. If
- * space is short, a spare whose retirement note is still needed remains a spare.
- * Otherwise such a file is queued too, and new segments start early so that it can be
- * removed. */
+/* Queues spares (unused files kept for reuse) for removal when there are too many or the
+ * store needs the disk space. A file cannot be removed until two later segment headers
+ * confirm that its old segment was retired. If space is short, such a file remains a
+ * spare. Otherwise the file is queued too, and new segments start early so that their
+ * headers provide the confirmation. */
 static void give_up_spares(struct wal *wal)
 {
     for (size_t i = wal->n_spares; i-- > 0;) {

@@ -23,8 +23,9 @@
 #include "base/hmap.h"
 #include "wal/wal_format.h"
 
-/* A "place" is an item of a group's sparse index: the LSN of the Raft entry `index`. A
- * read of older entries starts scanning at a place. */
+/* One item of a Raft group's sparse index, which maps log indexes to WAL positions: the
+ * entry `index` is stored at `lsn`. A read of older entries starts scanning at such an
+ * item. */
 struct wal_place {
     uint64_t index;
     uint64_t lsn;
@@ -35,20 +36,24 @@ struct wal_group {
     bool has_state, has_base;
     struct term state_term, base_term;
     struct log_index state_index, base_index;
-    struct buf state, base; /* Bodies of the latest STATE and BASE records. */
-    uint64_t released;      /* Entries up to this index are no longer needed. */
-    uint64_t last;          /* Index of the newest entry, or 0 if there is none. */
-    /* The group's entries in segments before this seq are obsolete. */
+    /* Bodies of the group's latest WAL_STATE record (its vote) and WAL_BASE record (the
+     * start of its log). */
+    struct buf state, base;
+    uint64_t released; /* Entries up to this index are no longer needed. */
+    uint64_t last;     /* Index of the newest entry, or 0 if there is none. */
+    /* The group's entries in segments whose number is below this are obsolete. */
     uint64_t since_seq;
     /* Segment and index of the group's latest log truncation. In earlier segments, the
      * entries from `cut_index` on are obsolete. */
     uint64_t cut_seq, cut_index;
     /* Changes with each truncation, so that a read in progress knows to restart. */
     uint64_t changes;
-    /* The segment in which needs[slot] belongs to this group, or 0 if there is none. */
+    /* The number of the segment in which the group last had an entry, or 0. `slot` is the
+     * index of the group's item in that segment's `needs` array. */
     uint64_t slot_seq;
     size_t slot;
-    /* Number of entries appended since the last item of `places`. */
+    /* Number of entries appended since the last item was added to the sparse index
+     * `places`. */
     uint32_t since_place;
     struct wal_place *places;
     size_t n_places, cap_places;
@@ -65,10 +70,13 @@ struct wal_need {
 struct wal_segment {
     uint64_t seq;
     uint64_t base, end; /* LSN of the first record, and LSN after the last record. */
-    /* LSN after the STATE and BASE records that start the segment, or WAL_NOT_OPENED if
-     * those records are incomplete. */
+    /* Every segment starts with a copy of each group's latest WAL_STATE and WAL_BASE
+     * record. This is the LSN after those records, or WAL_NOT_OPENED if they are
+     * incomplete. */
     uint64_t opened;
-    uint64_t first;  /* The oldest needed seq, as stored in this segment's header. */
+    /* The number of the oldest segment that the log still needed when this segment's
+     * header was written. */
+    uint64_t first;
     uint64_t length; /* Current size of the file. */
     /* Size of the file at creation. Exceeds `length` if the file was truncated. */
     uint64_t made;
@@ -81,11 +89,12 @@ struct wal_segment {
     size_t satisfied; /* The groups in needs[0..satisfied) no longer need this segment. */
 };
 
-/* A file without a live segment: a spare, or a file awaiting removal. */
+/* A WAL file that holds no needed segment. The file is either a spare, which waits to be
+ * reused, or is waiting to be removed. */
 struct wal_idle_file {
     uint32_t file;
     uint64_t length;
-    /* The retired segment that the file last held, or 0 if there is none. */
+    /* The number of the segment that the file last held, or 0 if it never held one. */
     uint64_t seq;
 };
 
@@ -93,7 +102,8 @@ struct wal_idle_file {
 struct wal_part {
     uint64_t seq;
     uint64_t offset;
-    /* The block that holds the data, or NULL if the data is in the batch's `bytes`. */
+    /* The reference-counted buffer that holds the data, or NULL if the data is in the
+     * batch's `bytes`. */
     struct block *block;
     /* Offset and length of the data in the block or in the batch's `bytes`. */
     size_t at, len;
@@ -104,7 +114,8 @@ struct wal_batch {
     struct buf bytes;
     struct wal_part *parts;
     size_t n_parts, cap_parts;
-    /* The batch must be synced immediately, normally because a record is not lazy. */
+    /* The batch must be synced immediately, normally because it contains a record without
+     * the `lazy` flag. */
     bool sync;
 };
 
@@ -122,7 +133,8 @@ enum wal_job {
     WAL_JOB_BATCH_SYNC,
     /* Syncs the previous segment before a batch starts a new segment. */
     WAL_JOB_SEGMENT_SYNC,
-    /* Syncs lazy records in the background while further batches are written. */
+    /* Syncs records that were written without a sync (lazy records), in the background,
+     * while further batches are written. */
     WAL_JOB_BESIDE_SYNC,
     WAL_JOB_RETIRE_WRITE,
     WAL_JOB_RETIRE_SYNC,
@@ -140,11 +152,12 @@ struct wal_flying {
 struct wal_found {
     uint32_t file;
     uint64_t length;
-    /* From the file's retirement note: segments up to this seq are retired. 0 if there is
-     * no note. */
+    /* Segments up to this number are no longer needed, according to the retirement note
+     * in the file's last 64 bytes. 0 if there is no note. */
     uint64_t over;
     enum wal_head_verdict verdict;
-    /* The header is invalid, but recovery has identified the file as a needed segment. */
+    /* The file's segment header is invalid, but recovery has identified the file as
+     * holding a needed segment. */
     bool adopted;
     /* Size of the file at creation. Exceeds `length` if the file was truncated. */
     uint64_t made;
@@ -155,12 +168,17 @@ struct wal_found {
 struct wal_recovery {
     struct wal_found *found;
     uint32_t n_found;
-    uint8_t *heads; /* Each file's header bytes, followed by its retirement note. */
-    uint32_t left;  /* Number of outstanding ops. */
-    uint64_t first; /* Segments before this seq are not needed. */
-    /* The highest and second-highest `first` field of all valid segment headers. */
+    /* For each file, the bytes of its segment header, followed by its last 64 bytes (the
+     * retirement note). */
+    uint8_t *heads;
+    uint32_t left;  /* Number of file operations that have not completed yet. */
+    uint64_t first; /* Segments whose number is below this are not needed. */
+    /* Each segment header names the oldest segment that was still needed. These are the
+     * highest and second-highest of those numbers among the valid headers. */
     uint64_t head_first, head_second;
-    uint32_t at; /* Index of the file being probed or the segment being scanned. */
+    /* Index of the segment being scanned or, in the phase WAL_PROBING, of the file with
+     * an invalid header that is being searched for records. */
+    uint32_t at;
 
     /* Two alternating read buffers. buf[which] holds the file's bytes from offset
      * `window` on, and the next record is parsed at offset `pos`. */
@@ -180,15 +198,17 @@ struct wal_recovery {
     /* After a large read fails, use small reads up to this offset. */
     uint64_t io_retry_upto;
 
-    uint64_t watermark; /* Highest watermark found so far. */
+    /* The highest watermark found so far. A record's watermark is the LSN that was
+     * durable when the record was written. */
+    uint64_t watermark;
     bool chain_known;
     uint32_t chain;
     uint64_t last_lsn; /* LSN of the previous record. Valid if `chain_known` is set. */
     /* The scan is skipping corrupt bytes in search of the next valid record. */
     bool in_problem;
     uint64_t problem_lsn;
-    /* The scan is looking past an invalid record in the last segment, to decide between a
-     * torn tail and corruption. */
+    /* The scan is looking past an invalid record in the last segment, to decide whether
+     * that record is an incomplete write from a crash (a torn tail) or corruption. */
     bool surveying;
     bool surveyed;
     bool seen_behind;
@@ -213,9 +233,11 @@ struct wal_request {
 struct wal_fetch {
     bool active, flying;
     struct wal_request request;
-    uint64_t next;    /* Index of the next entry to fetch. */
-    uint64_t changes; /* The value of wal_group.changes when the fetch started. */
-    uint64_t seq;     /* The segment that `window` is read from. */
+    uint64_t next; /* Index of the next entry to fetch. */
+    /* The value of wal_group.changes when the fetch started. If the values differ later,
+     * the group's log was truncated and the fetch restarts. */
+    uint64_t changes;
+    uint64_t seq; /* The segment that `window` is read from. */
     uint64_t pos, limit;
     uint64_t want;
     uint8_t *window;
@@ -237,9 +259,10 @@ enum wal_phase {
     WAL_SHUT, /* Recovery failed. */
 };
 
-/* WAL_SPARES_MAX is large because a finished checkpoint frees many segments at once.
- * Recycling all of them pays off: filling a new file with zeros costs as much disk I/O as
- * writing its records. */
+/* WAL_SPARES_MAX limits the unused segment files that are kept for reuse. The limit is
+ * high because a finished checkpoint frees many segments at once. Reusing all of them
+ * pays off, because filling a new file with zeros costs as much disk I/O as writing its
+ * records. */
 enum { WAL_TEXT_MAX = 160, WAL_DONE_MAX = 16, WAL_SPARES_MAX = 16 };
 
 struct wal {
@@ -276,20 +299,25 @@ struct wal {
     /* The errno of a write or sync that failed for lack of a resource. Reset to 0 when a
      * file is created successfully. */
     int tight;
-    /* The errno of the last attempt to create a spare, or 0 if that succeeded. */
+    /* The errno of the last attempt to create a file for a future segment (a spare), or 0
+     * if that attempt succeeded. */
     int spare_refused;
-    struct instant spare_at; /* When to try again to create a spare. */
-    /* The `first` fields of the two most recently written segment headers. */
+    /* When to try again to create a file for a future segment. */
+    struct instant spare_at;
+    /* Each segment header names the oldest segment that is still needed. These are the
+     * numbers in the latest and the second-latest header written. */
     uint64_t first_written, second_written;
-    /* No segment is retired until this LSN is durable. The LSN follows the records that
-     * the caller appended in response to recovery (see wal_open()). UINT64_MAX until the
-     * first wal_end_iteration() after recovery. */
+    /* No segment is released for reuse or removal until this LSN is durable. The LSN
+     * follows the records that the caller appended in response to recovery (see
+     * wal_open()). The value is UINT64_MAX until the first wal_end_iteration() after
+     * recovery. */
     uint64_t settled;
-    /* Two durable segment headers confirm that segments before this seq are retired. Two
-     * are required because one header may become corrupt. */
+    /* Two durable segment headers confirm that the segments whose number is below this
+     * are no longer needed. Two are required because one header may become corrupt. */
     uint64_t second_durable;
     bool retiring, note_failed;
-    /* When to retry retirement notes and file removals after a resource shortage. */
+    /* When to retry releasing old segments and removing files, after that failed for lack
+     * of a resource such as disk space. */
     struct instant tend_at;
     uint8_t note[WAL_NOTE];
 
@@ -297,24 +325,33 @@ struct wal {
     uint64_t changes;   /* The last value assigned to any wal_group.changes. */
 
     struct wal_batch gather, flight;
-    /* Data that is written but not durable. The running background sync covers
-     * `syncing`. */
+    /* Data that is written but not durable, kept in case it must be rewritten. `syncing`
+     * is the data that the running background sync covers, and `unsynced` is the data
+     * written since. */
     struct wal_batch unsynced, syncing;
-    size_t flight_at; /* Index of the first part of `flight` that has no write op yet. */
-    uint32_t flight_left; /* Number of outstanding ops for `flight`. */
-    /* The running background sync, and the values that become durable when it
-     * succeeds. */
+    /* Index of the first part of the batch `flight` for which no write has been issued
+     * yet. */
+    size_t flight_at;
+    /* Number of unfinished writes and syncs of the batch `flight`. */
+    uint32_t flight_left;
+    /* The state of the running background sync. When the sync succeeds, `written` becomes
+     * wal.durable and `second` becomes wal.second_durable. */
     struct wal_beside {
         bool active;
         uint64_t written, second;
         struct instant begun;
     } beside;
 
-    /* Time of the latest call, and of the latest call that had records to write. */
+    /* `now` is the time of the latest call into the WAL. `active` is the time of the
+     * latest call that had records to write. */
     struct instant now, active;
-    bool unmarked; /* Some records are not yet covered by a MARK record. */
+    /* Records were appended since the last WAL_MARK record, so another must be written
+     * when the log is idle. A WAL_MARK record tells recovery how far the log was
+     * durable. */
+    bool unmarked;
 
-    struct wal_op *ops; /* The ops that the current call returns. */
+    /* The file operations that the current call returns to the host. */
+    struct wal_op *ops;
     size_t n_ops, cap_ops;
     struct wal_flying *flying;
     size_t n_flying, cap_flying;
@@ -336,19 +373,23 @@ void *wal_grow(struct wal *wal, void *at, size_t n, size_t *cap, size_t size);
     ((at) = wal_grow((wal), (at), (n), &(cap), sizeof *(at)), &(at)[(n)++])
 
 /* ---- wal.c: ops ---- */
-/* Issues a new op for `job` and returns the op for the caller to fill in. */
+/* Creates a file operation for the host to execute, and returns it for the caller to fill
+ * in. `job` selects the code that handles its completion, and `arg` is passed to that
+ * code. */
 struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg);
-/* Records a fatal error of `op`. The log issues no further ops. */
+/* Records that the file operation `op` failed with a fatal error. The log issues no
+ * further operations. */
 void wal_fail(struct wal *wal, const struct wal_op *op, int error);
 
 /* ---- wal_batch.c: holding batches until they are durable ---- */
-/* Empties a batch and releases its blocks. */
+/* Empties a batch and drops its references to shared record bodies. */
 void wal_batch_empty(struct wal *wal, struct wal_batch *batch);
 /* Discards the batch `syncing`, which has become durable. */
 void wal_batch_synced(struct wal *wal);
 /* Frees a batch's memory. */
 void wal_batch_free(struct wal *wal, struct wal_batch *batch);
-/* Adds a lazy batch that was just written to `unsynced`, in case it must be rewritten. */
+/* Copies a batch that was just written without a sync to wal->unsynced, so that the data
+ * can be rewritten if a later sync fails. */
 void wal_batch_hold(struct wal *wal, const struct wal_batch *batch);
 /* Combines all submitted data that is not durable into `flight`, to be rewritten and
  * synced. */
@@ -373,34 +414,37 @@ struct wal_segment *wal_segment_find(struct wal *wal, uint64_t seq);
 struct wal_segment *wal_segment_at(struct wal *wal, uint64_t lsn);
 /* Appends a copy of `from` to the live segments and returns the copy. */
 struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *from);
-/* Arguments for wal_lacks(): the last 1/4 of a segment is closed to ordinary writes, and
- * the last 1/16 also to deletes. */
+/* Values for the `parts` argument of wal_lacks(). When no file for the next segment can
+ * be created, ordinary writes are refused in the last 1/4 of the current segment, and
+ * deletes too in the last 1/16. */
 enum { WAL_PARTS_DATA = 4, WAL_PARTS_ALL = 16 };
 /* Returns an errno if the log cannot take more records, or 0 if it can. The log also
- * counts as full when no spare can be created and less than 1/`parts` of the last segment
- * is free. */
+ * counts as full when no file for the next segment can be created and less than 1/`parts`
+ * of the current segment is free. */
 int wal_lacks(const struct wal *wal, uint32_t parts);
 /* Returns true if some group still needs an entry in the segment. */
 bool wal_segment_pinned(const struct wal *wal, struct wal_segment *segment);
-/* Assigns spare files to the segments that have no file yet. */
+/* Assigns unused files to the segments that have no file yet. */
 void wal_segments_bind(struct wal *wal);
-/* Issues the ops that retire old segments, remove surplus files and create spares. */
+/* Issues the file operations that release old segments, remove surplus files and create
+ * files for future segments. */
 void wal_segments_tend(struct wal *wal);
 /* Returns when to start a new segment although the last one is not full, or 0 for never.
- * Removing a file requires later segment headers, which a mostly idle log would otherwise
- * not write. */
+ * An old file may be removed only after two later segment headers confirm that it is not
+ * needed, and a mostly idle log would otherwise not write those headers. */
 struct instant wal_segment_due(const struct wal *wal);
-/* Returns when to remove surplus spares if the log stays mostly idle, or 0 if there is no
- * surplus. */
+/* Returns when to remove surplus spares (unused files kept for reuse) if the log stays
+ * mostly idle, or 0 if there is no surplus. */
 struct instant wal_spares_due(const struct wal *wal);
 /* Handles the completion of a CREATE op. */
 void wal_create_done(struct wal *wal, const struct wal_op *op, int error);
-/* Handles the completed sync of the oldest segment's retirement note. */
+/* Handles the completed sync of the oldest segment's retirement note, which records on
+ * disk that the segment is no longer needed. */
 void wal_retire_done(struct wal *wal, int error);
 /* Handles the completion of a REMOVE op. */
 void wal_remove_done(struct wal *wal, const struct wal_op *op, int error);
-/* Keeps an unused file as a spare, or queues the file for removal if it has an unusual
- * size or there are enough spares. */
+/* Keeps an unused file for reuse by a future segment. Queues the file for removal instead
+ * if it has an unusual size or enough files are kept already. */
 void wal_idle_add(struct wal *wal, struct wal_idle_file idle);
 /* Frees the lists of segments and unused files. */
 void wal_segments_free(struct wal *wal);
@@ -412,7 +456,8 @@ static inline uint64_t wal_offset_of(const struct wal_segment *segment, uint64_t
 }
 
 /* ---- wal_recover.c ---- */
-/* Starts recovery by reading the header and the retirement note of every file. */
+/* Starts recovery by reading each file's segment header and its last 64 bytes, which may
+ * record that old segments are no longer needed (the retirement note). */
 void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n);
 /* Continues recovery after one of its ops has completed. */
 void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,

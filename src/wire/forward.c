@@ -27,8 +27,8 @@ static bool is_valid(const struct forward *f)
         f->kind != FORWARD_PREPARE && f->kind != FORWARD_BLOCK)
         return false;
 
-    /* The replies to WATCH and WAIT are binary log indexes and counts, so these kinds
-     * need no RESP version. */
+    /* The replies to FORWARD_WATCH and FORWARD_WAIT are binary log indexes and counts
+     * instead of RESP, so these kinds need no RESP version. */
     const bool plain = f->kind == FORWARD_WATCH || f->kind == FORWARD_WAIT;
     if (f->resp != 2 && f->resp != 3 && !(plain && f->resp == 0)) return false;
 

@@ -118,8 +118,8 @@ enum message_kind {
     /* The servers that the sender cannot reach directly (src/peer/links.h). Since feature
      * level 4. */
     MESSAGE_LINKS,
-    /* The servers that the meta leader cannot reach (src/controller/absence.c). Since
-     * feature level 4. */
+    /* The servers that the leader of the cluster metadata shard cannot reach
+     * (src/controller/absence.c). Since feature level 4. */
     MESSAGE_ABSENCE,
     /* Asks or reports whether a replica has a write (src/route/replica_count.h). Since
      * feature level 4. */
@@ -138,8 +138,8 @@ struct message {
 size_t message_begin(struct buf *out, struct group_id group, enum message_kind kind);
 /* Fills in the length of the message that begins at offset `start`. */
 void message_end(struct buf *out, size_t start);
-/* Like message_end(), but the length includes `more` body bytes that are sent from
- * outside of `out`. */
+/* Like message_end(), but the length also includes `more` body bytes that are not in
+ * `out`. The caller sends those bytes separately. */
 void message_end_with(struct buf *out, size_t start, size_t more);
 enum message_result { MESSAGE_OK, MESSAGE_END, MESSAGE_MALFORMED };
 /* Decodes the next message of a BATCH body and advances the cursor. Returns MESSAGE_END
@@ -155,10 +155,11 @@ enum refused_for {
     REFUSED_REMOVED, /* The connecting server was removed from the cluster. */
     REFUSED_TWIN,    /* Another process with the same server id is already connected. */
     REFUSED_OLD, /* The refused server does not support the cluster's feature level. */
-    /* The sender formed a new cluster (sennit recover) without the connecting server. */
+    /* The sender was restored as a new cluster with `sennit recover`, and the connecting
+     * server is not a member of that cluster. */
     REFUSED_RECOVERED,
-    /* The sender dialed a server that belongs to another cluster. The text is the address
-     * for joining the sender's cluster. */
+    /* The sender opened this connection and found that the receiver belongs to another
+     * cluster. The frame's text is the address for joining the sender's cluster. */
     REFUSED_FOREIGN,
 };
 
@@ -169,7 +170,8 @@ struct hello {
     uint8_t nonce[16];
     /* The sender has a cluster secret, so it sends and requires a FRAME_PROOF. */
     bool secret;
-    /* The highest feature level that the sender announces (meta/meta.h). */
+    /* The highest feature level (version of the cluster protocol, see meta/meta.h) that
+     * the sender announces. */
     uint32_t feature;
 };
 /* Appends the body of a FRAME_HELLO to `out`. */
@@ -218,12 +220,13 @@ enum forward_kind {
     FORWARD_WATCH, /* Return the log index of each watched key's last change. */
     /* For WAIT: count the replicas that have log index watches[0].change. */
     FORWARD_WAIT,
-    /* For the meta shard's leader: a client's KEYSPACE, SERVER or FUNCTION command, or a
-     * meta command (meta_command.h). */
+    /* A request for the leader of the meta shard, which stores the cluster metadata: a
+     * client's KEYSPACE, SERVER or FUNCTION command, or an internal command from
+     * meta_command.h. */
     FORWARD_META,
     FORWARD_LEAD, /* Transfer the leadership of the group. */
-    /* The next four kinds implement cross-shard transactions (route/request_txn.h). Since
-     * feature level 3. */
+    /* FORWARD_PREPARE, FORWARD_SETTLE, FORWARD_TELL and FORWARD_LOOK implement
+     * cross-shard transactions (route/request_txn.h). Since feature level 3. */
     FORWARD_PREPARE,
     FORWARD_SETTLE,
     FORWARD_TELL,
@@ -241,7 +244,8 @@ struct forward_watch {
 
 enum { FORWARD_COMMANDS_MAX = 1 << 20, FORWARD_ARGS_MAX = 1 << 20 };
 enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
-/* This bit is set in a request id if the client number in the id is not a CLIENT ID. */
+/* The high bits of a request id (forward.id) identify the client on the sending server,
+ * normally by its CLIENT ID. This bit is set if those bits hold some other number. */
 #define FORWARD_NO_CLIENT_ID (UINT64_C(1) << 63)
 
 /* A client's position in a shard's log: the log up to this entry holds everything that
@@ -249,21 +253,22 @@ enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
 struct forward_position {
     struct log_index index; /* 0 if the client has no position yet. */
     struct term term;
-    /* The entry was committed. */
+    /* The entry at `index` is known to be committed. */
     bool settled;
 };
 
 struct forward {
-    /* Chosen by the sender and echoed in the reply. The bits above the low
-     * FORWARD_COUNT_BITS identify a client of the sender. The leader executes the
-     * requests of one such client in order. */
+    /* The request id, which the sending server chooses and the reply echoes. The bits
+     * above the low FORWARD_COUNT_BITS identify a client of the sending server. The
+     * leader executes the requests of one such client in order. */
     uint64_t id;
     enum forward_kind kind;
     /* The leader refuses the request unless this is its current term. 0 means any
      * term. */
     struct term term;
     uint8_t resp; /* The RESP version for the reply. */
-    /* The database number (0 to 15) to which the sender believes the group belongs. */
+    /* The Redis database number (0 to 15) to which the sender believes the target shard
+     * belongs. */
     uint8_t database;
     /* The reply must reflect the log at least up to this position. */
     struct forward_position position;
@@ -303,8 +308,8 @@ enum forward_status {
     FORWARD_DONE = 1, /* The request was executed, and `bytes` holds the replies. */
     /* The receiver is not the leader in the requested term. Nothing was applied. */
     FORWARD_REFUSED,
-    /* A key of the request belongs to another shard, or is about to. Nothing was
-     * applied. */
+    /* A key of the request now belongs to another shard, or will soon, so this shard
+     * refuses the request. Nothing was applied. */
     FORWARD_CLOSED,
     FORWARD_STATUS_END,
 };

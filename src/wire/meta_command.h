@@ -47,8 +47,8 @@ struct meta_command {
 
 /* Appends `o` as a command with arguments, in the format of forward_put_command(). */
 void meta_command_encode(struct buf *out, const struct meta_command *o);
-/* Decodes a command's arguments into `*out`, whose texts then point into the input. An
- * unknown command name gives META_COMMAND_NONE. Returns false and leaves `*out` unchanged
- * if a known command has the wrong arguments. */
+/* Decodes a command's arguments into `*out`, whose texts then point into the input. For
+ * an unknown command name, out->kind is META_COMMAND_NONE. Returns false and leaves
+ * `*out` unchanged if a known command has the wrong arguments. */
 MUST_USE bool meta_command_decode(const struct bytes *args, uint32_t n_args,
                                   struct meta_command *out);

@@ -91,18 +91,20 @@ struct report_row {
 
 struct report_site {
     /* Number of deleted or expired keys that await removal, and how long the oldest has
-     * waited. See struct shard_site_info for these and the following fields. */
+     * waited. struct shard_site_info explains these fields, `waits_for` and the conflict
+     * counters. */
     uint64_t to_forget, to_forget_ms;
     struct server_id waits_for;
     uint64_t conflicts, conflicts_lately;
-    /* Replication progress for each other site; read with report_next_send(). */
+    /* Replication progress from this MODE multi replica to each other replica; read with
+     * report_next_send(). */
     struct cursor sends;
 };
 #define REPORT_UNKNOWN UINT64_MAX
 struct report_send {
     struct server_id to;
-    /* Number of writes that the site `to` lacks, or REPORT_UNKNOWN if that site has not
-     * reported its state since a restart. */
+    /* Number of writes that the replica on server `to` lacks, or REPORT_UNKNOWN if that
+     * replica has not reported its state since a restart. */
     uint64_t writes;
     uint64_t behind_ms, sent_bytes;
 };
@@ -112,7 +114,8 @@ struct report_send {
 struct report_acceptor {
     uint64_t owned, taken, ballot_conflicts, ballot_conflicts_recent, writes, trips,
         reads, again, waits;
-    /* The other acceptors that are reachable; read with report_next_reached(). */
+    /* The other replicas (acceptors) of the shard that this replica can reach; read with
+     * report_next_reached(). */
     struct cursor reaches;
 };
 
@@ -127,21 +130,24 @@ MUST_USE bool report_decode(struct bytes in, struct report *out);
 /* Reads the next row of a decoded report. Call this function at most `n_rows` times. */
 void report_next_row(struct report *r, struct report_row *out);
 
-/* Appends the start of the `more` field for a site. The caller must then call
- * report_put_send() for each other site. */
+/* Appends the statistics of a MODE multi replica (site), which start the field
+ * report_row.more. The caller must then call report_put_send() for each other replica. */
 void report_put_site(struct buf *out, const struct report_site *site);
-/* Appends the replication progress toward one other site. */
+/* Appends the replication progress toward one other MODE multi replica. */
 void report_put_send(struct buf *out, const struct report_send *send);
-/* Decodes the `more` field of a site's row. Returns false if the field is malformed. */
+/* Decodes the statistics of a MODE multi replica from report_row.more. Returns false if
+ * the field is malformed. */
 MUST_USE bool report_site(struct bytes in, struct report_site *out);
-/* Reads the progress toward the next other site. Returns false at the end. */
+/* Reads the replication progress toward the next other MODE multi replica. Returns false
+ * at the end. */
 bool report_next_send(struct report_site *site, struct report_send *out);
 
-/* Appends the start of the `more` field for an acceptor. The caller must then append the
- * u32 id of each other acceptor that is reachable. */
+/* Appends the statistics of a MODE paxos replica (acceptor), which start the field
+ * report_row.more. The caller must then append the u32 server id of each other acceptor
+ * that is reachable. */
 void report_put_acceptor(struct buf *out, const struct report_acceptor *a);
-/* Decodes the `more` field of an acceptor's row. Returns false if the field is
- * malformed. */
+/* Decodes the statistics of a MODE paxos replica from report_row.more. Returns false if
+ * the field is malformed. */
 MUST_USE bool report_acceptor(struct bytes in, struct report_acceptor *out);
 /* Reads the id of the next reachable acceptor. Returns false at the end. */
 bool report_next_reached(struct report_acceptor *a, struct server_id *out);

@@ -43,8 +43,8 @@ int batch_put_root(const struct batch *b, struct group_id group, const struct ro
     return b->ops->put(b->txn, ekey_bytes(&key), (struct bytes){value, len});
 }
 
-/* The facts about a key's previous record that are needed to remove its pieces and its
- * expiry index entry. */
+/* The facts about a key's previous record that are needed to remove its expiry index
+ * entry and, for a large value, its separately stored 1 MB pieces. */
 struct old {
     bool there;
     int64_t deadline_ms;
@@ -129,8 +129,8 @@ int batch_write_node(const struct batch *b, const struct node *n)
     return rc;
 }
 
-/* System items survive a wipe. Copying them in one transaction is safe because the code
- * that creates them limits their number. */
+/* System items, such as locks, survive a wipe (FLUSHALL). They all fit into one
+ * transaction, because the code that creates them limits their number. */
 int batch_copy_system(const struct batch *b, uint32_t gen_from)
 {
     struct ekey from, to;
@@ -157,8 +157,8 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
     return rc;
 }
 
-/* A snapshot is written to a new generation, so there is no previous record to clean
- * up. */
+/* A received snapshot is written under a new key prefix (generation), so there is no
+ * previous record to clean up. */
 int batch_put_item(const struct batch *b, const struct stream_spot *item)
 {
     struct ekey key;

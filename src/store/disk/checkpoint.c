@@ -4,7 +4,8 @@
 #include "base/check.h"
 #include "store/store_state.h"
 
-/* Maximum deletions per sweep job. This many take a few milliseconds. */
+/* Maximum number of obsolete storage engine keys that one sweep job deletes. This many
+ * take a few milliseconds. */
 enum { SWEEP_STEPS = 4096 };
 
 bool store_busy(const struct store *s)
@@ -38,8 +39,9 @@ static struct batch batch_of(const struct job *job, struct kv_txn *txn)
 
 /* ---- checkpoint ---- */
 
-/* Chooses the generation for a checkpoint. A shard gets a new generation for its first
- * checkpoint and after a wipe. */
+/* Chooses the generation (storage key prefix) that a checkpoint writes under. A shard
+ * gets a new generation for its first checkpoint and after a wipe (FLUSHALL), and
+ * otherwise keeps its generation. */
 static int checkpoint_gen(struct job *job, struct batch *b)
 {
     job->gen_new = job->gen;
@@ -53,9 +55,10 @@ static int checkpoint_gen(struct job *job, struct batch *b)
     return rc;
 }
 
-/* Returns true if the current part of a checkpoint should end before `place`. A part ends
- * only before a user key. System items and collection pages must be written together with
- * the new root record, or a restart would find some that are newer than the root. */
+/* Returns true if the current part of a multi-part checkpoint should end before the item
+ * at the sort position `place`. A part ends only before a user key. System items and
+ * collection pages must be written in the last part, which records the checkpoint's log
+ * index. Otherwise a restart could find some of them newer than the recorded index. */
 static bool is_enough(const struct job *job, uint32_t written, uint64_t place)
 {
     return job->keys_max > 0 && written >= job->keys_max &&
@@ -120,8 +123,9 @@ bool store_is_frozen(const struct store *s)
     return s->frozen != NULL;
 }
 
-/* A checkpoint into a new generation is never split. The generation is invisible until it
- * is complete, and writing it copies no existing engine pages. */
+/* The first checkpoint of a shard, and the first after a wipe (FLUSHALL), are never split
+ * into parts. They write under a new key prefix (generation), which is invisible until
+ * complete and requires no copying of existing storage engine pages. */
 bool store_wants_parts(const struct store *s)
 {
     return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 &&
@@ -153,7 +157,8 @@ struct kv_job *store_checkpoint(struct store *s, const struct store_base *base)
 
 /* ---- sweeping ---- */
 
-/* Returns true if this store may delete the generation that a 'G' entry lists. A partly
+/* Returns true if this store may delete the data of the generation (key prefix) `gen`.
+ * `value` is the generation's entry in the list of generations to delete. A partly
  * received snapshot may be deleted only by its own group, and only after the transfer has
  * ended. */
 static bool may_sweep(const struct job *job, uint32_t gen, struct bytes value)
@@ -166,8 +171,8 @@ static bool may_sweep(const struct job *job, uint32_t gen, struct bytes value)
     return state == GEN_DEAD || group.v == job->group.v;
 }
 
-/* Deletes the engine keys of one kind in generation `gen`. Decrements *left for each key
- * and stops at 0. */
+/* Deletes the storage engine keys that start with the letter `kind` and the generation
+ * number `gen`. Decrements *left for each key and stops at 0. */
 static int sweep_kind(const struct batch *b, char kind, uint32_t gen, uint32_t *left)
 {
     struct ekey from;
@@ -218,8 +223,9 @@ struct kv_job *store_sweep(struct store *s)
 {
     if (store_busy(s)) return NULL;
 
-    /* Renew the reader, so that it sees other shards' dead generations and does not pin
-     * their pages. */
+    /* Restart the store's read transaction, so that it sees the obsolete data that other
+     * shards have listed for deletion, and does not keep the engine from reusing freed
+     * pages. */
     store_renew(s);
     const struct job as = {.group = s->config.group, .gen_spared = s->install.gen};
     uint32_t gen = 0;
@@ -238,8 +244,9 @@ struct kv_job *store_sweep(struct store *s)
 
 /* ---- dropping ---- */
 
-/* Marks this group's partly received snapshots as dead. Once the store is dropped, no
- * other store would be allowed to sweep them. */
+/* Lists this group's partly received snapshots as unused (GEN_DEAD), so that any store
+ * may delete them. Otherwise only this group's store could delete them, and that store is
+ * being dropped. */
 static int drop_halves(const struct job *job, const struct batch *b)
 {
     uint32_t gen = 0;

@@ -157,7 +157,8 @@ static void unpack(struct store_export *x)
     }
     if (!shown.counts) x->n_values = reg_alive(&c->cell.reg, c->from_ms, x->values);
     if (!shown.counts && shown.value->rule.len == 0) return;
-    /* A restore writes no merge rules, so the backup holds the merged value. */
+    /* A restored key has no merge rule that could combine its concurrent values, so the
+     * backup stores the result of combining them. */
     x->count.value = merged_value(&c->cell, &shown, ITEM_STRING, c->from_ms, &x->sum);
     if (!shown.counts && !merged_loses_nothing(&c->cell.reg, c->from_ms)) {
         x->count.dot = shown.value->dot;
@@ -187,8 +188,8 @@ static bool find_next(struct store_export *x, struct record *r)
     return false;
 }
 
-/* Returns the current value's bytes from offset `from` to the end of the value or of the
- * stored piece. */
+/* Returns the current value's bytes from offset `from` on. For a large value that the
+ * storage engine holds in 1 MB pieces, the result ends where that piece ends. */
 static struct bytes value_run(const struct store_export *x, uint64_t from)
 {
     struct data_key of;

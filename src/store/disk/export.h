@@ -16,14 +16,14 @@
 struct store_export;
 
 /* Opens an export. Returns NULL if the shard has no checkpoint, a checkpoint is partly
- * written, or too many readers are open. */
+ * written, or the storage engine has too many open read transactions. */
 struct store_export *store_export_open(struct mem *mem, struct kv kv,
                                        struct group_id group);
-/* Gives the export the decoder for a MODE multi shard, and sets *cells to NULL. The
- * export then contains the values that clients would read, including concurrent values
- * (siblings). */
+/* Transfers ownership of *cells, the CRDT decoder of a MODE multi shard, to the export,
+ * and sets *cells to NULL. The export then contains the values that clients would read,
+ * including concurrent values (siblings). */
 void store_export_take_cells(struct store_export *x, struct cells **cells);
-/* Closes the export and releases its reader. */
+/* Closes the export and ends its read transaction on the storage engine. */
 void store_export_close(struct store_export *x);
 /* Returns the log position of the exported checkpoint. */
 struct store_base store_export_base(const struct store_export *x);

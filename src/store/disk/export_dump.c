@@ -6,8 +6,9 @@
 #include "data/backup_format.h"
 #include "data/collection/hash_order.h"
 
-/* elements_part() measures a part in the order of the tree.  That is correct for an ordered hash
- * only because such a hash is always a single part. */
+/* elements_part() measures a part by visiting elements in B+tree order, but a small hash
+ * is written in insertion order. The two orders select the same elements only because
+ * such a hash always fits into a single part. */
 static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)BACKUP_PART_ELEMENTS &&
                   HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < BACKUP_PIECE_BYTES,
               "an ordered hash fits into one part");

@@ -22,7 +22,9 @@ struct dump_out {
     struct tree_pages pages;
     struct ordered_walk walk;
     struct stream_dump stream;
-    /* The header of the current part. For a stream, the whole part except its trailer. */
+    /* A large collection is encoded in several parts, each a complete DUMP payload. This
+     * buffer holds the header of the current part; for a stream, the whole part except
+     * its trailer. */
     struct buf made;
     uint64_t all;
     uint64_t done;  /* Number of elements in the current part and all earlier parts. */
@@ -30,21 +32,24 @@ struct dump_out {
     struct buf run; /* Encoded bytes that are not yet returned. */
     uint64_t crc;
     bool ended;
-    /* `made` or an element's value, being copied to `run`. `len` counts the remaining
-     * bytes. */
+    /* The bytes that are being copied to `run`: either the content of `made` or an
+     * element's value. large.len is the number of bytes still to copy. */
     struct bytes large;
-    /* The page number of `large` (used if large.at is NULL because the value is stored in
-     * pieces), and the offset of its next byte. */
+    /* `large_page` is the page number under which the value `large` is stored; it is used
+     * if large.at is NULL because the value is not in memory. `large_at` is the offset of
+     * the next byte to copy. */
     uint64_t large_page, large_at;
 };
 
-/* Starts encoding the collection whose record is `r`, in generation `gen`. */
+/* Starts encoding the collection whose record is `r`. Pages are read through `reader`,
+ * under the shard's generation (key prefix) `gen`. */
 void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
                    uint32_t gen, struct mem *mem, const struct record *r);
-/* Frees the encoder's buffers. The reader stays open. */
+/* Frees the encoder's buffers. Does not close the reader that was passed to
+ * dump_out_open(). */
 void dump_out_close(struct dump_out *d);
-/* Starts the next part and sets *length to its size in bytes. Returns false after the
- * last part. */
+/* Starts the next part of the collection and sets *length to the part's size in bytes.
+ * Each part is a complete DUMP payload. Returns false after the last part. */
 bool dump_out_part(struct dump_out *d, uint64_t *length);
 /* Appends the next `len` bytes of the current part to `out`. */
 void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out);

@@ -17,8 +17,9 @@ struct fill {
     uint8_t suffix[SUFFIX_MAX];
 };
 
-/* Returns true if the new `reader` sees the same version as `item`. The new reader may
- * see a newer version than the store's reader if a checkpoint has just committed. */
+/* Returns true if the new read transaction `reader` sees the same version of the key as
+ * `item`. If a checkpoint has just committed, `reader` may see a newer version than the
+ * store's own read transaction does. */
 static bool shows_same(struct store *s, struct kv_reader *reader, const struct fill *f,
                        const struct item *item)
 {

@@ -73,8 +73,8 @@ static bool is_after_last(const struct install *in, const struct stream_spot *at
     return at->place == in->place && bytes_compare(at->suffix, buf_bytes(&in->last)) > 0;
 }
 
-/* Returns true if `place` is the right place for `key` and the record is valid for that
- * kind of item: user key, system item or collection page. */
+/* Returns true if `place` is the correct sort position for `key`, and the record is valid
+ * for that kind of item: user key, system item or collection page. */
 static bool is_placed(uint64_t place, struct bytes key, const struct record *r)
 {
     switch (key_place_kind((struct key_place){place})) {
@@ -230,7 +230,8 @@ static int write_records(const struct batch *b, struct bytes records)
     return rc;
 }
 
-/* Switches the shard to the new generation and marks the old generation as dead. */
+/* Makes the received snapshot the shard's current data: points the root record at the
+ * snapshot's generation (key prefix), and lists the old generation for deletion. */
 static int write_switch(struct job *job, const struct batch *b)
 {
     struct ekey key;
@@ -250,8 +251,9 @@ static int install_run(struct kv_job *kv, struct kv_txn *txn)
 
     job->gen_new = job->gen_spared;
     if (job->gen_new == 0) {
-        /* List the generation with the first batch, so that it is swept if a crash
-         * interrupts the install. */
+        /* Before writing the first records, list the snapshot's new generation (key
+         * prefix) as partly received. If a crash interrupts the install, that entry lets
+         * the store find and delete the data. */
         rc = batch_gen_new(&b, &job->gen_new);
         if (rc == 0) rc = batch_gen_mark(&b, job->gen_new, GEN_HALF, job->group);
     }
@@ -296,8 +298,8 @@ void install_done(struct store *s, int error)
     drop_taken(s);
     if (!given_up) in->gen = s->job.gen_new;
     if (!s->job.last) return;
-    /* Adopt the snapshot even if the install was abandoned meanwhile, because the switch
-     * is already on disk. */
+    /* Use the snapshot even if the install was abandoned while the job ran, because the
+     * job has already replaced the shard's data on disk. */
     state_replace(s, &s->job.root);
     s->installed = true;
     if (!given_up) clear(s);

@@ -3,22 +3,22 @@
  * shards of a server share.
  *
  * There are two implementations: LMDB (src/host/disk/kv_lmdb.h) and an in-memory engine
- * for the simulator and tests (kv_memory.h). Both have the same semantics. A reader sees
- * one commit and nothing later until the reader is renewed. A transaction is atomic, even
- * across a crash.
+ * for the simulator and tests (kv_memory.h). Both have the same semantics. A reader is a
+ * read transaction: it sees one commit, until reader_renew() moves it to the latest
+ * commit. A write transaction is atomic, even across a crash.
  *
- *      struct kv_reader *r = kv.ops->reader_open(kv.engine);
- *      if (kv.ops->get(r, key, &value)) ...
- *      kv.ops->reader_close(kv.engine, r);
+ *       struct kv_reader *r = kv.ops->reader_open(kv.engine);
+ *       if (kv.ops->get(r, key, &value)) ...
+ *       kv.ops->reader_close(kv.engine, r);
  *
  * The event loop reads directly and never waits for a writer. Keys and values from a
- * reader are valid until that reader is renewed or closed. Those from `next` are valid
- * only until the next call on the same cursor.
+ * reader are valid until reader_renew() or reader_close() is called on that reader. Those
+ * from `next` are valid only until the next call on the same cursor.
  *
- * Writes happen only inside a job. The host runs jobs on a background thread, one at a
- * time and in order, and reports each result to the event loop. A job's run() may access
- * only the job's own memory, frozen memtables and the transaction, and may allocate only
- * from its own struct mem.
+ * Writes happen only inside a job (struct kv_job). The host runs jobs on a background
+ * thread, one at a time and in order, and reports each result to the event loop. A job's
+ * run() may access only the job's own memory, frozen memtables and the transaction, and
+ * may allocate only from its own struct mem.
  *
  * `put` and `remove` return 0 or an errno. If run() returns an error, the transaction is
  * rolled back and the error is reported. A transient error (file_error_is_transient()) is
@@ -29,12 +29,14 @@
 
 enum { KV_KEY_MAX = 511 };
 
-/* A consistent snapshot with one cursor. Each engine defines this struct. */
+/* A read transaction: a consistent view of one commit, with one cursor. Each engine
+ * defines this struct. */
 struct kv_reader;
 struct kv_txn; /* A write transaction. Each engine defines this struct. */
 
 struct kv_ops {
-    /* Opens a reader on the latest commit. Returns NULL if there are too many readers. */
+    /* Opens a read transaction on the latest commit. Returns NULL if too many are
+     * open. */
     struct kv_reader *(*reader_open)(void *engine);
     void (*reader_renew)(void *engine, struct kv_reader *reader);
     void (*reader_close)(void *engine, struct kv_reader *reader);

@@ -14,8 +14,9 @@ struct kv_memory *kv_memory_new(struct mem *mem);
 void kv_memory_free(struct kv_memory *m);
 /* Returns the kv.h interface to the engine. */
 struct kv kv_memory_kv(struct kv_memory *m);
-/* Runs a job as the job thread would. Commits if run() returns 0 and the injected error
- * `fail` is 0; otherwise rolls back. Returns 0 or the error. */
+/* Runs a job in a transaction, as the server's background thread would. `fail` is 0 or an
+ * errno to inject. The transaction commits if both job->run() and `fail` are 0, and
+ * otherwise rolls back. Returns 0 or the error. */
 int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail);
 /* Returns the total size of the stored keys and values, including old versions. */
 uint64_t kv_memory_bytes(const struct kv_memory *m);

@@ -163,8 +163,9 @@ int64_t record_due_ms(const struct record *r)
                                 : r->deadline_ms;
 }
 
-/* The reference-counted bytes of store_base.extra. The bytes never change, so a job may
- * read them. Only the event loop changes the count, `roots`. */
+/* The reference-counted bytes of store_base.extra. The bytes never change, so the
+ * background job thread may read them. Only the event loop changes the reference count,
+ * `roots`. */
 struct extra {
     uint32_t roots;
     uint32_t len;

@@ -23,7 +23,8 @@
 #include "store/store.h"
 
 enum {
-    /* A long key is truncated and followed by its 16-byte hash. */
+    /* Maximum length of a user key inside a storage engine key. A key longer than
+     * STORE_KEY_INLINE is truncated and followed by its 16-byte hash. */
     SUFFIX_MAX = STORE_KEY_INLINE + 16,
     /* Limit for store_base.extra. A membership of 512 servers takes 2.6 KB. A MODE multi
      * replica's view of 32 other replicas takes about 16 KB. */
@@ -45,36 +46,43 @@ static inline struct bytes ekey_bytes(const struct ekey *k)
     return (struct bytes){k->at, k->len};
 }
 
-/* Returns the form of `key` that is used in engine keys. A short key is returned
- * unchanged. A long key is truncated and hashed into `room`. */
+/* Returns the form in which the user key `key` appears at the end of a storage engine
+ * key. A short key is returned unchanged. A long key is truncated and followed by its
+ * hash, in the buffer `room`. */
 struct bytes suffix_of(struct bytes key, uint8_t room[SUFFIX_MAX]);
 
-/* Builds the key of a shard's root record. */
+/* Builds the storage engine key of a shard's root record. */
 void ekey_root(struct ekey *k, struct group_id group);
-/* Builds the key that stores the next generation number. */
+/* Builds the storage engine key of the counter from which generations (per-shard key
+ * prefixes) are allocated. */
 void ekey_next_gen(struct ekey *k);
-/* Builds the key that lists a generation for sweeping. */
+/* Builds the storage engine key that lists the generation (key prefix) `gen` for
+ * deletion. */
 void ekey_dead_gen(struct ekey *k, uint32_t gen);
-/* Builds the prefix of all keys of one kind ('D', 'P' or 'T') in a generation. */
+/* Builds the common prefix of a generation's storage engine keys of one kind: 'D'
+ * (records), 'P' (pieces of large values) or 'T' (expiry index). */
 void ekey_kind(struct ekey *k, char kind, uint32_t gen);
-/* Builds the 'D' key of an item's record. */
+/* Builds the storage engine key (kind 'D') of an item's record. */
 void ekey_data(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix);
-/* Builds the 'P' key of piece `n` of a large value. */
+/* Builds the storage engine key (kind 'P') of the 1 MB piece `n` of a large value. */
 void ekey_piece(struct ekey *k, uint32_t gen, uint64_t place, struct bytes suffix,
                 uint32_t n);
-/* Builds the 'T' key of an item's entry in the expiry index. */
+/* Builds the storage engine key (kind 'T') of an item's entry in the expiry index. */
 void ekey_due(struct ekey *k, uint32_t gen, int64_t deadline_ms, uint64_t place,
               struct bytes suffix);
-/* Returns true if an engine key has the given kind and generation. */
+/* Returns true if a storage engine key starts with the letter `kind` and the generation
+ * number `gen`. */
 bool ekey_is_of(struct bytes key, char kind, uint32_t gen);
 
 struct data_key {
     uint64_t place;
     struct bytes suffix;
 };
-/* Decodes a 'D' key. Returns false if the key is too short. */
+/* Decodes the storage engine key of an item's record. Returns false if `key` is too
+ * short. */
 MUST_USE bool data_key_decode(struct bytes key, struct data_key *out);
-/* Decodes a 'T' key. Returns false if the key is too short. */
+/* Decodes the storage engine key of an expiry index entry. Returns false if `key` is too
+ * short. */
 MUST_USE bool due_key_decode(struct bytes key, int64_t *deadline_ms,
                              struct data_key *out);
 
@@ -102,13 +110,15 @@ MUST_USE bool record_decode(struct bytes in, struct record *out);
  * its hash fields, or 0 if there is none. */
 int64_t record_due_ms(const struct record *r);
 
-/* Returns the number of pieces of a value of `length` bytes. */
+/* Returns the number of 1 MB pieces in which the storage engine holds a large value of
+ * `length` bytes. */
 static inline uint32_t piece_count(uint64_t length)
 {
     return (uint32_t)((length + STORE_PIECE_BYTES - 1) / STORE_PIECE_BYTES);
 }
 
-/* Returns the size of piece `n` of a value of `length` bytes. */
+/* Returns the size of piece `n` of a large value of `length` bytes. All pieces but the
+ * last have 1 MB. */
 static inline size_t piece_len(uint64_t length, uint32_t n)
 {
     const uint64_t left = length - (uint64_t)n * STORE_PIECE_BYTES;
@@ -119,11 +129,12 @@ static inline size_t piece_len(uint64_t length, uint32_t n)
 struct root {
     struct log_index index;
     struct term term;
-    /* The shard's generation, or 0 if the engine holds nothing of the shard. */
+    /* The shard's generation, a number that prefixes all its keys in the storage engine.
+     * 0 if the engine holds nothing of the shard. */
     uint32_t gen;
     uint64_t keys, system; /* Number of user keys and of system items. */
-    /* Index and term of a partly written checkpoint, or 0. If set, some keys are newer
-     * than `index`. */
+    /* Log index and term of a multi-part checkpoint that is only partly written, or 0. If
+     * set, the stored values of some keys are already newer than `index`. */
     struct log_index towards;
     struct term towards_term;
     /* The bytes of store_base.extra. Copies of a root share them by reference count. */
@@ -145,12 +156,14 @@ size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX]);
 MUST_USE bool root_decode(struct bytes in, struct mem *mem, struct root *out);
 
 enum gen_state {
-    GEN_DEAD = 1, /* The generation is unused, and any store may sweep it. */
-    /* The generation holds a partly received snapshot. Only that group's store knows
-     * whether the transfer is still running. */
+    /* No shard uses this generation (key prefix), so any store may delete its data. */
+    GEN_DEAD = 1,
+    /* The generation holds a partly received snapshot. Only the receiving group's store
+     * may delete the data, because only that store knows whether the transfer is still
+     * running. */
     GEN_HALF,
 };
 enum { GEN_VALUE = 5 };
-/* Decodes the entry of a generation that is listed for sweeping. Returns false if the
- * entry is malformed. */
+/* Decodes an entry of the list of generations (key prefixes) to delete. Returns false if
+ * the entry is malformed. */
 MUST_USE bool gen_decode(struct bytes in, enum gen_state *state, struct group_id *group);

@@ -6,8 +6,8 @@
 #include "base/hash.h"
 #include "store/store_state.h"
 
-/* Trim the window only by at least this much, because trimming moves the remaining
- * bytes. */
+/* Already sent bytes are removed from the stream buffer (`window`) only in amounts of at
+ * least this size, because removing them moves the remaining bytes. */
 enum { CUT_MIN_BYTES = 1 << 20 };
 
 struct store_snapshot {
@@ -23,7 +23,8 @@ struct store_snapshot {
     enum { AT_HEAD = 0, AT_ITEM, AT_PIECE, AT_END } at;
     struct ekey item; /* Engine key of the item that was encoded last. */
     uint64_t length;  /* AT_PIECE: length of the item's value. */
-    uint32_t piece;   /* AT_PIECE: number of the next piece. */
+    /* In the state AT_PIECE: the number of the large value's next 1 MB piece. */
+    uint32_t piece;
 };
 
 void store_snapshot_close(struct store_snapshot *snap)
@@ -94,8 +95,8 @@ static void put_spot(struct store_snapshot *snap)
     buf_put(&snap->window, key.suffix.at, key.suffix.len);
 }
 
-/* Encodes one item. If the value is stored in pieces, the following records will be those
- * pieces. */
+/* Encodes one item. A value above 1 MB is not part of the item's record; its 1 MB pieces
+ * become the next records of the stream. */
 static void put_item(struct store_snapshot *snap, struct bytes key, struct bytes value)
 {
     struct record r;

@@ -12,8 +12,8 @@ struct chunk {
      * GB. */
     uint32_t cap, used;
     struct chunk *next, *prev; /* The pool of free chunks uses only `next`. */
-    /* Numbers of the first and last allocation in the chunk. `last` is 0 in an empty
-     * chunk. */
+    /* The numbers that the caller passed to arena_alloc() for the first and the last
+     * allocation in this chunk. `last` is 0 in an empty chunk. */
     uint64_t first, last;
     uint8_t at[];
 };
@@ -53,9 +53,10 @@ void grave_empty(struct grave *g, uint32_t chunks_max)
     }
 }
 
-/* Returns a chunk with at least `need` bytes. Unless the arena is `passing`, a free chunk
- * is reused only if it is no larger than a new chunk would be. With a large chunk, an
- * empty memtable would look big and keep triggering checkpoints. */
+/* Returns a chunk with at least `need` bytes. A chunk from the free pool is reused only
+ * if it is no larger than a new chunk would be, unless a->passing is set. The reason is
+ * that a memtable's size includes its chunks: with a large chunk, an empty memtable would
+ * look big and keep triggering checkpoints. */
 static struct chunk *chunk_new(struct arena *a, size_t need)
 {
     struct grave *g = a->grave;
@@ -69,7 +70,8 @@ static struct chunk *chunk_new(struct arena *a, size_t need)
     if (cap < need) cap = need;
     const size_t most = a->passing && cap < CHUNK_HUGE ? CHUNK_HUGE : cap;
     if (a->passing && g->chunks != NULL && g->chunks->cap < need)
-        /* Free a chunk that is too small, or it would block reuse of the chunks under
+        /* The pool of free chunks is a stack, and only its top chunk is considered. Free
+         * a top chunk that is too small, or it would block reuse of the chunks under
          * it. */
         grave_empty(g, 1);
     if (g->chunks != NULL && g->chunks->cap >= need && g->chunks->cap <= most) {

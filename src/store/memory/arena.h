@@ -25,7 +25,8 @@ struct grave {
     uint64_t bytes;
 };
 
-/* A reference to a block that an arena holds for one of its allocations. */
+/* A reference to a block (a reference-counted buffer), which an arena holds on behalf of
+ * one of its allocations. */
 struct held {
     struct held *next, *prev;
     struct block *block;
@@ -37,7 +38,8 @@ struct held {
 struct arena {
     struct grave *grave;
     struct chunk *head, *tail;
-    /* The held block references, in the order of their numbers. */
+    /* The references to blocks that this arena holds, in the order of their allocation
+     * numbers. */
     struct held *held, *held_last;
     /* Total size of the arena's chunks, used or not, and of its held blocks. */
     uint64_t bytes;
@@ -53,13 +55,16 @@ static inline size_t arena_round(size_t size)
     return (size + 7) & ~(size_t)7;
 }
 
-/* Allocates `size` bytes. `number` must not be lower than in the previous call. */
+/* Allocates `size` bytes and labels the allocation with `number`, by which
+ * arena_release() later selects what to free. `number` must not be lower than in the
+ * previous call. */
 void *arena_alloc(struct arena *a, size_t size, uint64_t number);
-/* Holds a reference to `block` for the latest allocation, whose number is `number`. With
- * ARENA_HELD as the number, the reference stays until it is released explicitly. */
+/* Takes a reference to the buffer `block` on behalf of the latest allocation, which was
+ * labelled `number`. The arena drops the reference when it releases that allocation. If
+ * `number` is ARENA_HELD, the reference stays until it is released explicitly. */
 struct held *arena_hold(struct arena *a, struct block *block, uint64_t number);
 #define ARENA_HELD UINT64_MAX
-/* Releases one held block reference. */
+/* Drops a block reference that arena_hold() returned, and frees `held`. */
 void arena_let_go(struct arena *a, struct held *held);
 /* Closes the newest chunk, so that the next allocation starts a new chunk. */
 void arena_seal(struct arena *a);
@@ -83,7 +88,7 @@ void arena_rollback(struct arena *a, const void *from, uint64_t last);
 /* Releases all allocations and chunks. */
 void arena_release_all(struct arena *a);
 
-/* Frees at most `chunks_max` chunks from the pool. */
+/* Frees at most `chunks_max` chunks from `g`, the pool of free chunks. */
 void grave_empty(struct grave *g, uint32_t chunks_max);
 
 /* An arena with the struct mem interface, for maps that are discarded as a whole. Memory

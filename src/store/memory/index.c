@@ -8,23 +8,26 @@
 #include "base/check.h"
 
 enum {
-    WAYS = 8,      /* Entries per set. A set fills one cache line. */
-    FULL_WAYS = 6, /* Average entries per set at which the index grows by one set. */
+    WAYS = 8, /* Entries per hash bucket (set). A bucket fills one cache line. */
+    /* The index adds a bucket when the buckets hold this many entries on average. */
+    FULL_WAYS = 6,
     TAG_SHIFT = 48,
     TAG_BITS = 64 - TAG_SHIFT,
-    /* The tag is the hash from this bit on. Once there are more than 2^TAG_FROM sets, a
-     * split can use the tags and need not read the nodes. */
+    /* Each entry stores 16 bits of its hash (the tag), starting at this bit. Once there
+     * are more than 2^TAG_FROM buckets, splitting a bucket can use the tags and need not
+     * read the nodes. */
     TAG_FROM = 16,
-    /* Marks an entry that points to an overflow set. Nodes are aligned, so their low bit
-     * is free. */
+    /* Flag of an entry that points to an overflow bucket instead of a node. Pointers are
+     * aligned, so their low bit is free. */
     FURTHER = 1,
 };
 static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 64 bits");
 
 static const size_t SET = sizeof(uint64_t) * WAYS;
 
-/* Turns a place into a well-distributed hash. Only the low bits of a place are a hash,
- * and for system items even fewer. */
+/* Turns a key's sort position (place) into a well-distributed hash. The position cannot
+ * be used directly, because only its low 48 bits are a hash, and for system items even
+ * fewer. */
 static uint64_t mix(uint64_t place)
 {
     place *= UINT64_C(0x9E3779B97F4A7C15);
@@ -36,8 +39,8 @@ static uint64_t tag_of(uint64_t hash)
     return hash >> TAG_FROM << TAG_SHIFT;
 }
 
-/* Packs a tag and a pointer into an entry. Pointers are never NULL, so 0 means an empty
- * entry. */
+/* Packs a tag (16 bits of the hash) and a pointer into an entry. Pointers are never NULL,
+ * so 0 means an empty entry. */
 static uint64_t entry_of(uint64_t tag, const void *at)
 {
     check((uintptr_t)at >> TAG_SHIFT == 0); /* User-space addresses fit into 48 bits. */
@@ -62,8 +65,8 @@ static uint64_t *further_of(const uint64_t *set)
 
 /* ---- sets ---- */
 
-/* Returns the first set of an array, aligned to a cache line. piece_size() includes the
- * padding for this. */
+/* Returns the first hash bucket (set) of an array, aligned to a cache line. piece_size()
+ * includes the padding for this. */
 static uint64_t *first_set(void *piece)
 {
     uint8_t *at = piece;
@@ -71,8 +74,8 @@ static uint64_t *first_set(void *piece)
     return (uint64_t *)(void *)(at + (-(uintptr_t)at & (SET - 1)));
 }
 
-/* Returns a set by number. piece[0] holds set 0, and piece[i] holds the sets from 2^(i-1)
- * on. */
+/* Returns the hash bucket (set) with the given number. The array piece[0] holds bucket 0,
+ * and piece[i] holds the buckets from 2^(i-1) on. */
 static uint64_t *set_at(const struct index *x, uint64_t number)
 {
     if (number == 0) return first_set(x->piece[0]);
@@ -80,8 +83,8 @@ static uint64_t *set_at(const struct index *x, uint64_t number)
     return first_set(x->piece[piece]) + (number - (UINT64_C(1) << (piece - 1))) * WAYS;
 }
 
-/* Returns the set number for a hash (linear hashing): the hash's low bits, or one bit
- * fewer if that set does not exist yet. */
+/* Returns the number of the bucket (set) for a hash. As usual in linear hashing, the
+ * number is the hash's low bits, with one bit fewer if that bucket does not exist yet. */
 static uint64_t number_of(const struct index *x, uint64_t hash)
 {
     const uint32_t bits = 64 - (uint32_t)__builtin_clzll(x->sets);
@@ -139,12 +142,12 @@ static void set_put(struct index *x, uint64_t *set, uint64_t entry)
 static void piece_new(struct index *x, uint32_t piece)
 {
     check(piece < INDEX_PIECES);
-    /* The array is not zeroed here. Each set is cleared when it is first used. */
+    /* The array is not zeroed here. Each bucket is cleared when it is first used. */
     x->piece[piece] = mem_alloc(x->mem, piece_size(piece));
 }
 
-/* Returns true if an entry of a set that is being split moves to the new set. Bit `bit`
- * of the entry's hash decides. */
+/* Returns true if an entry of a bucket that is being split moves to the new bucket. Bit
+ * `bit` of the entry's hash decides. */
 static bool goes(uint64_t entry, uint32_t bit)
 {
     if (bit >= TAG_FROM && bit < TAG_FROM + TAG_BITS)
@@ -152,7 +155,7 @@ static bool goes(uint64_t entry, uint32_t bit)
     return (mix(index_node(&entry)->place) >> bit & 1) != 0;
 }
 
-/* Adds one set by splitting an existing set, `elder`. */
+/* Adds one hash bucket (set) by splitting an existing bucket, `elder`. */
 static void grow(struct index *x)
 {
     const uint64_t number = x->sets;
@@ -182,8 +185,8 @@ static void grow(struct index *x)
 
 /* ---- entries ---- */
 
-/* Returns a bit mask of the set's entries that have this tag. Comparing all entries
- * avoids an early exit, which the CPU could not predict. */
+/* Returns a bit mask of the entries in the bucket `set` whose stored hash bits equal
+ * `tag`. The loop has no early exit, because the CPU could not predict that branch. */
 static uint32_t ways_with(const uint64_t *set, uint64_t tag)
 {
     uint32_t ways = 0;
@@ -254,21 +257,23 @@ void index_prefetch(const struct index *x, uint64_t place)
     if (x->sets > 0) mem_prefetch(set_of(x, mix(place)));
 }
 
-/* Prefetches the node that matches `tag` and returns NULL. If no entry matches,
- * prefetches and returns the overflow set, if any. */
+/* Prefetches the node whose entry in the bucket `set` has the hash bits `tag`, and
+ * returns NULL. If no entry matches, prefetches and returns the overflow bucket, if there
+ * is one. */
 static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
 {
     const uint32_t ways = ways_with(set, tag);
 
     if (ways != 0) {
-        /* The node may belong to another key with the same tag. */
+        /* The node may belong to another key with the same 16 hash bits, which only
+         * wastes the prefetch. */
         node_prefetch(pointer_of(set[__builtin_ctz(ways)]));
         return NULL;
     }
     const uint64_t *further = further_of(set);
     if (further == NULL) return NULL;
     mem_prefetch(further);
-    /* An overflow set is not aligned, so it may span two cache lines. */
+    /* An overflow bucket is not aligned, so it may span two cache lines. */
     mem_prefetch(further + WAYS - 1);
     return further;
 }

@@ -14,7 +14,8 @@ enum { INDEX_PIECES = 32 };
 
 struct index {
     struct mem *mem;
-    /* Arrays of sets. piece[0] has one set, and each further array doubles the total. */
+    /* Arrays of hash buckets (sets). piece[0] has one bucket, and each further array
+     * doubles the total. */
     void *piece[INDEX_PIECES];
     uint64_t sets, used;
 };
@@ -33,8 +34,10 @@ void index_add(struct index *x, struct node *n);
 uint64_t *index_entry(const struct index *x, const struct node *n);
 /* Removes an entry. */
 void index_remove(struct index *x, uint64_t *entry);
-/* Prefetches the set for `place`, which is the first cache line of a lookup. */
+/* Prefetches the hash bucket of the key with the sort position `place`. The bucket is the
+ * first cache line that a lookup reads. */
 void index_prefetch(const struct index *x, uint64_t place);
 enum { INDEX_EXPECTED = 16 }; /* Maximum `n` for index_prefetch_nodes(). */
-/* Prefetches the nodes for `n` places. Call index_prefetch() for each place first. */
+/* Prefetches the nodes of the `n` keys whose sort positions are in `places`. Call
+ * index_prefetch() for each position first. */
 void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n);

@@ -15,9 +15,10 @@
 #include "store/memory/runs.h"
 
 struct hint {
-    struct hint *next; /* The next hint with the same expiry time. */
+    struct hint *next; /* The next entry (another key) with the same expiry time. */
     int64_t deadline_ms;
-    /* Number of the node that had this expiry time when the hint was added. */
+    /* The memtable's number for the key that had this expiry time when the hint was
+     * added; see memtable_node(). */
     uint32_t number;
 };
 
@@ -29,7 +30,7 @@ struct memtable {
      * twice as long as the previous one. */
     struct node ***piece;
     uint32_t n;
-    struct runs order;      /* The node numbers, sorted by place. */
+    struct runs order;      /* The node numbers, in the sort order of their keys. */
     struct runs_item *tail; /* The newest nodes, which are not yet sorted into `order`. */
     uint32_t n_tail, tail_cap;
     uint64_t bytes;       /* Total size of the nodes and their large values. */
@@ -37,15 +38,20 @@ struct memtable {
     uint64_t gone;        /* Bytes of the deletion markers (NODE_GONE). */
 
     struct arena_mem hints;
-    struct omap *due; /* Maps an expiry time to a list of hints. */
-    /* Hints that are set aside because staged changes hide their keys. */
+    /* Maps an expiry time to the list of keys (struct hint) that were written with that
+     * time. */
+    struct omap *due;
+    /* Entries that were taken out of `due` because their keys have uncommitted changes.
+     * memtable_unpark() restores them if those changes are discarded. */
     struct hint *parked;
-    /* The memtable starts with a wipe, which hides all keys in older layers. */
+    /* The memtable starts with a wipe (FLUSHALL), so all user keys in the frozen memtable
+     * and the storage engine count as deleted. */
     bool wiped;
     bool late; /* Some nodes must be written in the last part of a checkpoint. */
 };
 
-/* Creates an empty memtable. Its hints take their memory from `grave`. */
+/* Creates an empty memtable. Its index of expiry times takes memory from `grave`, a pool
+ * of free chunks. */
 struct memtable *memtable_new(struct mem *mem, struct grave *grave);
 /* Frees the memtable, but not its nodes. */
 void memtable_free(struct memtable *t);
@@ -61,15 +67,15 @@ uint64_t memtable_bytes(const struct memtable *t);
 /* ---- iteration, ordered by place and then by key suffix ---- */
 /* Sorts the recently added nodes. This must be called before a walk. */
 void memtable_order(struct memtable *t);
-/* Starts a walk at the first node at or after `place`. `near` is an optional search hint,
- * as in runs_from(). */
+/* Starts an iteration at the first node at or after the sort position `place`. `near` is
+ * NULL or an earlier result that speeds up the search, as in runs_from(). */
 struct runs_walk memtable_walk_from(const struct memtable *t, uint64_t place,
                                     const struct runs_walk *near);
 /* Returns the walk's next node, or NULL at the end. */
 struct node *memtable_walk_next(const struct memtable *t, struct runs_walk *walk);
 
-/* A "march" is a walk over many nodes. The nodes are scattered in memory, so a march
- * prefetches MEMTABLE_AHEAD steps ahead. */
+/* struct memtable_march is an iterator for visiting many nodes. The nodes are scattered
+ * in memory, so this iterator prefetches MEMTABLE_AHEAD steps ahead. */
 enum { MEMTABLE_AHEAD = 32 };
 struct memtable_march {
     const struct memtable *memtable;
@@ -78,19 +84,21 @@ struct memtable_march {
     struct node *const *next[MEMTABLE_AHEAD];
     uint32_t at;
 };
-/* Starts a prefetching walk at the first node at or after `place`. */
+/* Starts a prefetching iteration at the first node at or after the sort position
+ * `place`. */
 struct memtable_march memtable_march_from(const struct memtable *t, uint64_t place);
 /* Returns the next node of a prefetching walk, or NULL at the end. */
 const struct node *memtable_march_next(struct memtable_march *m);
 
 /* ---- expiry hints ---- */
-/* Adds an expiry hint for a node that is in the memtable and has an expiry time. */
+/* Adds the node's expiry time to the memtable's expiry index, t->due. The node must be in
+ * the memtable and have an expiry time. */
 void memtable_put_due(struct memtable *t, const struct node *n);
-/* Returns the hint with the earliest expiry time and sets *deadline_ms, or returns
- * NULL. */
+/* Returns the entry (hint) with the earliest expiry time in t->due, and sets *deadline_ms
+ * to that time. Returns NULL if there is no entry. */
 struct hint *memtable_first_due(const struct memtable *t, int64_t *deadline_ms);
-/* Removes the earliest hint. If `park` is true, memtable_unpark() can restore the
- * hint. */
+/* Removes the entry with the earliest expiry time from t->due. If `park` is true, the
+ * entry is kept so that memtable_unpark() can restore it. */
 void memtable_drop_due(struct memtable *t, bool park);
-/* Restores all parked hints. */
+/* Puts back the expiry entries that memtable_drop_due() removed with `park` set. */
 void memtable_unpark(struct memtable *t);

@@ -113,9 +113,9 @@ static size_t size_for(const struct node_content *of)
 }
 
 /* Returns true if a node is not worth caching after a checkpoint (`evict_first`). This
- * applies to deletion markers; to list and stream pages, whose backlog would evict
- * frequently read data; and to large elements, for which an engine lookup costs little
- * compared with copying the bytes. */
+ * applies to three kinds of node. Deletion markers hold no data. List and stream pages
+ * would push frequently read data out of the cache when a backlog builds up. For large
+ * elements, a storage engine lookup costs little compared with copying the bytes. */
 static bool is_fleeting(const struct node_content *of)
 {
     if (LIKELY(of->type != ITEM_PAGE))

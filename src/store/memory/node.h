@@ -33,20 +33,24 @@ struct node {
     uint32_t value_len;
     uint8_t what; /* An enum node_what. */
     int8_t more;  /* How this version changes the number of keys: 1, 0 or -1. */
-    /* The value is in a block, and `data` holds a struct outside instead. */
+    /* The value is in a reference-counted buffer (struct block). Instead of the value,
+     * `data` holds a struct outside that refers to the buffer. */
     uint8_t in_block    : 1;
     /* The node is not worth caching once a checkpoint has written it. */
     uint8_t evict_first : 1;
     uint8_t dead;  /* A newer version or a copy has replaced this committed node. */
     uint8_t found; /* This committed node was used recently. */
     uint8_t late;  /* A multi-part checkpoint must write this node in its last part. */
-    /* The key (unless it is long and therefore in the record), then the record. The whole
-     * value follows even if the engine stores it in pieces, unless `in_block` is set. */
+    /* The key, followed by the record in the storage engine's format. A long key is
+     * inside the record instead. The record ends with the whole value, even a large value
+     * that the engine stores separately, unless `in_block` is set. */
     uint8_t data[];
 };
 
 struct outside {
-    struct held *held; /* The arena's reference to the block that contains the value. */
+    /* The arena's reference to the reference-counted buffer (block) that contains the
+     * value. */
+    struct held *held;
     /* Offset of the value in the block. A pointer would become invalid when the block
      * grows. */
     size_t at;
@@ -55,16 +59,20 @@ struct outside {
 struct node_content {
     enum node_what what;
     int8_t more;
-    bool late; /* Sets node.late even if the item is not a collection. */
+    /* A multi-part checkpoint must write the node in its last part. This is implied for a
+     * collection's record. */
+    bool late;
     uint64_t place;
     struct bytes key, meta, value;
-    struct block *block; /* The block that contains the value, or NULL. */
+    /* The reference-counted buffer that contains the value, or NULL. */
+    struct block *block;
     enum item_type type;
     int64_t deadline_ms;
     struct log_index change;
 };
 
-/* Creates a node in `arena` under the allocation number `number`. */
+/* Creates a node in `arena`. `number` is passed to arena_alloc(), and determines when
+ * arena_release() frees the node. */
 struct node *node_new(struct arena *arena, uint64_t number,
                       const struct node_content *of);
 /* Creates a node for the overlay. Such a node is preceded by a struct node_links. */
@@ -86,7 +94,8 @@ void node_set_page(struct node *n, struct bytes value);
 /* Sets the log index of the node's last change. */
 void node_set_change(struct node *n, struct log_index change);
 struct node_links {
-    /* The next node with the same place, in the order of key suffixes. */
+    /* The next staged node with the same sort position (place), in the storage engine's
+     * key order. */
     struct node *next;
     struct node *later; /* The node that was staged after this one. */
     /* Log index of the staged node that replaced this one, or 0 if this is the key's
@@ -105,7 +114,8 @@ static inline struct node_links *node_links(const struct node *n)
 struct node *node_copy(struct arena *arena, const struct node *n);
 /* Returns the number of bytes that the node takes in its arena. */
 size_t node_size(const struct node *n);
-/* Returns node_size() plus the size of a value that is in a block. */
+/* Returns node_size(), plus the size of the value if the value is stored outside the node
+ * (`in_block`). */
 size_t node_cost(const struct node *n);
 /* Returns the reference to the block that contains the node's value, or NULL. */
 struct held *node_held(const struct node *n);
@@ -177,9 +187,9 @@ static inline void counts_record(struct counts *c, uint64_t place, enum item_typ
     case PLACE_PAGE: break;
     }
 }
-/* Updates the counts for the insertion, deletion or wipe that `n` represents. */
+/* Updates the key counts for the insertion, deletion or FLUSHALL that `n` represents. */
 void counts_add(struct counts *c, const struct node *n);
 
-/* Compares two keys of the same place in the storage engine's order. Returns < 0, 0 or >
- * 0. */
+/* Compares two keys that have the same sort position (place), in the storage engine's
+ * order. Returns a negative number, 0 or a positive number, like memcmp(). */
 int suffix_order(struct bytes key_a, struct bytes key_b);

@@ -3,12 +3,13 @@
 #include "store/memory/overlay.h"
 
 enum {
-    /* The ordered map is dropped when the insertions since the last walk exceed the map's
-     * size by this number. Maintaining the map then costs more than rebuilding it. */
+    /* The sorted map (overlay.order) is dropped when the insertions since the last
+     * overlay_walk() exceed the map's size by this number. Maintaining the map then costs
+     * more than rebuilding it for the next walk. */
     UNWALKED_MIN = 1024,
     CELLS_KEPT = 4096,
-    /* A hash map with more than CELLS_KEPT slots is rebuilt when it has more than this
-     * many slots per chain, because lookups in a sparse map miss the CPU cache. */
+    /* A hash map with more than CELLS_KEPT slots is shrunk when fewer than 1/SPARSE of
+     * its slots are used, because lookups in a sparse map miss the CPU cache. */
     SPARSE = 16,
 };
 
@@ -69,8 +70,8 @@ struct node *overlay_put(struct overlay *o, struct node *n)
 
     if (UNLIKELY(o->order != NULL) && ++o->unwalked > o->chains.count + UNWALKED_MIN)
         order_end(o);
-    /* This loop is short. Keys rarely share a place, because a place includes 48 bits of
-     * the key's hash. */
+    /* This loop over the keys with the same sort position (place) is short. Keys rarely
+     * share a position, because a position includes 48 bits of the key's hash. */
     while (at != NULL && (order = suffix_order(node_key(at), node_key(n))) < 0) {
         before = at;
         at = node_links(at)->next;
@@ -84,8 +85,8 @@ struct node *overlay_put(struct overlay *o, struct node *n)
     return hidden;
 }
 
-/* The node is usually alone in its chain, so remove the whole chain and put back any
- * remainder. */
+/* `n` is usually the only node with its sort position. So remove the whole list of nodes
+ * with that position from the map, and put the list back if other nodes remain. */
 void overlay_remove(struct overlay *o, const struct node *n)
 {
     struct node *first = hmap_remove(&o->chains, n->place);

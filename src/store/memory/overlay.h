@@ -11,10 +11,13 @@
 #include "store/memory/node.h"
 
 struct overlay {
-    struct hmap chains; /* Maps a place to the first node of its chain. */
-    /* The same mapping in sorted form, or NULL if no recent walk needed it. */
+    /* Maps a sort position (place) to the list of staged nodes that have this
+     * position. */
+    struct hmap chains;
+    /* The same mapping as `chains`, but sorted, or NULL if no recent iteration needed
+     * it. */
     struct omap *order;
-    uint64_t unwalked; /* Number of nodes added since the last walk. */
+    uint64_t unwalked; /* Number of nodes added since the last overlay_walk(). */
 };
 
 /* Returns an empty overlay. */
@@ -30,8 +33,9 @@ struct node *overlay_find(const struct overlay *o, uint64_t place, struct bytes 
 struct node *overlay_put(struct overlay *o, struct node *n);
 /* Removes `n`. Does nothing if another node has replaced `n`. */
 void overlay_remove(struct overlay *o, const struct node *n);
-/* Starts a walk at the place `from`. The walk yields the first node of each chain and is
- * valid until the overlay changes. */
+/* Starts an iteration at the sort position `from`. For each position, the iterator yields
+ * the first staged node; further nodes with that position are linked by `next`. The
+ * iterator is valid until the overlay changes. */
 struct omap_walk overlay_walk(struct overlay *o, uint64_t from);
 
 /* Checks the overlay's consistency and returns the number of nodes. */

@@ -44,8 +44,9 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_page(a->s, a->c.id, number);
 }
 
-/* Prefetches the page of one element. `field` is the element's key in the tree; if
- * `field` is empty, the key is derived from `name`. */
+/* Prefetches the B+tree page that contains one element of the collection `record`.
+ * `field` is the element's encoded key in the tree. If `field` is empty, that tree key is
+ * derived from `name`, the element's name in the command. */
 static void expect_element(struct store *s, const struct node *record, struct bytes field,
                            struct bytes name)
 {

@@ -14,8 +14,11 @@ enum {
     /* A store with less data than this keeps no read cache, because a server may have
      * thousands of stores. */
     KEPT_MIN_BYTES = 16 << 10,
-    DEAD_PART = 6,     /* Compact when more than 1/DEAD_PART of the bytes are dead. */
-    RESTING_PART = 16, /* Replaces DEAD_PART while the shard is idle. */
+    /* Compact when more than 1/DEAD_PART of the bytes belong to replaced (dead) nodes. */
+    DEAD_PART = 6,
+    /* While the shard is idle, compact when more than 1/RESTING_PART of the bytes are
+     * garbage. */
+    RESTING_PART = 16,
     /* Evict only if more than 1/WORTH_PART of the store's bytes are evictable. */
     WORTH_PART = 8,
     /* Evict even recently used nodes when the cache exceeds its limit by more than
@@ -67,7 +70,8 @@ static void count(struct store *s)
         s->config.kept->changed += s->kept.used - bytes - s->kept.changed;
     }
     s->kept.changed = s->kept.used - bytes;
-    /* Cached bytes count as spare memory, so they never cause a request to be refused. */
+    /* The read cache can be evicted, so it counts as reclaimable (mem->spare) and never
+     * causes a request to be refused for lack of memory. */
     s->config.mem->spare += bytes - s->kept.bytes;
     s->kept.bytes = bytes;
 }
@@ -91,8 +95,9 @@ struct node *read_cache_put(struct store *s, const struct node *n)
     return copy;
 }
 
-/* Records newer than the root are not cached. They come from a partly written checkpoint,
- * and the frozen memtable or log replay provides those keys. */
+/* A record that is newer than the last complete checkpoint (s->root) is not cached. Such
+ * a record comes from a partly written checkpoint, and the frozen memtable or log replay
+ * provides that key. */
 void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
                          const struct record *r)
 {
@@ -115,8 +120,8 @@ void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
     count(s);
 }
 
-/* Frees retired memory, unless a checkpoint may still read it through the frozen
- * memtable. */
+/* Frees the chunks and large values that wait in kept.limbo, unless a running checkpoint
+ * may still read them through the frozen memtable. */
 static void limbo_turn(struct store *s)
 {
     if (s->frozen == NULL) arena_release_all(&s->kept.limbo);
@@ -188,11 +193,13 @@ static bool is_too_much(const struct store *s)
     return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
 }
 
-/* Returns true if there is enough garbage to compact. Dead nodes count, and so do
- * deletion markers that a checkpoint has written. Other `evict_first` nodes count only
- * while the shard is idle, or a busy queue would cause all other nodes to be copied
- * repeatedly. The space of nodes replaced during a checkpoint is tolerated, because the
- * next checkpoint will need as much. */
+/* Returns true if there is enough garbage to compact. Garbage means replaced (dead)
+ * nodes, and deletion markers that a checkpoint has written.
+ *
+ * Other nodes with the `evict_first` flag, such as list pages, count only while the shard
+ * is idle. Otherwise a busy list would trigger compaction, which copies all other nodes,
+ * again and again. The space of nodes that were replaced during a checkpoint is not
+ * counted, because the next checkpoint will need as much. */
 static bool is_untidy(const struct store *s)
 {
     const uint64_t evict_first = without(s->kept.evict_first, s->memtable->evict_first,
@@ -260,8 +267,8 @@ static void tidy(struct store *s, uint32_t steps)
     while (steps > 0 && k->nodes.head != NULL && (is_too_much(s) || is_untidy(s))) {
         const struct bytes pieces = arena_oldest(&k->nodes);
 
-        /* Stop reusing dead nodes, because a new node must not land in space that
-         * compaction has already processed. */
+        /* Empty the free lists of replaced nodes, because a new node must not reuse space
+         * in the chunk that compaction is about to free. */
         spares_forget(&k->spares);
         if (k->nodes.head == k->nodes.tail) arena_seal(&k->nodes);
         for (; steps > 0 && k->passed < pieces.len; steps--) {

@@ -77,7 +77,7 @@ static void sort(const struct runs *r, struct runs_item *items, uint32_t n)
     sort_few(r, items, n);
 }
 
-/* Merges the last two runs into one. */
+/* Merges the last two runs (sorted arrays) into one. */
 static void merge(struct runs *r)
 {
     const struct run a = r->run[r->n - 2], b = r->run[r->n - 1];

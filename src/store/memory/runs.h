@@ -20,8 +20,8 @@ struct runs_item {
     uint32_t number; /* An id that the caller chooses. */
 };
 
-/* Maximum number of runs. Each run is more than twice as long as the next; reaching this
- * limit forces a merge regardless. */
+/* Maximum number of runs (sorted arrays). Normally each run is more than twice as long as
+ * the next. At this limit, runs are merged whatever their lengths. */
 enum { RUNS_MAX = 12 };
 
 struct runs {
@@ -46,9 +46,9 @@ void runs_add(struct runs *r, struct runs_item *items, uint32_t n);
 struct runs_walk {
     uint32_t at[RUNS_MAX];
 };
-/* Starts a walk at the first item whose key is >= `key`. The walk is valid until the next
- * change. `near` is NULL or the start of any earlier walk; the search is immediate if the
- * result is a few steps after `near`. */
+/* Starts an iteration at the first item whose key is >= `key`. The iterator is valid
+ * until `r` changes. `near` is NULL or an earlier result of this function; no binary
+ * search is needed if the new start is a few items after `near`. */
 struct runs_walk runs_from(const struct runs *r, uint64_t key,
                            const struct runs_walk *near);
 /* Gets the walk's next item. Returns false at the end. */

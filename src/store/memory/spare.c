@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Free lists of dead nodes. See spare.h. */
+/* Free lists of replaced (dead) nodes, whose memory new nodes can reuse. See spare.h. */
 #include "store/memory/spare.h"
 
 enum { SPARES_FIRST = 32 };

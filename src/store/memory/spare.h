@@ -27,9 +27,10 @@ struct spares {
     } * of;
 };
 
-/* Lists a dead node. The node cannot be reused before the next spares_release(). */
+/* Adds a replaced (dead) node to a free list. The node cannot be reused before the next
+ * spares_release(). */
 void spares_put(struct spares *s, struct node *dead);
-/* Makes all listed nodes available for reuse. */
+/* Makes all nodes in the free lists available to spares_take(). */
 void spares_release(struct spares *s);
 /* Returns a reusable node of exactly `size` bytes, or NULL. */
 struct node *spares_take(struct spares *s, size_t size);

@@ -103,11 +103,12 @@ void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *rea
         bytes.value = buf_bytes(&c->whole);
     }
     const bool ok = cell_decode(bytes.meta, bytes.value, &c->writers, &c->cell);
-    check(ok); /* The shard wrote this cell, so it is valid. */
+    check(ok); /* The shard itself encoded this CRDT state, so decoding cannot fail. */
 }
 
-/* A collection type without elements is skipped, including its header cell. A replica on
- * which the key is only a tombstone does not hash that cell either. */
+/* A collection type (such as hash or set) that has no elements under this key is skipped,
+ * including its header. On another replica the same key may be only a tombstone, which is
+ * not hashed, and both replicas must get the same digest. */
 uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
                       uint32_t gen, const struct record *r, struct cell_digest *d)
 {

@@ -36,13 +36,15 @@ void store_crdt_collection_stage(struct store_crdt_collection *sb);
 void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
                                 const struct item *item);
 
-/* Reads the cell `name` of a key, which may be a plain string or a CRDT collection.
- * Returns false if there is no such cell. A large value is copied into `room`. */
+/* Reads the cell (CRDT state) of the element `name` of a key. The key may be a plain
+ * string or a CRDT collection. Returns false if there is no such cell. A large value is
+ * copied into the buffer `room`. */
 bool store_cell(struct store *s, struct bytes key, struct cell_name name,
                 struct buf *room, struct cell_bytes *out);
 
-/* An iterator over all cells of a store. Initialize it with zeros, and do not change the
- * store during the iteration. */
+/* An iterator over all cells (the CRDT state of each key and element) of a store.
+ * Initialize the iterator with zeros, and do not change the store during the
+ * iteration. */
 struct cell_walk {
     struct key_place place;
     uint32_t skip;
@@ -53,8 +55,8 @@ struct cell_found {
     struct cell_name name;
     struct cell_bytes bytes;
 };
-/* Gets the next cell, including tombstones. Returns false at the end. A large value is
- * copied into `room`. */
+/* Gets the CRDT state of the next key or element, including tombstones. Returns false at
+ * the end. A large value is copied into the buffer `room`. */
 bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
                      struct cell_found *out);
 

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements cells, the per-key CRDT state of MODE multi. cell.h defines the terms. A
- * "part" is a version or a counter row, and a "name" is one element of a write's encoded
- * list of observed parts. */
+ * "part" of a cell is either one written value (a version) or one writer's sum of
+ * increments (a counter row). Each write carries an encoded list of the parts that it
+ * observed, and struct name is one element of that list. */
 #include "crdt/cell.h"
 
 #include "base/hash.h"
@@ -34,8 +35,9 @@ static int64_t row_own_until(const struct cell *c, const struct counter_row *row
                : deadlines_longest(&c->row_times, counter_row_dot(row));
 }
 
-/* Returns the expiry time of a part like cell_until(), but ignores any part from which a
- * counter row inherits its TTL. */
+/* Returns the expiry time of the value version or counter row with the id `part`. Unlike
+ * cell_until(), this function uses only a row's own expiry times, and ignores the version
+ * or row from which that row inherited its TTL. */
 static int64_t own_until(const struct cell *c, struct dot part)
 {
     const struct version *v = reg_version(&c->reg, part);
@@ -52,7 +54,8 @@ static int64_t row_until(const struct cell *c, const struct counter_row *row)
 
     if (LIKELY(row->follows.n == 0) || own == INT64_MIN) return own;
     const int64_t followed = own_until(c, row->follows);
-    return followed > own ? followed : own; /* The longer TTL applies (G2). */
+    /* The longer of the own and inherited TTL applies (G2). */
+    return followed > own ? followed : own;
 }
 
 static bool has_row(const struct cell *c, struct dot since)
@@ -60,7 +63,8 @@ static bool has_row(const struct cell *c, struct dot since)
     return counter_row_at(&c->counter, since) != NULL;
 }
 
-/* Removes the expiry times of counter rows that no longer exist (G3). */
+/* Removes the expiry times that belong to counter rows (per-writer sums) which no longer
+ * exist (G3). */
 static void tidy_row_times(struct cell *c)
 {
     for (uint32_t i = 0; i < c->row_times.n;) {
@@ -80,9 +84,11 @@ enum { NAME_ROWS = 1 << NAME_ROW | 1 << NAME_ROW_PARTS };
 struct name {
     enum name_kind kind;
     struct dot dot;
-    /* For a row: the tally that the write observed, or for ADD the new tally. */
+    /* For a counter row (one writer's sum of increments): the state of the row that the
+     * write observed, or for WRITE_ADD the state after the increment. */
     struct tally row;
-    /* The merge rule, which a PUT encodes as a name of kind NAME_DEADLINE. */
+    /* The encoded rule for combining concurrent values (rule.h). A WRITE_PUT stores the
+     * rule as an element of kind NAME_DEADLINE. */
     struct bytes rule;
 };
 
@@ -162,10 +168,11 @@ bool write_is_sound(const struct write *w, bool lww)
     return n > 0 || w->kind != WRITE_DEADLINE;
 }
 
-/* ---- preparing a write on its originating site ---- */
+/* ---- preparing a write on its originating replica ---- */
 
-/* Returns true if a part with expiry time `until` has expired so recently that the write
- * must not replace the part; see write.keeps_from_ms. */
+/* Returns true if a value version or counter row with expiry time `until` has expired so
+ * recently that the write `w` must not replace it. Another replica may have extended the
+ * TTL concurrently; see write.keeps_from_ms. */
 static bool keeps(const struct write *w, int64_t until, int64_t now_ms)
 {
     return w->keeps_from_ms != 0 && w->keeps_from_ms <= until && until < now_ms;
@@ -203,9 +210,10 @@ static void see_all(struct buf *seen, const struct cell *c, const struct write *
     }
 }
 
-/* Returns the part from which a new counter row inherits its TTL, or a dot with n = 0.
- * The part's own expiry time must be `until`, the key's expiry time. A part that does not
- * itself inherit its TTL is preferred, because more sites know that part. */
+/* Returns the id of the value version or counter row from which the new counter row `row`
+ * inherits its TTL. The id has n = 0 if there is none. The chosen version or row must
+ * itself expire at `until`, the key's expiry time. A source that did not inherit its own
+ * TTL is preferred, because such a source is older, so more replicas know it. */
 static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t until)
 {
     struct dot found = {0, 0};
@@ -225,8 +233,10 @@ static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t u
     return found;
 }
 
-/* Appends the writer's older rows that a new row keeps (K4 in counter.h), and the part
- * from which the new row inherits its TTL. */
+/* Appends the extra data for an increment that begins a new counter row (a per-writer
+ * sum). First come the ids of this writer's older rows that the new row must not replace
+ * (K4 in counter.h). Then comes the id of the value version or row from which the new row
+ * inherits its TTL. */
 static void see_new_row(struct buf *seen, const struct cell *c, const struct write *w,
                         int64_t now_ms)
 {
@@ -252,8 +262,9 @@ static void see_row(struct buf *seen, const struct cell *c, struct write *w,
     struct tally t = {dot.writer, dot.n, dot.n, more};
     struct shown shown;
 
-    /* Continue the writer's row only if that row is neither fully reset (K3) nor expired
-     * (G2). */
+    /* Add the increment to this writer's existing sum (counter row) only if that row is
+     * neither fully reset (K3) nor expired (G2). Otherwise the increment begins a new
+     * row. */
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
@@ -303,7 +314,7 @@ void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct am
     }
 }
 
-/* ---- applying a write on every site ---- */
+/* ---- applying a write on every replica ---- */
 
 bool write_names(const struct write *w, struct dot part)
 {
@@ -330,8 +341,9 @@ struct bytes write_rule(const struct write *w)
     struct cursor in = cursor_of(w->seen);
     struct name x = {0};
 
-    /* The first byte shows whether there is a rule, so a plain SET needs no further
-     * parsing. */
+    /* A rule for combining concurrent values is always the first element of w->seen, and
+     * the first byte has that element's kind. A plain SET has no rule and so needs no
+     * further parsing. */
     if (w->kind != WRITE_PUT || w->seen.len == 0 ||
         (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
         return (struct bytes){NULL, 0};
@@ -353,9 +365,10 @@ uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
     return n;
 }
 
-/* Records in `clash` whether the new version `v` conflicts with a version that its writer
- * had not seen. A version that had expired by the time of the write is not a conflict,
- * because the writer's site may already have removed that version. */
+/* Records in `clash` whether the new version `v` conflicts with an existing version that
+ * the writing replica had not seen. A version that had expired by the time of the write
+ * is not a conflict, because the writing replica may have seen and already removed that
+ * version. */
 static void find_clash(const struct cell *c, const struct write *w,
                        const struct version *v, struct clash *clash)
 {
@@ -374,11 +387,13 @@ static void find_clash(const struct cell *c, const struct write *w,
     }
 }
 
-/* Resets the increments in the tally `seen`, which the write `w` observed.
+/* Resets the counter increments that the write `w` (a SET or DEL) observed. `seen` is the
+ * observed state of one writer's sum of increments (counter row).
  *
- * A transaction can begin a row, reset it, and begin it again with the same dot. If that
- * transaction is replayed after later increments by the same writer, the cell holds the
- * second row, and the reset must not apply to that row. The reset is skipped in that
+ * A row is identified by the id of the log entry that began the row. A transaction that
+ * increments, deletes and increments again therefore begins two rows with the same id. If
+ * that transaction is replayed after later increments by the same writer, the cell holds
+ * the second row, to which the delete must not apply. The reset is skipped in that
  * case. */
 static void take(struct cell *c, const struct write *w, const struct tally *seen)
 {
@@ -389,9 +404,11 @@ static void take(struct cell *c, const struct write *w, const struct tally *seen
     counter_take(&c->counter, seen, 1);
 }
 
-/* Removes the parts that the write observed. Under `lww`, timestamps decide instead, with
- * two exceptions. An `only_seen` removal turns the observed versions into tombstones, and
- * a write with a merge rule replaces the observed versions that also have a rule. */
+/* Removes the value versions and resets the counter increments that the write `w`
+ * observed. In a last-writer-wins register, timestamps decide instead, with two
+ * exceptions. A removal with `only_seen` turns the observed versions into tombstones. A
+ * write with a rule for combining concurrent values (`has_rule`) replaces the observed
+ * versions that also have a rule. */
 static void remove_seen(struct cell *c, const struct write *w, bool has_rule)
 {
     struct cursor in = cursor_of(w->seen);
@@ -440,8 +457,9 @@ static void add(struct cell *c, const struct write *w)
     if (!get_name(&in, w, &x)) return;
     const uint32_t n_kept = cursor_left(&in) > 0 ? write_kept_rows(w, kept, &follows) : 0;
     const bool begins = x.row.since == x.row.n;
-    /* A transaction may begin the same row twice, so drop the first row's expiry
-     * times. */
+    /* A transaction that increments, deletes and increments again begins two counter rows
+     * with the same id. Drop any expiry times of the first, so that they do not apply to
+     * the second. */
     if (begins) deadlines_drop(&c->row_times, x.dot);
     struct counter_row *row = counter_add(&c->counter, &x.row, kept, n_kept);
     if (row != NULL) row->result = w->value;
@@ -647,7 +665,8 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d)
 
 /* ---- exact results of floating-point increments ---- */
 
-/* Hashes the version and the rows that make up the sum that is visible now. */
+/* Returns a hash that identifies the counter's value at `now_ms`. The hash covers the
+ * visible base value (the latest SET) and each unexpired per-writer sum of increments. */
 static uint64_t hash_sum(const struct cell *c, int64_t now_ms)
 {
     const struct version *base = reg_shown(&c->reg, now_ms);

@@ -46,9 +46,9 @@
 
 struct cell {
     struct reg reg;
-    struct counter counter; /* Has rows only under the `crdt` conflict policy. */
-    /* The expiry times of the counter rows. Each `of` is the dot of the write that began
-     * the row. */
+    struct counter counter; /* Used for increments, and only under CONFLICT crdt. */
+    /* The expiry times of the counter's per-writer sums (rows). In each element, `of` is
+     * the id of the write that began the row. */
     struct deadlines row_times;
 };
 
@@ -59,32 +59,39 @@ void cell_free(struct cell *c);
 
 enum write_kind { WRITE_PUT = 1, WRITE_REMOVE, WRITE_ADD, WRITE_DEADLINE };
 
-/* An operation on one cell, in replicated form. */
+/* An operation on one cell (the CRDT state of a key or element), in the form in which the
+ * operation is sent to the other replicas. */
 struct write {
     enum write_kind kind;
-    /* The dot of the write's log entry. One entry may contain several writes to the same
-     * cell. */
+    /* The id (writer id, sequence number) of the write's log entry. One entry may contain
+     * several writes to the same key or element. */
     struct dot dot;
     int64_t time;
-    /* For PUT, the new value. For ADD, the output of cell_put_result(), or empty. */
+    /* For WRITE_PUT, the new value. For WRITE_ADD, the exact result of a floating-point
+     * increment as encoded by cell_put_result(), or empty. */
     struct bytes value;
-    /* The last millisecond in which the value is visible, or 0 for no TTL. For ADD, this
-     * applies only if the write begins a new row. */
+    /* The last millisecond in which the value is visible, or 0 for no TTL. For WRITE_ADD,
+     * this applies only if the increment begins a new per-writer sum (counter row). */
     int64_t deadline_ms;
-    struct bytes seen; /* The parts that the write observed, as encoded by cell_see(). */
-    /* True for a REMOVE that no client requested, such as the removal of expired
-     * elements. Even under `lww` such a write deletes only the observed versions, never a
-     * concurrent write with an older timestamp. */
+    /* The value versions and counter increments that the writing replica had seen, as
+     * encoded by cell_see(). */
+    struct bytes seen;
+    /* True for a WRITE_REMOVE that no client requested, such as the removal of expired
+     * elements. Even under last-writer-wins, such a write deletes only the versions
+     * listed in `seen`, never a concurrent write with an older timestamp. */
     bool only_seen;
 
-    /* The remaining fields are options for cell_see(). The first two need feature level
-     * 4. */
-    struct bytes rule; /* For PUT, the encoded merge rule (crdt/rule.h), or empty. */
-    /* If not 0, an ADD or a PUT with a rule does not replace parts that expired at or
-     * after this time, because another site may have extended their TTL. */
+    /* The remaining fields are options for cell_see(). `rule` and `keeps_from_ms` may be
+     * used only once the cluster is at feature level 4. */
+    /* For WRITE_PUT, the encoded rule for combining this value with concurrent ones
+     * (crdt/rule.h), or empty. */
+    struct bytes rule;
+    /* If not 0, a WRITE_ADD, or a WRITE_PUT with a `rule`, does not replace value
+     * versions or counter rows that expired at or after this time. Another replica may
+     * have extended their TTL concurrently. */
     int64_t keeps_from_ms;
-    /* If not 0, a REMOVE or DEADLINE observes only the parts with exactly this expiry
-     * time. */
+    /* If not 0, a WRITE_REMOVE or WRITE_DEADLINE affects only the value versions and
+     * counter rows with exactly this expiry time. */
     int64_t only_ms;
 };
 
@@ -92,28 +99,30 @@ struct write {
  * replacing; see write.keeps_from_ms. */
 enum { CELL_KEPT_MAX = 8 };
 
-/* A causal context: the dots of the versions that a client has read with VGET. */
+/* A causal context: the ids of the value versions that a client has read with VGET. */
 struct context {
     const struct dot *dots;
     uint32_t n;
 };
 
-/* Prepares a write on its originating site, by appending the parts of `c` that the write
- * observes to `seen`.
+/* Prepares the write `w` on the replica that runs the client's command. Appends to `seen`
+ * the value versions and counter rows (per-writer sums) of `c` that the write observes.
  *
  * For ADD, `more` is the increment. If the ADD begins a new row, the row inherits the
  * key's expiry time, which is stored in w->deadline_ms. For PUT and REMOVE, a `context`
- * limits the write to those versions and leaves the counter alone; NULL means all parts.
+ * limits the write to those versions and leaves the counter alone; NULL means all
+ * versions and rows.
  *
- * The output is a list of tagged dots:
+ * The output is a list of write ids (dots), each tagged with a kind:
  *
  *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since,
  *                 sum. From feature level 4, a PUT may start with its own dot as kind 3,
  *                 followed by blob rule.
  *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
- *                 for each older row that is kept, and a dot of kind 3 for the part whose
- *                 TTL the row inherits.
- *    DEADLINE     For each live part: dot, then the dot of each replaced expiry time.
+ *                 for each older row that is kept, and a dot of kind 3 for the version or
+ *                 row whose TTL the new row inherits.
+ *    DEADLINE     For each live version or row: dot, then the dot of each replaced expiry
+ *                 time.
  *
  *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1. For
  *                 another writer's dot, m is n. For the same writer, m is w->dot.n - n,
@@ -134,62 +143,68 @@ struct clash {
     bool any;
     struct version lost;
 };
-/* Returns true if the write observed the version or counter row with the dot `part`. */
+/* Returns true if the replica that made the write `w` had seen the value version or
+ * counter row with the id `part`. */
 bool write_names(const struct write *w, struct dot part);
-/* Returns the dot of the first version that the write observed; n is 0 if there is
- * none. */
+/* Returns the id of the first value version that the write `w` lists as seen. The id has
+ * n = 0 if there is none. */
 struct dot write_first_name(const struct write *w);
-/* Decodes the options of an ADD that begins a row. Stores the older rows that the ADD
- * keeps in `kept` and returns their number. Sets *follows to the part whose TTL the row
- * inherits; n is 0 if there is none. */
+/* Decodes the options of an increment `w` that begins a new per-writer sum (counter row).
+ * Stores in `kept` the ids of the writer's older rows that the increment does not
+ * replace, and returns their number. Sets *follows to the id of the value version or row
+ * whose TTL the new row inherits; follows->n is 0 if there is none. */
 uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
                          struct dot *follows);
-/* Returns the encoded merge rule of a PUT, or empty bytes if the PUT has none. */
+/* Returns the encoded rule by which the value of the WRITE_PUT `w` combines with
+ * concurrent values (rule.h), or empty bytes if there is no rule. */
 struct bytes write_rule(const struct write *w);
-/* Returns true if w->seen is well formed for the write's kind and for a cell with the
- * given `lww` setting. */
+/* Returns true if w->seen is well formed for the write's kind. `lww` is true if the
+ * target is a last-writer-wins register, which allows no counter data. */
 MUST_USE bool write_is_sound(const struct write *w, bool lww);
 /* Applies a write to the cell. Returns false and changes nothing if the write is
  * malformed. If `clash` is not NULL, any conflict that the write found is stored there;
  * pass NULL when replaying a write. */
 MUST_USE bool cell_write(struct cell *c, const struct write *w, struct clash *clash);
 
-/* Merges the cells `a` and `b`, given the version vectors of their sites. The result
+/* Merges the cells `a` and `b`, given the version vectors of their replicas. The result
  * replaces the contents of `out`, which must be a third cell. */
 void cell_join(struct cell *out, const struct cell *a, const struct vector *seen_a,
                const struct cell *b, const struct vector *seen_b);
 
 /* ---- reading ---- */
 
-/* The client-visible state of a cell.
+/* The client-visible state of one key or element. A counter row is one writer's sum of
+ * increments.
  *
  *    value        The latest unexpired version, or NULL if there are only counter rows.
  *    sum          The sum of the live (unexpired and non-empty) counter rows.
- *    deadline_ms  The expiry time of the longest-lived part, or 0 for no TTL. */
+ *    deadline_ms  The latest expiry time of any version or row, or 0 for no TTL. */
 struct shown {
     const struct version *value;
     struct amount sum;
-    bool counts; /* True if there is at least one live counter row. */
+    bool counts; /* True if any unexpired increments contribute to `sum`. */
     int64_t deadline_ms;
 };
 /* Fills `out` with the state that clients see at `now_ms`. Returns false if the key does
  * not exist at that time. */
 bool cell_shown(const struct cell *c, int64_t now_ms, struct shown *out);
-/* Returns the last millisecond in which a version or row is visible: INT64_MAX if the
- * part has no TTL, INT64_MIN if the cell has no such part. A row is identified by the dot
- * of the row's first write. */
+/* Returns the last millisecond in which the value version or counter row (per-writer sum)
+ * with the id `part` is visible. The result is INT64_MAX if there is no TTL, and
+ * INT64_MIN if the cell has no such version or row. A row has the id of its first
+ * write. */
 int64_t cell_until(const struct cell *c, struct dot part);
-/* Appends the value for an ADD that carries its exact result: a hash of the cell `c`
- * after the ADD, followed by `result`. Floating-point sums depend on the order of
- * additions, so the sum of the rows can differ from the result that the client received.
- * The cell shows the carried result until another write changes the hash. */
+/* Appends the `value` field for a floating-point increment (WRITE_ADD): a hash of the
+ * cell `c` after the increment, followed by `result`, the value returned to the client.
+ * Floating-point sums depend on the order of additions, so adding up the per-writer sums
+ * can give a different result than the client received. Reads return the stored `result`
+ * instead, until another write changes the hash. */
 void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
                      struct bytes result);
 /* Returns the exact result stored by cell_put_result() if its hash matches the cell's
  * current state, or else empty bytes. */
 struct bytes cell_result(const struct cell *c, int64_t now_ms);
-/* Returns true if the cell has a value or a non-empty counter row, even an expired one.
- * Key counts use this test because the result does not depend on the clock. */
+/* Returns true if the cell has a value or increments that were not reset, even expired
+ * ones. Key counts use this test because the result does not depend on the clock. */
 bool cell_is_key(const struct cell *c);
 
 /* ---- removing tombstones and expired parts ---- */
@@ -198,31 +213,32 @@ bool cell_is_key(const struct cell *c);
  * to remove, or 0 if there is no such time. `now_ms` is the time of the cell's last
  * write, and is the lowest nonzero result. */
 int64_t cell_due_ms(const struct cell *c, int64_t now_ms);
-/* Removes the tombstones, fully reset counter rows and expired parts that are not needed
- * at or after `settled_ms`. That argument is the causally stable time minus the allowed
- * clock skew.
+/* Removes the tombstones, fully reset counter rows (per-writer sums) and expired data
+ * that are not needed at or after `settled_ms`. That argument is the causally stable
+ * time, before which no write can still arrive, minus the allowed clock skew.
  *
  * Every write in the cell must be causally stable (rule M11 in tests/model/README.md),
  * and no restart may replay those writes. Otherwise a write that had lost to a removed
  * tombstone could reappear. */
 void cell_forget(struct cell *c, int64_t settled_ms);
-/* Returns true if the cell has no versions, tombstones or rows, and so need not be
+/* Returns true if the cell has no values, tombstones or counter data, and so need not be
  * stored. */
 bool cell_is_empty(const struct cell *c);
 
 /* The parameters of cell_digest().
  *
- *    from_ms  Parts that expire before this time are ignored.
+ *    from_ms  Values and increments that expire before this time are ignored.
  *    value    Returns the hash of a version's value. */
 struct cell_digest {
     int64_t from_ms; /* Must not be in the past. */
     uint64_t (*value)(void *ctx, struct bytes value);
     void *ctx;
-    bool timed; /* Output: set to true if a hashed part has a TTL. */
+    bool timed; /* Output: set to true if any hashed value or increment has a TTL. */
 };
-/* Returns a hash of the cell that is equal on all sites that have seen the same writes,
- * or 0 if there is nothing to hash. Tombstones, fully reset rows and parts that expire
- * before d->from_ms are left out, because sites remove them at different times. */
+/* Returns a hash of the cell that is equal on all replicas that have seen the same
+ * writes, or 0 if there is nothing to hash. Tombstones, increments that were reset
+ * completely, and data that expires before d->from_ms are left out, because replicas
+ * remove them at different times. */
 uint64_t cell_digest(const struct cell *c, struct cell_digest *d);
 
 /* ---- encoding ---- */

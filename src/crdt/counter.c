@@ -22,7 +22,8 @@ void counter_free(struct counter *c)
     *c = counter_new(c->mem);
 }
 
-/* Returns the position after all rows that began at or before `since`. */
+/* Returns the position in c->at just after all rows whose id (writer, first sequence
+ * number) sorts at or before `since`. */
 static uint32_t place_after(const struct counter *c, struct dot since)
 {
     uint32_t i = c->n;
@@ -63,7 +64,7 @@ static struct counter_row *insert(struct counter *c, const struct counter_row *r
 
 /* ---- amounts ---- */
 
-/* Clamps `v` to a finite value. Other sites would reject a log entry that contains an
+/* Clamps `v` to a finite value. Other replicas would reject a log entry that contains an
  * infinity. */
 static double finite(double v)
 {
@@ -125,9 +126,10 @@ struct counter_row *counter_add(struct counter *c, const struct tally *t,
 
     check(t->since > 0 && t->since <= t->n);
     if (has_later_write(c, t)) return NULL;
-    /* Update the existing row, unless this write begins the row. A transaction that
-     * increments, deletes and increments again begins a row twice with the same dot. The
-     * second row must replace the first, because the reset applied only to the first. */
+    /* Update the writer's existing sum (row), unless this write begins a row. A row has
+     * the id of the log entry that began it, so a transaction that increments, deletes
+     * and increments again begins two rows with the same id. The second row must replace
+     * the first, because the delete applied only to the first. */
     if (row != NULL && t->since != t->n) {
         row->all = *t;
         return row;
@@ -148,7 +150,8 @@ void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen)
     for (uint32_t i = 0; i < n_seen; i++) {
         struct counter_row *row = row_at(c, (struct dot){seen[i].writer, seen[i].since});
 
-        /* The row was already reset completely and removed (K3). */
+        /* All increments in this writer's sum (row) were already reset, and the row was
+         * removed (K3). */
         if (row == NULL) continue;
         if (seen[i].n <= row->gone_n || seen[i].n > row->all.n) continue;
         row->gone_n = seen[i].n;
@@ -183,9 +186,10 @@ static struct counter_row join_rows(const struct counter_row *a,
     return joined;
 }
 
-/* Adds the rows of `of` that survive a merge with `other` to `out`. If the other site has
- * seen a row's last increment but lacks the row, that site has removed or replaced that
- * row, so the row is dropped. */
+/* Adds to `out` the rows (per-writer sums) of the counter `of` that survive a merge with
+ * another replica's counter `other`. `seen_other` is that replica's version vector. If
+ * the other replica has seen a row's last increment but lacks the row, that replica has
+ * removed or replaced the row, so the row is dropped. */
 static void keep_rows(struct counter *out, const struct counter *of,
                       const struct counter *other, const struct vector *seen_other)
 {

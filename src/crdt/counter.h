@@ -46,35 +46,38 @@ struct amount {
     double part;
 };
 
-/* The sum of one writer's increments from its write `since` to its write `n`. */
+/* The sum of one writer's increments, from sequence number `since` to sequence number
+ * `n`. A writer is the id under which one replica numbers its writes. */
 struct tally {
     uint64_t writer;
-    uint64_t since; /* The sequence number of the write that began the row, from 1. */
+    uint64_t since; /* The sequence number of the first increment in the sum, from 1. */
     uint64_t n;     /* The sequence number of the last increment; at least `since`. */
     struct amount sum;
 };
 
 struct counter_row {
     struct tally all;
-    /* The increments up to this sequence number have been reset, and `gone` is their sum.
-     * 0 if there was no reset. */
+    /* The increments up to this sequence number have been reset by a SET or DEL, and
+     * `gone` is their sum. 0 if there was no reset. */
     uint64_t gone_n;
     struct amount gone;
-    /* The version or row from which this row inherited its TTL; n is 0 if there is
-     * none. */
+    /* The id of the value version or counter row from which this row inherited its TTL.
+     * follows.n is 0 if there is none. */
     struct dot follows;
-    /* The exact result of the row's last addition (cell_put_result()), or empty.
-     * Borrowed. */
+    /* The exact result of the row's last floating-point increment (cell_put_result()), or
+     * empty. The row does not own these bytes. */
     struct bytes result;
 };
 
-/* Returns true if all increments of the row have been reset (K3). */
+/* Returns true if a SET or DEL has reset all increments in `row`, one writer's sum
+ * (K3). */
 static inline bool counter_row_is_empty(const struct counter_row *row)
 {
     return row->gone_n == row->all.n;
 }
 
-/* Returns the write with which the row began, which identifies the row. */
+/* Returns the id of `row`, which is the id (writer, sequence number) of its first
+ * increment. */
 static inline struct dot counter_row_dot(const struct counter_row *row)
 {
     return (struct dot){row->all.writer, row->all.since};
@@ -82,36 +85,43 @@ static inline struct dot counter_row_dot(const struct counter_row *row)
 
 struct counter {
     struct mem *mem;
-    struct counter_row *at; /* The rows, sorted by writer and `since` (K2). */
+    /* The per-writer sums (rows), sorted by writer and `since` (K2). */
+    struct counter_row *at;
     uint32_t n, cap;
 };
 
-/* Returns a counter without rows. */
+/* Returns an empty counter. */
 struct counter counter_new(struct mem *mem);
 /* Frees the counter's memory and leaves the counter empty. */
 void counter_free(struct counter *c);
-/* Returns the writer's newest row, or NULL. */
+/* Returns the newest sum of increments (row) with the writer id `writer`, or NULL. */
 const struct counter_row *counter_row(const struct counter *c, uint64_t writer);
-/* Returns the row that began with the write `since`, or NULL. */
+/* Returns the sum of increments (row) whose first increment has the id `since`, or
+ * NULL. */
 const struct counter_row *counter_row_at(const struct counter *c, struct dot since);
 
-/* Returns the tally after adding `more` to the writer's `row`, which may be NULL. */
+/* Returns the new state of a writer's sum of increments after the write `dot` adds
+ * `more`. `row` is the writer's current sum. If `row` is NULL or fully reset, the result
+ * starts a new sum. */
 struct tally counter_next(const struct counter_row *row, struct dot dot,
                           struct amount more);
-/* Applies an increment by storing its tally, and returns the row. Returns NULL if the
- * counter already has a later write of that writer. If the tally begins a row, `kept`
- * lists the writer's older rows that are not replaced (K4). */
+/* Applies an increment by storing `t`, the writer's new sum, and returns the row that
+ * holds the sum. Returns NULL if the counter already has a later write of that writer. If
+ * `t` begins a new row, that row replaces the writer's older rows, except those listed in
+ * `kept` (K4). */
 struct counter_row *counter_add(struct counter *c, const struct tally *t,
                                 const struct dot *kept, uint32_t n_kept);
-/* Applies a reset (SET or DEL). `seen` lists the tallies that the resetting site had
- * seen; the increments that they cover no longer count. */
+/* Applies a reset (SET or DEL). `seen` lists the per-writer sums as the resetting replica
+ * had seen them. The increments in those sums no longer count, but later increments
+ * do. */
 void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen);
-/* Removes the row whose last increment is `last`, if the row has been reset completely.
- * Call this only once the reset is causally stable. A writer that has not seen the reset
- * could still add to the row, and its tally would bring back the row's whole sum. */
+/* Removes the per-writer sum (row) whose last increment has the id `last`, if the row has
+ * been reset completely. Call this only once every replica has seen the reset (causal
+ * stability). An increment is replicated as the row's new total, so a writer that has not
+ * seen the reset would bring back the row's whole sum. */
 void counter_forget(struct counter *c, struct dot last);
-/* Merges the counters `a` and `b`, given the version vectors of their sites. The result
- * replaces the contents of `out`, which must be a third counter. */
+/* Merges the counters `a` and `b`, given the version vectors of their replicas. The
+ * result replaces the contents of `out`, which must be a third counter. */
 void counter_join(struct counter *out, const struct counter *a,
                   const struct vector *seen_a, const struct counter *b,
                   const struct vector *seen_b);
@@ -119,7 +129,7 @@ void counter_join(struct counter *out, const struct counter *a,
 /* Returns a + b. The integer component wraps, and the floating-point component is clamped
  * to a finite value. */
 struct amount amount_plus(struct amount a, struct amount b);
-/* Returns the sum of the row's increments that have not been reset. */
+/* Returns the sum of those increments in `row` that no SET or DEL has reset. */
 struct amount counter_row_sum(const struct counter_row *row);
 /* Returns the total of counter_row_sum() over all rows. */
 struct amount counter_sum(const struct counter *c);

@@ -17,12 +17,13 @@
 
 #include "crdt/dot.h"
 
-/* One expiry time, with the dot and timestamp of the write that set it. */
+/* One expiry time. `dot` and `time` are the id and timestamp of the write that set the
+ * expiry time. */
 struct deadline {
-    struct dot of; /* The dot of the version or counter row that expires. */
+    struct dot of; /* The id of the value version or counter row that expires. */
     struct dot dot;
     int64_t time;
-    /* The last millisecond (Unix time) in which the part is visible. INT64_MAX means no
+    /* The last millisecond (Unix time) in which the data is visible. INT64_MAX means no
      * TTL, as set by PERSIST. */
     int64_t ms;
 };
@@ -38,18 +39,20 @@ struct deadlines deadlines_new(struct mem *mem);
 /* Frees the set's memory and leaves the set empty. */
 void deadlines_free(struct deadlines *d);
 
-/* Adds the expiry time `one`, and removes the expiry times of the same part whose dots
- * are listed in `replaced`. */
+/* Adds the expiry time `one`. Also removes the expiry times of the same value version or
+ * counter row (one->of) that were set by the writes listed in `replaced`. */
 void deadlines_put(struct deadlines *d, const struct deadline *one,
                    const struct dot *replaced, uint32_t n_replaced);
-/* Removes all expiry times of the part `of`. */
+/* Removes all expiry times of the value version or counter row with the id `of`. */
 void deadlines_drop(struct deadlines *d, struct dot of);
-/* Returns the longest expiry time of the part `of`, or INT64_MAX if the part has none. */
+/* Returns the latest of the concurrent expiry times of the value version or counter row
+ * with the id `of`, or INT64_MAX if there is none. */
 int64_t deadlines_longest(const struct deadlines *d, struct dot of);
-/* Merges the sets `a` and `b`, given the version vectors of their sites. An expiry time
- * survives if present on both sides, or if the other side has not seen its dot. The
- * result replaces the contents of `out`, which must be a third set. The caller must then
- * drop the expiry times of parts that did not survive. */
+/* Merges the sets `a` and `b` from two replicas, whose version vectors are `seen_a` and
+ * `seen_b`. An expiry time survives if both sets have it, or if the replica that lacks it
+ * has not seen the write that set it. The result replaces the contents of `out`, which
+ * must be a third set. The caller must then drop the expiry times of values that did not
+ * survive their own merge. */
 void deadlines_join(struct deadlines *out, const struct deadlines *a,
                     const struct vector *seen_a, const struct deadlines *b,
                     const struct vector *seen_b);
@@ -57,7 +60,8 @@ void deadlines_join(struct deadlines *out, const struct deadlines *a,
 /* Appends one expiry time, without its `of` field: varint writer index, varint n, i64
  * time, i64 ms. */
 void deadline_encode(struct buf *out, const struct deadline *d, struct writers *w);
-/* Decodes one expiry time of the part `of` and appends the result to `out`. Returns false
- * if the input is malformed or does not sort after the last element of `out`. */
+/* Decodes one expiry time of the value version or counter row with the id `of`, and
+ * appends the result to `out`. Returns false if the input is malformed or does not sort
+ * after the last element of `out`. */
 MUST_USE bool deadlines_decode(struct cursor *in, struct dot of, const struct writers *w,
                                struct deadlines *out);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements version vectors and the writer table. dot.h defines the terms. */
+/* Implements version vectors, and the table that maps writer ids to small indexes. dot.h
+ * defines the terms. */
 #include "crdt/dot.h"
 
 #include "crdt/rows.h"

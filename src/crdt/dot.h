@@ -25,7 +25,8 @@
 
 struct dot {
     uint64_t writer;
-    uint64_t n; /* The sequence number, from 1. 0 means "no dot". */
+    /* The writer's sequence number, from 1. 0 means that this is not a valid id. */
+    uint64_t n;
 };
 
 /* Returns -1, 0 or 1 if `a` sorts before, with or after `b`, by writer and then by
@@ -53,7 +54,8 @@ static inline bool dot_is_among(struct dot d, const struct dot *dots, uint32_t n
 /* A version vector. */
 struct vector {
     struct mem *mem;
-    struct dot *at; /* The last dot seen of each writer, sorted by writer (V2). */
+    /* For each writer id, the last sequence number seen. Sorted by writer id (V2). */
+    struct dot *at;
     uint32_t n, cap;
 };
 
@@ -71,7 +73,8 @@ static inline bool vector_sees(const struct vector *v, struct dot d)
 {
     return vector_of(v, d.writer) >= d.n;
 }
-/* Returns true if `d` directly follows the last change of its writer in `v`. */
+/* Returns true if the sequence number of `d` is exactly one higher than the last one that
+ * `v` has for d.writer. */
 static inline bool vector_next(const struct vector *v, struct dot d)
 {
     return vector_of(v, d.writer) + 1 == d.n;
@@ -93,9 +96,9 @@ MUST_USE bool vector_decode(struct cursor *in, struct vector *out);
 
 /* ---- the writer table ---- */
 
-/* Maps 64-bit writer ids to small indexes ("places"), which keep stored dots short. The
- * table must be saved with any data that uses its indexes. To load the table, call
- * writers_place() for each writer in index order. */
+/* Maps 64-bit writer ids to small indexes ("places"). Stored values use the index instead
+ * of the id, which saves space. The table must be saved with any data that uses its
+ * indexes. To load the table, call writers_place() for each writer id in index order. */
 struct writers {
     struct mem *mem;
     uint64_t *at; /* The writer ids, by index. An index is never reassigned. */
@@ -107,7 +110,8 @@ struct writers {
 struct writers writers_new(struct mem *mem);
 /* Frees the table's memory and leaves the table empty. */
 void writers_free(struct writers *w);
-/* Returns the index of `writer`, and adds a new writer to the table. */
+/* Returns the index of the writer id `writer`. Adds the id to the table if it is not
+ * there yet. */
 uint32_t writers_place(struct writers *w, uint64_t writer);
 /* Sets *writer to the writer id with index `place`. Returns false if there is no such
  * index. */

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the edit histories and the merging of bitmaps described in edits.h. */
+/* Merges concurrent versions of a bitmap or string, using each version's history of
+ * recently changed bit ranges (edits). See edits.h. */
 #include "crdt/edits.h"
 
 #include <stdlib.h>
@@ -8,21 +9,23 @@
 
 enum {
     SERVERS_MAX = 32,
-    /* Maximum versions in one merge. There is normally one per replica. */
+    /* Maximum number of concurrent versions of a value in one merge. There is normally at
+     * most one per replica. */
     MERGED_MAX = 16,
     BITS_LIMIT = 33, /* A string has fewer than 2^33 bits. */
 };
 
 struct editor {
     uint32_t server;
-    /* The timestamps of the server's last edit and of its last edit that was dropped from
-     * the history. */
+    /* The timestamps of this server's last change to the bitmap, and of its last change
+     * that was dropped from the limited edit history. */
     int64_t last, dropped;
 };
 
 struct edit {
     uint32_t server;
-    uint32_t version; /* The index of the version whose history has this edit. */
+    /* The index in merge.histories of the version that recorded this edit. */
+    uint32_t version;
     int64_t time;
     struct bit_range bits;
 };
@@ -85,7 +88,8 @@ bool rule_is_sound(struct bytes rule)
     return true;
 }
 
-/* Returns the index of the server's entry, or n_editors if there is none. */
+/* Returns the index of `server` in h->editors, or h->n_editors if the server is not
+ * listed. */
 static uint8_t editor_index(const struct history *h, uint32_t server)
 {
     uint8_t i = 0;
@@ -155,8 +159,9 @@ static int oldest_first(const void *left, const void *right)
     return a->bits.only_sets - b->bits.only_sets;
 }
 
-/* Selects the latest version and the versions that can be merged with that version, and
- * reads their edits. */
+/* Initializes `m` with the latest of the concurrent `versions` of a bitmap and the other
+ * versions that can be merged with that version. Collects the edits (changed bit ranges)
+ * from their histories. */
 static void merge_open(struct merge *m, struct edited versions)
 {
     struct edit e;
@@ -186,7 +191,9 @@ static bool is_seen_by_all(const struct merge *m, const struct edit *e)
     return true;
 }
 
-/* Drops the edits that all versions have seen, since the OR cannot undo them. */
+/* Drops from `m` the edits (changed bit ranges) that all versions of the bitmap have
+ * seen. The merge starts with the bitwise OR of the versions, which cannot undo a change
+ * that every version already has. */
 static void keep_concurrent_edits(struct merge *m)
 {
     uint32_t n = 0;
@@ -258,8 +265,8 @@ bool edits_lose_nothing(struct edited versions)
 
 /* ---- the history of a new version ---- */
 
-/* Raises the times of a server's entry. Returns false if the history has no space for
- * another server. */
+/* Raises the timestamps of server to.server in h->editors to those in `to`, adding the
+ * server if necessary. Returns false if the history has no space for another server. */
 static bool raise_editor(struct history *h, struct editor to)
 {
     const uint8_t i = editor_index(h, to.server);
@@ -271,8 +278,8 @@ static bool raise_editor(struct history *h, struct editor to)
     return true;
 }
 
-/* Adds `e` as the newest edit, and removes any edit of the same range by the same
- * server. */
+/* Adds `e` as the newest edit of the bitmap, and removes any earlier edit of the same bit
+ * range by the same server. */
 static void add_edit(struct merge *m, struct edit e)
 {
     uint32_t n = 0;
@@ -280,9 +287,9 @@ static void add_edit(struct merge *m, struct edit e)
     for (uint32_t i = 0; i < m->n_edits; i++) {
         const struct edit old = m->edits[i];
 
-        /* An edit that only sets bits may be dropped early. If this edit overlaps an
-         * older edit that clears bits, the older edit would then undo this edit, so clear
-         * the flag. */
+        /* An edit with `only_sets` may be dropped from the history before older edits
+         * are. If `e` overlaps an older edit that clears bits, a merge would then replay
+         * only the older edit and could undo `e`. Clear the flag to prevent that. */
         if (!old.bits.only_sets && overlap(old.bits, e.bits)) e.bits.only_sets = false;
         if (old.server != e.server || old.bits.from != e.bits.from ||
             old.bits.n != e.bits.n)
@@ -298,9 +305,10 @@ static bool is_same_edit(const struct edit *a, const struct edit *b)
            a->bits.n == b->bits.n;
 }
 
-/* Moves the newest edits that fit in a history to the end of m->edits, and returns the
- * index of the first of them. Records in `h` which other edits were dropped, except those
- * that only set bits. */
+/* Shortens a bitmap's edit history to its size limit. Moves the newest edits that fit to
+ * the end of m->edits, and returns the index of the first of them. Records in `h` the
+ * timestamp of each server's last dropped edit. Dropped edits that only set bits are not
+ * recorded, because a merge keeps set bits anyway. */
 static uint32_t drop_oldest(struct merge *m, struct history *h)
 {
     uint32_t first = m->n_edits, sets = 0, others = 0;

@@ -38,13 +38,14 @@ struct edited {
     uint32_t n;
 };
 
-/* Appends the merge rule, including the edit history, for the new version `next`, which
- * changes `ranges` in the merged value. Appends nothing if the history would have too
- * many servers. */
+/* Appends to `rule` the merge rule (MERGE_BITS and the edit history) for `next`, a new
+ * version of a bitmap. `next` was made by merging the concurrent `versions` and changing
+ * the bits in `ranges`. Appends nothing if the history would have too many servers. */
 void edits_put_rule(struct buf *rule, struct edited versions, const struct version *next,
                     const struct bit_range *ranges, uint32_t n_ranges);
-/* Appends the merged value. Versions that cannot be merged with the latest are left
- * out. */
+/* Merges the concurrent `versions` of a bitmap and appends the result to `out`. Versions
+ * that cannot be merged with the latest version are left out. */
 void edits_merge(struct buf *out, struct edited versions);
-/* Returns whether all versions can be merged, and no concurrent edits overlap. */
+/* Returns true if edits_merge() would lose no write: all `versions` can be merged, and no
+ * concurrent edits conflict in the same bits. */
 bool edits_lose_nothing(struct edited versions);

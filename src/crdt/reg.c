@@ -71,9 +71,10 @@ void reg_remove(struct reg *r, const struct dot *dots, uint32_t n)
     r->n = kept;
 }
 
-/* Restores the last-writer-wins invariant (J3 in reg.h). The latest version without a
- * merge rule replaces all older versions. If later versions with a rule exist, that
- * version becomes a tombstone, which stays to override older writes that arrive late. */
+/* Restores the last-writer-wins invariant (J3 in reg.h). The latest plain write, meaning
+ * a version without a rule for combining concurrent values (rule.h), replaces all older
+ * versions. If there are later versions with a rule, the plain version becomes a
+ * tombstone, which stays to override older writes that arrive late. */
 static void apply_lww(struct reg *r)
 {
     struct version last = {.dot.n = 0};
@@ -105,7 +106,8 @@ void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
 {
     if (r->n > 0) {
         if (!r->lww) reg_remove(r, replaced, n_replaced);
-        /* A transaction that sets the key twice uses the same dot twice; the last write
+        /* A version has the id (dot) of its log entry, so a transaction that sets the key
+         * twice uses the same id twice. Remove the first value, so that the last write
          * wins. */
         reg_remove(r, &v->dot, 1);
     }
@@ -135,9 +137,10 @@ static void keep(struct reg *out, const struct version *v)
     if (reg_version(out, v->dot) == NULL) insert(out, v);
 }
 
-/* Adds the versions of `of` that survive a merge with `other` to `out`. The quadratic
- * search is acceptable, because a register nearly always has one version and rarely as
- * many as a hundred. */
+/* Adds to `out` the versions of the register `of` that survive a merge with another
+ * replica's register `other`, whose version vector is `seen_other`. The quadratic search
+ * is acceptable, because a register nearly always has one version and rarely as many as a
+ * hundred. */
 static void keep_versions(struct reg *out, const struct reg *of, const struct reg *other,
                           const struct vector *seen_other)
 {
@@ -151,8 +154,9 @@ static void keep_versions(struct reg *out, const struct reg *of, const struct re
     }
 }
 
-/* Removes the expiry times of versions that were replaced or deleted. Under `lww`, also
- * reduces each version's expiry times to the most recently written one. */
+/* Removes the expiry times of versions that were replaced or deleted. In a
+ * last-writer-wins register, also reduces each version's expiry times to the most
+ * recently written one. */
 static void tidy_deadlines(struct reg *r)
 {
     struct deadlines *d = &r->deadlines;
@@ -293,7 +297,8 @@ static bool get_version(struct bytes head, struct bytes value, const struct writ
     return !out->lww || out->deadlines.n <= n_deadlines + 1;
 }
 
-/* Returns whether the several versions of an `lww` register satisfy J3. */
+/* Returns true if a last-writer-wins register with several versions is valid: any version
+ * without a merge rule (rule.h) must be the oldest and a tombstone (J3 in reg.h). */
 static bool satisfies_lww(const struct reg *r)
 {
     for (uint32_t k = 0; k < r->n; k++) {
@@ -314,7 +319,8 @@ static bool get_versions(struct bytes value, const struct writers *w, struct reg
             !get_version(head, one, w, out))
             return false;
     if (out->lww && !satisfies_lww(out)) return false;
-    /* A single version must be encoded with its header in the metadata. */
+    /* Reject a list with exactly one version. reg_encode() never uses the list format for
+     * a single version. */
     return out->n != 1;
 }
 

@@ -47,7 +47,9 @@ struct version {
     int64_t time;
     bool gone; /* True for a tombstone, which has no value. */
     struct bytes value;
-    struct bytes rule; /* The encoded merge rule (borrowed), or empty. */
+    /* The encoded rule for combining this value with concurrent ones (rule.h), or empty.
+     * The version does not own these bytes. */
+    struct bytes rule;
 };
 
 /* Returns true if `a` wins over `b` in last-writer-wins order: by timestamp, and then by
@@ -70,35 +72,39 @@ struct reg reg_new(struct mem *mem, bool lww);
 void reg_free(struct reg *r);
 
 /* Applies a write or a delete. A multi-value register removes the versions listed in
- * `replaced` and adds `v`, unless `v` is a tombstone. An `lww` register ignores
+ * `replaced` and adds `v`, unless `v` is a tombstone. A last-writer-wins register ignores
  * `replaced` and keeps the latest version (J3). */
 void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
              uint32_t n_replaced);
-/* Removes the versions with the given dots, together with their expiry times. */
+/* Removes the `n` versions whose write ids are in `dots`, together with their expiry
+ * times. */
 void reg_remove(struct reg *r, const struct dot *dots, uint32_t n);
-/* Under `lww`, turns a version into a tombstone that keeps its time. */
+/* Turns the version with the id `dot` into a tombstone that keeps the version's
+ * timestamp. Used only in last-writer-wins registers. */
 void reg_bury(struct reg *r, struct dot dot);
-/* Sets an expiry time for the version d->of. `replaced` lists the dots of that version's
- * expiry times that the writer had seen. Does nothing if the version has been replaced or
- * deleted. */
+/* Sets the expiry time `d` for the version with the id d->of. `replaced` lists the ids of
+ * that version's earlier expiry times that the writing replica had seen; those are
+ * removed. Does nothing if the version has been replaced or deleted. */
 void reg_deadline(struct reg *r, const struct deadline *d, const struct dot *replaced,
                   uint32_t n_replaced);
-/* Merges the registers `a` and `b`, given the version vectors of their sites. A version
- * or expiry time survives if present on both sides, or if the other side has not seen its
- * dot. The result replaces the contents of `out`, which must be a third register. */
+/* Merges the registers `a` and `b` from two replicas, whose version vectors are `seen_a`
+ * and `seen_b`. A version or expiry time survives if both registers have it, or if the
+ * replica that lacks it has not seen the write that created it. The result replaces the
+ * contents of `out`, which must be a third register. */
 void reg_join(struct reg *out, const struct reg *a, const struct vector *seen_a,
               const struct reg *b, const struct vector *seen_b);
 
-/* Returns the version with this dot, or NULL. */
+/* Returns the version that the write with the id `dot` created, or NULL. */
 const struct version *reg_version(const struct reg *r, struct dot dot);
 /* Returns the latest unexpired version, or NULL if there is none. An expired version must
- * not hide its siblings, because sites remove expired versions at different times and
+ * not hide its siblings, because replicas remove expired versions at different times and
  * would then show different values. */
 const struct version *reg_shown(const struct reg *r, int64_t now_ms);
 /* Stores all unexpired versions in `out`, oldest first, and returns their number.
  * Tombstones are skipped. `out` must have space for r->n pointers. */
 uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **out);
-/* Returns the expiry time of the version `of`, or INT64_MAX if the part has no TTL. */
+/* Returns the expiry time of the version with the id `of`, or INT64_MAX if that version
+ * has no TTL. */
 int64_t reg_deadline_ms(const struct reg *r, struct dot of);
 
 /* Encodes the register as the metadata and value of a stored item (data/effect.h).

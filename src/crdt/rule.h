@@ -33,11 +33,11 @@ struct bit_range {
     bool only_sets;
 };
 
-/* Returns the kind of an encoded rule; empty bytes are MERGE_NONE. */
+/* Returns the kind of an encoded merge rule, or MERGE_NONE if `rule` is empty. */
 static inline enum merge_rule rule_kind(struct bytes rule)
 {
     return rule.len > 0 ? (enum merge_rule)rule.at[0] : MERGE_NONE;
 }
 
-/* Returns whether the bytes are a well-formed rule. */
+/* Returns true if `rule` is a well-formed encoding of a merge rule. */
 bool rule_is_sound(struct bytes rule);

@@ -59,6 +59,14 @@ static void say_reply(const struct workload_client *m, struct bytes reply)
     world_log(m->run->world, "     workload client %u receives %s", m->number, text);
 }
 
+static bool says_keyspace_exists(struct bytes reply)
+{
+    const struct bytes end = BYTES_OF("' already exists\r\n");
+
+    return reply_begins(reply, "-ERR keyspace '") && reply.len > end.len &&
+           memcmp(reply.at + reply.len - end.len, end.at, end.len) == 0;
+}
+
 static void replied(void *ctx, struct bytes reply)
 {
     struct workload_client *m = ctx;
@@ -66,7 +74,7 @@ static void replied(void *ctx, struct bytes reply)
     check(m->waits);
     say_reply(m, reply);
     /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
-    if (reply_begins(reply, "-ERR keyspace")) reply = BYTES_OF("+OK\r\n");
+    if (says_keyspace_exists(reply)) reply = BYTES_OF("+OK\r\n");
     if (reply_begins(reply, "-ERR") || reply_begins(reply, "-WRONGTYPE") ||
         reply_begins(reply, "-NOGROUP"))
         world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",

@@ -294,6 +294,9 @@ void site_losses_free(struct shard *s);
  * Returns whether the extension was queued. */
 bool site_extend_later(struct shard *s, const struct site_cell *at,
                        const struct write *w);
+/* Updates the queued extensions of `key` if the write `w` replaces a missed version by its merge
+ * rule. The new version inherits the short TTL, so the extension must apply to that version. */
+void site_extend_follow(struct shard *s, struct bytes key, const struct write *w);
 /* Applies some of the queued extensions, in entries of their own. */
 void site_extend_queued(struct shard *s);
 /* Frees the queued extensions. */

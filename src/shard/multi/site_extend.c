@@ -7,7 +7,11 @@
  * The site that wrote the version always receives the extension afterwards. That site
  * then writes the merged value again, with the longer TTL and the same merge rule. This
  * is an ordinary write, so the sites converge. A write of the TTL alone could miss the
- * next version in the same way. */
+ * next version in the same way.
+ *
+ * One case is not covered. A site that has the extension may receive the missed version
+ * first, and change that version before the rewrite arrives. The change then keeps the old
+ * TTL, and expires unless a later write merges the change into a longer-lived version. */
 #include "data/multi/merged.h"
 #include "shard/multi/site.h"
 
@@ -17,6 +21,8 @@ enum { EXTENSIONS_MAX = 1024 };
 struct site_extension {
     struct buf key;
     int64_t written_ms, until_ms; /* `until_ms` is INT64_MAX for PERSIST. */
+    /* The version that the extension missed, or the latest version derived from that one. */
+    struct dot missed;
 };
 
 static struct site_extension *queued(const struct site *site, size_t *n)
@@ -25,27 +31,32 @@ static struct site_extension *queued(const struct site *site, size_t *n)
     return (struct site_extension *)(void *)site->extensions.at;
 }
 
-/* Returns whether the cell merges exactly, and has a version of this site that was alive when the
- * extension was written but ends before it.  Versions that `w` names, if it is given, are ignored. */
-static bool is_missed(const struct shard *s, const struct cell *c,
-                      const struct site_extension *x, const struct write *w)
+/* Returns a version that was alive when the extension was written but ends before it, and that is
+ * either of this site or x->missed. Returns NULL if there is none, or if the cell does not merge
+ * exactly. Versions that `w` names, if it is given, are ignored. */
+static const struct version *find_missed(const struct shard *s, const struct cell *c,
+                                         const struct site_extension *x,
+                                         const struct write *w)
 {
     for (uint32_t i = 0; i < c->reg.n && c->counter.n == 0; i++) {
         const struct version *v = &c->reg.at[i];
+        const bool is_own = v->dot.writer >> 32 == s->config.self.v;
 
-        if (v->rule.len == 0 || v->dot.writer >> 32 != s->config.self.v) continue;
+        if (v->rule.len == 0 || !(is_own || dot_equal(v->dot, x->missed))) continue;
         const int64_t until = cell_until(c, v->dot);
         if (x->written_ms <= until && until < x->until_ms &&
             (w == NULL || !write_names(w, v->dot)))
-            return merged_loses_nothing(&c->reg, x->written_ms);
+            return merged_loses_nothing(&c->reg, x->written_ms) ? v : NULL;
     }
-    return false;
+    return NULL;
 }
 
 bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w)
 {
-    struct site_extension x = {buf_new(s->config.mem), w->time / 1000,
-                               w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX};
+    struct site_extension x = {.key = buf_new(s->config.mem),
+                               .written_ms = w->time / 1000,
+                               .until_ms = w->deadline_ms != 0 ? w->deadline_ms
+                                                               : INT64_MAX};
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
@@ -57,11 +68,23 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
         all[i].until_ms = x.until_ms;
         return true;
     }
-    if (n == EXTENSIONS_MAX || !is_missed(s, at->cell, &x, w) || !site_may_merge(s))
-        return false;
+    const struct version *missed = find_missed(s, at->cell, &x, w);
+    if (n == EXTENSIONS_MAX || missed == NULL || !site_may_merge(s)) return false;
+    x.missed = missed->dot;
     buf_put(&x.key, at->key.at, at->key.len);
     buf_put(&s->site->extensions, &x, sizeof x);
     return true;
+}
+
+void site_extend_follow(struct shard *s, struct bytes key, const struct write *w)
+{
+    size_t n;
+    struct site_extension *all = queued(s->site, &n);
+
+    if (write_rule(w).len == 0) return;
+    for (size_t i = 0; i < n; i++)
+        if (bytes_equal(buf_bytes(&all[i].key), key) && write_names(w, all[i].missed))
+            all[i].missed = w->dot;
 }
 
 static void rewrite(struct shard *s, const struct site_extension *x,
@@ -103,7 +126,7 @@ static void extend(struct shard *s, const struct site_extension *x)
     evaluation_begin(s, s->wall);
     (void)site_load(s, buf_bytes(&x->key), &item);
     if (site_shown_type(s, item) == ITEM_STRING &&
-        is_missed(s, &s->site->cell, x, NULL) &&
+        find_missed(s, &s->site->cell, x, NULL) != NULL &&
         cell_shown(&s->site->cell, x->written_ms, &shown))
         rewrite(s, x, &shown);
     evaluation_end(s, READ_ANY, &condition);

@@ -202,6 +202,7 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
         if ((is_own || !site_extend_later(s, at, w)) && clash->any) check_ttl(s, at, w);
         return;
     }
+    if (UNLIKELY(s->site->extensions.len > 0)) site_extend_follow(s, at->key, w);
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
     /* The versions may have expired while the write was on its way. */

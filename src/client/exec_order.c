@@ -96,6 +96,7 @@ static bool may_inline(struct server *s, const struct client_ctx *c,
     const enum command_id id = e->command->id;
 
     if (home == NULL) return false;
+    if (s->config.mutant == MUTANT_exec_inlines_all && id == COMMAND_DBSIZE) return true;
     if (!mode_inlines(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy))
         return false;
     /* With --present cluster, a listing covers only the hash slots of this server. */
@@ -194,6 +195,7 @@ bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_o
         if (e->command->id == COMMAND_FENCE) e->step = o->guarded_step;
         /* Tracking never waits: a read that is not tracked would leave a stale cache entry. */
         if ((has_fence || o->has_watches) && e->role == EXEC_LOCAL &&
+            s->config.mutant != MUTANT_exec_local_unguarded &&
             e->step < o->guarded_step && !exec_command_sets_tracking(e->command))
             e->step = o->guarded_step - STAGE_BATCH + STAGE_AFTER;
         o->sorted[i] = (uint64_t)e->step << 32 | i;

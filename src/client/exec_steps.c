@@ -203,7 +203,7 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
  * it is the reply to each command of the failed step. */
 static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply)
 {
-    x->stopped = true;
+    x->stopped = !x->wrote || s->config.mutant != MUTANT_exec_continues;
     if (!x->wrote) {
         buf_put(&x->failure, reply.at, reply.len);
         return;

@@ -27,7 +27,7 @@ void publish_in_order(struct server *s, struct client_ctx *c)
     struct buf *message = &s->route->said;
 
     if (message->len == 0) return;
-    if (c->n_open == 0) {
+    if (c->n_open == 0 || s->config.mutant == MUTANT_publish_undeferred) {
         route_publish(s);
         return;
     }

@@ -17,7 +17,7 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
     if (s->acceptor != NULL &&
         (!pattern->has_slot || pattern->slot != s->acceptor->bucket))
         return true;
-    if (m == NULL) return false;
+    if (m == NULL || s->config.bug_lists_part) return false;
     const uint8_t database = meta_group_database(m, s->config.group);
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_shard *shard;
@@ -38,7 +38,7 @@ static bool must_wait(struct shard *s)
     if (s->acceptor != NULL && s->acceptor->looking) {
         s->acceptor->needs_owner = true;
         s->refused = SHARD_BUSY;
-    } else if (txn_meets_any_write(s)) {
+    } else if (!s->config.bug_lists_locked && txn_meets_any_write(s)) {
         s->refused = SHARD_CLAIMED;
     }
     return s->refused != SHARD_TAKEN;

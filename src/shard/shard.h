@@ -169,6 +169,7 @@ struct site_bugs {
     bool removes_all;
     bool own_elements_lost; /* A state transfer drops elements that only this site has. */
     bool never_restores;    /* A TTL extension does not restore expired elements. */
+    bool never_extends;     /* A TTL extension misses a concurrent PFADD or SETBIT. */
     /* An increment replaces an expired counter row that should be kept. */
     bool drops_rows;
     bool ignores_rules; /* A received write is applied without its merge rule. */
@@ -248,6 +249,8 @@ struct shard_config {
     void (*on_reset)(void *ctx);
     void *ctx;
     bool bug_never_closed; /* Simulator bug: closed prefixes are ignored. */
+    bool bug_lists_part;   /* A script may list keys that other shards can contain. */
+    bool bug_lists_locked; /* A script's KEYS ignores transaction locks. */
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
     struct tree_bugs tree_bugs;

@@ -83,6 +83,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(bereaved, "idle replicas that woke to elect a new leader")                      \
     MARK(transactions, "transactions committed")                                         \
     MARK(watches_broken, "transactions aborted by WATCH")                                \
+    MARK(skipped, "commands skipped after a failed step of EXEC")                        \
     MARK(keyspaces_made, "keyspaces created while their key was in use")                 \
     MARK(keyspaces_refused, "keyspaces rejected because a key had their prefix")         \
     MARK(keyspaces_dropped, "keyspaces dropped")                                         \
@@ -103,6 +104,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(scored, "collection writes acknowledged in MODE multi")                         \
     MARK(merged, "writes with a merge rule")                                             \
     MARK(restored, "expired elements that a concurrent TTL extension restored")          \
+    MARK(extended, "merged values that outlived their first TTL")                        \
     MARK(clashes, "concurrent writes that conflicted")                                   \
     MARK(resumed, "sessions resumed on another server")                                  \
     MARK(sessions_lost, "sessions restarted after LOST or another error")                \
@@ -116,6 +118,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(relayed, "requests served while a link was broken")                             \
     MARK(steered, "Sentinel clients turned away by an isolated server")                  \
     MARK(listed, "key listings checked")                                                 \
+    MARK(lists_refused, "key listings refused in scripts")                               \
     MARK(called, "functions called")                                                     \
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "fencing tokens rejected")                                              \

@@ -60,6 +60,7 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
+    if (s->config.bugs.never_extends) return false;
     /* If the key is already queued, only update its expiry time. */
     for (size_t i = 0; i < n; i++) {
         if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||

@@ -365,6 +365,33 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "exec-steps",
+        .about = "MULTI with DBSIZE, KEYS, FLUSHDB and INFO, and scripts that list keys: "
+                 "kills and partitions",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_exec_steps,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
+        .faults = {
+            {FAULT_KILL, 3, 6, 50, 1000, 0, 0}, {FAULT_CUT_BOTH, 1, 2, 500, 4000, 0, 0},
+            {FAULT_CUT, 1, 3, 200, 2000, 0, 0}, {FAULT_BREAK, 2, 6, 0, 0, 0, 0},
+        },
+        .marks = {MARK_listed, MARK_lists_refused, MARK_skipped, MARK_watches_broken,
+                  MARK_open, MARK_kills},
+        .n_marks = 6,
+    },
+    {
+        .name = "publish-order",
+        .about = "subscribers read the writes that were pipelined before a message: "
+                 "kills, cut links and slow links",
+        .machines = 4, .shards = 1, .faults_ms = 6000, .workload = &workload_publish_order,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 1000, 0, 0}, {FAULT_CUT, 4, 8, 100, 1000, 0, 0},
+            {FAULT_SLOW_LINKS, 0, 2, 500, 2000, 3, 20}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_heard, MARK_open, MARK_kills},
+        .n_marks = 3,
+    },
+    {
         .name = "open-raft",
         .about = "open-loop clients of a healthy MODE raft keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
@@ -1341,6 +1368,20 @@ const struct plan plans[] = {
         .n_marks = 4,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww",
                      "MODE multi CONFLICT siblings"},
+    },
+    {
+        .name = "multi-extend",
+        .about = "MODE multi: TTLs are extended while partitioned replicas execute PFADD "
+                 "and SETBIT",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_ttl_extension,
+        .traits = PLAN_LONG_LOGS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 2, 4, 500, 4000, 0, 0}, {FAULT_CUT, 1, 3, 200, 3000, 0, 0},
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_extended, MARK_links_cut, MARK_kills},
+        .n_marks = 3,
     },
     {
         .name = "multi-upgrade",

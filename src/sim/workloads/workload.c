@@ -5,7 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-enum { LINE_BYTES = 2048, SAID_MAX = 100 };
+enum { LINE_BYTES = 2048, SAID_MAX = 300 };
 
 void workload_send(struct workload_client *m, const char *format, ...)
 {
@@ -71,8 +71,12 @@ static void replied(void *ctx, struct bytes reply)
 {
     struct workload_client *m = ctx;
 
-    check(m->waits);
     say_reply(m, reply);
+    if (reply_begins(reply, ">")) {
+        m->run->world->plan->workload->pushed(m, reply);
+        return;
+    }
+    check(m->waits);
     /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
     if (says_keyspace_exists(reply)) reply = BYTES_OF("+OK\r\n");
     if (reply_begins(reply, "-ERR") || reply_begins(reply, "-WRONGTYPE") ||

@@ -47,6 +47,8 @@ struct workload {
     /* Called once for each request, with the outcome. An error that no fault can explain
      * fails the run before this call. */
     void (*told)(struct workload_client *m, enum fate fate, struct bytes reply);
+    /* Called for each RESP3 push message. May be NULL if no client subscribes. */
+    void (*pushed)(struct workload_client *m, struct bytes message);
     uint32_t pause_ms; /* Maximum pause between a reply and the next request. */
     /* Clients send without waiting for replies, and are the only users of the keyspace
      * "own". `told` must set `waits` again while replies are outstanding. */
@@ -54,7 +56,8 @@ struct workload {
     const char *stuck; /* The failure message if the workload does not finish. */
 };
 
-/* Sends a command in inline form. The line ending is added. */
+/* Sends a command in inline form. The line ending is added. To pipeline commands, separate
+ * them with "\r\n", and set `waits` again in `told` while replies are outstanding. */
 void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Returns whether the reply starts with `text`. */
 bool reply_begins(struct bytes reply, const char *text);
@@ -76,3 +79,6 @@ extern const struct workload workload_open_loop;     /* See open_loop.c. */
 extern const struct workload workload_counters;      /* See counter_reader.c. */
 extern const struct workload workload_key_lists;     /* See key_lister.c. */
 extern const struct workload workload_synced_writes; /* See synced_writer.c. */
+extern const struct workload workload_exec_steps;    /* See exec_steps.c. */
+extern const struct workload workload_publish_order; /* See publish_order.c. */
+extern const struct workload workload_ttl_extension; /* See ttl_extension.c. */

@@ -1,0 +1,215 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for TTL extensions of merged values in MODE multi
+ * (src/shard/multi/site_extend.c). Clients create bitmaps and HyperLogLogs with a short TTL,
+ * and add items to them at all replicas. An item is a bit or an element. For most keys, one
+ * client sends PEXPIRE or PERSIST meanwhile. A key is never created a second time.
+ *
+ *   TE1  If the extension was acknowledged, all replicas finally have every acknowledged
+ *        item, including items that were added concurrently under the short TTL.
+ *   TE2  If no extension was applied, the key finally expires at all replicas.
+ *
+ * TE1 has two exceptions. It does not hold across a state transfer, so
+ * the plan must have PLAN_LONG_LOGS. It also does not cover an item that a replica adds under
+ * the short TTL after that replica has received the extension. To detect this case, the
+ * extension also sets the marker key "ttl:N.seen". */
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    KEYS_MAX = 200,
+    ITEMS = 16,
+    TTL_MS = 1500,
+    CREATE_EVERY_MS = 300,
+    RECENT_KEYS = 5, /* Clients use only the newest keys, which may still exist. */
+    CONVERGE_MS =
+        20000, /* The time that the replicas have to converge after the faults. */
+};
+
+enum action { CREATES = 1, ADDS, EXTENDS, CHECKS };
+
+/* Keys with an even number are bitmaps, and the others are HyperLogLogs. */
+struct key {
+    uint32_t n_items; /* Number of items that have been sent. */
+    /* One bit for each item that was acknowledged, and for each item that may be applied. */
+    uint32_t acknowledged, possible;
+    bool extension_sent;
+    enum fate extension;
+};
+
+struct extender {
+    enum action action;
+    uint32_t key, item;
+    uint32_t
+        n_checked; /* Number of keys that had the expected value in the quiet period. */
+};
+
+struct extenders {
+    struct extender list[WORKLOAD_CLIENTS];
+    struct key keys[KEYS_MAX];
+    uint32_t n_keys, n_finished;
+    uint64_t create_ns;   /* The time at which the next key is created. */
+    uint64_t check_ns;    /* The time at which the final reads begin. */
+    uint64_t deadline_ns; /* The time by which the replicas must have converged, or 0. */
+    bool created;
+};
+
+static bool is_bitmap(uint32_t key)
+{
+    return key % 2 == 0;
+}
+
+/* Sends a script that adds the key's next item. Only the first item creates the key. The script
+ * returns 0 if the key is absent, 2 if TE1 does not cover the item, and otherwise 1. */
+static void send_item(struct workload_client *m, struct extender *e, struct key *k)
+{
+    const char *command = is_bitmap(e->key) ? "SETBIT" : "PFADD";
+    const char *value = is_bitmap(e->key) ? ",1" : "";
+
+    e->item = k->n_items++;
+    if (e->action == CREATES)
+        workload_send(m,
+                      "EVAL \"redis.call('%s',KEYS[1],0%s) "
+                      "return redis.call('PEXPIRE',KEYS[1],%d)\" 1 ttl:%u",
+                      command, value, TTL_MS, e->key);
+    else
+        workload_send(m,
+                      "EVAL \"if redis.call('EXISTS',KEYS[1]) == 0 then return 0 end "
+                      "redis.call('%s',KEYS[1],ARGV[1]%s) "
+                      "local ttl = redis.call('PTTL',KEYS[1]) "
+                      "if ttl < 0 or ttl > %d then return 1 end "
+                      "return 1 + redis.call('EXISTS',KEYS[2])\" 2 ttl:%u ttl:%u.seen %u",
+                      command, value, 10 * TTL_MS, e->key, e->key, e->item);
+}
+
+static void send_write(struct workload_client *m, struct extenders *all,
+                       struct extender *e)
+{
+    const uint64_t now_ns = m->run->world->time.now_ns;
+
+    if (now_ns >= all->create_ns && all->n_keys < KEYS_MAX) {
+        all->create_ns = now_ns + CREATE_EVERY_MS * MS_NS;
+        e->action = CREATES;
+        e->key = all->n_keys++;
+        all->keys[e->key].extension = FATE_REFUSED;
+        send_item(m, e, &all->keys[e->key]);
+        return;
+    }
+    const uint32_t recent = all->n_keys < RECENT_KEYS ? all->n_keys : RECENT_KEYS;
+    e->key = all->n_keys - 1 - (uint32_t)prng_below(&m->prng, recent);
+    struct key *k = &all->keys[e->key];
+    if (!k->extension_sent && prng_chance(&m->prng, 150)) {
+        e->action = EXTENDS;
+        k->extension_sent = true;
+        workload_send(m,
+                      "EVAL \"redis.call('SET',KEYS[2],1) return redis.call(%s)\" "
+                      "2 ttl:%u ttl:%u.seen",
+                      prng_chance(&m->prng, 300) ? "'PERSIST',KEYS[1]"
+                                                 : "'PEXPIRE',KEYS[1],3600000",
+                      e->key, e->key);
+    } else if (k->n_items < ITEMS) {
+        e->action = ADDS;
+        send_item(m, e, k);
+    }
+}
+
+static void send_check(struct workload_client *m, struct extenders *all,
+                       struct extender *e)
+{
+    const uint64_t now_ns = m->run->world->time.now_ns;
+
+    /* The checks begin when every write has an outcome and every short TTL has ended. */
+    if (all->deadline_ns == 0) {
+        if (workload_waits(m->run)) return;
+        all->check_ns = now_ns + 2 * TTL_MS * MS_NS;
+        all->deadline_ns = now_ns + CONVERGE_MS * MS_NS;
+    }
+    if (now_ns < all->check_ns || e->n_checked == all->n_keys) return;
+    e->action = CHECKS;
+    e->key = e->n_checked;
+    workload_send(m, is_bitmap(e->key) ? "GET ttl:%u" : "PFCOUNT ttl:%u", e->key);
+}
+
+static void ask(struct workload_client *m)
+{
+    static const char *const conflicts[] = {"crdt", "lww", "siblings"};
+    struct extenders *all = m->run->state;
+
+    if (!all->created) {
+        if (m->number == 0)
+            workload_send(m, "KEYSPACE CREATE ttl MODE multi CONFLICT %s",
+                          conflicts[m->run->world->seed % 3]);
+    } else if (m->run->ends) {
+        send_check(m, all, &all->list[m->number]);
+    } else {
+        send_write(m, all, &all->list[m->number]);
+    }
+}
+
+/* Returns whether the reply to GET or PFCOUNT shows all items in the mask `least`, and only
+ * items in the mask `most`. */
+static bool shows(struct bytes reply, uint32_t least, uint32_t most)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes bitmap = {0};
+    uint32_t items = 0;
+    int64_t n;
+
+    if (reply_read_int(reply, &n))
+        return n >= __builtin_popcount(least) && n <= __builtin_popcount(most);
+    check(reply_begins(reply, "$-1") || reply_read_bulk(&in, &bitmap));
+    for (uint32_t i = 0; i < ITEMS && i / 8 < bitmap.len; i++)
+        if (bitmap.at[i / 8] & 0x80 >> i % 8) items |= 1u << i;
+    return (least & ~items) == 0 && (items & ~most) == 0;
+}
+
+/* Checks TE1 and TE2. A key with an unexpected value is read again until the deadline. */
+static void check_key(struct workload_client *m, struct extender *e, struct bytes reply)
+{
+    struct extenders *all = m->run->state;
+    struct world *w = m->run->world;
+    const struct key *k = &all->keys[e->key];
+
+    if (shows(reply, k->extension == FATE_DONE ? k->acknowledged : 0,
+              k->extension == FATE_REFUSED ? 0 : k->possible)) {
+        w->report.marks[MARK_extended] += k->extension == FATE_DONE;
+        m->next_ns = 0;
+        if (++e->n_checked == all->n_keys)
+            m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
+    } else if (w->time.now_ns > all->deadline_ns) {
+        world_fail(w, "at s%u, ttl:%u %s", m->caller.target + 1, e->key,
+                   k->extension == FATE_REFUSED
+                       ? "has not expired (TE2)"
+                       : "does not have the items that were added (TE1)");
+    }
+}
+
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+{
+    struct extenders *all = m->run->state;
+    struct extender *e = &all->list[m->number];
+    struct key *k = &all->keys[e->key];
+
+    if (!all->created) {
+        all->created = fate == FATE_DONE;
+        return;
+    }
+    if (e->action == CHECKS) {
+        if (fate == FATE_DONE) check_key(m, e, reply);
+        return;
+    }
+    if (reply_begins(reply, ":0")) fate = FATE_REFUSED; /* The replica lacks the key. */
+    if (e->action == EXTENDS) {
+        k->extension = fate;
+        return;
+    }
+    if (reply_begins(reply, ":1")) k->acknowledged |= 1u << e->item;
+    if (fate != FATE_REFUSED) k->possible |= 1u << e->item;
+}
+
+const struct workload workload_ttl_extension = {
+    .state_bytes = sizeof(struct extenders),
+    .ask = ask,
+    .told = told,
+    .pause_ms = 200,
+    .stuck = "a MODE multi key cannot be read although all faults have ended",
+};

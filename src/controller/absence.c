@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* absence - how long each server has been unreachable, which decides when the server is
- * replaced (replace-after).
+/* Tracks how long each server has been unreachable. That time decides when the server is
+ * replaced (setting replace-after).
  *
  * A new meta leader cannot rely on its own observations, because the previous leader may
- * have reached a server that the new one could not.  If each leader counted from its
- * election, frequent leader changes would postpone a replacement forever.  So the meta
- * leader reports its counts to all servers, and a new leader continues from a recent
- * report.  Without a recent report, a new leader counts from the election.
+ * have reached a server that the new leader could not. If each leader counted from its
+ * own election, frequent leader changes would postpone a replacement forever. So the meta
+ * leader reports the times to all servers, and a new leader continues from a recent
+ * report. Without a recent report, a new leader counts from its election.
  *
- *   ABSENCE body: for each unreachable server, u32 id and u32 milliseconds */
+ *    ABSENCE body: for each unreachable server, u32 id and u32 milliseconds */
 #include "controller/controller.h"
 
 enum {
@@ -18,7 +18,9 @@ enum {
     REPORT_VALID_MS = 5000,
 };
 
-/* Returns for how long the server had been unreachable when this server became the meta leader. */
+/* Returns how long server `id` had already been unreachable when this server became the
+ * meta leader, according to the previous leader's report. Returns 0 if there is no recent
+ * report. */
 static uint64_t inherited_ns(const struct controller *st, struct server_id id)
 {
     struct cursor in = cursor_of(buf_bytes(&st->absences));
@@ -80,7 +82,8 @@ bool absence_message(struct server *s, const struct heard *heard)
 
     if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX)
         return false;
-    /* Ignore a late report from the previous meta leader. */
+    /* This server is now the meta leader, so the report is a late one from the previous
+     * leader. Ignore the report. */
     if (st->plans_since.ns != 0) return true;
     st->absences.len = 0;
     buf_put(&st->absences, heard->body.at, len);

@@ -30,6 +30,8 @@ struct closing;
 struct settling;
 
 struct controller_group { /* The controller's state for one Raft group. */
+    /* Progress of removing the local replica (retire.c). In any state but RETIRE_NOT, the
+     * replica serves no requests. */
     enum {
         RETIRE_NOT = 0,
         RETIRE_WAIT,
@@ -39,8 +41,6 @@ struct controller_group { /* The controller's state for one Raft group. */
         /* This server was removed from the cluster and has saved its rollback files. The
          * replica is deleted with the data directory. */
         RETIRE_KEPT
-        /* Progress of removing the local replica (retire.c). In any state but RETIRE_NOT, the
-     * replica serves no requests. */
     } retiring;
     struct kv_job *retire_job;
     /* Range of entries that must still be read from the write-ahead log and saved in
@@ -51,23 +51,26 @@ struct controller_group { /* The controller's state for one Raft group. */
     /* The log may be trimmed up to this index once the rollback files are written. 0 if
      * no trim is pending. */
     struct log_index released;
-    uint64_t
-        /* The metadata version for which this shard has reopened the prefixes of all
-         * deleted keyspaces (keyspace_close.c). */
-        opened_version;
+    /* The cluster metadata version at which this shard last finished reopening key
+     * prefixes. The shard closes a prefix when a keyspace of that name is created, and
+     * reopens the prefix when that keyspace is deleted (keyspace_close.c). */
+    uint64_t opened_version;
     struct term opened_term; /* The leader term in which `opened_version` was recorded. */
-    /* MODE paxos: the id of the last sweep over all hash slots, and the target version of
-     * that sweep (sites.c). */
+    /* In MODE paxos, a membership change needs a sweep, which copies the state of every
+     * hash slot to the new members (sites.c). `sweep` is the id of the last sweep, and
+     * `swept_version` is the version of the membership that the sweep was started for. */
     uint64_t sweep, swept_version;
-    struct force_reports
-        /* On the meta leader: the replicas' reports for a forced failover, or NULL. */
-        *fenced;
+    /* On the meta leader, during FAILOVER ... FORCE: the reports in which the replicas
+     * state where their logs end. NULL if no report has arrived. */
+    struct force_reports *fenced;
 };
 
 enum { KEYSPACES_REFUSED_KEPT = 16 };
 struct keyspace_refused {
     uint32_t keyspace; /* Keyspace id. */
-    uint64_t keys;     /* Number of existing keys that the keyspace would have hidden. */
+    /* Number of keys in keyspace `default` that already have the new keyspace's name as
+     * their prefix, and so would have become unreachable. */
+    uint64_t keys;
 };
 
 struct controller {
@@ -75,12 +78,14 @@ struct controller {
     bool meta_rebuild;
     /* The metadata version that the local replicas were last compared with. */
     uint64_t meta_seen;
-    /* The feature level that peer connections were last checked against. */
+    /* The cluster's feature level when this server last disconnected the peers that do
+     * not support that level. */
     uint32_t feature_seen;
     struct instant plan_at, retire_at;
     /* When this server became the meta leader, or 0 on any other server. */
     struct instant plans_since;
-    /* The last report of unreachable servers from another meta leader (absence.c). */
+    /* The last report of unreachable servers that this server received from the meta
+     * leader (absence.c). */
     struct buf absences;
     struct instant absences_at; /* When the report in `absences` arrived. */
     /* When this server next reports the unreachable servers. */
@@ -96,7 +101,8 @@ struct controller {
     uint32_t n_refused;
     struct closing *closings;
     struct settling *settlings;
-    /* The metadata version that `closings` was last compared with. */
+    /* The cluster metadata version at the last check for shards that must close because a
+     * keyspace is being created or dropped. */
     uint64_t closings_seen;
     struct instant closings_at;
 };
@@ -112,13 +118,15 @@ void reconcile_on_iteration(struct server *s);
 /* Reacts to changed metadata by creating replicas, updating peers and retrying waiting
  * requests. Does nothing if the metadata is unchanged. */
 void reconcile_follow(struct server *s);
-/* Takes the next step toward the shard's target membership, if this server leads the
- * shard. */
+/* If this server leads the shard, takes the next step to change the shard's Raft
+ * membership into the one that the cluster metadata asks for. */
 void reconcile_members(struct server *s, struct group_state *gs);
 /* Returns the index of the last meta shard entry that this server has applied. */
 struct log_index reconcile_known(const struct server *s);
-/* Evaluates a metadata change on the meta leader. `args` is a client's KEYSPACE, SERVER
- * or FUNCTION command, or a meta command from server `from` (wire/meta_command.def). */
+/* Evaluates a request to change the cluster metadata, on the meta leader. `args` is a
+ * client's KEYSPACE, SERVER or FUNCTION command, or a meta command from server `from`
+ * (wire/meta_command.def). Writes the effects to replicate into `change`, and the reply
+ * into `reply`. */
 void reconcile_evaluate(struct server *s, struct server_id from, const struct bytes *args,
                         uint32_t n_args, struct meta_change *change, struct reply *reply);
 /* Returns the configuration for a local replica of `group`. */
@@ -139,7 +147,7 @@ void reconcile_reset(void *ctx);
  * write-ahead log is open. */
 void reconcile_begin(struct server *s);
 /* Sends a meta command to the meta leader and ignores the reply. Returns false without
- * sending if an earlier command is still in flight. */
+ * sending if a command from an earlier call is still in flight. */
 bool reconcile_tell(struct server *s, const struct meta_command *order);
 /* Returns the policy of the shard's keyspace, or NULL if there is none, as for the meta
  * shard. */
@@ -147,12 +155,14 @@ const struct policy *reconcile_policy(const struct server *s,
                                       const struct meta_shard *shard);
 
 /* ---- absence.c ---- */
-/* Returns for how long no meta leader has received anything from a server.  Only the meta leader knows. */
+/* Returns how many nanoseconds have passed since any meta leader last received a message
+ * from server `id`. The result is valid only on the meta leader. */
 uint64_t absence_ns(const struct server *s, struct server_id id);
-/* Sends the absences to the other servers, if a report is due.  The meta leader calls
- * this function regularly. */
+/* Sends the other servers a report of how long each unreachable server has been
+ * unreachable, if a report is due. The meta leader calls this function regularly. */
 void absence_report(struct server *s);
-/* Stores a received report.  Returns false if the report is malformed. */
+/* Stores a report of unreachable servers (MESSAGE_ABSENCE) from the meta leader. Returns
+ * false if the report is malformed. */
 bool absence_message(struct server *s, const struct heard *heard);
 
 /* ---- join_request.c ---- */
@@ -175,15 +185,16 @@ void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databas
 void keyspaces_note(struct server *s, const struct effect *e);
 
 /* ---- keyspace_close.c ---- */
-/* Advances the closing of local shards for keyspaces that are being created or dropped.
- * Returns true if more work is ready. */
+/* Advances the closing of local shards, in which a shard stops accepting the keys of a
+ * keyspace that is being created or dropped. Returns true if more work is ready. */
 bool closings_on_iteration(struct server *s);
-/* Records on the meta leader that server `from` has closed a shard
- * (META_COMMAND_CLOSED). */
+/* Records on the meta leader that a shard on server `from` has stopped accepting the keys
+ * of a keyspace that is being created or dropped (META_COMMAND_CLOSED). */
 void closings_report(struct server *s, struct server_id from,
                      const struct meta_command *o);
-/* Completes the creation or drop of one keyspace whose shards have all closed. Returns
- * true if effects were written. */
+/* Completes the creation or drop of one keyspace, once all affected shards have reported
+ * that they no longer accept its keys. Returns true if effects were written to
+ * `change`. */
 bool closings_settle(struct server *s, struct meta_change *change);
 /* Frees all state of keyspace_close.c. */
 void closings_free(struct server *s);
@@ -193,33 +204,41 @@ void closings_free(struct server *s);
  * reachable servers have applied the change. */
 void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,
                       uint32_t n_args);
-/* Allows FCALL again once the metadata is at least as new as before the last restart. */
+/* FCALL is held back after a restart, because the function libraries are stored in the
+ * cluster metadata. Allows FCALL again once the metadata is at least as new as before the
+ * restart. */
 void functions_follow(struct server *s);
 
 /* ---- sites.c ---- */
-/* Passes the policy and the list of sites from the shard's record to the local site.
- * Called when the record changes or the replica is created. */
+/* Passes the keyspace's policy and the list of replicas from the shard's metadata
+ * `record` to this server's replica (site) of a MODE multi or MODE paxos shard. Called
+ * when the record changes or the replica is created. */
 void sites_follow(struct server *s, struct group_state *gs,
                   const struct meta_shard *record);
-/* Decides whether the local site may serve requests, and updates gs->withheld. */
+/* Decides whether this server's replica (site) of a MODE multi or MODE paxos shard may
+ * serve requests. Sets gs->withheld if the replica is still receiving its data or is
+ * leaving the shard. */
 void sites_look(struct server *s, struct group_state *gs,
                 const struct meta_shard *record);
-/* Logs writes from other sites that the local site refused to apply. */
+/* Logs a message if this server's replica of a MODE multi shard refused a write from
+ * another replica, because the write is malformed or has a timestamp far in the
+ * future. */
 void sites_refused(struct server *s, const struct group_state *gs,
                    const struct shard_out *out);
-/* Returns whether the shard's membership change is complete, as far as the local site can
- * see. */
+/* Returns whether the membership change of a MODE multi or MODE paxos shard is complete,
+ * as far as this server's replica (site) can see. */
 bool sites_have_settled(struct server *s, struct group_state *gs,
                         const struct meta_shard *record);
 
 /* ---- retire.c ---- */
 /* Starts removing the local replica of the group. */
 void retire_begin(struct server *s, struct group_state *gs);
-/* Saves the unreplicated entries of all replicas in rollback/, then exits. Called in
- * every iteration after this server was removed from the cluster. */
+/* Saves the unreplicated entries of all local replicas in rollback/, then exits the
+ * server. Called in every event loop iteration after this server was removed from the
+ * cluster. */
 void retire_all(struct server *s);
-/* Advances the removal of a replica. Runs instead of the shard's normal end-of-iteration
- * step. */
+/* Advances the removal of a replica. Runs at the end of an event loop iteration, instead
+ * of the shard's normal processing. */
 void retire_step(struct server *s, struct group_state *gs);
 /* Saves entries that were read from the write-ahead log in rollback/, and continues the
  * removal. */
@@ -234,20 +253,23 @@ heard_fn retire_message;
 /* Periodically finds local replicas that the metadata no longer places here, and starts
  * or requests their removal. */
 void retire_on_iteration(struct server *s);
-/* Restores the Raft promises from the tombstone of an earlier replica of the group into a
- * new replica. Returns false if there is no tombstone. */
+/* If this server had an earlier replica of the group and removed it, restores that
+ * replica's Raft promises (such as its term and vote) from its tombstone into the new
+ * replica. Returns false if there is no tombstone. */
 bool retire_return(const struct server *s, struct group_state *gs);
-/* Frees the group's pending tombstone job, if there is one. */
+/* Frees the storage job that writes the tombstone of the group's replica, if such a job
+ * is pending. */
 void retire_free(struct server *s, struct group_state *gs);
 
 /* ---- rollback.c ---- */
 /* Saves discarded log entries, which may have been acknowledged to a client, as JSON
- * lines in a file in rollback/. The group's n_keeping counts the file until the write
- * completes. */
+ * lines in a file in rollback/. gs->controller->n_keeping is raised by one until the file
+ * has been written. */
 void rollback_keep(struct server *s, struct group_state *gs,
                    const struct raft_entry *entries, uint32_t n);
-/* Saves the command entries after index `from` in rollback/. Entries that are no longer
- * in memory are noted for retire.c, which reads them from disk. */
+/* Saves the command entries after log index `from` in rollback/. For entries that are no
+ * longer in memory, only sets keep_from and keep_upto, so that retire.c reads those
+ * entries from disk and saves them. */
 void rollback_keep_behind(struct server *s, struct group_state *gs,
                           struct log_index from);
 
@@ -270,15 +292,18 @@ void force_move(struct server *s, struct client_ctx *c,
  * reply. */
 void force_evaluate(struct server *s, const struct meta_command *o,
                     struct meta_change *change, struct reply *reply);
-/* Records on the meta leader where the log of a fenced replica ends (one row of
- * META_COMMAND_FENCED). */
+/* Records on the meta leader where the log of the replica on server `from` ends (one row
+ * of META_COMMAND_FENCED). A replica sends this report during a forced failover, once it
+ * is fenced, which means that it refuses messages from the old leader. */
 void force_report(struct server *s, struct server_id from,
                   const struct meta_command_row *row);
-/* Chooses the leader of one fenced shard for which enough replicas have reported. Returns
- * true if effects were written. */
+/* Chooses the new leader of one shard in a forced failover, if enough of the shard's
+ * replicas have reported where their logs end. Returns true if effects were written to
+ * `change`. */
 bool force_plan(struct server *s, struct meta_change *change);
-/* Advances forced failovers for the local replicas: fences them, reports their logs, and
- * takes leadership where this server was chosen. */
+/* Advances forced failovers for the local replicas. Makes each affected replica refuse
+ * messages from the old leader (fencing), reports to the meta leader where its log ends,
+ * and takes leadership where this server was chosen. */
 void force_on_iteration(struct server *s);
 /* Frees the group's forced failover reports. */
 void force_group_free(struct server *s, struct group_state *gs);

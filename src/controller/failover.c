@@ -86,7 +86,9 @@ struct failover {
     /* The keyspace id, and the index of the next shard to transfer. */
     uint32_t keyspace, at;
     struct server_id to;
-    bool told; /* The last request sent was the one from prefer(). */
+    /* The last request was the one that pins the shard's new leader (prefer()), not the
+     * transfer itself. */
+    bool told;
 };
 
 static void prefer(struct server *s, struct failover *f, uint32_t lead)
@@ -137,8 +139,8 @@ static bool failover_step(struct server *s, struct task *t)
         prefer(s, f, (uint32_t)lead);
         return false;
     }
-    /* Move to the next shard even if pinning the leader failed, because the transfer
-     * succeeded. */
+    /* The transfer succeeded, so move to the next shard even if the request to record the
+     * new leader as the preferred leader failed. */
     f->at += f->told;
     f->told = false;
     const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);

@@ -34,10 +34,11 @@ struct force_reports {
 struct force {
     struct task task;
     uint32_t keyspace;
-    /* Meta shard index of the command. Older metadata cannot show whether the failover
-     * has finished. */
+    /* Log index of the failover command in the meta shard. Until this server has applied
+     * that index, its metadata cannot show whether the failover has finished. */
     struct log_index begun;
-    /* Started by force_move(), which also waits until the shards are settled. */
+    /* The task was started by force_move(), so it also waits until the Raft membership of
+     * every shard matches the metadata. */
     bool moves;
 };
 
@@ -161,10 +162,11 @@ static uint32_t expected(const struct server *s, const struct meta_shard *shard)
     return n;
 }
 
-/* Returns whether the meta leader may choose the new leader now. If all members are
- * fenced, no old leader remains. Otherwise an old leader may hold a lease. Fenced
- * replicas no longer renew that lease, so it expires within one election timeout of the
- * latest report. */
+/* Returns whether the meta leader may choose the new leader of a forced failover now. A
+ * replica that has reported is fenced: it refuses messages from the old leader. If all
+ * members have reported, no old leader remains. Otherwise an old leader may still hold a
+ * lease. Fenced replicas no longer renew that lease, so the lease expires within one
+ * election timeout of the latest report. */
 static bool all_have_reported(const struct server *s, const struct meta_shard *shard,
                               const struct force_reports *reports)
 {

@@ -19,8 +19,9 @@ static bool change_step(struct server *s, struct task *t)
     struct change *c = (struct change *)(void *)t;
 
     if (t->last.outcome != ERROR_NONE) return task_pass(t);
-    /* An error reply waits for the other servers too, because a client that receives
-     * "already exists" will go on to call the library. */
+    /* Wait for the other servers to apply the metadata even if the reply is an error. A
+     * client that receives "already exists" will go on to call the library, possibly on
+     * another server. */
     if (t->deadline.ns == 0)
         t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
     if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);

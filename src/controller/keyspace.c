@@ -16,15 +16,16 @@
 
 enum {
     WAIT_TIMEOUTS = 4, /* Wait this many request timeouts for the change to complete. */
-    /* Then wait at most this long for the other servers to apply the change. */
+    /* Once the change is complete, wait at most this long for the other servers to apply
+     * it. */
     HEAR_MS = 1000,
 };
 
 struct change {
     struct task task;
     uint32_t keyspace; /* Keyspace id, or 0 until the meta leader has replied. */
-    /* Meta shard index of the command. Older metadata cannot show whether the change is
-     * complete. */
+    /* Log index of the keyspace command in the meta shard. Until this server has applied
+     * that index, its metadata cannot show whether the change is complete. */
     struct log_index begun;
     enum { CREATE = 1, ALTER, DROP, SWAP } kind;
     /* Waits for the other servers to apply the completed change. */

@@ -18,14 +18,16 @@ enum {
     CHECK_MS = 200,
     REPORT_MS = 200,    /* Interval for repeating a report. */
     COUNT_STEPS = 2048, /* Keys examined per iteration, for one keyspace in one shard. */
-    /* Maximum number of prefixes reopened per shard and iteration. */
+    /* Maximum number of key prefixes of deleted keyspaces that one shard reopens in one
+     * event loop iteration. */
     OPENED_AT_ONCE = 32,
-    PASS_OVER_MS =
-        /* After this time, a DROP stops waiting for a shard that has no majority. */
-    10000,
+    /* After this time, KEYSPACE DROP stops waiting for a shard that has no majority. */
+    PASS_OVER_MS = 10000,
 };
 
-struct closing { /* The closing of one shard that this server leads, for one keyspace. */
+/* The progress of closing one shard that this server leads. The shard stops accepting the
+ * keys of one keyspace that is being created or dropped. */
+struct closing {
     uint32_t keyspace;
     enum meta_keyspace_state state; /* The keyspace's state when the closing started. */
     struct group_state *gs;
@@ -37,10 +39,12 @@ struct closing { /* The closing of one shard that this server leads, for one key
     struct closing *next;
 };
 
-/* A report that the meta leader has received about a closed shard. */
+/* A report to the meta leader that a shard has stopped accepting the keys of a keyspace
+ * that is being created or dropped. */
 struct closing_report {
     struct group_id group;
-    /* The reporting site, or 0 for a shard with a leader, which needs only one report. */
+    /* The reporting server, if the shard has no leader and so each replica (site) reports
+     * separately. 0 for a shard with a leader, which needs only one report. */
     struct server_id site;
     uint64_t keys;
 };
@@ -97,10 +101,11 @@ static void report(struct server *s, struct closing *c)
 
 /* ---- closing and counting ---- */
 
-/* Counts some more keys with the prefix `name`. Returns true if more work is ready. If
- * only expired keys are found, the count restarts later. An expired key is gone for
- * certain only when its deletion is logged, because a new leader with a different clock
- * could consider the key live. */
+/* Counts some more keys with the prefix `name`, which would prevent the creation of a
+ * keyspace of that name. Returns true if more work is ready. If only expired keys are
+ * found, the count restarts later. An expired key is gone for certain only when its
+ * deletion is logged, because a new leader with a different clock could consider the key
+ * live. */
 static bool count_step(struct server *s, struct closing *c, struct bytes name)
 {
     if (s->now.ns < c->count_at.ns) return false;
@@ -119,10 +124,10 @@ static void close_shard(struct server *s, struct closing *c, struct bytes name,
         group_state_touch(s, c->gs);
 }
 
-/* Returns whether the cross-shard transactions that block the closing have finished. For
- * a CREATE, a transaction prepared before the closing could still add a key. For a DROP,
- * all transactions must be resolved, because other shards cannot query a dropped
- * shard. */
+/* Returns whether the cross-shard transactions that delay a KEYSPACE CREATE or DROP have
+ * finished in this shard. For a CREATE, a transaction that was prepared before the shard
+ * closed the new prefix could still add a key with that prefix. For a DROP, all
+ * transactions must be resolved, because other shards cannot query a dropped shard. */
 static bool are_transactions_over(const struct shard *shard,
                                   const struct shard_closed *closed, bool creating)
 {
@@ -142,7 +147,8 @@ static bool closing_step(struct server *s, struct closing *c,
     struct shard_closed closed;
 
     const bool is_closed = shard_closed(shard, name, &closed);
-    /* This server's metadata is out of date. */
+    /* The shard has closed the prefix for a newer keyspace than `k`, so this server's
+     * metadata is out of date. */
     if (is_closed && closed.keyspace > k->id) return false;
     if (!is_closed || closed.keyspace != k->id) {
         close_shard(s, c, name, creating ? CLOSING_WRITES : CLOSING_ALL);
@@ -166,7 +172,8 @@ static bool closing_step(struct server *s, struct closing *c,
 }
 
 /* Returns whether the local replica leads the group. Unlike group_state_leads(), this
- * includes a site that is not serving requests. */
+ * also returns true for a replica of a leaderless shard that serves no requests because
+ * it is joining or leaving. */
 static bool leads(const struct group_state *gs)
 {
     return gs != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
@@ -212,8 +219,8 @@ struct opened {
     uint8_t name[META_NAME_MAX];
 };
 
-/* Reopens the prefixes of deleted keyspaces in a shard of keyspace `default`. Returns
- * true if more prefixes may remain. */
+/* Makes a shard of keyspace `default` accept keys again whose prefix belonged to a
+ * keyspace that has been deleted. Returns true if more such prefixes may remain. */
 static bool open_step(struct server *s, struct group_state *gs)
 {
     struct opened found[OPENED_AT_ONCE];
@@ -386,9 +393,9 @@ static bool takes_writes(const struct server *s, const struct policy *policy,
     return policy->ack == ACK_ALL ? all == members : all > policy->ack;
 }
 
-/* Returns whether every site of the shard has reported. Unreachable sites are waited for
- * only while `patient` is set. Such a site drops the replica on learning of the
- * change. */
+/* Returns whether every replica (site) of a leaderless shard has reported that it is
+ * closed. Unreachable replicas are waited for only while `patient` is set. A server that
+ * was skipped removes its replica when it learns that the keyspace was dropped. */
 static bool all_sites_closed(const struct server *s, struct settling *t,
                              const struct meta_shard *shard, bool patient)
 {
@@ -401,9 +408,10 @@ static bool all_sites_closed(const struct server *s, struct settling *t,
     return true;
 }
 
-/* Implements meta_closed_fn. A shard that cannot commit writes would never report, so a
- * DROP skips the shard after PASS_OVER_MS. Such a shard accepts no writes, except from
- * clients on its side of a partition. */
+/* Returns whether `shard` has stopped accepting the keys of keyspace `k` (see
+ * meta_closed_fn). A shard that cannot commit writes would never report that, so a DROP
+ * skips the shard after PASS_OVER_MS. Such a shard accepts no writes, except from clients
+ * on its side of a partition. */
 static bool is_closed(void *ctx, const struct meta_keyspace *k,
                       const struct meta_shard *shard, uint64_t *keys)
 {

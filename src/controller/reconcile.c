@@ -19,8 +19,9 @@ enum {
      * no burst of transfers. */
     LEAD_STEADY_MS = 5000,
     LEAD_EVERY_MS = 1000,
-    /* One more transfer per interval is allowed for every this many shards, so that
-     * thousands of shards are balanced as quickly as hundreds. */
+    /* The number of leadership transfers allowed per LEAD_EVERY_MS is 1 plus the number
+     * of shards divided by this value, so that thousands of shards are balanced as
+     * quickly as hundreds. */
     SHARDS_EACH_LEAD = 32,
 };
 
@@ -209,9 +210,10 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
 {
     const struct server_limits *l = &s->config.limits;
     const bool meta = group.v == META_GROUP;
-    /* Write checkpoints in one piece if no log will complete a partial one (sennit
-     * recover), and for the meta shard, whose store is read before the log is
-     * replayed. */
+    /* A checkpoint is normally written in parts, and replaying the log completes a partly
+     * written checkpoint. Write checkpoints in one piece where no replay can do that:
+     * during `sennit recover`, and for the meta shard, whose store is read before the log
+     * is replayed. */
     const bool whole = meta || s->config.recover != RECOVER_NOT;
     s->transfer_rate.bytes_per_s = l->transfer_bytes_per_s;
     struct shard_config c = {
@@ -415,8 +417,8 @@ void reconcile_follow(struct server *s)
 }
 
 /* Learns server addresses from meta shard entries that are not yet known to be committed.
- * An election needs the addresses, and committing needs an election. A wrong address only
- * causes a refused connection. */
+ * Waiting for the commit could deadlock, because committing needs a leader, and electing
+ * a leader needs the addresses. A wrong address only causes a refused connection. */
 static void learn_from_log(struct server *s, const struct group_state *gs)
 {
     struct meta hint;
@@ -436,8 +438,9 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
     meta_free(&hint);
 }
 
-/* The meta shard's replica is created unconditionally, because there is no metadata yet
- * that could place the replica. */
+/* Unlike other replicas, the meta shard's replica is created unconditionally. The cluster
+ * metadata normally says where replicas belong, but that metadata is read from this
+ * replica. */
 void reconcile_begin(struct server *s)
 {
     struct group_state *gs = server_group_state(s, (struct group_id){META_GROUP});
@@ -589,9 +592,10 @@ static void tell_moved(struct server *s)
     (void)reconcile_tell(s, &order);
 }
 
-/* Returns whether all learners have their data, since a learner is a member before it has
- * received anything. An unreachable learner is waited for only if it is new. The learners
- * of the meta shard, which are all non-voting servers, are never waited for. */
+/* Returns whether all learners have received the shard's data. A learner is a member
+ * before it has received anything, so membership alone does not show that. An unreachable
+ * learner is waited for only if it is new. The learners of the meta shard, which are all
+ * non-voting servers, are never waited for. */
 static bool learners_are_filled(const struct server *s, const struct group_state *gs,
                                 const struct raft_info *info)
 {
@@ -608,8 +612,9 @@ static bool learners_are_filled(const struct server *s, const struct group_state
     return true;
 }
 
-/* Sets `out` to the target membership of the local Raft group. In MODE multi and MODE
- * paxos, this server is the only member. */
+/* Sets `out` to the membership that the cluster metadata asks for in the local Raft
+ * group. In MODE multi and MODE paxos, each replica is its own Raft group, so this server
+ * is the only member. */
 static void target_of(const struct server *s, const struct meta_shard *record,
                       const struct raft_info *info, struct meta_target *out)
 {
@@ -621,8 +626,9 @@ static void target_of(const struct server *s, const struct meta_shard *record,
     out->n_learners = 0;
 }
 
-/* Returns whether this server leads the group and the membership matches the target, so
- * that no server outside the target is still needed. */
+/* Returns whether this server leads the group and the Raft membership matches the one
+ * that the metadata `record` asks for. The replicas on all other servers are then no
+ * longer needed. */
 static bool has_arrived(struct server *s, struct group_state *gs,
                         const struct meta_shard *record)
 {
@@ -758,9 +764,9 @@ static bool filling(void *ctx, struct server_id id)
     return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.filling;
 }
 
-/* If this leader is not a voter in the target, transfers leadership to a caught-up voter
- * that stays. Returns whether a transfer was started. If no voter is ready, the others
- * elect a leader after this server has left. */
+/* If the `target` membership does not have this leader as a voter, transfers leadership
+ * to a caught-up voter that stays. Returns whether a transfer was started. If no voter is
+ * ready, the remaining voters elect a leader after this server has left. */
 static bool leave_lead(struct server *s, struct group_state *gs,
                        const struct meta_target *target, const struct raft_info *info)
 {
@@ -776,8 +782,9 @@ static bool leave_lead(struct server *s, struct group_state *gs,
     return false;
 }
 
-/* Any relevant change either steps the shard or changes its record, so callers need to
- * check only the groups that were stepped. */
+/* Callers need to call this function only for the groups that were processed in this
+ * event loop iteration. Every event that can allow a membership change, including a
+ * change to the shard's metadata record, causes the group to be processed. */
 void reconcile_members(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);

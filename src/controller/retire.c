@@ -173,8 +173,9 @@ static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto
                gs->group.v, (unsigned long long)upto);
 }
 
-/* Saves the entries of a site that no other site is known to have. These can include
- * entries from other sites that this site was to pass on. */
+/* Saves in rollback/ the log entries of a MODE multi replica (site) that no other replica
+ * is known to have. These can include entries that came from other replicas and that this
+ * replica had yet to pass on. */
 static void keep_unreplicated(struct server *s, struct group_state *gs)
 {
     const struct raft_info info = shard_status(gs->shard);
@@ -182,7 +183,8 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
 
     if (info.base.v > 1 && !shard_told(gs->shard, info.base))
         tell_unknown(s, gs, info.base.v);
-    /* Binary search: a site that has an entry also has all earlier entries. */
+    /* Find the last entry that another replica has. Binary search works, because a
+     * replica that has an entry also has all earlier entries. */
     while (told.v < end.v) {
         const struct log_index at = {end.v - (end.v - told.v) / 2};
         if (shard_told(gs->shard, at))
@@ -193,10 +195,11 @@ static void keep_unreplicated(struct server *s, struct group_state *gs)
     rollback_keep_behind(s, gs, told);
 }
 
-/* Saves the entries that may exist only on this replica. Normally these are the entries
- * that were acknowledged before commit (MODE primary) and are not known to be committed.
- * If the replica missed the start of a new epoch, even committed entries may be lost and
- * cannot be compared with another log, so the whole remaining log is saved. */
+/* Saves in rollback/ the entries that may exist only on this replica. Normally these are
+ * the entries that were acknowledged before commit (MODE primary) and are not known to be
+ * committed. If the replica missed a forced failover (a new epoch), even committed
+ * entries may be lost and cannot be compared with another log, so the whole remaining log
+ * is saved. */
 static void keep_unconfirmed(struct server *s, struct group_state *gs,
                              const struct meta_shard *target)
 {
@@ -329,8 +332,9 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
     if (last.v > info.commit.v && last.v <= info.last.v) return;
     struct status out = {.kind = STATUS_OUT, .index = info.config_index};
     if (last.v > 0 && last.v <= info.commit.v) {
-        /* If the entry is older than the log's base, send the term of the base. An
-         * earlier entry with that term is certain to be in this log. */
+        /* If the requested entry has been trimmed from this log, send the term of the
+         * last trimmed entry (the base) instead. If the asking replica's entry has that
+         * same term, then the entry was also in this log. */
         const struct log_index at = last.v > info.base.v ? last : info.base;
         out.last = last;
         out.last_term = raft_term_at(shard_raft(gs->shard), at);
@@ -356,8 +360,8 @@ bool retire_message(struct server *s, const struct heard *heard)
         meta_server_has(target, s->identity.server))
         return true;
     const struct raft_info info = shard_status(gs->shard);
-    /* If the replica missed the start of a new epoch, its log indexes cannot be compared
-     * with the leader's. */
+    /* If the replica missed a forced failover (a new epoch), its log indexes cannot be
+     * compared with the leader's. */
     const bool left_behind = term_epoch(info.last_term) < target->epoch;
     const bool is_older = m.index.v < raft_placed_at(shard_raft(gs->shard)).v;
     if ((is_older && !left_behind) || info.role == RAFT_LEADER) return true;

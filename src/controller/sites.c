@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Membership changes of MODE multi and MODE paxos shards.
+/* Changes the membership of MODE multi and MODE paxos shards.
  *
  * A site is one server's replica of such a shard. Each site is a Raft group with itself
  * as the only voter, so Raft membership changes do not apply. Instead, all sites follow
- * the list of sites in the shard's record:
+ * the list of sites in the shard's record in the cluster metadata:
  *
- *    - A new site creates its group and receives the data of the other sites, and serves
- *      no requests until it has that data.
- *    - A leaving site is in the record's `old` list and serves no requests. The site stays
- *      listed until the other sites have all its writes. Then the record is settled
- *      without it, and the site drops its replica (retire.c).
+ *     - A new site creates its group and receives the data of the other sites, and serves
+ *       no requests until it has that data.
+ *     - A leaving site is in the record's `old` list and serves no requests. The site stays
+ *       listed until the other sites have all its writes. Then the site is removed from
+ *       the record, and its server deletes the replica (retire.c).
  *
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has
@@ -22,7 +22,8 @@
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
               "a site list must hold all servers of a shard's record");
 
-/* Records what the local site has, so that its clients see no older data at the next site. */
+/* Records which writes this server's replica had when it stopped serving requests. This
+ * server's clients now go to another replica, and must not see older data there. */
 static void note_site_left(struct server *s, struct group_state *gs)
 {
     gs->route->site_left = shard_session(gs->shard);
@@ -40,7 +41,8 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
     if (!withheld) gs->route->site_left = (struct shard_position){0};
     if (gs->withheld == withheld) return;
     if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, gs);
-    /* While the site is withheld, requests go to another site. */
+    /* A replica that is still receiving its data, or is leaving the shard, must not serve
+     * requests. While `withheld` is set, requests go to a replica on another server. */
     gs->withheld = withheld;
     group_state_retry(s, gs);
 }
@@ -63,11 +65,11 @@ void sites_follow(struct server *s, struct group_state *gs,
                       record->voters, record->n_voters, record->old,
                       changes ? record->n_old : 0);
     }
-    /* Never give a site a list that omits the site itself. The site would forget which of
-     * its writes the other sites have. */
+    /* Never give this server's replica (site) a list of replicas that omits this server.
+     * The replica would forget which of its writes the other replicas have. */
     else if (meta_server_may_have(record, s->identity.server))
         shard_sites(gs->shard, record->version * 2 + record->settled, ids, n);
-    /* Tell the site which of the newly listed servers are connected. */
+    /* Inform the local replica which of the newly listed servers are connected. */
     peers_tell(s, gs->shard);
     sites_look(s, gs, record);
 }
@@ -99,8 +101,9 @@ static bool is_given_up(const struct server *s, struct server_id id)
 }
 
 /* Returns whether a MODE paxos membership change is complete. The first reachable new
- * member must sweep all hash slots once. After that, a majority of the new members has
- * every value that a majority of the old members had accepted. */
+ * member must sweep all hash slots once, which means running a Paxos round for each slot.
+ * After that, a majority of the new members has every value that a majority of the old
+ * members had accepted. */
 static bool acceptors_have_settled(struct server *s, struct group_state *gs,
                                    const struct meta_shard *record)
 {

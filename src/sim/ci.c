@@ -122,8 +122,8 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
     return true;
 }
 
-/* Prints the result of a plan. A plan passes if all its seeds pass and each mark (event
- * counter, see report.h) that the plan lists was reached by at least one seed. */
+/* Prints the result of a test plan. A plan passes if all its seeds pass, and each event
+ * that the plan must cover (mark, see report.h) occurred with at least one seed. */
 static void plan_verdict(struct tally *t, uint32_t plan)
 {
     const struct plan *p = &plans[plan];
@@ -197,8 +197,9 @@ static void run_seeds_file(struct tally *t)
 
 /* ---- replays ---- */
 
-/* Checks determinism by running every third plan twice with the same seed. The second run
- * uses different addresses and different bytes in uninitialized memory. */
+/* Checks determinism by running every third test plan twice with the same seed. The
+ * second run uses different memory addresses and different bytes in uninitialized
+ * memory. */
 static void run_replays(struct tally *t)
 {
     uint32_t same = 0, n = 0;
@@ -224,7 +225,7 @@ static void run_replays(struct tally *t)
     count(t, same == n);
 }
 
-/* ---- mutants ---- */
+/* ---- mutants: deliberate server bugs that the checkers must detect ---- */
 
 struct hunted {
     const char *name, *broken;
@@ -256,16 +257,19 @@ struct hunt {
     const struct tally *tally;
     enum mutant mutant;
     uint32_t n_plans;
-    uint64_t seeds_skipped; /* Seeds before the hinted seed. They are tried last. */
+    /* Number of seeds before the seed that detected this bug in the past. These seeds are
+     * tried last. */
+    uint64_t seeds_skipped;
     bool caught;
     const struct plan *plan;
     uint64_t seed;
     char text[160];
 };
 
-/* Returns the number of seeds to skip so that the search starts at the seed that
- * tests/seeds/caught.txt lists for this mutant. An outdated hint only changes the order
- * of the runs. */
+/* Returns how many seeds to skip in the search for a run that detects the deliberate bug
+ * `mutant`. The search then starts at the seed that detected the bug in the past, as
+ * listed in tests/seeds/caught.txt. Skipped seeds are tried last, so an outdated list
+ * only makes the search slower. */
 static uint64_t seeds_before_hint(const struct ci_options *order, const char *mutant)
 {
     FILE *file = fopen("tests/seeds/caught.txt", "r");
@@ -300,8 +304,8 @@ static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
 
     (void)i;
     if (report->verdict != REPORT_FAILED || h->caught) return !h->caught;
-    /* The failure counts only if the mutant is the cause, so the same run must pass
-     * without the mutant. */
+    /* The failure counts only if the deliberate bug (mutant) caused it, so the same run
+     * must pass without that bug. */
     struct run_options sound = *order;
     struct report r;
     sound.mutant = MUTANT_NONE;

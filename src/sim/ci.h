@@ -9,8 +9,8 @@
 
 #include "context/mutant.h"
 
-/* Seeds per plan. Runs with fewer seeds are not required to reach all the plan's
- * marks. */
+/* Number of seeds per test plan in --ci. With at least this many seeds, a plan fails
+ * unless every event that the plan must cover (mark, see report.h) occurs. */
 enum { CI_SEEDS = 8 };
 
 struct ci_options {
@@ -20,8 +20,8 @@ struct ci_options {
     uint32_t jobs;
     uint32_t run_seconds_max;
     bool replays, mutants;
-    /* Path of the regression seeds. They are skipped if this is NULL or the file is
-     * missing. */
+    /* Path of the file that lists the regression seeds, which are seeds that failed in
+     * the past. No such seeds are run if this is NULL or the file is missing. */
     const char *seeds_file;
 };
 
@@ -29,7 +29,7 @@ struct ci_options {
  * nothing failed, and 1 otherwise. */
 int ci_run(const struct ci_options *order);
 
-/* Returns the mutant with this name, or MUTANT_NONE. */
+/* Returns the deliberate bug (mutant) with this name, or MUTANT_NONE. */
 enum mutant mutant_named(const char *name);
-/* Prints the name of each mutant and the broken rule. */
+/* Prints the name and description of each deliberate bug (mutant). */
 void mutants_list(void);

@@ -29,7 +29,7 @@ const char *mark_text(enum mark mark)
 }
 
 /* Handles a failed check() assertion in the simulator or the server by reporting the run
- * as failed. Set SENNIT_SIM_ABORT to abort instead. */
+ * as failed. Set the environment variable SENNIT_SIM_ABORT to call abort() instead. */
 _Noreturn void check_failed(const char *what, const char *file, int line)
 {
     struct report report = {.verdict = REPORT_FAILED};

@@ -38,7 +38,8 @@ static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS,
 
 static bool converged(struct world *w)
 {
-    /* Check only every 64th event, because the check costs more than an event. */
+    /* Test for convergence only after every 64th event, because the test is slower than
+     * processing an event. */
     return w->time.happened % 64 == 0 && checks_converged(w, NULL) &&
            sites_converged(w, NULL);
 }
@@ -182,10 +183,9 @@ static void run_quiet_period(struct world *w)
     session_clients_finish(w);
     wait_clients(w, session_clients_finished, calm_ns,
                  "in the quiet period, a retried request gets no reply");
-    wait_converged(
-        w, calm_ns,
-        /* After convergence, even reads under READ any return the final values. */
-        "in the quiet period");
+    /* Wait for the replicas to converge before the final reads, so that even reads under
+     * READ any return the final values. */
+    wait_converged(w, calm_ns, "in the quiet period");
     clients_finish(w);
     wait_clients(w, clients_finished, calm_ns,
                  "in the quiet period, a key cannot be read");
@@ -332,10 +332,11 @@ void run_batch(const struct run_batch *batch)
     }
 }
 
-/* ---- shrinking ---- */
+/* ---- minimizing the fault schedule of a failed run ---- */
 
-/* Tries to omit ranges of faults, halving the range length down to single faults. An
- * omission is kept if the run still fails. */
+/* Tries to omit ranges of faults from the schedule, starting with all faults and halving
+ * the range length down to single faults. A range stays omitted if the run still fails
+ * without it. */
 void run_shrink(struct run_options *order, struct report *report, uint32_t tries)
 {
     struct schedule schedule;

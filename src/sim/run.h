@@ -23,7 +23,8 @@ struct run_options {
     uint32_t seconds_max;
 };
 
-/* Executes the run in this process, writes the report and exits. */
+/* Executes the simulation run in this process, writes the result to the file descriptor
+ * REPORT_FD, and exits. */
 _Noreturn void run_here(const struct run_options *order);
 /* Executes the run in a child process, waits for the child, and stores the report in
  * `out`. */

@@ -22,17 +22,20 @@ struct backup_contents {
     struct buf bytes;
     struct backup_contents_key *keys;
     uint32_t n, cap;
-    int64_t told; /* Number of keys that BACKUP BEGIN announced for the current shard. */
-    uint32_t before; /* Number of keys from earlier shards. */
+    /* Number of keys that BACKUP BEGIN announced for the shard that is being read. */
+    int64_t told;
+    uint32_t before; /* Number of keys collected from the backups of earlier shards. */
 };
 
 /* Discards all keys, to start a new backup. */
 void backup_contents_clear(struct backup_contents *c);
 /* Starts the next shard's backup. `head` is the reply to BACKUP BEGIN. */
 void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head);
-/* Decodes one piece of the stream. Fails the run if the piece is corrupt. */
+/* Decodes `piece`, the bytes that one BACKUP NEXT returned, and adds the keys to `c`.
+ * Fails the run if the bytes are corrupt. */
 void backup_contents_take(struct backup_contents *c, struct bytes piece);
-/* Checks that the current shard's backup is complete (B1). */
+/* Fails the run unless the current shard's backup has a trailer and as many keys as
+ * BACKUP BEGIN announced (rule B1). */
 void backup_contents_end(struct backup_contents *c);
 /* Stores the key's value in `value`. Returns false if the backup lacks the key. */
 bool backup_contents_value(const struct backup_contents *c, struct bytes key,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks the replication invariants K1 to K15, which checks.h lists. While inspecting the
- * replicas, this file also counts marks and reports the events that trigger waiting
- * faults. */
+ * replicas, this file also updates the coverage counters (marks, see report.h). Some
+ * faults wait for an event such as an election, and this file reports those events. */
 #include "sim/checkers/checks.h"
 
 #include <inttypes.h>
@@ -25,11 +25,13 @@ enum {
 
 struct committed {
     struct term term;
-    struct term in; /* Current term of the first replica that knew of the commit. */
-    /* Hash of the entry's kind and payload, or 0 if the entry was never seen. */
+    /* The term that the first replica to learn of the commit was in at that time. */
+    struct term in;
+    /* Hash of the log entry's kind and payload, or 0 if the checker never saw the entry's
+     * content. */
     uint64_t hash;
     uint64_t bytes;
-    uint32_t by; /* The machine that knew of the commit first. */
+    uint32_t by; /* The first machine whose commit index included this entry. */
 };
 
 struct moment_of_commit {
@@ -41,17 +43,19 @@ struct log_end {
     struct log_index index;
 };
 
-/* The committed log of one epoch. The log starts with the committed entries that the
- * epoch's first leader had. FAILOVER FORCE and recovery may discard other entries that
- * earlier epochs committed. */
+/* The committed log of one epoch. An epoch is a range of terms, and FAILOVER FORCE or
+ * `sennit recover` begins a new epoch. The log starts with the committed entries that the
+ * epoch's first leader had. Other entries that earlier epochs committed may be
+ * discarded. */
 struct history {
     uint32_t epoch;
     bool own;    /* An entry that was created in this epoch has been committed. */
-    bool served; /* The epoch has had a leader that was ready. */
-    /* When a newer epoch began, enough voters were unaware of the change for this epoch's
-     * leader to continue. */
+    bool served; /* The epoch has had a leader that was ready to serve requests. */
+    /* When a newer epoch began, enough voters were unaware of the new epoch for this
+     * epoch's leader to keep committing with them. */
     bool outlives;
-    struct log_end before; /* The last entry of older epochs in the first leader's log. */
+    /* The last entry from an older epoch in the log of this epoch's first leader. */
+    struct log_end before;
     struct committed *entries; /* entries[i] is the entry at log index i + 1. */
     uint64_t n, cap;
 };
@@ -61,13 +65,14 @@ struct group_check {
     struct hmap leaders; /* Maps each term to the leader's machine index + 1. */
     struct history epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;
-    /* A ring buffer of recent commit times. Only plans with MAXLAG use this buffer. */
+    /* A ring buffer of the times at which the commit index recently advanced. Only tests
+     * of the MAXLAG option use this buffer. */
     struct moment_of_commit recent[RECENT_MAX];
     uint64_t n_recent;
 };
 
 struct replica_check {
-    bool seen; /* The replica has been checked in this incarnation. */
+    bool seen; /* The checker has inspected this replica since the server last started. */
     struct log_index commit, base, checked;
     /* On a leader: each follower's match index, or 0 if that follower is unresponsive or
      * cannot catch up from this log. */
@@ -78,14 +83,20 @@ struct replica_check {
     struct term committed; /* The newest term in which the replica committed as leader. */
     bool joint;
     struct log_index config_index;
-    struct log_index halved; /* Log index of the checkpoint that is half written, or 0. */
-    bool needs_repair;       /* This field is kept across restarts. */
-    /* Index of the newest command that was applied and durable. Kept across restarts. */
+    /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
+    struct log_index halved;
+    /* The replica was awaiting repair at the previous check. Kept across server
+     * restarts. */
+    bool needs_repair;
+    /* Log index of the newest command that the replica had both applied and synced to
+     * disk. Kept across server restarts. */
     struct log_index shown;
     bool quiet;
-    /* When the replica stopped being idle, or 0 once that has been counted. */
+    /* When the replica stopped being idle. Reset to 0 when the replica starts an election
+     * or becomes idle again. */
     uint64_t woke_ns;
-    /* Since when the replica has been idle without a valid leader, or 0. */
+    /* Since when the replica has been idle although its leader is dead or deposed, or
+     * 0. */
     uint64_t orphan_ns;
 };
 
@@ -191,8 +202,10 @@ static struct log_end end_before(uint32_t epoch, const struct raft *raft,
     return (struct log_end){raft_term_at(raft, at), at};
 }
 
-/* Returns the history of the newest epoch before `epoch` that has entries in the first
- * leader's log, which ends at `before`. Returns NULL if there is none. */
+/* Returns the committed log from which `epoch` continues. `before` is the last entry of
+ * an older epoch in the log of the first leader of `epoch`. The result belongs to the
+ * newest known epoch that is not newer than that entry. Returns NULL if there is no such
+ * epoch. */
 static const struct history *history_before(const struct group_check *g, uint32_t epoch,
                                             struct log_end before)
 {
@@ -205,10 +218,10 @@ static const struct history *history_before(const struct group_check *g, uint32_
     return found;
 }
 
-/* Starts the history of the leader's epoch by copying the previous epoch's history as far
- * as the leader's log matches. This is repeated for each new leader until the epoch
- * commits an entry of its own, because a leader may crash and return with a shorter
- * log. */
+/* Initializes the checker's record of the committed log for the epoch (range of terms) of
+ * a new leader. Copies the previous epoch's committed entries for as long as they match
+ * the leader's log. The copy is made again for each new leader until the epoch commits an
+ * entry of its own, because a leader may crash and return with a shorter log. */
 static void epoch_begins(struct world *w, uint32_t machine, struct group_check *g,
                          const struct raft *raft, const struct raft_info *info)
 {
@@ -233,8 +246,9 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
         const struct term term = raft_term_at(raft, (struct log_index){i});
         if (i > info->base.v && c->term.v != term.v) break;
         *committed_at(w, h, i) = *c;
-        /* Recovery moved the entries into the store, and gave the log's base a term of
-         * the new epoch. */
+        /* `sennit recover` applies the log to the store and gives the log's base entry a
+         * term of the new epoch. Record the term that this leader has for the base
+         * entry. */
         if (i == info->base.v)
             *committed_at(w, h,
                           i) = (struct committed){.term = term, .in = c->in, .by = c->by};
@@ -256,13 +270,18 @@ uint32_t checks_epoch(const struct world *w, struct group_id group)
     return 0;
 }
 
-/* ---- K2 ---- */
+/* ---- K2: committed entries never change ---- */
 
-/* Returns the history against which the replica's entry at `index` is checked. This is
- * normally the history of the replica's epoch. If the replica entered that epoch in this
- * iteration, the commit may belong to the previous epoch. A fenced replica without a
- * leader also uses the epoch of its last entry, because such a replica may still commit
- * as the only voter, or install a fully received snapshot. */
+/* Returns the recorded committed log with which to compare the replica's entry at
+ * `index`. Each epoch (range of terms) has such a log, and normally the replica's current
+ * epoch is used. There are two exceptions.
+ *
+ * If the replica entered the epoch in this event loop iteration, the entry may have been
+ * committed in the previous epoch.
+ *
+ * If the replica's log ends in an older epoch, and the replica has no leader or has just
+ * installed a snapshot, that older epoch is used. Such a replica may still commit old
+ * entries as the only voter, or install a snapshot that was already received. */
 static struct history *history_here(struct group_check *g, const struct replica_check *r,
                                     const struct raft *raft, const struct raft_info *info,
                                     uint64_t index)
@@ -323,7 +342,7 @@ static void check_committed(struct world *w, uint32_t machine,
     if (c->hash == 0) c->hash = hash;
 }
 
-/* ---- K1, K3 ---- */
+/* ---- K1 and K3: one leader per term, which has all committed entries ---- */
 
 static void check_complete(struct world *w, uint32_t machine, struct group_check *g,
                            const struct raft *raft, const struct raft_info *info)
@@ -331,9 +350,9 @@ static void check_complete(struct world *w, uint32_t machine, struct group_check
     const struct history *h = history_of(g, term_epoch(info->term));
     uint64_t index = h->n;
 
-    /* Skip entries that were committed in this term or later, even if they were created
-     * earlier. A later term may have committed them before this leader learned the
-     * election result. */
+    /* The leader need not have entries that were committed in its own term or a later
+     * term, even if the entries are older. A later leader may have committed them before
+     * this leader learned its election result. */
     while (index > 0 && h->entries[index - 1].in.v >= info->term.v)
         index--;
     if (index == 0 || index < info->base.v) return;
@@ -367,7 +386,7 @@ static void check_leader(struct world *w, uint32_t machine, struct group_check *
     check_complete(w, machine, g, raft, info);
 }
 
-/* ---- marks and fault triggers ---- */
+/* ---- coverage counters, and events that trigger faults ---- */
 
 static void put_ids(struct buf *out, const struct server_id *ids, uint32_t n)
 {
@@ -420,7 +439,8 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
         marks[info->quiet ? MARK_silences : MARK_wakes]++;
         r->woke_ns = info->quiet ? 0 : w->time.now_ns;
     }
-    /* Count elections that start sooner after waking than the election timeout allows. */
+    /* Count the elections that an idle replica starts sooner after waking than a full
+     * election timeout. */
     if (r->woke_ns != 0 && info->role == RAFT_PRECANDIDATE) {
         marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * MS_NS;
         r->woke_ns = 0;
@@ -452,7 +472,7 @@ static void tell_halves(struct world *w, uint32_t machine, struct replica_check 
     r->halved = at;
 }
 
-/* ---- K7 ---- */
+/* ---- K7: an idle replica has a leader ---- */
 
 static const struct machine *machine_of(const struct world *w, struct server_id id);
 
@@ -467,9 +487,10 @@ static bool leads_in(const struct world *w, struct server_id id, struct group_id
     return info.role == RAFT_LEADER && info.term.v == term.v;
 }
 
-/* Returns whether the group has a leader with a higher term in the same epoch. Other
- * epochs do not count, because a partitioned leader may continue its old epoch until it
- * learns of the new one (K13). */
+/* Returns whether the group has a leader with a term higher than `term` in the same epoch
+ * (range of terms). Leaders of later epochs do not count. After FAILOVER FORCE begins a
+ * new epoch, a partitioned old leader may continue until it learns of that epoch
+ * (invariant K13). */
 static bool is_deposed(const struct world *w, struct group_id group, struct term term)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
@@ -483,9 +504,9 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
     return false;
 }
 
-/* Checks K7 (scenario R115): an idle replica has a leader. No replica, including the
- * leader itself, may rely on a deposed or dead leader for much longer than an election
- * timeout. */
+/* Checks that an idle replica has a leader (invariant K7, scenario R115). Fails the run
+ * if an idle replica relies on a deposed or dead leader for much longer than an election
+ * timeout. This includes an idle leader that has itself been deposed. */
 static void check_silence(struct world *w, uint32_t machine, struct group_id group,
                           struct replica_check *r, const struct raft_info *info)
 {
@@ -506,7 +527,7 @@ static void check_silence(struct world *w, uint32_t machine, struct group_id gro
                    group.v, machine + 1, info->leader.v, info->term.v);
 }
 
-/* ---- K8 ---- */
+/* ---- K8: every server supports the cluster's feature level ---- */
 
 static void check_level(struct world *w, uint32_t machine)
 {
@@ -527,7 +548,7 @@ static void check_level(struct world *w, uint32_t machine)
     }
 }
 
-/* ---- K9 ---- */
+/* ---- K9: reads lag by at most MAXLAG ---- */
 
 static void note_commit(const struct world *w, struct group_check *g)
 {
@@ -551,8 +572,9 @@ static uint64_t committed_by(const struct group_check *g, uint64_t time_ns)
     return 0;
 }
 
-/* Checks K9. The lag is measured in true virtual time, so the replica's own clock cannot
- * hide an error. */
+/* Checks that a replica that would serve reads has applied every entry that was committed
+ * at least MAXLAG ago (invariant K9). The lag is measured with the simulator's time, so a
+ * wrong clock on the replica cannot hide an error. */
 static void check_lag(struct world *w, uint32_t machine, const struct group_check *g,
                       const struct shard *s)
 {
@@ -572,11 +594,12 @@ static void check_lag(struct world *w, uint32_t machine, const struct group_chec
             g->group.v, machine + 1, shard_applied(s).v, committed, w->plan->maxlag_ms);
 }
 
-/* ---- K10 ---- */
+/* ---- K10: no unnecessary snapshots ---- */
 
-/* K10 requires only 1 / KEEP_PART of wal_keep_bytes, divided by the number of groups. The
- * log's size is estimated from the average entry, and the WAL keeps whole files that all
- * groups and other records share. */
+/* A leader must not send a snapshot to a follower that lacks fewer than wal_keep_bytes /
+ * KEEP_PART / (number of groups) bytes of log (invariant K10). The margin is needed
+ * because the server estimates a log's size from the average entry, and because all
+ * groups and other records share the WAL files. */
 enum { KEEP_PART = 2 };
 
 /* Stores in `bytes` how much of the leader's log follows index `held`. Returns false if
@@ -628,12 +651,12 @@ static void check_snapshots(struct world *w, uint32_t machine,
     }
 }
 
-/* ---- K12 ---- */
+/* ---- K12: no stale entries from older epochs ---- */
 
-/* Checks K12 (scenario P5): a fenced replica accepts no entries until it has a leader,
- * and then only entries from that leader. The replica may still install a fully received
- * snapshot, because the snapshot holds only committed entries and counts towards no
- * quorum. */
+/* Checks invariant K12 (scenario P5). FAILOVER FORCE begins a new epoch (range of terms).
+ * A replica that has learned of the new epoch must accept log entries only from that
+ * epoch's leader. The replica may still install a snapshot that was already received,
+ * because a snapshot holds only committed entries and counts towards no quorum. */
 static void check_fence(struct world *w, uint32_t machine, struct group_check *g,
                         const struct replica_check *r, const struct raft_info *info)
 {
@@ -651,10 +674,11 @@ static void check_fence(struct world *w, uint32_t machine, struct group_check *g
                g->group.v, machine + 1, epoch, last.index.v, last.term.v);
 }
 
-/* ---- K13 ---- */
+/* ---- K13: no leases from older epochs ---- */
 
-/* Returns whether this replica could still commit with the voters that no newer epoch has
- * reached. In that case FAILOVER FORCE does not claim that nothing was lost. */
+/* Returns whether the replica that `info` describes could still form a quorum from the
+ * voters that have not learned of a newer epoch (range of terms). In that case FAILOVER
+ * FORCE, which began the newer epoch, does not guarantee that no write was lost. */
 static bool may_lead_on(const struct world *w, struct group_id group,
                         const struct raft_info *info)
 {
@@ -704,7 +728,7 @@ static void tell_fence(struct world *w, struct group_id group,
     if (group.v != 0 && leader >= 0) faults_moment(w, MOMENT_FENCE, (uint32_t)leader);
 }
 
-/* ---- K14 ---- */
+/* ---- K14: reads do not go back in time after a restart ---- */
 
 static void check_shown(struct world *w, uint32_t machine, struct replica_check *r,
                         const struct shard *s, const struct raft_info *info)
@@ -726,10 +750,11 @@ static void check_shown(struct world *w, uint32_t machine, struct replica_check 
     }
 }
 
-/* ---- K15 ---- */
+/* ---- K15: uncommitted data that readers see matches the log ---- */
 
-/* Returns whether the store shows the result of the entry's last effect. Only effects
- * that put a user key are checked. */
+/* Returns whether the store holds the value that the last change (effect) in the log
+ * entry wrote. Only a write of a value to a user key is checked. For any other entry,
+ * returns true. */
 static bool is_shown(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);
@@ -807,7 +832,7 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     r->seen = true;
 }
 
-/* ---- K11 ---- */
+/* ---- K11: server ids are stable and unique ---- */
 
 static void check_identity(struct world *w, uint32_t machine)
 {
@@ -815,8 +840,8 @@ static void check_identity(struct world *w, uint32_t machine)
     struct server_id *ids = w->checks->ids;
 
     if (self.v == ids[machine].v) return;
-    /* A server's id is final only once stored on disk, which is before the server becomes
-     * ready. */
+    /* Wait until the server is ready before recording the id. A new server's id may
+     * change until the id is stored on disk, and a ready server has stored the id. */
     if (ids[machine].v == 0 && !w->machines[machine].process->ready) return;
     if (ids[machine].v != 0)
         world_fail(w, "s%u changed its server id from %" PRIu32 " to %" PRIu32 " (K11)",
@@ -846,7 +871,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     check_identity(w, machine);
 }
 
-/* ---- K6 ---- */
+/* ---- K6: the cluster converges after the faults ---- */
 
 static const struct machine *machine_of(const struct world *w, struct server_id id)
 {
@@ -891,9 +916,10 @@ static bool member_is_up(struct world *w, struct group_id group, struct server_i
     return true;
 }
 
-/* Returns whether only members of the group still have a replica. A server must delete a
- * replica that has moved away or that a new epoch excludes, possibly after saving entries
- * in rollback/. */
+/* Returns whether only members of the Raft group still have a replica. If not, writes the
+ * reason to `why`. A server must delete its replica once the replica has moved to another
+ * server, or FAILOVER FORCE has excluded the server. The server may first save discarded
+ * entries in rollback/. */
 static bool strangers_gone(struct world *w, struct group_id group,
                            const struct raft_info *leader, struct buf *why)
 {
@@ -940,7 +966,8 @@ static bool group_converged(struct world *w, struct group_id group, struct buf *
     if (is_dropped(w, group)) return true;
     if (leader < 0) return tell(why, "group %u has no leader", group.v);
     const struct shard *s = world_replica(&w->machines[leader], group);
-    /* In MODE paxos each replica has its own local log. */
+    /* Skip the remaining Raft checks in MODE paxos, where each replica has an independent
+     * local log. */
     if (shard_is_acceptor(s)) return true;
     const struct raft_info info = shard_status(s);
     if (!info.ready) return tell(why, "group %u: its leader is not ready", group.v);
@@ -1026,10 +1053,10 @@ bool checks_led(struct world *w)
     return true;
 }
 
-/* ---- K5 ---- */
+/* ---- K5: replicas at the same index hold the same state ---- */
 
-/* Hashes the store's items from position `from` onwards into `digest`, and returns the
- * result. Stores the number of items in `keys`. */
+/* Returns a hash of `digest` and of all items in the shard's store from position `from`
+ * onwards. Stores the number of those items in `keys`. */
 static uint64_t digest_from(struct world *w, struct shard *s, struct key_place from,
                             uint64_t digest, uint64_t *keys)
 {

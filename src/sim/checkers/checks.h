@@ -39,26 +39,34 @@
 
 /* Allocates the state of these checks. */
 struct checks *checks_new(struct world *w);
-/* Checks K1 to K4 and K7 to K16 after an event loop iteration of the machine. */
+/* Checks the replication invariants K1 to K4 and K7 to K16, listed above, on the
+ * machine's replicas. Call this after each event loop iteration of the machine. */
 void checks_after_iteration(struct world *w, uint32_t machine);
 /* Forgets the machine's server id and replicas, because the disk was replaced. */
 void checks_wiped(struct world *w, uint32_t machine);
-/* Resets the state that describes only the machine's previous process. */
+/* Resets the checker's per-process state for the machine, because a new server process
+ * starts there. */
 void checks_incarnation_begins(struct world *w, uint32_t machine);
-/* Resets the state that describes only the process that has just ended. */
+/* Resets the checker's per-process state for the machine, because the server process
+ * there has ended. */
 void checks_incarnation_ends(struct world *w, uint32_t machine);
-/* Counts the marks that are visible only in a server's log lines. */
+/* Inspects one line that a server has logged, and updates the coverage counters (marks,
+ * see report.h) for events that are visible only in log lines. */
 void checks_log_line(struct world *w, uint32_t machine, const char *text);
 
-/* Returns whether K6 holds. If not, writes the reason to `why`, which may be NULL. */
+/* Returns whether the cluster has converged: every group has a leader and every member
+ * has caught up (invariant K6). If not, writes the reason to `why`, which may be NULL. */
 bool checks_converged(struct world *w, struct buf *why);
-/* Returns whether every data shard has a leader and none has this machine as a member. */
+/* Returns whether every data shard has a leader, and no data shard has this machine as a
+ * member. */
 bool checks_holds_nothing(struct world *w, uint32_t machine);
 /* Returns whether every group has a leader. */
 bool checks_led(struct world *w);
-/* Returns the newest epoch in which the group has had a leader. */
+/* Returns the newest epoch in which the group has had a leader. FAILOVER FORCE and
+ * `sennit recover` each begin a new epoch. */
 uint32_t checks_epoch(const struct world *w, struct group_id group);
-/* Checks K5 by comparing hashes of the replicas' stores. */
+/* Checks that replicas with the same applied index hold the same state (invariant K5), by
+ * comparing hashes of their stores. */
 void checks_digests(struct world *w);
 /* Appends a status line for each server and each replica. */
 void checks_describe(struct world *w, struct buf *out);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks the histories that the clients of client.h recorded. A history must be
- * linearizable. In plans that may lose acknowledged writes, each lost write must instead
- * be in rollback/. */
+/* Checks the operations that the simulated clients (client.h) recorded. The operations on
+ * each key must be linearizable. In tests that allow acknowledged writes to be lost, a
+ * server must instead have saved each lost write in its rollback/ directory. */
 #include <inttypes.h>
 #include <string.h>
 
@@ -34,8 +34,10 @@ static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
         if (ops[i].kind == LINEAR_READ) ops[i].call -= lag_ns;
 }
 
-/* Checks a MODE paxos backup as a read at the end of the history. The backup must include
- * every operation that completed before the backup began, and may include the others. */
+/* Checks the value that a MODE paxos backup holds for the key `o`. The backup is treated
+ * as the read `copy`, after all other operations. The value must reflect every write that
+ * completed before the backup began, and may reflect writes that overlapped the
+ * backup. */
 static void check_copy(struct world *w, struct object *o, const struct linear_op *copy)
 {
     struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
@@ -86,8 +88,8 @@ static void check_results(struct world *w, struct object *o)
 
 /* ---- plans that may lose acknowledged writes ---- */
 
-/* Returns whether `value` is in rollback/. If so, stores the term of the log entry in
- * `term`. */
+/* Returns whether a server has saved `value` in its rollback/ directory, which holds
+ * discarded log entries. If so, stores the term of the discarded entry in `term`. */
 static bool is_kept_aside(const struct world *w, struct bytes value, struct term *term)
 {
     static const char word[] = "\"term\":";
@@ -99,7 +101,9 @@ static bool is_kept_aside(const struct world *w, struct bytes value, struct term
             continue;
         size_t at = i;
         while (memcmp(all.at + at, word, sizeof word - 1) != 0)
-            at--; /* Each line has a "term" field before the value. */
+            /* Search backwards, because each JSON line has the "term" field before the
+             * value. */
+            at--;
         term->v = 0;
         for (at += sizeof word - 1; all.at[at] >= '0' && all.at[at] <= '9'; at++)
             term->v = term->v * 10 + (uint64_t)(all.at[at] - '0');
@@ -126,8 +130,9 @@ static bool answers_async(const struct clients *cs)
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
 }
 
-/* Returns whether `value` is in rollback/ and the loss is allowed. Without a new epoch,
- * only ACK async may lose an acknowledged write. */
+/* Returns whether the loss of the acknowledged write of `value` is allowed. A server must
+ * have saved the write in rollback/. In addition, either the keyspace has ACK async, or a
+ * FAILOVER FORCE or recovery has begun a new epoch since the write. */
 static bool was_given_up(struct world *w, struct bytes value)
 {
     struct term term;
@@ -138,9 +143,10 @@ static bool was_given_up(struct world *w, struct bytes value)
            term_epoch(term) < checks_epoch(w, world_first_group(w));
 }
 
-/* Checks that a write that WAIT confirmed on a majority is not in rollback/. The check is
- * skipped once a snapshot was installed. A replica cannot know which log entries a
- * snapshot contains, so the replica may save surviving writes too. */
+/* Checks that a write that WAIT confirmed on a majority was not discarded into rollback/.
+ * The check is skipped once any replica has installed a snapshot. That replica cannot
+ * know which of its log entries the snapshot contains, and so may also save writes in
+ * rollback/ that were not lost. */
 static void check_wait(struct world *w, const struct object *o,
                        const struct linear_op *op)
 {
@@ -154,8 +160,8 @@ static void check_wait(struct world *w, const struct object *o,
                    o->key, (int)value.len, (const char *)value.at);
 }
 
-/* Checks that a read returned the value of a write that was sent and not rejected. That
- * write may be lost later. */
+/* Checks that a read returned the value of a write that a client had sent and that no
+ * server rejected. The check passes even if that write was lost after the read. */
 static void check_sight(struct world *w, const struct object *o,
                         const struct linear_op *read)
 {
@@ -170,9 +176,9 @@ static void check_sight(struct world *w, const struct object *o,
                o->key, (double)read->call / 1e6, (int)value.len, (const char *)value.at);
 }
 
-/* Checks that no acknowledged write disappears silently. A write that is not in rollback/
- * has taken effect. The final value must then come from that write, or from a write that
- * did not complete before it was sent. */
+/* Checks that no acknowledged write to the key `o` was lost without being saved in
+ * rollback/. A write that is not in rollback/ must have taken effect. The key's final
+ * value must then come from that write, or from a concurrent or later write. */
 static void check_lossy(struct world *w, const struct object *o)
 {
     const struct linear_op *last = last_write(o);
@@ -184,7 +190,8 @@ static void check_lossy(struct world *w, const struct object *o)
         if (op->kind != LINEAR_WRITE) continue;
         check_wait(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-        /* A server has logged the loss of writes that could not be saved. */
+        /* Any loss is excused if a server has logged that it discarded writes without
+         * saving them in rollback/. */
         const bool told = w->report.marks[MARK_untold] > 0;
         const bool given_up = told || was_given_up(w, value) ||
                               disaster_lost(w, value, op->done);
@@ -198,8 +205,8 @@ static void check_lossy(struct world *w, const struct object *o)
     w->report.marks[MARK_histories]++;
 }
 
-/* Returns whether the object was used before a recovery, which may have lost some of the
- * object's writes. */
+/* Returns whether clients used the key `o` before `sennit recover` ran. The recovery may
+ * have lost some writes to such a key. */
 static bool spans_disaster(const struct world *w, const struct object *o)
 {
     return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].call < w->recovered_ns;

@@ -13,8 +13,9 @@
 
 enum { AT_ONCE = 30, LIST_KEPT = MODEL_NAMES - AT_ONCE, SCORES = 50, SOON_MS = 700 };
 enum { ENTRIES_KEPT = 20 };
-/* The bytes of a piece repeat with this period. The period is prime so that no two chunks
- * are equal. */
+/* The test data written to long strings repeats after this many bytes. The number is
+ * prime, so that the fixed-size chunks in which the server stores a string differ from
+ * each other. */
 enum { PERIOD = 89 };
 #define FAR_MS INT64_C(4000000000000) /* An expiry time that no run reaches. */
 
@@ -28,8 +29,8 @@ const char *model_key_name(uint32_t key)
     return names[key];
 }
 
-/* Writes the text that `number` stands for. The texts sort in the same order as their
- * numbers. */
+/* Writes the test string for `number` as a RESP bulk string: seven digits, followed by
+ * `padding` letters. The strings sort in the same order as their numbers. */
 static void put_text(struct reply *r, uint32_t number, size_t padding)
 {
     char digits[12];
@@ -54,8 +55,9 @@ static void put_value(struct reply *r, uint32_t value)
         put_text(r, value, value % 23 == 0 ? TREE_APART_MIN + value % 500 : value % 90);
 }
 
-/* Returns the piece that a step writes at offset `from`. No byte is zero, so they differ
- * from the zero padding of a gap. */
+/* Describes the bytes that the command `step` writes to a long string at offset `from`.
+ * No written byte is zero, so written bytes differ from the zeros that fill a gap in the
+ * string. */
 static struct model_piece piece_of(const struct model_step *step, uint32_t from)
 {
     return (struct model_piece){from, step->n, (uint8_t)('!' + step->value % 100)};
@@ -153,7 +155,8 @@ static void count(const struct run *r)
     reply_int(r->reply, r->key->count);
 }
 
-/* Returns how many of the ranks in the step's range exist. */
+/* Returns how many elements the collection has in the command's index range, which is `n`
+ * positions starting at `from`. */
 static uint32_t in_range(const struct run *r)
 {
     const uint32_t from = r->step->from;
@@ -361,8 +364,9 @@ static uint32_t length_of(const struct model_key *key)
     return len;
 }
 
-/* Records a write to a long string. DEL and SET are frequent enough that no string
- * reaches MODEL_NAMES pieces. */
+/* Records a write of a byte range to a long string. The array of writes does not
+ * overflow, because the clients send DEL and SET often and both commands clear the
+ * array. */
 static void add_piece(struct model_key *key, struct model_piece piece)
 {
     check(key->count < MODEL_NAMES);
@@ -423,8 +427,8 @@ static void get_long(const struct run *r)
 
 /* ---- the command table ---- */
 
-/* The commands that can be drawn. Each lowercase letter in `words` is a placeholder that
- * put_argument() expands. */
+/* The commands that the workload chooses from at random. Each lowercase letter in `words`
+ * is a placeholder that put_argument() expands. */
 static const struct verb {
     const char *words;
     void (*run)(const struct run *r);
@@ -458,16 +462,18 @@ static const struct verb {
     {"XRANGE k - +", read_entries, ITEM_STREAM, 0},
     {"SET k v", set_string, ITEM_NONE, 2},
     {"GET k", get_string, ITEM_STRING, 0},
-    /* The next commands are drawn for both collections and long strings. */
+    /* The next five commands are used in both the collection tests and the long string
+     * tests. */
     {"DEL k", delete_key, ITEM_NONE, 4},
     {"RENAME k o", rename_key, ITEM_NONE, 4},
     {"COPY k o REPLACE", copy_key, ITEM_NONE, 2},
     {"PEXPIREAT k t", set_deadline, ITEM_NONE, 2},
     {"PEXPIRETIME k", read_deadline, ITEM_NONE, 0},
-    /* The next commands are used only on the key MODEL_FLEETING. */
+    /* The next two commands set short TTLs. They are used only on the key MODEL_FLEETING,
+     * whose content the model does not track. */
     {"PEXPIRE k s", NULL, ITEM_NONE, 1},
     {"HPEXPIRE k s FIELDS n m", NULL, ITEM_HASH, 8},
-    /* The next commands are for long strings. */
+    /* The next seven commands are used only in the long string tests. */
     {"SETRANGE k i x", set_range, ITEM_STRING, 16},
     {"APPEND k x", append, ITEM_STRING, 12},
     {"SETBIT k b y", set_bit, ITEM_STRING, 10},
@@ -475,7 +481,9 @@ static const struct verb {
     {"GETRANGE k i j", get_range, ITEM_STRING, 0},
     {"STRLEN k", read_length, ITEM_STRING, 0},
     {"GET k", get_long, ITEM_STRING, 0},
-    /* These are for small hashes.  The first one must not have the name of an earlier verb. */
+    /* The remaining commands are used in the small hash tests. span_of() finds the start
+     * of this group by name, so the first command must not appear earlier in the
+     * table. */
     {"HGETALL k", read_in_order, ITEM_HASH, 0},
     {"HSET k p", add_names, ITEM_HASH, 16},
     {"HSET k p", add_names, ITEM_HASH, 16},
@@ -502,7 +510,8 @@ void model_run(struct collection_model *model, const struct model_step *step,
     if (r.key->count == 0) *r.key = (struct model_key){0};
 }
 
-/* Writes the arguments for one placeholder letter, and returns their number. */
+/* Expands one placeholder letter of a command template into RESP bulk strings, using the
+ * values in `step`. Returns the number of strings written to `r`. */
 static uint32_t put_argument(struct reply *r, char letter, const struct model_step *step)
 {
     switch (letter) {
@@ -580,8 +589,8 @@ static uint32_t draw_verb(struct prng *p, struct span span, bool writes)
     }
 }
 
-/* Draws a key for a command. Each collection type prefers its own key, because most
- * commands would otherwise fail with WRONGTYPE. */
+/* Chooses a random key for a command. Each collection type has one key that its commands
+ * use most of the time, because most commands would otherwise fail with WRONGTYPE. */
 static uint32_t draw_key(struct prng *p, const struct verb *verb)
 {
     if (verb->run == NULL) return MODEL_FLEETING;
@@ -590,7 +599,9 @@ static uint32_t draw_key(struct prng *p, const struct verb *verb)
                                : (uint32_t)prng_below(p, MODEL_KEYS + 1);
 }
 
-/* Draws a length or offset, often within one byte of a chunk boundary. */
+/* Returns a random length or offset of at most about `most` bytes. The result is often
+ * within one byte of a boundary between the chunks in which the server stores a long
+ * string. */
 static uint32_t draw_bytes(struct prng *p, uint32_t most)
 {
     const uint32_t n = (uint32_t)prng_range(p, 1, most);
@@ -609,7 +620,8 @@ static void draw_range(struct prng *p, struct model_step *step)
                                                   : 3 * CHUNK_BYTES);
 }
 
-/* Picks names and values whose texts are short, so that the hash stays ordered. */
+/* Chooses short field names and short values for an HSET. A hash keeps its fields in
+ * insertion order only while they are short (hash_order.h). */
 static void draw_short_fields(struct prng *p, struct model_step *step)
 {
     step->from = 5 * (uint32_t)prng_below(p, MODEL_NAMES / 5) + 1;

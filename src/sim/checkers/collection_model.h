@@ -24,7 +24,8 @@ enum {
     MODEL_DRAWN_MAX = 3
 };
 
-/* The kind selects which commands are drawn. */
+/* Selects the commands that a test uses: those for collections, for long strings, or for
+ * small hashes. */
 enum model_kind { MODEL_COLLECTIONS = 0, MODEL_STRINGS, MODEL_SMALL_HASHES };
 
 /* A range of bytes that was written to a long string. */
@@ -37,8 +38,9 @@ struct model_key {
     enum item_type type;
     uint32_t count;
     uint32_t deadline;
-    /* Values by element name, with 0 for absent. For a list or stream, values by
-     * position. */
+    /* For a hash, set or sorted set, the value of each element, indexed by the number
+     * that stands for the element's name. 0 means absent. For a list or stream, the
+     * values by position. */
     uint32_t values[MODEL_NAMES];
     uint32_t deadlines[MODEL_NAMES]; /* Expiry times of hash fields. */
     uint8_t order[MODEL_NAMES];      /* The names in a hash or set, in insertion order. */
@@ -57,19 +59,23 @@ struct model_step {
     uint32_t value;
 };
 
-/* Draws a command, together with any accompanying commands, into `out`. Returns the
- * number of commands. */
+/* Chooses a random command and stores it in `out`, together with any commands that must
+ * accompany it, such as an LTRIM after a push. Chooses only reads unless `may_write` is
+ * set. Returns the number of commands stored. */
 uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
                     struct model_step out[MODEL_DRAWN_MAX]);
-/* Stores in `out` the `nth` of the read commands that together cover all content of a
- * key, counting from 0. Returns false if there is no such command. */
+/* Enumerates the read commands that together return the whole content of `key`. Stores
+ * command number `nth`, counting from 0, in `out`. Returns false if there is no such
+ * command. */
 bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
                   struct model_step *out);
 /* Returns the name of the key with this number. */
 const char *model_key_name(uint32_t key);
-/* Appends the step's command as RESP bulk strings, and returns their number. */
+/* Appends the name and arguments of the command `step` to `out` as RESP bulk strings.
+ * Returns the number of strings. */
 uint32_t model_words(const struct model_step *step, struct buf *out);
-/* Applies the step to the model and writes the expected reply. Writes no reply for the
- * key MODEL_FLEETING, whose content depends on the time. */
+/* Applies the command `step` to the model, and writes the reply that a server must give.
+ * Writes no reply for the key MODEL_FLEETING, which has short TTLs that the model does
+ * not track. */
 void model_run(struct collection_model *model, const struct model_step *step,
                struct reply *reply);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks the cross-shard workload at the end of a run: rules A1 to A3 of cross_shard.h
- * and rule B4 of cluster_backup.h. cross_shard_state.h defines the terms. */
+/* Checks at the end of a run that cross-shard transactions were atomic and strictly
+ * serializable, and that no backup has only part of a transaction. These are rules A1 to
+ * A3 of cross_shard.h and rule B4 of cluster_backup.h. */
 #include "sim/workloads/cross_shard_state.h"
 
 #include <inttypes.h>
@@ -60,8 +61,8 @@ static bool is_end(const struct cross_shard *x, const struct key *k, uint32_t ve
     return version > 0 && x->deeds[k->versions[version - 1].deed].form == FORM_END;
 }
 
-/* Checks A1 for one key: each version in the log comes from one transaction, and matches
- * that transaction's request and reply. */
+/* Checks the committed versions of one key (rule A1). Each version must come from a
+ * different transaction, and must match that transaction's request and reply. */
 static void check_key(struct cross_shard *x, uint32_t number)
 {
     struct key *k = &x->keys[number];
@@ -118,9 +119,11 @@ static uint32_t version_of(const struct key *k, uint64_t hash)
     return i < k->n ? i + 1 : UINT32_MAX;
 }
 
-/* Stores a read access in `out`, and returns whether the version read is known. A key
- * that has expired was absent more than once. A read of "absent" then has a known version
- * only if the same transaction also wrote the key. */
+/* Stores in `out` that transaction `deed` read the value with this `hash` from `key`.
+ * Returns false if the version that was read cannot be identified. That happens for a
+ * read of "absent" from a key that has expired, because such a key was absent more than
+ * once. If the same transaction also wrote the key, the position of that write identifies
+ * the version. */
 static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_t hash,
                      struct serial_access *out)
 {
@@ -204,7 +207,8 @@ void cross_shard_record_backup(struct world *w, const struct backup_contents *co
     }
 }
 
-/* Checks B4 for one backup and one transaction. */
+/* Checks that backup `b` has all writes of transaction `number` or none, and has all of
+ * them if the transaction was acknowledged before the backup began (rule B4). */
 static void check_copied(struct cross_shard *x, const struct backup *b, uint32_t number)
 {
     const struct deed *d = &x->deeds[number];

@@ -73,8 +73,9 @@ uint32_t linear_value_of_int(struct linear_values *v, int64_t n)
 /* ---- the sequential model ---- */
 
 struct state {
-    uint32_t value; /* Number of the value, or 0 if the key is absent. */
-    bool lapses;    /* The value has a TTL, and may vanish at any time. */
+    /* Id of the key's value from linear_value(), or 0 if the key is absent. */
+    uint32_t value;
+    bool lapses; /* The value has a TTL, and may vanish at any time. */
 };
 
 static uint32_t appended(struct linear_values *v, uint32_t value, uint32_t tail)
@@ -132,9 +133,9 @@ static bool append_done(struct linear_values *v, const struct linear_op *op,
     return true;
 }
 
-/* Applies a conditional write, whose condition is true if `holds` is set. Returns false
- * if the client's reply contradicts that. If the outcome is unknown, either case is
- * accepted. */
+/* Applies the conditional write `op` to state `s`: sets the key to `value` if `holds` is
+ * true. Returns false if the reply that the client recorded contradicts `holds`. An
+ * operation without a known outcome contradicts nothing. */
 static bool conditional(const struct linear_op *op, struct state *s, bool holds,
                         uint32_t value)
 {
@@ -156,7 +157,8 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
     case LINEAR_WRITE_EQUAL:
         return conditional(op, s, s->value != 0 && s->value == op->a, op->b);
     case LINEAR_WRITE_WATCHED:
-        /* An abort is always valid: the value may have changed and changed back. */
+        /* An aborted EXEC is valid in any state, because the watched value may have
+         * changed and then changed back. */
         if (known && !op->yes) return true;
         if (s->value != op->a) return false;
         return wrote(s, op->b, false);
@@ -180,7 +182,7 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
     return false;
 }
 
-/* ---- the set of visited configurations ---- */
+/* ---- the set of search states already visited ---- */
 
 struct seen {
     struct mem *mem;
@@ -220,9 +222,10 @@ static bool seen_add(struct seen *seen, struct hash128 h)
 
 /* ---- the search ---- */
 
-static const uint32_t none = UINT32_MAX; /* Stands for "no index". */
+static const uint32_t none = UINT32_MAX; /* The index value that means "no element". */
 
-/* The call or the reply of an operation whose outcome is known. */
+/* An event in the history: the start (call) or the end (reply) of an operation whose
+ * outcome is known. */
 struct moment {
     uint64_t at;
     uint32_t op;
@@ -244,20 +247,27 @@ struct search {
     /* Operations with unknown outcomes, sorted by call time. */
     uint32_t *unknown;
     uint32_t n_unknown;
-    bool *placed; /* Whether each operation is in the current order. */
-    /* For each operation, the previous one with a known outcome on the same connection,
-     * or `none`. */
+    /* For each operation, whether the search has added the operation to the sequential
+     * order being built. */
+    bool *placed;
+    /* For each operation, the index of the previous operation on the same connection
+     * whose outcome is known, or `none`. */
     uint32_t *asked_before;
 
     struct step {
-        uint32_t moment;  /* Index in `moments`, or `none` if the outcome is unknown. */
+        /* Index of the operation's call in `moments`, or `none` if the operation's
+         * outcome is unknown. */
+        uint32_t moment;
         uint32_t unknown; /* Index in search.unknown, if the outcome is unknown. */
-        uint8_t variant;  /* 1 if the value expired just before the operation. */
+        /* 1 if the search assumes that the key expired just before the operation,
+         * otherwise 0. */
+        uint8_t variant;
         struct state before;
         struct hash128 set_before;
     } * steps;
     uint32_t n_steps, longest;
-    /* A random id for each operation. `set` is the XOR of the placed ones. */
+    /* A random 128-bit id for each operation. `set` is the XOR of the ids of the
+     * operations in the order built so far, and so identifies that set of operations. */
     struct hash128 *names;
     struct state state;
     struct hash128 set;
@@ -319,8 +329,9 @@ static bool is_before(const struct linear_op *ops, uint32_t a, uint32_t b)
     return ops[a].asked != ops[b].asked ? ops[a].asked < ops[b].asked : a < b;
 }
 
-/* Fills in `asked_before`. The operations of a connection are ordered by their `asked`
- * field, and by call time if those fields are equal. */
+/* Fills in `asked_before`, which links each operation to the previous operation of the
+ * same connection. The operations of a connection are ordered by their `asked` field, and
+ * by call time if those fields are equal. */
 static void search_order(struct search *s)
 {
     for (uint32_t i = 0; i < s->n; i++) {
@@ -391,15 +402,16 @@ static void relink_moment(struct search *s, uint32_t m)
     s->previous[s->next[m]] = m;
 }
 
-/* The next operation that the search tries to place. */
+/* The operation that the search will try next to append to the sequential order. */
 struct candidate {
     bool known;
     uint32_t at; /* Index in `moments` if `known` is set, and otherwise in `unknown`. */
     uint8_t variant;
 };
 
-/* Tries to place the candidate. Returns true if that is valid and leads to a
- * configuration that has not been visited. */
+/* Tries to append the operation `c` to the sequential order being built. Returns false if
+ * the operation's recorded result is impossible there, or if the search has already
+ * visited the resulting set of operations with the same key state. */
 static bool place(struct search *s, const struct candidate *c)
 {
     const uint32_t op = c->known ? s->moments[c->at].op : s->unknown[c->at];
@@ -435,8 +447,8 @@ static bool place(struct search *s, const struct candidate *c)
     return true;
 }
 
-/* Backtracks by removing the last placed operation, and stores that operation in `c`.
- * Returns false if no operation is placed. */
+/* Backtracks by removing the last operation from the sequential order being built, and
+ * stores that operation in `c`. Returns false if the order is empty. */
 static bool take_back(struct search *s, struct candidate *c)
 {
     if (s->n_steps == 0) return false;
@@ -455,8 +467,9 @@ static bool take_back(struct search *s, struct candidate *c)
     return true;
 }
 
-/* Moves `c` to the next candidate. Each operation is tried twice: directly, and after an
- * expiry. Always returns true. */
+/* Moves `c` to the next choice that the search should try. Each operation is tried twice:
+ * once as it is, and once assuming that the key expired just before. Always returns
+ * true. */
 static bool advance(const struct search *s, struct candidate *c)
 {
     if (c->variant == 0) {
@@ -468,9 +481,10 @@ static bool advance(const struct search *s, struct candidate *c)
     return true;
 }
 
-/* Moves `c` forward to an operation that was called before the first remaining reply.
- * Known outcomes come first, then unknown ones. Returns false if no such operation is
- * left. */
+/* Moves `c` forward, if needed, to an operation that may come next in the sequential
+ * order. Such an operation must have started by `first_reply`, the earliest reply time
+ * among the operations not yet ordered. Operations with known outcomes are tried first.
+ * Returns false if no such operation is left. */
 static bool settle(const struct search *s, struct candidate *c, uint64_t first_reply)
 {
     if (c->known) {

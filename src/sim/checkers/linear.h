@@ -22,7 +22,8 @@
 #include "base/hmap.h"
 #include "base/mem.h"
 
-/* A table that gives each distinct byte string a number. The number 0 means "absent". */
+/* A table that interns values: each distinct byte string gets a numeric id. The id 0
+ * means that the key is absent. */
 struct linear_values {
     struct mem *mem;
     struct buf store;
@@ -35,14 +36,17 @@ struct linear_values {
 void linear_values_init(struct linear_values *v, struct mem *mem);
 /* Frees the table's memory. */
 void linear_values_free(struct linear_values *v);
-/* Returns the number of a byte string, and adds a new string to the table. */
+/* Returns the id of a byte string. A string that is not yet in the table is copied and
+ * gets a new id. */
 uint32_t linear_value(struct linear_values *v, struct bytes bytes);
-/* Returns the number of the decimal text of `n`. */
+/* Returns the id of the decimal text of `n`, as linear_value() does. */
 uint32_t linear_value_of_int(struct linear_values *v, int64_t n);
-/* Returns the bytes of a value. They are valid until the next value is added. */
+/* Returns the bytes of the value with the id `value`. The bytes stay valid until another
+ * value is added to the table. */
 struct bytes linear_value_bytes(const struct linear_values *v, uint32_t value);
 
-/* Number of accounts in a bank, which is an object made of several balances. */
+/* Number of accounts in the bank workload. The balances of all accounts are checked
+ * together as one value. */
 enum { LINEAR_ACCOUNTS = 4 };
 
 /* The kinds of operations. The comments refer to the fields of struct linear_op. */
@@ -51,8 +55,9 @@ enum linear_kind {
     LINEAR_WRITE,       /* Writes `a`. */
     LINEAR_WRITE_NEW,   /* Writes `a` if the key is absent. `yes` is set on success. */
     LINEAR_WRITE_EQUAL, /* Writes `b` if the value is `a`. `yes` is set on success. */
-    /* Writes `b` under WATCH. If `yes` is set, the value was `a`. Otherwise the value can
-     * be anything. */
+    /* Writes `b` in a transaction under WATCH. If `yes` is set, EXEC succeeded and the
+     * old value must have been `a`. Otherwise EXEC aborted, which is valid for any old
+     * value. */
     LINEAR_WRITE_WATCHED,
     LINEAR_SWAP,   /* Writes `a`, and returns the old value in `out`. */
     LINEAR_APPEND, /* Appends `a`, and returns the new length in `number`. */
@@ -73,24 +78,27 @@ struct linear_op {
     uint32_t a, b;
     int64_t n;
     uint8_t from, to;
-    uint32_t out; /* Number of the returned value. */
+    uint32_t out; /* Id of the returned value, from linear_value(). */
     bool yes;     /* Result of an operation that returns yes or no. */
     int64_t number;
-    /* WAIT confirmed this write on a majority. Only the caller uses this field. */
+    /* WAIT confirmed this write on a majority. linear_check() ignores this field. */
     bool held;
-    uint32_t client; /* Used only for printing. */
-    uint64_t conn;   /* Identifies the connection. 0 imposes no connection order. */
-    /* Position in the connection's send order, for cases where `call` does not show that
-     * order. If 0, `call` is used. */
+    uint32_t client; /* Index of the client. Used only for printing. */
+    /* Identifies the connection, whose operations must take effect in the order sent. 0
+     * disables that requirement. */
+    uint64_t conn;
+    /* Position of the operation in the connection's send order. Pipelined operations need
+     * this field, because they can have the same `call` time. If 0, `call` determines the
+     * order. */
     uint32_t asked;
 };
 
 enum linear_result { LINEAR_YES = 1, LINEAR_NO, LINEAR_UNDECIDED };
 
-/* Sorts `ops` by call time and returns whether the history is linearizable, or
- * LINEAR_UNDECIDED if the budget runs out. `initial` is the value before the first
- * operation. `stuck_at`, if not NULL, receives the length of the longest valid order
- * found. */
+/* Sorts the `n` operations in `ops` by call time and returns whether they are
+ * linearizable. Returns LINEAR_UNDECIDED after visiting `budget` search states without a
+ * result. `initial` is the id of the value before the first operation. `stuck_at`, if not
+ * NULL, receives the length of the longest valid order found. */
 enum linear_result linear_check(struct linear_values *values, struct linear_op *ops,
                                 uint32_t n, uint32_t initial, uint64_t budget,
                                 uint32_t *stuck_at);

@@ -14,8 +14,9 @@ struct entry {
 struct done {
     struct deed deed;
     uint32_t entry;
-    /* Index of a deed. For DEED_DEADLINE, the deed whose value or row gets the TTL. For
-     * DEED_ADD, the deed that began the row. */
+    /* An index in `oracle.deeds`, the array of recorded changes. For a TTL change, the
+     * SET or first increment that gets the TTL. For an increment, the first increment of
+     * the same row (one writer's run of increments). */
     uint32_t part;
 };
 
@@ -99,7 +100,8 @@ bool oracle_sees(const struct oracle *o, const struct sight *seen, uint32_t entr
 
 /* ---- computing a key's value ---- */
 
-/* One key, as seen by a site with the version vector `seen` at the time `now_ms`. */
+/* The inputs for computing one key's value: the key's recorded changes, the version
+ * vector `seen` of a replica, and the time. */
 struct look {
     const struct oracle *o;
     const struct key_deeds *key;
@@ -117,7 +119,8 @@ static bool is_seen(const struct look *l, const struct done *d)
     return oracle_sees(l->o, l->seen, d->entry);
 }
 
-/* Returns whether the writer of `later` had already seen `d`. */
+/* Returns whether the replica that made the change `later` had already seen the change
+ * `d`. */
 static bool knew(const struct look *l, const struct done *later, const struct done *d)
 {
     if (later->entry == d->entry) return later > d;
@@ -144,7 +147,7 @@ static bool is_meant(const struct look *l, const struct deed *by, const struct d
     return false;
 }
 
-/* Returns whether the site has seen a SET or DEL that supersedes `d`. */
+/* Returns whether the replica has seen a SET or DEL that supersedes the change `d`. */
 static bool is_past(const struct look *l, const struct done *d)
 {
     for (uint32_t i = 0; i < l->key->n; i++) {
@@ -165,8 +168,8 @@ bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other)
     return o->writers[a->writer] < o->writers[b->writer];
 }
 
-/* Returns whether `a` is later than `b`. Within one entry, deeds are ordered by
- * position. */
+/* Returns whether change `a` has a later timestamp than change `b`. Changes in the same
+ * log entry are ordered by their position in that entry. */
 static bool is_later(const struct look *l, const struct done *a, const struct done *b)
 {
     return a->entry == b->entry ? a > b : oracle_is_later(l->o, a->entry, b->entry);
@@ -177,8 +180,9 @@ static int64_t last_ms(const struct done *d)
     return d->deed.deadline_ms == 0 ? INT64_MAX : d->deed.deadline_ms;
 }
 
-/* Returns the expiry time of a part. Of several concurrent TTL changes the longest wins,
- * or the latest under last-writer-wins. */
+/* Returns the expiry time of the written value or run of increments that begins with
+ * change number `part`. Of several concurrent TTL changes, the longest TTL wins, or the
+ * latest change under last-writer-wins. */
 static int64_t own_until(const struct look *l, uint32_t part)
 {
     const struct done *last = NULL;
@@ -200,8 +204,9 @@ static int64_t own_until(const struct look *l, uint32_t part)
     return last_ms(last != NULL ? last : &l->o->deeds[part]);
 }
 
-/* Returns whether the writer of `d` has since begun another counter row without keeping
- * the row of `d`. */
+/* Returns whether the increment `d` no longer counts because its row was replaced. A row
+ * is one writer's run of increments. The writer replaces a row by beginning a new row
+ * that does not list the old row as kept. */
 static bool is_old_row(const struct look *l, const struct done *d)
 {
     const uint32_t writer = l->o->entries[d->entry].write.writer;
@@ -217,8 +222,8 @@ static bool is_old_row(const struct look *l, const struct done *d)
     return false;
 }
 
-/* Stores the puts and increments that have not been superseded in `out`, latest last, and
- * returns their number. TTLs are ignored. */
+/* Stores in `out` the key's SETs and increments that the replica has seen and that no
+ * other change supersedes, in timestamp order. Returns their number. TTLs are ignored. */
 static uint32_t what_counts(const struct look *l, const struct done **out)
 {
     const struct done *last = NULL;
@@ -247,8 +252,9 @@ static uint32_t part_of(const struct look *l, const struct done *d)
     return d->deed.kind == DEED_ADD ? d->part : (uint32_t)(d - l->o->deeds);
 }
 
-/* Returns the expiry time of a part. A counter row also lives as long as the part whose
- * TTL the row inherited. */
+/* Returns the expiry time of a written value or counter row (one writer's run of
+ * increments), like own_until(). A row may have inherited its TTL from another value or
+ * row, and then lives at least as long as that value or row. */
 static int64_t until(const struct look *l, uint32_t part)
 {
     const struct done *all[ORACLE_DEEDS_MAX], *d = &l->o->deeds[part];
@@ -306,7 +312,7 @@ bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen,
     return out->n > 0 || out->counts;
 }
 
-/* ---- recording deeds ---- */
+/* ---- recording changes to keys ---- */
 
 static void put(struct oracle *o, const struct deed *deed, uint32_t part)
 {
@@ -322,8 +328,9 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
     key->at[key->n++] = number;
 }
 
-/* Returns the counter row that the writer's next increment continues: the newest live
- * row, or NOWHERE. */
+/* Returns the counter row (run of increments) that the writer's next increment continues.
+ * This is the writer's newest row that is neither superseded nor expired, or NOWHERE if
+ * there is none. */
 static uint32_t row_of(const struct look *l, uint32_t writer)
 {
     const struct done *all[ORACLE_DEEDS_MAX];
@@ -358,8 +365,8 @@ bool oracle_dropped_row(const struct oracle *o, int64_t from_ms)
     return false;
 }
 
-/* Records the TTL change for each live part of the key. Returns false if there is
- * none. */
+/* Records the TTL change `deed` for each of the key's concurrent values and counter rows
+ * that has not expired. Returns false if the key has none. */
 static bool put_deadlines(struct oracle *o, const struct look *l, const struct deed *deed)
 {
     const struct done *all[ORACLE_DEEDS_MAX];
@@ -388,7 +395,8 @@ bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms)
                             sizeof *o->keys);
         o->keys[o->n_keys - 1].n = 0;
     }
-    /* A deed also sees the earlier deeds of the same entry. */
+    /* The change also depends on the earlier changes in the same log entry, so add that
+     * entry to the version vector. */
     seen.n[w->writer] = (uint16_t)w->n;
     const struct look l = look_at(o, deed->key, &seen, now_ms);
     if (deed->kind == DEED_DEADLINE) return put_deadlines(o, &l, deed);

@@ -25,18 +25,18 @@
 
 enum { ORACLE_WRITERS_MAX = 256, ORACLE_DEEDS_MAX = 192 };
 
-/* A version vector: the number of writes seen from each writer, indexed by
- * oracle_writer(). */
+/* A version vector: the number of writes seen from each writer (one incarnation of a
+ * replica). oracle_writer() returns a writer's index. */
 struct sight {
     uint16_t n[ORACLE_WRITERS_MAX];
 };
 
-/* Returns the recorded description of an entry. */
+/* Describes one log entry (a command or an EXEC) of a MODE multi replica. */
 struct oracle_write {
     uint32_t writer;  /* The writer's index from oracle_writer(). */
     uint32_t n, last; /* Sequence numbers of the entry's first and last change. */
     int64_t time_us;
-    /* The writes that the site had seen before this entry. */
+    /* The writes that the replica had seen when it created this entry. */
     const struct sight *past;
 };
 
@@ -45,60 +45,67 @@ enum deed_kind { DEED_PUT = 1, DEED_REMOVE, DEED_ADD, DEED_DEADLINE };
 struct deed {
     enum deed_kind kind;
     uint32_t key;
-    struct bytes value; /* The value of a DEED_PUT. */
-    int64_t amount;     /* The increment of a DEED_ADD. */
+    struct bytes value; /* For DEED_PUT (a SET), the written value. */
+    int64_t amount;     /* For DEED_ADD (an increment), the amount added. */
     /* The last millisecond in which the key exists, or 0 for no TTL. */
     int64_t deadline_ms;
-    /* The versions that a VSET or VDEL replaces. If NULL, a put or removal replaces all
-     * versions that the site had seen. */
+    /* The versions that a VSET or VDEL replaces. If NULL, the write or deletion replaces
+     * all versions that the writing replica had seen. */
     const struct dot *context;
     uint32_t n_context;
-    /* The write in replicated form. The oracle reads only the choices that a site is free
-     * to make at feature level 4: which expired parts stay, and from which part a new row
-     * inherits the TTL. */
+    /* The write as the server replicates it. The model reads only two choices from this
+     * write, which a replica is free to make at feature level 4. The first is which
+     * expired values and counter rows (runs of increments) the write keeps. The second is
+     * the value or row from which a new row inherits its TTL. */
     const struct write *write;
 };
 
 /* A key as clients see it. */
 struct oracle_item {
-    /* The concurrent values (siblings), latest last. */
+    /* The key's concurrent values (siblings), in timestamp order. */
     struct bytes values[ORACLE_DEEDS_MAX];
     uint32_t n;
     bool counts; /* The key has increments, whose total is `sum`. */
     int64_t sum;
-    int64_t deadline_ms; /* Expiry time of the longest-lived part, or 0 for no TTL. */
+    /* Latest expiry time among the key's values and increments, or 0 for no TTL. */
+    int64_t deadline_ms;
 };
 
 struct oracle;
 
-/* Creates an empty oracle. With `lww` (last-writer-wins), only the latest value
- * counts. */
+/* Creates an empty reference model of MODE multi. With `lww` (last-writer-wins), only the
+ * latest of several concurrent values is kept. */
 struct oracle *oracle_new(struct mem *mem, bool lww);
-/* Returns the index of the writer with this id, and adds a new writer to the table. */
+/* Returns the index of the writer (one incarnation of a replica) with the id `writer`. An
+ * unknown id is added to the table. */
 uint32_t oracle_writer(struct oracle *o, uint64_t writer);
 /* Returns the id of the writer with this index. */
 uint64_t oracle_writer_id(const struct oracle *o, uint32_t writer);
-/* Records an entry and returns the assigned number. */
+/* Records a new log entry in the model, and returns the number that identifies the entry
+ * in later calls. Record the entry's changes with oracle_deed(). */
 uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write);
-/* Records a deed of the most recent entry. Returns false if the deed changes the TTL of a
- * key that does not exist. */
+/* Records one change to a key as part of the entry that oracle_tell() recorded last.
+ * Returns false if the change sets the TTL of a key that does not exist. */
 bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms);
-/* Returns whether the most recent deed, an increment, replaced a row that expired at or
- * after `from_ms`, although the row could have been kept. */
+/* Checks the most recently recorded change, which must be an increment. Returns whether
+ * the increment discarded a counter row (an earlier run of increments by the same writer)
+ * that could have been kept, and whose expiry time is `from_ms` or later. */
 bool oracle_dropped_row(const struct oracle *o, int64_t from_ms);
-/* Returns whether `entry` is later than `other`: by time, then by the lower writer. */
+/* Returns whether `entry` has a later timestamp than `other`. If the timestamps are
+ * equal, the entry with the lower writer id counts as later. */
 bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other);
-/* Sets whether an entry is lost. No site has a lost entry, so its sequence numbers may be
- * reused. */
+/* Marks an entry as lost or not lost. An entry is lost if no replica has the entry any
+ * more, and the writer may then reuse the entry's sequence numbers. */
 void oracle_lose(struct oracle *o, uint32_t entry, bool lost);
 /* Returns whether the entry is marked as lost. */
 bool oracle_is_lost(const struct oracle *o, uint32_t entry);
+/* Returns the recorded description of the entry with this number. */
 const struct oracle_write *oracle_write(const struct oracle *o, uint32_t entry);
 /* Returns whether the version vector `seen` includes the entry, and the entry is not
  * lost. */
 bool oracle_sees(const struct oracle *o, const struct sight *seen, uint32_t entry);
 
-/* Computes the key's value at a site that has seen `seen`. Returns false if the key does
- * not exist there. */
+/* Computes in `out` the value that `key` must have at time `now_ms`, on a replica with
+ * the version vector `seen`. Returns false if the key must not exist there. */
 bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen,
                  int64_t now_ms, struct oracle_item *out);

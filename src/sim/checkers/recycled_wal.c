@@ -42,8 +42,9 @@ static void check_segment(struct world *w, struct machine *m,
     }
 }
 
-/* Returns whether a stale record lies exactly at the end of the log, where the server
- * could have mistaken the record for a new one. */
+/* Returns whether a stale record, left from an earlier use of the WAL file, starts
+ * exactly at `end`, the end of the log. The server could have mistaken such a record for
+ * a new record. */
 static bool has_leftover(struct machine *m, const struct wal_segment *segment,
                          uint64_t end)
 {

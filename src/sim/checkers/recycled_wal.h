@@ -8,7 +8,8 @@
 
 #include "sim/world/world.h"
 
-/* Reads the machine's WAL files once per process, after the server has opened the WAL.
- * Fails the run if the server accepted a stale record. Corrupt disks are skipped, because
- * they can contain anything. */
+/* Fails the run if the machine's server, at startup, accepted a stale record left from an
+ * earlier use of a WAL file. The check runs once per process, after the server has opened
+ * the WAL. Disks that a fault has corrupted are skipped, because they can contain
+ * anything. */
 void recycled_wal_check(struct world *w, uint32_t machine);

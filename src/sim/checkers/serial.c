@@ -11,12 +11,15 @@ struct edge {
 };
 
 /* The dependency graph. The first half of the nodes are the transactions. The second half
- * are their send times in order, which represent real-time dependencies with few
- * edges. */
+ * are the times at which transactions were sent, chained in order. Each transaction has
+ * an edge to the first send time after its reply, and each send time has an edge to its
+ * transaction. This expresses "completed before the other was sent" with a linear number
+ * of edges. */
 struct graph {
     uint32_t n, n_edges;
     struct edge *edges;
-    /* For each node, the number of predecessors that are not placed yet. */
+    /* For each node, the number of predecessors that the topological sort has not output
+     * yet. */
     uint32_t *before;
 };
 
@@ -41,7 +44,8 @@ static int by_version(const void *a, const void *b)
 
 static void add_accesses(struct graph *g, struct serial_access *of, uint32_t n)
 {
-    /* First access of the current version and of the previous version. */
+    /* Indexes in `of` of the first access to the key's current version, and of the first
+     * access to the previous version. */
     uint32_t here = 0, last = 0;
 
     if (n > 0) qsort(of, n, sizeof *of, by_version);
@@ -115,8 +119,9 @@ static int by_from(const void *a, const void *b)
     return x->to < y->to ? -1 : x->to > y->to;
 }
 
-/* Sorts the graph topologically by placing each node whose predecessors are all placed.
- * The remaining nodes are in a cycle or depend on one. */
+/* Runs a topological sort, which repeatedly removes a node that has no remaining
+ * predecessors. Afterwards, g->before is not 0 exactly for the nodes that are in a cycle
+ * or depend on a cycle. */
 static void place(struct graph *g, struct mem *mem)
 {
     uint32_t *ready = mem_alloc(mem, (g->n + 1) * sizeof *ready);
@@ -137,7 +142,7 @@ static void place(struct graph *g, struct mem *mem)
     mem_free(mem, first, (g->n + 1) * sizeof *first);
 }
 
-/* Returns a predecessor of `node` that is not placed. */
+/* Returns a predecessor of `node` that the topological sort could not remove. */
 static uint32_t one_before(const struct graph *g, uint32_t node)
 {
     uint32_t i = 0;
@@ -147,9 +152,9 @@ static uint32_t one_before(const struct graph *g, uint32_t node)
     return g->edges[i].from;
 }
 
-/* Finds a cycle by walking backwards from an unplaced node. Stores at most `max` of the
- * cycle's transactions in `circle`, and returns their total number, or 0 if there is no
- * cycle. */
+/* Finds a cycle by walking backwards from a node that the topological sort could not
+ * remove. Stores at most `max` of the cycle's transactions in `circle`. Returns the
+ * number of transactions in the cycle, or 0 if there is no cycle. */
 static uint32_t find_circle(const struct graph *g, uint32_t n_txns, uint32_t *circle,
                             uint32_t max)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Follows the log of each site (one server's replica of a MODE multi shard), records new
- * writes in the oracle, and checks the order in which sites receive writes. sites.h lists
+/* Follows the log of each MODE multi replica (site), records new writes in the reference
+ * model (oracle.h), and checks the order in which replicas receive writes. sites.h lists
  * the rules Y1 to Y15. */
 #include <inttypes.h>
 #include <stdio.h>
@@ -63,18 +63,17 @@ void sites_tell_sight(const struct sites *s, const struct sight *seen, struct bu
 /* ---- log entries ---- */
 
 struct came {
-    uint32_t writer,
-        /* The writer's index in the oracle, and the sequence number of the entry's first
-         * change. */
-        n;
+    /* `writer` is the index from oracle_writer() of the replica incarnation that created
+     * the entry. `n` is the sequence number of the entry's first change. */
+    uint32_t writer, n;
     uint16_t changes;
     int64_t time_us;
     uint64_t hash;
     struct cursor effects;
 };
 
-/* Decodes a log entry into `out`. Returns false if the entry is local and is not
- * replicated to other sites. */
+/* Decodes a log entry into `out`. Returns false if the entry is local, meaning that other
+ * replicas do not receive the entry. */
 static bool read_entry(struct sites *s, const struct raft_entry *e, struct came *out)
 {
     uint64_t writer, n, time_us, hash;
@@ -88,7 +87,8 @@ static bool read_entry(struct sites *s, const struct raft_entry *e, struct came 
                     get_varint(&in, &n) && get_u64(&in, &time_us);
     check(ok && n + out->changes <= UINT16_MAX);
     hash = hash64(meta);
-    /* The hash omits the effects' flags, because they differ between sites. */
+    /* Hash the entry's changes (effects) without their flags, because the flags of the
+     * same change differ between replicas. */
     for (struct cursor c = out->effects; effect_decode(&c, &effect) == EFFECT_OK;) {
         const uint64_t parts[] = {hash,
                                   (uint64_t)effect.kind,
@@ -127,7 +127,8 @@ const struct write *sites_write_of(struct sites *s, uint32_t entry,
     return w;
 }
 
-/* Checks Y15: no write uses feature level 4 before every server supports that level. */
+/* Checks that no write uses a format of feature level 4 before every server supports that
+ * level (rule Y15). */
 static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e)
 {
@@ -157,7 +158,8 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
     struct sight seen = s->logs[machine].seen;
     struct oracle_item item;
 
-    seen.n[w->writer] = (uint16_t)w->n; /* Include the earlier effects of this entry. */
+    /* The change (effect) also depends on the earlier changes in this log entry. */
+    seen.n[w->writer] = (uint16_t)w->n;
     if (s->keys[key].has_rules) {
         sites_tell_merge(s, key, entry, &seen, e);
         return;
@@ -193,7 +195,9 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
         sites_fail_effect(s, machine, e, "which drops a row that may be extended (Y13)");
 }
 
-/* Returns whether the entry only removes or restores elements that no client has named. */
+/* Returns whether the log entry is a cleanup that the replica started by itself. Such an
+ * entry only removes or restores collection elements, such as expired ones, that no
+ * client command named. */
 static bool is_sweep(struct cursor in)
 {
     struct effect e;
@@ -204,8 +208,9 @@ static bool is_sweep(struct cursor in)
     return true;
 }
 
-/* Records a write that has just appeared in the log of the originating site. Returns the
- * number of the new oracle entry. */
+/* Records a new write in the reference model, when the write first appears in the log of
+ * the replica that accepted it from a client. Returns the write's entry number in the
+ * model. */
 static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
                       int64_t now_ms)
 {
@@ -238,7 +243,8 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
     return entry;
 }
 
-/* Checks Y1: the site has already received everything that this entry depends on. */
+/* Checks causal order (rule Y1): the machine's replica must already have received every
+ * write that this entry depends on. */
 static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
 {
     const struct site_log *log = &s->logs[machine];
@@ -260,9 +266,11 @@ static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
                        w->past->n[i], oracle_writer_id(s->oracle, i));
 }
 
-/* Checks Y9: a received write is not older than the site's causally stable point, and the
- * writer had seen everything up to that point. The second condition is waived for a site
- * that has lost writes, which continues as a new writer. */
+/* Checks a received write against the replica's causally stable point, up to which the
+ * replica assumes that no concurrent write can still arrive (rule Y9). The write must not
+ * be older than that point, and the write's origin must have seen every write up to that
+ * point. The second condition is waived if the origin has lost writes and continues under
+ * a new writer id. */
 static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
 {
     const struct site_log *log = &s->logs[machine];
@@ -355,9 +363,9 @@ static bool has_another(const struct sites *s, uint32_t machine, uint32_t entry)
     return false;
 }
 
-/* Truncates the recorded log to `upto` entries, and marks the removed entries that no
- * other site has as lost. `gone` means that the loss is legitimate, even for acknowledged
- * writes. */
+/* Truncates the checker's record of the machine's log to `upto` entries. Marks each
+ * removed entry as lost, unless another replica has the entry. `gone` means that a fault
+ * excuses the loss, even of acknowledged writes. */
 static void cut(struct sites *s, uint32_t machine, uint32_t upto, bool gone)
 {
     struct site_log *log = &s->logs[machine];
@@ -396,9 +404,9 @@ void sites_wiped(struct world *w, uint32_t machine)
     cut(w->sites, machine, 0, true);
 }
 
-/* Compares the recorded log with the real log after a restart, and truncates the record
- * where the two differ. A power cut may have removed the last entries, and new entries
- * may have taken their indexes. */
+/* After a server restart, compares the checker's record of the log with the server's real
+ * log, and truncates the record where the two differ. A power cut may have removed the
+ * last entries, and new entries may have taken their indexes. */
 static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
                     const struct raft_info *info)
 {
@@ -409,7 +417,7 @@ static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
 
     for (; n > info->base.v; n--) {
         const struct log_index at = {n};
-        /* This incarnation wrote the entry. */
+        /* Skip entries that were written after the restart. */
         if (raft_term_at(raft, at).v == info->term.v) continue;
         if (!raft_entry_at(raft, at, &e)) break;
         const bool travels = read_entry(s, &e, &c);
@@ -433,8 +441,9 @@ static bool is_whole(const struct sites *s, const struct sight *seen)
     return true;
 }
 
-/* Clears the lost flag of entries that a state transfer has delivered. The transfer may
- * have been in transit when the only site with those entries lost them. */
+/* Clears the lost flag of the entries that a replica has just received in a full state
+ * transfer, whose version vector is `seen`. The transfer may have been in transit when
+ * the only replica with those entries lost them. */
 static void find_again(struct sites *s, const struct sight *seen)
 {
     for (uint32_t entry = 0; entry < s->n_entries; entry++) {
@@ -448,8 +457,9 @@ static void find_again(struct sites *s, const struct sight *seen)
     }
 }
 
-/* Checks Y1 against the site's own version vector. The vector may be ahead of the site's
- * log only directly after a state transfer from another site. */
+/* Checks that the version vector that the replica reports matches the writes in the
+ * replica's log (rule Y1). The vector may include more writes only directly after a full
+ * state transfer from another replica. */
 static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
 {
     const struct vector *v = causal_vector(shard->site->causal);
@@ -481,9 +491,10 @@ static void check_vector(struct sites *s, uint32_t machine, const struct shard *
 
 /* ---- checks after an event loop iteration ---- */
 
-/* Returns the writes that all sites except `but` had seen one or two seconds ago. The
- * delay is needed because a joining site requests a state transfer before this checker
- * notices the site. */
+/* Returns the version vector of the writes that all replicas except machine `but` had
+ * seen one to two seconds ago. A joining replica must have these writes before serving
+ * requests. Newer writes are excluded, because the joining replica requests its state
+ * transfer before this checker notices the replica. */
 static struct sight seen_by_all(const struct sites *s, uint32_t but)
 {
     struct sight all = {{0}};
@@ -525,14 +536,16 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     log->shard = shard;
     take_up(s, machine, shard_raft(shard), info);
     log->process = process;
-    /* A reply from the previous incarnation may still be in transit. */
+    /* Record that the restarted replica does not serve yet. Session checks are skipped
+     * until it does, because a reply from before the restart may still be in transit. */
     log->serves_ns = 0;
     log->clashes = 0;
     log->core = NULL;
 }
 
-/* Returns whether the entry at `at` is the first of a term. Such an entry may already be
- * evicted from memory if a large entry arrived in the same iteration. */
+/* Returns whether the log entry at `at` is the first entry of a term. The checker
+ * tolerates missing such an entry, because the server may already have evicted the entry
+ * from memory if a large entry arrived in the same event loop iteration. */
 static bool begins_term(const struct raft *raft, struct log_index at)
 {
     return raft_term_at(raft, at).v != raft_term_at(raft, (struct log_index){at.v - 1}).v;
@@ -554,8 +567,8 @@ static void read_log(struct sites *s, uint32_t machine, const struct shard *shar
             push(s, log, 0);
             continue;
         }
-        /* Use the later time, because a request may have run after the shard's last
-         * step. */
+        /* Use the later of the shard's two timestamps, because a client request may have
+         * run after the shard's last periodic step. */
         take(s, machine, &e, asked.ms > stepped.ms ? asked.ms : stepped.ms);
     }
 }
@@ -590,8 +603,9 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
     log->halved = at;
 }
 
-/* Notes when the server starts to serve requests from the local replica, and checks Y11
- * then. Until that time the server forwards requests, although it has a replica. */
+/* Records when the server starts to serve requests from its own replica. Until then, the
+ * server forwards requests although it has a replica. At that time the replica must have
+ * every write that all other replicas had when it joined (rule Y11). */
 static void look_serving(struct sites *s, uint32_t machine)
 {
     const struct server *server = s->world->machines[machine].process->server;
@@ -625,20 +639,25 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     struct sites *s = w->sites;
     struct raft_info info;
 
-    /* MODE paxos is checked only through client histories. */
+    /* MODE paxos needs no check here. That mode is checked only through the replies that
+     * clients record. */
     if (shard_is_acceptor(shard)) return true;
-    if (!shard_is_site(shard)) /* This may be the remainder of a site that was removed. */
+    /* The shard is not an active MODE multi replica. If the shard belongs to the MODE
+     * multi group, it is left over from a removed replica, and the Raft checks must skip
+     * it. */
+    if (!shard_is_site(shard))
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
-    if (s == NULL) return true; /* The workload of this plan has its own checker. */
+    /* This test does not use this checker, because the workload checks its own
+     * replies. */
+    if (s == NULL) return true;
     raft_info(shard_raft(shard), &info);
     /* The server is still reading the log after a restart. */
     if (!info.ready) return true;
     struct site_log *log = &s->logs[machine];
     s->group = shard_group(shard);
-    begin_incarnation(s, machine, shard,
-                      /* This must happen before a checkpoint hides where the log was
-                       * truncated. */
-                      &info);
+    /* Compare the log with the checker's record now, before a checkpoint hides where a
+     * restart truncated the log. */
+    begin_incarnation(s, machine, shard, &info);
     if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
@@ -654,7 +673,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     note_lately(s, log);
     if (info.commit.v > log->durable) log->durable = info.commit.v;
     note_settled(s, log, shard);
-    if (shard->open) return true; /* The site shows writes that are not in the log yet. */
+    /* Do not read keys while a log entry is still being built, because reads would show
+     * writes that are not in the log yet. */
+    if (shard->open) return true;
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
     if (s->n_keys > 0)
@@ -662,9 +683,10 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     return true;
 }
 
-/* ---- describing the sites ---- */
+/* ---- describing the replicas ---- */
 
-/* Appends the key whose tombstone or TTL is due first. */
+/* Appends to `out` the name of the key whose TTL or tombstone expires first, and that
+ * expiry time. */
 static void tell_due(struct shard *shard, struct buf *out)
 {
     uint32_t steps = 100;

@@ -43,7 +43,8 @@ enum ask_kind {
     ASK_REMOVE,
     ASK_DEADLINE,
     ASK_PERSIST,
-    /* A SETRANGE at a high offset, which makes the value large. Used once per key. */
+    /* A SETRANGE at a high offset, which makes the value large. Clients send at most one
+     * per key. */
     ASK_FAR,
 };
 
@@ -54,17 +55,19 @@ enum ask_end {
     ASK_REFUSED, /* The write was rejected or changed nothing. */
 };
 
-/* Each client write (struct ask) has a unique number n, starting at 1, which shows in the
- * written value. The key's name determines whether the key holds text or a number:
+/* Each client write (struct ask) has a unique number n, starting at 1. The written value
+ * contains n, so the checker can find the write in the logs. The key's name determines
+ * whether the key holds text or a number:
  *
- *   text    "n." is set or appended. ASK_FAR writes ".n." at offset ASK_FAR_AT.
- *   number  n * ASK_SETS is set, or n is added. */
+ *    text    "n." is set or appended. ASK_FAR writes ".n." at offset ASK_FAR_AT.
+ *    number  The key is set to n * ASK_SETS, or incremented by n. */
 #define ASK_SETS INT64_C(1000000)
 enum { ASK_ANY = PLAN_MACHINES_MAX, ASK_FAR_AT = 1200000 };
 struct ask {
     enum ask_kind kind;
     char key[24];
-    /* The machine that got the request, or ASK_ANY if the request may be forwarded. */
+    /* The machine that got the request, or ASK_ANY if that machine may forward the
+     * request to another replica. */
     uint32_t machine;
     int64_t deadline_ms; /* The expiry time that the write sets, or 0. */
     bool by_context;     /* The command is VSET or VDEL. */
@@ -72,54 +75,67 @@ struct ask {
     uint32_t n_context;
     uint32_t exec; /* Number of the first write in the same EXEC, or 0 outside an EXEC. */
     enum ask_end end;
-    /* 1 + the write's entry in the oracle, or 0 if the write is in no log. */
+    /* 1 + the write's entry number in the reference model (oracle.h), or 0 if no replica
+     * has logged the write. */
     uint32_t entry;
 };
 
-/* The increment of every ZINCRBY on the collection keys "own:c...". The value is fixed
- * because the checker does not read increments from the logged effect. */
+/* The increment that clients use in every ZINCRBY on a MODE multi sorted set. The
+ * increment is constant, because the checker does not decode ZINCRBY increments from log
+ * entries. */
 enum { SITES_SCORE_STEP = 7 };
 
-/* Creates the checker. Returns NULL if the plan lacks PLAN_SITES. */
+/* Creates the MODE multi checker. Returns NULL unless the test plan has the flag
+ * PLAN_SITES. */
 struct sites *sites_new(struct world *w);
 /* Checks a shard after an event loop iteration. Returns true for MODE multi and MODE
  * paxos shards, to which the Raft invariants of checks.h do not apply. */
 bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
-/* Checks the site's version vector after a storage engine job. The job may have completed
- * a state transfer, and the site may write again before the iteration ends. */
+/* Checks the version vector of the machine's MODE multi replica after a storage engine
+ * job has completed. The job may have installed a full state transfer. The check cannot
+ * wait for the end of the event loop iteration, because the replica may accept new writes
+ * before then. */
 void sites_after_job(struct world *w, uint32_t machine);
 /* Records that the machine has lost its disk. */
 void sites_wiped(struct world *w, uint32_t machine);
 /* Records that the machine's disk was restored from an older image. */
 void sites_put_back(struct world *w, uint32_t machine);
-/* Records that writes that only this machine has may be lost. */
+/* Records that the machine is being removed from the cluster, so that writes that only
+ * this machine has may be lost. */
 void sites_give_up(struct world *w, uint32_t machine);
 
-/* Records a write that a client is about to send, and returns the assigned number. */
+/* Records a write that a client is about to send. Returns the write's unique number,
+ * which the client must include in the written value. */
 uint32_t sites_ask(struct world *w, const struct ask *ask);
-/* Records the outcome of a write, and checks the outcome against the logs (Y4). */
+/* Records the outcome of the client write with this number. Checks that an acknowledged
+ * write is in a replica's log, and that a rejected write is not (rule Y4). */
 void sites_end(struct world *w, uint32_t number, enum ask_end end);
-/* Returns whether the checker could identify this write in the log. A DEL or PERSIST
- * carries no number, and is therefore ambiguous while a similar write is outstanding. */
+/* Returns whether the checker would be able to match this write with a log entry. Most
+ * writes contain a unique number. A DEL or PERSIST does not, and so is ambiguous while a
+ * similar write to the same key is outstanding. */
 bool sites_can_tell(const struct world *w, const struct ask *ask);
-/* Decodes a context from VGET into the dots of `out`. */
+/* Decodes `text`, the causal context that VGET returned, into out->context. The context
+ * lists the key's versions as (writer, sequence number) pairs. */
 void sites_context(struct world *w, struct bytes text, struct ask *out);
 
-/* Adds a write, and the write's dependencies, to the version vector `session`. */
+/* Adds the client write with this number, and all writes that it depends on, to the
+ * version vector `session`. */
 void sites_note(const struct world *w, struct sight *session, uint32_t number);
 /* Adds the write that produced `value` to the version vector `session`. */
 void sites_note_value(struct world *w, struct sight *session, struct bytes value);
-/* Checks that a machine that replied to a session has all writes that the session has
- * seen (Y7). */
+/* Checks that `machine`, which has replied to a request sent at `asked_ns`, has every
+ * write in the client session's version vector `session` (rule Y7). */
 void sites_check_session(struct world *w, const struct sight *session, uint32_t machine,
                          uint64_t asked_ns);
-/* Checks that at least `n` other sites have had the write, as WAIT reported (Y8). */
+/* Checks that at least `n` replicas other than `machine` have received the client write
+ * with this number, as WAIT reported (rule Y8). */
 void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_t n);
 
-/* Returns whether all sites have converged (Y10). If not, writes the reason to `why`,
- * which may be NULL. */
+/* Returns whether all MODE multi replicas have the same writes and no tombstones (rule
+ * Y10). If not, writes the reason to `why`, which may be NULL. */
 bool sites_converged(struct world *w, struct buf *why);
-/* Checks every key and every acknowledged write at every site, at the end of a run. */
+/* Checks at the end of a run that every MODE multi replica has the expected value for
+ * every key, and has every acknowledged write. */
 void sites_check(struct world *w);
-/* Appends a status line for each site. */
+/* Appends a status line for each MODE multi replica to `out`. */
 void sites_describe(struct world *w, struct buf *out);

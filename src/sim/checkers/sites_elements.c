@@ -1,14 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks rules Y3 and Y12 to Y14 of sites.h for MODE multi collections. A site is one
- * server's replica. A head is the record of a collection that holds the type and TTL.
+/* Checks MODE multi collections (rules Y3 and Y12 to Y14 of sites.h). A site is one
+ * server's replica. A head is the record that holds a collection's type and TTL.
  *
- * Each write is stored with the writes that the site had seen. A write counts at a site
- * until that site sees a put or removal of the same element whose writer had seen the
- * write. Under last-writer-wins, any later put or removal supersedes the write.
+ * The checker stores each write together with the writes that the writing replica had
+ * seen. A write is in effect at a replica until that replica sees a later put or removal
+ * of the same element, made with knowledge of the write. Under last-writer-wins, any put
+ * or removal with a later timestamp supersedes the write.
  *
- * Like the oracle, this model never merges states or removes tombstones. The model reads
- * the dots in a write only if the write concerns single parts: to hide, restore or sweep
- * them, or to keep a counter row. */
+ * Like the reference model in oracle.h, this model never merges states or removes
+ * tombstones. A write can list earlier writes by their dots (writer, sequence number).
+ * This model reads that list only for writes that target individual earlier writes: to
+ * mark them as expired, to restore or remove them, or to keep a counter row (one writer's
+ * run of increments). */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -20,22 +23,27 @@
 struct element_write {
     uint32_t entry;
     enum effect_kind kind;
-    /* The removal affects only the named writes, even under last-writer-wins. */
+    /* The removal affects only the earlier writes that it lists explicitly, even under
+     * last-writer-wins. */
     bool only_seen;
     struct buf text;
-    int64_t number; /* The increment of an ADD, or the expiry time in a head. */
+    /* For an increment, the amount. For a write of the collection's header record, the
+     * collection's expiry time. */
+    int64_t number;
     const struct write *write;
-    /* For an ADD, the index of the write that began the row. Otherwise this write's own
-     * index. */
+    /* For an increment, the index of the first increment in the same row (one writer's
+     * run of increments). For other writes, this write's own index. */
     uint32_t part;
-    /* For a head that changes only the TTL, the time when the collection was created.
-     * Otherwise -1. */
+    /* For a write that changes only the collection's TTL, the time when the collection
+     * was created. Otherwise -1. */
     int64_t begun_us;
 };
 
 struct site_element {
     enum item_type type;
-    struct buf field; /* Empty for a string value or a head. */
+    /* The element's name. Empty for a string value and for a collection's header
+     * record. */
+    struct buf field;
     struct element_write *at;
     uint32_t n, cap;
 };
@@ -129,8 +137,9 @@ static bool is_head(const struct site_element *x)
     return x->type != ITEM_STRING && x->field.len == 0;
 }
 
-/* Returns whether the ADD at `k` begins a new row of the same writer without keeping the
- * row of write `i`. */
+/* Returns whether write `k` discards the increment `i`. That is the case if `k` begins a
+ * new row (run of increments) of the same writer, and does not list the row of `i` as
+ * kept. */
 static bool replaces_row(const struct site_element *x, uint32_t k, uint32_t i)
 {
     return x->at[i].kind == EFFECT_ADD && x->at[k].part == k && k > x->at[i].part &&
@@ -171,8 +180,9 @@ static bool sets_expiry(const struct look *l, const struct site_element *x, uint
            oracle_sees(l->s->oracle, &l->s->logs[l->machine].seen, x->at[k].entry);
 }
 
-/* Returns the expiry write that hides write `i`, or NULL. Of concurrent expiry times the
- * longest wins, or the latest under last-writer-wins. */
+/* Returns the write that marked the element's write `i` as expired, or NULL if there is
+ * none or the element was restored. Of concurrent expiry times, the longest wins, or the
+ * latest written under last-writer-wins. */
 static const struct write *hidden_by(const struct look *l, const struct site_element *x,
                                      uint32_t i)
 {
@@ -229,8 +239,9 @@ static int64_t begun_us(const struct element_write *head)
     return head->begun_us >= 0 ? head->begun_us : head->write->time;
 }
 
-/* Returns whether the site has seen a TTL of the collection that extends past the time of
- * `hides`, the write that hid an expired element. */
+/* Returns whether the replica has seen an extension of the collection's TTL that should
+ * restore an expired element. `hides` is the write that marked the element as expired.
+ * The extended TTL must last at least until the time of that write. */
 static bool is_extended(const struct look *l, enum item_type type,
                         const struct write *hides)
 {
@@ -256,8 +267,8 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
     for (uint32_t i = 0; w->kind == WRITE_REMOVE && i < x->n; i++) {
         const struct write *hides = counts(&l, x, i) ? hidden_by(&l, x, i) : NULL;
 
-        /* Under last-writer-wins the check is skipped, because a sweep also removes
-         * elements that are older than a DEL. */
+        /* Skip the check under last-writer-wins. There the replica's cleanup also removes
+         * elements that are older than a DEL of the key, whatever their TTL. */
         if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
             is_extended(&l, x->type, hides))
             world_fail(s->world,
@@ -326,7 +337,7 @@ static struct typed shown_of(const struct look *l)
     return shown;
 }
 
-/* This runs at the end, when all writes are causally stable. */
+/* Call this only at the end of a run, when every replica has received every write. */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
 {
     const struct look l = {s, &s->keys[key], machine, NULL};
@@ -348,7 +359,7 @@ void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
     }
 }
 
-/* ---- checking the site's replies ---- */
+/* ---- checking the replica's replies ---- */
 
 static void expect_text(const struct look *l, enum command_id id, struct bytes arg)
 {

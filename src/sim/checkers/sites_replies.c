@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads keys directly from each site (one server's replica of a MODE multi shard), and
- * compares the replies with the oracle. This checks rules Y3 and Y10 of sites.h. */
+/* Reads keys directly from each MODE multi replica (site), and compares the replies with
+ * the reference model in oracle.h. This checks rules Y3 and Y10 of sites.h. */
 #include <inttypes.h>
 
 #include "base/text.h"
@@ -22,7 +22,7 @@ bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
     return true;
 }
 
-/* ---- comparing replies with the oracle (Y3) ---- */
+/* ---- comparing replies with the reference model (Y3) ---- */
 
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
                     const char *key, struct bytes arg, struct parsed_reply *out)
@@ -154,7 +154,8 @@ bool sites_converged(struct world *w, struct buf *why)
     return first != NULL || tell(why, 0, "does not exist");
 }
 
-/* Returns whether no site has the entry, and a fault excuses the loss. */
+/* Returns whether no replica has the write `entry` any more, and a fault such as a lost
+ * disk excuses the loss. */
 static bool may_be_lost(const struct world *w, uint32_t entry)
 {
     const struct sites *s = w->sites;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Matches the effects in the logs of MODE multi replicas (sites) with the writes that
+/* Matches the changes (effects) in the logs of MODE multi replicas with the writes that
  * clients sent, and checks sessions and WAIT. This covers rules Y4, Y5, Y7 and Y8 of
  * sites.h. */
 #include <inttypes.h>
@@ -25,16 +25,17 @@ static int64_t last_number(struct bytes text)
     return parse_i64(piece, &n) ? n : 0;
 }
 
-/* Returns whether the request can remove the key. PEXPIREAT does so if the expiry time
- * has passed on arrival. */
+/* Returns whether the request can delete the key. PEXPIREAT deletes the key if the expiry
+ * time has already passed when the server executes the command. */
 static bool may_remove(const struct ask *a)
 {
     return a->kind == ASK_REMOVE || a->kind == ASK_DEADLINE;
 }
 
-/* Finds the request for an effect that carries no number (a removal or TTL change).
- * Returns the number of the newest unmatched request that could cause the effect on this
- * machine, or 0. */
+/* Finds the client request that caused the logged deletion or TTL change `e`. Unlike
+ * other writes, these changes have no value that contains the request's number. Returns
+ * the number of the newest unmatched request that could cause `e` on this machine, or 0
+ * if there is none. */
 static int64_t unnumbered(const struct sites *s, const char *key, uint32_t machine,
                           const struct effect *e)
 {
@@ -73,8 +74,8 @@ static bool has_zeros(struct bytes value, size_t from, size_t upto)
     return from == upto;
 }
 
-/* Returns whether a PUT effect holds the value that the request should produce from the
- * previous value `old`. */
+/* Returns whether the logged change `e` holds the value that client request `a`, with
+ * this `number`, should produce from the key's previous value `old`. */
 static bool is_as_asked(const struct ask *a, int64_t number, const struct effect *e,
                         struct bytes old)
 {
@@ -83,7 +84,8 @@ static bool is_as_asked(const struct ask *a, int64_t number, const struct effect
     const size_t at = far ? ASK_FAR_AT : kept;
     char piece[24];
 
-    /* The matching number already proves this. */
+    /* Increments, deletions and TTL changes need no further check, because they were
+     * matched to the request by their whole content. */
     if (e->kind != EFFECT_PUT || a->kind == ASK_ADD) return true;
     if (a->kind == ASK_SET && e->deadline_ms != a->deadline_ms) return false;
     const bool counts = strncmp(a->key, "own:n", 5) == 0;
@@ -184,10 +186,11 @@ void sites_end(struct world *w, uint32_t number, enum ask_end end)
                                       [ASK_REFUSED] = MARK_refused};
 
     w->report.marks[marks[end]]++;
-    /* PERSIST returns 0 if the key had no TTL at this site, but may still log a write,
-     * because another site may have set a TTL. */
+    /* PERSIST returns 0 if the key has no TTL on this replica. The replica may still log
+     * a write, because another replica may have set a TTL concurrently. */
     if (end == ASK_REFUSED && a->kind == ASK_PERSIST && a->entry != 0) end = ASK_DONE;
-    /* VDEL reports success even if the versions were already gone. */
+    /* VDEL reports success even if the named versions were already deleted, and then logs
+     * nothing. */
     if (end == ASK_DONE && a->kind == ASK_REMOVE && a->by_context && a->entry == 0)
         end = ASK_REFUSED;
     if (end == ASK_DONE && a->entry == 0)
@@ -204,7 +207,9 @@ bool sites_can_tell(const struct world *w, const struct ask *ask)
     const struct sites *s = w->sites;
     const bool persists = ask->kind == ASK_PERSIST;
 
-    if (!persists && !may_remove(ask)) return true; /* Other writes carry their number. */
+    /* Other writes are never ambiguous, because their value contains the request's unique
+     * number. */
+    if (!persists && !may_remove(ask)) return true;
     for (uint32_t i = s->n_asks; i-- > 0;) {
         const struct ask *a = &s->asks[i];
         if (a->entry != 0 || a->end == ASK_DONE || a->end == ASK_REFUSED) continue;
@@ -268,7 +273,8 @@ void sites_check_session(struct world *w, const struct sight *session, uint32_t 
     const struct process *process = w->machines[machine].process;
 
     if (process == NULL || process->number != s->logs[machine].process) return;
-    /* The server may have forwarded the request to another site. */
+    /* Skip the check if the server was not yet serving from its own replica, because the
+     * server may have forwarded the request. */
     if (since_ns == 0 || asked_ns < since_ns) return;
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])

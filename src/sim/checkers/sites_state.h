@@ -15,33 +15,41 @@
 
 enum { TOUCHED_MAX = 16, KEY_TEXT_MAX = 24 };
 
-/* The checker's record of one site's log. */
+/* The checker's record of the log of one MODE multi replica (site). */
 struct site_log {
-    /* at[i] is 1 + the oracle entry at log index i + 1, or 0 for an entry that is not
-     * replicated. */
+    /* at[i] identifies the entry at log index i + 1: the entry's number in the reference
+     * model (oracle.h) plus 1, or 0 for a local entry that is not replicated. */
     uint32_t *at;
     uint32_t n, cap;
-    uint64_t process; /* Number of the process in which the site was last checked. */
+    /* Number of the server process in which the checker last inspected this replica. */
+    uint64_t process;
     uint64_t durable; /* The highest log index that has ever been durable. */
     const struct shard *shard;
-    /* When the site began to serve requests, or 0 if the site does not serve. */
+    /* When the replica began to serve requests, or 0 if the replica is not serving. */
     uint64_t serves_ns;
     uint64_t turns, clashes;
-    struct sight seen; /* The writes in the log and in received state transfers. */
-    /* `taken` is `seen` as of the last state transfer. `ever` also includes writes that
-     * the site has lost. */
+    /* Version vector of the writes in the log and in received full state transfers. */
+    struct sight seen;
+    /* `taken` is the value of `seen` after the last full state transfer. `ever` is like
+     * `seen`, but also includes writes that the replica once had and then lost. */
     struct sight taken, ever;
-    struct settled settled;     /* The causally stable point that the site reports. */
-    struct sight settled_sight; /* The writes in the log up to `settled`. */
+    /* The causally stable point that the replica reports: no write concurrent with the
+     * log up to this point can still arrive. */
+    struct settled settled;
+    /* Version vector of the writes in the log up to the point `settled`. */
+    struct sight settled_sight;
     /* The last two samples of `seen`, taken once per second, newest first. */
     struct sight lately[2];
     uint64_t lately_ns;
-    /* The writes that all other sites had when this site was created. */
+    /* Version vector of the writes that all other replicas had when this replica was
+     * created. */
     struct sight birth;
-    struct log_index halved; /* Log index of the checkpoint that is half written, or 0. */
+    /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
+    struct log_index halved;
     bool given_up, put_back;
-    bool forgot; /* The site has lost log entries at least once. */
-    /* The site's replication core. A state transfer replaces the core. */
+    bool forgot; /* The replica has lost log entries at least once. */
+    /* The replica's causal replication state machine at the last check. A full state
+     * transfer replaces that object, so a changed pointer reveals the transfer. */
     const struct causal *core;
     int64_t time_us; /* The latest timestamp in the log. */
 };
@@ -50,18 +58,22 @@ struct site_entry {
     uint64_t hash;
     uint32_t machine; /* The machine that wrote the entry. */
     uint32_t index;   /* The entry's index in that machine's log. */
-    bool gone; /* The entry was lost with the disk of the only site that had a copy. */
+    /* The entry was lost together with the disk of the only replica that had a copy. */
+    bool gone;
 };
 
 struct site_key {
     char name[KEY_TEXT_MAX];
-    bool is_ours; /* Every write to this key is announced by sites_ask(). */
+    bool is_ours; /* Clients register every write to this key with sites_ask(). */
     bool counts;  /* The key's values are numbers. */
     bool has_elements;
     struct site_element *elements;
     uint32_t n_elements, elements_cap;
-    bool has_rules; /* Writes to this key have merge rules. See sites_merges.c. */
-    /* The key has a write of feature level 3, which has no merge rule and can be lost. */
+    /* Concurrent writes to this key are combined by a merge rule, such as the union for
+     * PFADD. See sites_merges.c. */
+    bool has_rules;
+    /* The key has a write in the format of feature level 3. Such a write has no merge
+     * rule, so a concurrent write can overwrite it. */
     bool may_lose;
     struct merge_write *merges;
     uint32_t n_merges, merges_cap;
@@ -73,7 +85,8 @@ struct sites {
     bool in_memory; /* DURABILITY memory: a power cut may lose acknowledged writes. */
     struct group_id group;
     struct oracle *oracle;
-    struct site_entry *entries; /* Indexed by the oracle's entry number. */
+    /* The writes, indexed by their entry number in the reference model (oracle.h). */
+    struct site_entry *entries;
     uint32_t n_entries, entries_cap;
     struct hmap names; /* Maps (writer index, sequence number) to entry number + 1. */
     struct site_key *keys;
@@ -81,21 +94,26 @@ struct sites {
     struct ask *asks;
     uint32_t n_asks, asks_cap;
     struct site_log logs[PLAN_MACHINES_MAX];
-    uint32_t touched[TOUCHED_MAX]; /* The keys that this iteration's entries changed. */
+    /* Indexes of the keys that were written in the current event loop iteration. */
+    uint32_t touched[TOUCHED_MAX];
     uint32_t n_touched;
-    /* This iteration received a removal that a concurrent write overrules. */
+    /* In the current event loop iteration, the replica received the removal of a
+     * collection element, and the element survived because of a concurrent write. */
     bool overruled;
-    /* The latest causally stable time that any site has reported. */
+    /* The latest time that any replica has reported as causally stable, meaning that no
+     * older write can still arrive. */
     int64_t most_settled_ms;
     struct buf reply, text;
 };
 
 /* ---- sites.c ---- */
-/* Returns the index of the key with this name, and adds a new key to the table. */
+/* Returns the index in s->keys of the key with this name. An unknown key is added to the
+ * table. */
 uint32_t sites_key(struct sites *s, struct bytes name);
 /* Returns the machine's replica of the MODE multi shard, or NULL. */
 struct shard *sites_replica(const struct world *w, uint32_t machine);
-/* Returns a lasting copy of the write that an effect of this entry stands for. */
+/* Converts the logged change `e` of the model's entry number `entry` into a struct write.
+ * The result is allocated and is never freed. */
 const struct write *sites_write_of(struct sites *s, uint32_t entry,
                                    const struct effect *e);
 /* Appends a version vector as text. */
@@ -117,29 +135,35 @@ static inline void sight_add(struct sight *seen, const struct sight *more)
 }
 
 /* ---- sites_requests.c ---- */
-/* Returns the client request that caused an effect, and checks Y4 and Y5. `old` is the
- * key's previous value. Returns NULL if writes to this key are not announced by
- * sites_ask(). */
+/* Returns the client request that caused the logged change `e`. Checks that the request
+ * is logged only once and was not rejected (rule Y4), and that an EXEC is one log entry
+ * (rule Y5). `old` is the key's previous value. Returns NULL if clients do not register
+ * writes to this key with sites_ask(). */
 const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
                               const struct effect *e, struct bytes old);
-/* Returns whether a site repeats an earlier SETRANGE's value to extend its TTL (site_extend.c). */
+/* Returns whether the logged change `e` comes from the replica itself instead of a
+ * client. A replica writes the value of an earlier SETRANGE again in order to apply a
+ * concurrent TTL extension (site_extend.c). */
 bool sites_is_rewrite(const struct sites *s, const struct write *w,
                       const struct effect *e);
-/* Logs the effect if --verbose is set. */
+/* Prints the logged change `e` if --verbose is set. */
 void sites_say(struct sites *s, uint32_t machine, const struct effect *e);
-/* Fails the run with a message that shows the effect, followed by `why`. */
+/* Fails the run with a message that shows the logged change `e`, followed by `why`. */
 _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
                                  const struct effect *e, const char *why);
 
 /* ---- sites_replies.c ---- */
-/* Stores in `out` the expected reply to GET at a site that has seen `seen`. Returns false
- * if the key does not exist there. */
+/* Stores in `out` the expected reply to GET at a replica with the version vector `seen`,
+ * and stores the key's full expected state in `item`. Returns false if the key must not
+ * exist there. */
 bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
                  int64_t now_ms, struct oracle_item *item, struct buf *out);
-/* Reads a key at a site and compares the replies with the expected ones (Y3). */
+/* Reads a key from the machine's replica, and fails the run if the replies differ from
+ * the reference model (rule Y3). */
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
-/* Runs a read command directly on a site and parses the reply into `out`. `arg` follows
- * the key, unless empty. Returns false if the site cannot serve the read now. */
+/* Runs the read command `id` on `key` directly on a replica, without the network, and
+ * parses the reply into `out`. `arg` is an extra argument after the key, or is empty.
+ * Returns false if the replica cannot serve the read now. */
 bool sites_ask_site(struct sites *s, struct shard *shard, enum command_id id,
                     const char *key, struct bytes arg, struct parsed_reply *out);
 /* Fails the run because the reply `got` differs from the expected reply in s->text. */
@@ -147,27 +171,36 @@ void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
                      const char *command, const struct parsed_reply *got);
 
 /* ---- sites_elements.c ---- */
-/* Records an effect on a collection key. */
+/* Records the logged change `e` to a collection, as part of the model's entry number
+ * `entry`. */
 void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e);
-/* Checks Y13 for an effect of a sweep, which is an entry that no client requested. */
+/* Checks a change from a cleanup entry, which a replica writes without a client request.
+ * The change must not remove an expired element whose TTL another replica has extended
+ * (rule Y13). */
 void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
                        const struct effect *e);
-/* Returns whether the effect removes an element that this site still shows after it. */
+/* Returns whether `e` is the removal of a collection element that still exists on this
+ * replica afterwards, because of a concurrent write. */
 bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e);
-/* Checks that no element of the key is older than a DEL that the site has seen (Y12). */
+/* Checks that no element of the collection is older than a DEL of the key that the
+ * replica has seen (rule Y12). */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key);
-/* Checks the site's replies for a collection key, and returns whether the key exists
- * there. */
+/* Reads a collection from the machine's replica and checks the replies against the model.
+ * Returns whether the key exists there. */
 bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,
                             uint32_t key);
 
 /* ---- sites_merges.c ---- */
-/* Records a write. `seen` includes the earlier writes of its entry. */
+/* Records a write to a key that has a merge rule (PFADD, SETBIT or ZADD GT). `seen` is
+ * the writing replica's version vector, including the earlier writes in the same log
+ * entry. */
 void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
                       const struct sight *seen, const struct effect *e);
-/* Checks the site's reply, and returns whether the key exists there. */
+/* Reads a key that has a merge rule from the machine's replica, and checks the reply.
+ * Returns whether the key exists there. */
 bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
                           uint32_t key);
-/* Checks that the site finally agrees with the sites before it. */
+/* Checks at the end of a run that the machine's replica has the same value for the key as
+ * the replicas on lower-numbered machines. */
 void sites_check_merges(struct sites *s, uint32_t machine, uint32_t key);

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks the history of the streams workload against the rules in streams.h.
  *
- * Within a consumer group, an entry only moves forward: undelivered, pending,
- * acknowledged. The checker therefore needs no search for an order. The checker derives
- * time limits for both transitions from the replies, and then checks each reply against
- * those limits. */
+ * Within a consumer group, a stream entry only moves forward: from undelivered to
+ * pending, and from pending to acknowledged. The checker therefore does not have to
+ * search for a valid order of the requests. The checker derives from the replies the
+ * earliest and latest time of both transitions, and then checks each reply against those
+ * times. */
 #include "sim/workloads/streams.h"
 
 struct checker {
@@ -14,18 +15,22 @@ struct checker {
     /* All entries of the stream, including deleted ones, sorted by id. */
     const struct mention *entries;
     uint32_t n_entries;
-    struct course *courses; /* The time limits of each entry. */
+    /* For each element of `entries`, the time ranges in which the entry changed state. */
+    struct course *courses;
     uint32_t group;
 };
 
 struct course {
     uint64_t added_by_ns; /* The entry was in the stream by this time. */
-    /* Earliest and latest time of the deletion. NEVER_NS means that the deletion cannot
-     * have happened, or need not have happened. */
+    /* Earliest and latest time at which an XDEL deleted the entry. `deleted_from_ns` is
+     * NEVER_NS if no XDEL can have taken effect. `deleted_by_ns` is NEVER_NS if no XDEL
+     * is known to have taken effect. */
     uint64_t deleted_from_ns, deleted_by_ns;
-    /* The remaining fields refer to the consumer group being checked. */
+    /* The fields from here on refer to the consumer group being checked. That group had
+     * delivered the entry by `delivered_by_ns`. */
     uint64_t delivered_by_ns;
-    /* Earliest and latest time of the acknowledgement, or NEVER_NS. */
+    /* Earliest and latest time at which an XACK removed the entry from the pending list,
+     * or NEVER_NS. */
     uint64_t acked_from_ns, acked_by_ns;
     /* Number of reads that returned the entry, and of XACKs that returned 1. */
     uint32_t n_reads, n_removals;
@@ -90,8 +95,9 @@ static struct course *course_of(const struct checker *j, const struct errand *e,
 
 /* ---- the stream ---- */
 
-/* Collects all entries of the stream. The final XRANGE has the remaining entries. Each
- * entry that an XDEL names has appeared in an earlier reply. */
+/* Collects all entries that the stream has ever had. The final XRANGE lists the entries
+ * that still exist. Deleted entries are taken from earlier replies, which works because
+ * clients send XDEL only for ids that a reply has shown. */
 static void find_entries(struct checker *j)
 {
     const struct errand *range = j->end - 1;
@@ -163,8 +169,9 @@ static void note_ack(struct course *c, const struct errand *e)
     c->n_removals++;
 }
 
-/* Handles a read that returned fewer entries than COUNT. Every entry that existed when
- * the read was sent has then been delivered. */
+/* Handles an XREADGROUP that returned fewer entries than COUNT. That read reached the end
+ * of the stream, so the consumer group has delivered every entry that existed when the
+ * read was sent. */
 static void note_dry(const struct checker *j, const struct errand *e)
 {
     for (uint32_t i = 0; i < j->n_entries && j->courses[i].added_by_ns < e->asked_ns; i++)
@@ -177,8 +184,10 @@ static bool may_be_skipped(const struct course *c)
     return c->n_reads == 0 && c->deleted_from_ns != NEVER_NS;
 }
 
-/* Accounts for the ways in which an entry can be not pending without an XACK. The entry
- * may never have been pending, or a claim may have removed the entry after an XDEL. */
+/* Lowers `acked_from_ns` for an entry that may be missing from the pending list without
+ * any XACK. The entry was never pending if a NOACK read delivered it, or if XDEL deleted
+ * it before delivery. XCLAIM and XAUTOCLAIM also remove a deleted entry from the pending
+ * list. `open_noack` means that some NOACK read has an unknown outcome. */
 static void note_unacked(struct course *c, bool open_noack)
 {
     lower(&c->acked_from_ns, c->deleted_from_ns);
@@ -272,17 +281,21 @@ static void check_absent(const struct checker *j, const struct errand *pending)
     }
 }
 
-/* Checks that each entry that no client received was delivered by a read of unknown
- * outcome (G3). Each such read explains at most COUNT consecutive entries. Using the
- * oldest read first, for as many entries as possible, explains the most. */
+/* Checks the stream entries that the consumer group delivered but no client received
+ * (rule G3). Each must have gone to an XREADGROUP with an unknown outcome, and each such
+ * read accounts for at most COUNT consecutive entries. The entries are assigned greedily
+ * to the oldest unused read, because no other assignment accounts for more entries. */
 static void check_unheard(const struct checker *j)
 {
     const struct errand *e = j->errands;
-    uint32_t left = 0; /* Number of further entries that the current read can explain. */
+    /* Number of further entries that the current read of unknown outcome may have
+     * delivered. */
+    uint32_t left = 0;
 
     for (uint32_t i = 0; i < j->n_entries; i++) {
         const struct course *c = &j->courses[i];
-        /* An XADD of unknown outcome added this entry after the last read. */
+        /* The entry was never delivered, which is allowed: an XADD with an unknown
+         * outcome added the entry after the last read. */
         if (c->delivered_by_ns == NEVER_NS) return;
         if (may_be_skipped(c)) continue;
         j->world->report.marks[c->n_reads > 0 ? MARK_consumed : MARK_unheard]++;

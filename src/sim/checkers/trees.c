@@ -9,14 +9,18 @@
 
 enum { ID_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
-/* The state of the audit of one replica. */
+/* The state of one consistency check of the collections in one replica's store. */
 struct audit {
     struct world *world;
     const struct machine *machine;
     struct shard *shard;
-    struct tree_id id;   /* The tree that is being visited. */
-    struct hmap reached; /* Key hashes of the pages that are reachable from a key. */
-    struct hmap dead;    /* Id hashes of the trees that are listed for sweeping. */
+    struct tree_id id; /* The tree that is being visited. */
+    /* The storage pages that are reachable from some Redis key, as hashes of the pages'
+     * storage keys. */
+    struct hmap reached;
+    /* The deleted trees whose pages are waiting to be freed, as hashes of the tree
+     * ids. */
+    struct hmap dead;
     uint64_t digest;
 };
 
@@ -36,8 +40,9 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_page(shard_store(a->shard), a->id, number);
 }
 
-/* Returns whether the expiry index covers the first field TTL of a collection. A staged
- * TTL enters the index only on commit, so a store with staged changes always passes. */
+/* Returns whether the store's expiry index has an entry that is due no later than the
+ * earliest field TTL of a hash. A TTL enters the index only when the write commits, so
+ * this returns true for any store with uncommitted changes. */
 static bool is_indexed(struct store *store, const struct timed *timed)
 {
     struct wall next;
@@ -124,7 +129,8 @@ static void compare(const struct audit *a, struct hmap *states)
         fail(a, "another replica had different collections at this index (E6)");
 }
 
-/* Audits one replica. Returns true if no trees are left to sweep. */
+/* Checks the collections of one replica. Returns true if the pages of all deleted
+ * collections have been freed. */
 static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
 {
     struct audit a = {.world = m->world,

@@ -12,6 +12,8 @@
 
 #include "sim/world/world.h"
 
-/* Checks E4 to E7 on every replica. `states` starts empty and keeps hashes between calls.
- * Returns true if no replica has trees to sweep, and none has the key `expiring_key`. */
+/* Checks the rules E4 to E7 above on every replica. Pass the same map `states`, initially
+ * empty, to every call; the map keeps hashes for comparing replicas. Returns true if
+ * every replica has freed the pages of all deleted collections, and no replica still has
+ * the key `expiring_key`. */
 bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Simulates the loss of a majority and the recovery. See disaster.h. */
+/* Simulates the permanent loss of a majority of the servers, and `sennit recover` on the
+ * surviving server. See disaster.h. */
 #include "sim/faults/disaster.h"
 
 #include "sim/checkers/checks.h"
@@ -22,7 +23,8 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     struct world *w = ctx;
 
     (void)unused;
-    w->lost_ns = w->time.now_ns + SEC_NS; /* Replies may still be in transit. */
+    /* Add a second, because replies from the lost servers may still be in transit. */
+    w->lost_ns = w->time.now_ns + SEC_NS;
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
         if (i == w->survivor) continue;
@@ -35,14 +37,16 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     }
 }
 
-/* In half of the runs the survivor is partitioned first, and then lacks the last writes
- * that the other servers acknowledged. */
+/* In half of the runs, the server that will survive is partitioned before the other
+ * servers are lost. The survivor then lacks the last writes that the other servers
+ * acknowledged. */
 void disaster_begins(struct world *w, uint64_t number)
 {
     const uint64_t cuts = prng_below(&w->faults, 2);
     const uint64_t wait_ns = cuts * prng_range(&w->faults, 100 * MS_NS, 4500 * MS_NS);
 
-    /* An earlier fault may already have partitioned the survivor. */
+    /* Allow the loss of writes from the last 6 s too, because an earlier fault may
+     * already have partitioned the surviving server. */
     w->cut_ns = w->time.now_ns - 6 * SEC_NS;
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;
@@ -170,8 +174,10 @@ static void on_new_machine(void *ctx, uint64_t machine, uint64_t unused)
     world_start(w, m->index);
 }
 
-/* Restarts a lost machine with its old disk. This waits until the survivor is running.
- * Otherwise a majority of old servers would rightly consider itself the cluster. */
+/* Restarts one of the lost machines with its disk from before `sennit recover`. The
+ * restart is postponed until the recovered server is running. Otherwise the old servers
+ * could form a majority and continue the old cluster, without learning of the
+ * recovery. */
 static void on_old_machine(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
@@ -204,8 +210,9 @@ static void goes_on(struct world *w, struct machine *m)
     }
 }
 
-/* Performs the last step of `sennit recover`, which the real host does: removing the WAL
- * files, oldest first. Sometimes the removal is interrupted, and recovery runs again. */
+/* Handles the exit of `sennit recover` by removing the WAL files, oldest first. In
+ * production src/host performs this last step, so the simulator has to imitate it.
+ * Sometimes the removal is interrupted, and `sennit recover` runs again. */
 static void recovery_ended(struct machine *m, int code, const char *why)
 {
     static struct wal_file files[DISK_FILES_MAX];

@@ -13,20 +13,20 @@
 #include "sim/world/world.h"
 
 enum {
-    /* Number of machines in the cluster before the disaster. The other machines join
-     * afterwards. */
+    /* Number of machines in the cluster before the majority is lost. The other machines
+     * join after `sennit recover`. */
     DISASTER_MEMBERS = 3
 };
 
-/* Chooses the survivor and schedules the loss of the other machines. `number` is the
- * fault's index in the schedule. */
+/* Chooses the one machine that survives, and schedules the permanent loss of the other
+ * machines. `number` is the fault's index in the fault schedule. */
 void disaster_begins(struct world *w, uint64_t number);
-/* Starts `sennit recover` on the survivor, as soon as the surviving data can be
- * recorded. */
+/* Starts `sennit recover` on the surviving machine. The start is postponed until the
+ * simulator can record which values that machine holds. */
 void disaster_recovers(struct world *w);
-/* Handles the exit of a process and returns true if the disaster explains the exit:
- * either `sennit recover` has finished, or an old server has learned that the cluster was
- * recovered without it. */
+/* Handles the exit of a server process if the recovery explains the exit, and returns
+ * true in that case. Either `sennit recover` has finished, or an old server has learned
+ * that the cluster was recovered without that server. */
 bool disaster_exit(struct machine *m, int code, const char *why);
 /* Returns whether `value` was acknowledged just before the majority was lost and never
  * reached the survivor. The operator accepts such a loss by running `sennit recover`. */

@@ -12,8 +12,8 @@ enum {
     N_ERRNOS = 12,
     FAULTS_PER_SEED = 6, /* The most FAULT_ERRNO faults that a plan draws for one seed. */
     PAIRS = N_ERRNOS * PLACE_END,
-    /* Step through the (place, errno) pairs, so that even a few seeds cover varied
-     * pairs. */
+    /* Consecutive faults advance by this many positions in the list of (kind of write,
+     * errno) pairs, so that even a few seeds cover varied pairs. */
     STRIDE = 31,
     /* A server must exit within this time after a permanent disk error. */
     GOES_ON_MS = 1000,
@@ -58,9 +58,9 @@ enum errno_place errnos_place(const struct wal_op *op)
     return (enum errno_place)(PLACE_LOG + 2 * (int)op->kind + op->beside);
 }
 
-/* Returns whether the server is expected to exit because of this error. A file that
- * cannot be removed is found again at the next start, and writes to rollback/ are retried
- * after any error, so neither ends the server. */
+/* Returns whether the server is expected to exit after a write of kind `place` fails with
+ * `error`. Two failures never end the server. A WAL file that cannot be removed is found
+ * again at the next start, and a write to rollback/ is retried after any error. */
 static bool ends_server(const struct machine *m, enum errno_place place, int error)
 {
     if (place == PLACE_ROLLBACK || place / 2 == WAL_OP_REMOVE) return false;

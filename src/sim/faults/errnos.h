@@ -14,7 +14,8 @@
 #include "wal/wal.h"
 
 enum errno_place {
-    /* First of the WAL places. Each kind of operation has two: see errnos_place(). */
+    /* The first value for WAL operations. Each kind of WAL operation has two values, for
+     * foreground and background operations. See errnos_place(). */
     PLACE_LOG = 0,
     PLACE_ENGINE = 2 * WAL_OP_KINDS,
     PLACE_ROLLBACK,
@@ -24,12 +25,14 @@ enum errno_place {
 struct machine;
 struct fault;
 
-/* Makes one place on the machine fail with one errno, both chosen by seed and fault. */
+/* Makes one kind of disk write on the machine fail with one errno. The seed and the fault
+ * `f` determine the kind of write and the errno. */
 void errnos_begin(struct machine *m, const struct fault *f);
 /* Ends the failure that errnos_begin() started for this fault. */
 void errnos_end(struct machine *m, const struct fault *f);
-/* Returns the place of a WAL operation. */
+/* Returns the enum errno_place value (kind of write) for a WAL operation. */
 enum errno_place errnos_place(const struct wal_op *op);
-/* Returns the errno for a write at this place, or 0 if the write succeeds. Fails the run
- * if the server keeps writing long after a permanent error. */
+/* Returns the errno with which a write of kind `place` fails on the machine, or 0 if the
+ * write succeeds. Fails the run if the server keeps writing long after a permanent
+ * error. */
 int errnos_at(struct machine *m, enum errno_place place);

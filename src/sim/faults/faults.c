@@ -64,9 +64,9 @@ static void deafen(struct world *w, uint32_t machine, bool mend)
     }
 }
 
-/* Partitions a server from all others and sends SERVER REMOVE, or ends the partition if
- * `mend` is set. Clients keep writing to that server, and those writes are lost with the
- * server. */
+/* Partitions a server from all other servers and sends SERVER REMOVE, or ends the
+ * partition if `mend` is set. Clients keep writing to the partitioned server, and those
+ * writes are lost when the server is removed. */
 static void cast_out(struct world *w, struct machine *m, bool mend)
 {
     const struct fault f = {.a = 1u << m->index, .b = (1u << w->plan->machines) - 1};
@@ -89,7 +89,9 @@ static void change_rate(struct machine *m, int64_t ppm)
     m->anchor_local_ns += passed / 1000000 * rate + passed % 1000000 * rate / 1000000;
     m->anchor_ns = now;
     m->rate_ppm = ppm;
-    world_wake(m); /* The server's timers now fire at different times. */
+    /* Wake the server, because the new clock rate changes when the server's timers are
+     * due. */
+    world_wake(m);
 }
 
 /* ---- faults of one machine ---- */
@@ -98,8 +100,9 @@ static void flip(struct world *w, struct machine *m, const struct fault *f, bool
 {
     uint32_t flipped = 0;
 
-    /* Spare the last 8 syncs. The WAL can distinguish corruption from a torn tail only
-     * below a position that later records declare durable. */
+    /* Do not corrupt data from the last 8 syncs. At startup the WAL treats a bad record
+     * near the end as an incomplete write. The WAL detects corruption only before a
+     * position that a later record declares durable. */
     for (int64_t i = 0; i < f->n; i++)
         flipped += disk_flip(&m->disk, 8, &w->disks);
     w->report.marks[MARK_flips] += flipped;
@@ -107,9 +110,9 @@ static void flip(struct world *w, struct machine *m, const struct fault *f, bool
     if (kill) world_kill(w, m->index, false);
 }
 
-/* Makes sectors unreadable. With `kill`, the process restarts immediately and has to read
- * them. If a segment header is unreadable, the server fails to start, and the supervisor
- * tries again later. */
+/* Makes some disk sectors unreadable. With `kill`, the server process is also restarted
+ * immediately, and so has to read those sectors. If a WAL segment header is unreadable,
+ * the server fails to start, and on_supervisor() starts the server again later. */
 static void spoil(struct world *w, struct machine *m, const struct fault *f, bool kill)
 {
     for (int64_t i = 0; i < f->n; i++)
@@ -138,9 +141,11 @@ static void change_secret(struct world *w, struct machine *m, bool wrong)
     world_start(w, m->index);
 }
 
-/* Restarts the server with a different feature level. After a downgrade, the cluster may
- * still raise the feature level for KNOWN_MS: other servers may rely on an old
- * connection, and a change in the meta shard may be waiting for a majority. */
+/* Simulates an upgrade or downgrade by restarting the server with a different supported
+ * feature level. For KNOWN_MS after a downgrade, the cluster may still raise its feature
+ * level beyond what this server supports. Other servers may rely on the level reported on
+ * an old connection, or the raise may already be waiting for a majority in the meta
+ * shard. */
 static void change_version(struct world *w, struct machine *m, uint32_t feature)
 {
     enum { KNOWN_MS = 20000 };
@@ -209,8 +214,8 @@ static void change_clock(struct world *w, struct machine *m, const struct fault 
 
 /* ---- FAILOVER FORCE ---- */
 
-/* Returns a random machine outside `mask`, preferring one with a replica of the plan's
- * keyspace. */
+/* Returns a random machine that is not in the bit mask `mask`, preferring a machine with
+ * a replica of the keyspace under test. */
 static uint32_t other_replica(struct world *w, uint32_t mask)
 {
     const struct group_id group = world_first_group(w);
@@ -263,9 +268,10 @@ static void on_force(void *ctx, uint64_t number, uint64_t unused)
     clients_force(w, asked);
 }
 
-/* Partitions the leader from its followers only, and halves the leader's clock rate.
- * Other servers still reach the leader, which notices the loss of leadership later than
- * the followers do. With `mend`, undoes both. */
+/* Partitions the leader `m` from its followers, and halves the leader's clock rate.
+ * Servers without a replica can still reach the leader. Because of the slow clock, the
+ * leader notices the loss of leadership later than the followers do. With `mend`, ends
+ * the partition and restores the clock rate. */
 static void depose(struct world *w, struct fault *f, struct machine *m, bool mend)
 {
     if (!mend) f->b = peers_of(w, m->index);
@@ -273,9 +279,9 @@ static void depose(struct world *w, struct fault *f, struct machine *m, bool men
     change_rate(m, mend ? 0 : -500000);
 }
 
-/* Starts the outage that precedes FAILOVER FORCE, and schedules that command after a
- * delay in which the operator notices the outage. Sets the fault's `a` to the mask of
- * affected machines, and `b` to the machines that they cannot reach. */
+/* Starts an outage, and schedules a FAILOVER FORCE after a random delay, as an operator
+ * would react. Sets the fault's field `a` to the bit mask of the affected machines, and
+ * `b` to the bit mask of the machines that those cannot reach. */
 static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
 {
     struct fault *f = &w->schedule.faults[number];
@@ -296,8 +302,9 @@ static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
                 w, number, 0);
 }
 
-/* Moves one more replica to the old leader's side of the partition. The new leader's
- * messages to that replica are still in transit, so the partition holds them back. */
+/* Moves one more replica to the old leader's side of the partition, just after FAILOVER
+ * FORCE has elected the new leader `leader`. The new leader's messages to that replica
+ * are still in transit, so the partition delays them. */
 static void change_sides(struct world *w, struct fault *f, uint32_t leader)
 {
     cut(w, f, true, true);
@@ -350,8 +357,10 @@ static void on_hand_over(void *ctx, uint64_t machine, uint64_t unused)
     clients_failover(ctx, (uint32_t)machine);
 }
 
-/* Schedules two leadership transfers while a coordinator is paused. After them, the
- * original leaders have lost the notes that they kept in memory about other servers. */
+/* Schedules two leadership transfers, to machines other than `besides`, while the
+ * coordinator of a cross-shard transaction is paused. A leader remembers only for its
+ * current term which transactions it has reported as unknown (C2 in shard/txn/txn.h). The
+ * coordinator therefore resumes against leaders that no longer have that record. */
 static void lead_in_turn(struct world *w, const struct fault *f, uint32_t besides)
 {
     for (uint32_t i = 1; i <= 2; i++)
@@ -376,8 +385,9 @@ static void on_moment(void *ctx, uint64_t number, uint64_t machine)
     ends_later(w, number, m->index);
 }
 
-/* The checkers call this function in the middle of an event, so a fault that kills a
- * process is deferred to a later event. */
+/* The checkers call this function while a server's event loop iteration is still being
+ * processed. A fault that kills the server therefore cannot run here, and is scheduled as
+ * a later event. */
 void faults_moment(struct world *w, enum moment moment, uint32_t leader)
 {
     if (w->waiting[moment] == 0 || w->calm) return;
@@ -390,18 +400,22 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
     switch (moment) {
     case MOMENT_TRANSFER: deafen(w, leader, false); break;
     case MOMENT_JOINT: cut(w, f, true, false); break;
-    /* The end of this fault is already scheduled. */
+    /* These two events continue a FAULT_FORCE that has already begun. Return early,
+     * because the end of that fault is already scheduled. */
     case MOMENT_FENCE: cut_off(w, f, leader); return;
     case MOMENT_EPOCH: change_sides(w, f, leader); return;
-    case MOMENT_ASKED: /* A step of the transaction takes a few milliseconds. */
+    /* The fault is delayed by up to 30 ms below, so that it can hit any step of the
+     * transaction. Each step takes a few milliseconds. */
+    case MOMENT_ASKED:
     case MOMENT_PREPARED:
     case MOMENT_AGAIN:
     case MOMENT_INSTALLED:
     case MOMENT_HALVED:
     case MOMENT_LEADS:
     case MOMENT_COMMITS: {
-        /* Strike after a short random delay. For example, a new leader's first entry may
-         * then be on the leader's disk but on no other server. */
+        /* Kill or pause the server after a short random delay, so that the fault hits
+         * varied intermediate states. For example, a new leader's first entry may be on
+         * the leader's disk but on no other server. */
         const bool unheard = moment == MOMENT_PREPARED || moment == MOMENT_AGAIN;
         const uint64_t most = moment == MOMENT_ASKED   ? 30 * MS_NS
                               : unheard                ? MS_NS / 10
@@ -565,9 +579,9 @@ static void on_fault_ends(void *ctx, uint64_t number, uint64_t machine)
 
 static void on_fault(void *ctx, uint64_t number, uint64_t tries);
 
-/* Postpones a crash briefly until the disk has unsynced writes, because a crash then
- * tests the most. Every fourth fault does not wait. Returns true if the fault was
- * postponed. */
+/* Postpones a kill or power cut briefly until the disk has unsynced writes, because a
+ * crash at such a time is most likely to expose a bug. Every fourth fault is not
+ * postponed. Returns true if the fault was postponed. */
 static bool waits_for_its_moment(struct world *w, uint64_t number, uint64_t tries)
 {
     enum { TRIES_MAX = 60 };
@@ -644,7 +658,8 @@ void world_heal(struct world *w)
         if (m->away > 0) continue;
         m->power = true;
         m->sync_error_next = m->engine_error_next = false;
-        /* Otherwise the server would keep replying CLOCKSKEW. */
+        /* In MODE multi tests, correct the wall clock. Otherwise the server would keep
+         * rejecting writes with CLOCKSKEW. */
         if ((w->plan->traits & PLAN_SITES) != 0) m->wall_offset_ms = 0;
         if (m->process == NULL && !m->removed) world_start(w, i);
     }

@@ -56,7 +56,8 @@ static bool one_may_go(struct world *w)
         const struct shard *s;
         for (uint32_t k = 0; (s = server_shard(l->server, &k)) != NULL;) {
             if (shard_is_acceptor(s) && !is_agreed(w, s)) return false;
-            /* A MODE multi replica loses only the writes that no other replica has. */
+            /* Skip MODE multi shards, which need no majority. A lost disk there loses
+             * only the writes that no other replica has. */
             if (shard_is_site(s)) continue;
             if (!is_whole(w, shard_group(s))) return false;
         }
@@ -76,14 +77,15 @@ static void on_again(void *ctx, uint64_t number, uint64_t machine)
     if (m->process == NULL) world_start(w, m->index);
 }
 
-/* ---- finding the old disk again ---- */
+/* ---- starting the lost disk on a spare machine (PLAN_FOUND) ---- */
 
 uint32_t lost_disk_members(struct world *w)
 {
     const uint32_t n = w->plan->machines;
 
     if ((w->plan->traits & PLAN_FOUND) == 0) return n;
-    /* The spare machine stays off until it gets a lost disk. */
+    /* Reserve the last machine as a spare. That machine stays off until the test starts
+     * it with a disk that another machine has lost. */
     w->machines[n - 1].removed = true;
     return n - 1;
 }
@@ -95,7 +97,9 @@ static struct machine *finder(struct world *w)
     return (w->plan->traits & PLAN_FOUND) != 0 && m->removed ? m : NULL;
 }
 
-/* Moves the lost disk to the spare machine `to`, whose server takes the same name. */
+/* Moves the disk of machine `from` to the spare machine `to`, and gives `to` the same
+ * server name. This simulates a disk that was believed lost and is later started
+ * again. */
 static void keep_old_disk(struct world *w, uint64_t number, struct machine *from,
                           struct machine *to)
 {
@@ -136,8 +140,9 @@ static void lose(struct world *w, uint64_t number, struct machine *m)
     timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_again, w, number, m->index);
 }
 
-/* Polls until the disk may be lost, and then wipes the disk. Afterwards, sends SERVER
- * REPLACE from time to time until the restarted server is ready. */
+/* A timer callback that drives the lost-disk fault with this `number`. Waits until the
+ * cluster can tolerate the loss of a disk, and then wipes the disk. Afterwards, sends
+ * SERVER REPLACE from time to time until the restarted server is ready. */
 static void on_look(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;

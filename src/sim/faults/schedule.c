@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Draws the fault schedule of a run from the plan and seed, and prints faults. See
- * plan.h. */
+/* Generates the fault schedule of a run (the list of faults with their times) from the
+ * test plan and the seed, and prints faults. See plan.h. */
 #include <inttypes.h>
 
 #include "base/hash.h"
@@ -19,7 +19,8 @@ static uint32_t some_machine(const struct plan *plan, struct prng *p)
     return (uint32_t)prng_below(p, plan->machines);
 }
 
-/* Splits the machines into two non-empty sides, and stores their masks in `a` and `b`. */
+/* Splits the machines at random into the two non-empty sides of a partition, and stores
+ * the bit masks of the sides in f->a and f->b. */
 static void draw_sides(const struct plan *plan, struct prng *p, struct fault *f)
 {
     const uint32_t all = (1u << plan->machines) - 1;
@@ -120,9 +121,10 @@ static void schedule_put(struct schedule *schedule, const struct fault *f)
     schedule->n++;
 }
 
-/* Moves the disaster towards the middle of the run, and moves partitions and pauses
- * before the disaster. Afterwards, the old servers must be able to learn of the recovery,
- * and the other servers should be as busy as possible. */
+/* Adjusts the time of fault `f` in a test of `sennit recover`. The loss of the majority
+ * moves towards the middle of the run, and partitions and pauses move to the start. They
+ * must not hinder the later phase, in which returning old servers must learn of the
+ * recovery and the other servers should stay busy. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
     const uint64_t faults_ns = plan->faults_ms * MS_NS;

@@ -1,29 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) and a checker for partial and complete partitions.
  *
- * Three clients write and publish, one subscribes, and one blocks on an empty list.  The
- * checks apply once the network is *stable*: no fault has begun or ended for STABLE_MS.
+ * Three clients write and publish, one subscribes, and one blocks on an empty list. The
+ * checks apply once the network is "stable", which means that no fault has begun or ended
+ * for STABLE_MS.
  *
- * The cluster is *connected* if all servers run, and any two have a link that works in both
- * directions, or both have such a link to the same third server.  Then:
+ * The cluster is "connected" if all servers run, and any two servers have a link that
+ * works in both directions, or both have such a link to the same third server. In a
+ * connected cluster:
  *
- *   B1  every server executes every request promptly, and no waiting client is released
- *   B2  the subscriber receives every published message
- *   B3  every replica knows its leader, also in the meta shard and in idle shards
- *   B4  no term changes, so nothing works against the controller's leader balancing
+ *    B1  Every server executes every request promptly, and no blocked client or
+ *        subscriber gets an error or is disconnected.
+ *    B2  The subscriber receives every published message.
+ *    B3  Every replica knows its leader, also in the meta shard and in idle shards.
+ *    B4  No Raft term changes once the controller has balanced the leaders.
  *
- * A server is *isolated* if none of its links works in both directions.  Then:
+ * A server is "isolated" if none of its links works in both directions. On an isolated
+ * server:
  *
- *   B5  SENTINEL returns no master address there
- *   B6  the server releases blocked clients and subscribers */
+ *    B5  SENTINEL GET-MASTER-ADDR-BY-NAME returns no address.
+ *    B6  Blocked clients and subscribers get an error or are disconnected. */
 #include "sim/workloads/workload.h"
 
 enum {
     SUBSCRIBER = 3,
     BLOCKER = 4,
-    /* A dead connection is closed after 5 s, and a quorum is lost 3 s later. */
+    /* The network counts as stable this long after a fault begins or ends. A server needs
+     * 5 s to close a dead connection, and 3 s more to notice a lost quorum. */
     STABLE_MS = 10000,
-    /* By then, leaders have moved back to where the controller wants them. */
+    /* This long after a fault begins or ends, the controller has finished balancing the
+     * leaders across the servers. */
     BALANCED_MS = 15000,
     PROMPT_MS = 1000,
     RELEASED_MS = 6000,
@@ -43,7 +49,8 @@ struct links_state {
     enum request last[WORKLOAD_CLIENTS];
     uint64_t subscribed_ns; /* When the subscription began, or 0 if there is none. */
     uint64_t received_ns;   /* When the subscriber last received anything. */
-    uint64_t owed_ns;       /* When an undelivered message was published, or 0. */
+    /* When a message was published that the subscriber has not received yet, or 0. */
+    uint64_t owed_ns;
     uint64_t terms; /* Sum of all replicas' terms at the last check, or 0 if unknown. */
 };
 

@@ -8,7 +8,8 @@ void caller_ask(struct caller *c, const char *text)
 {
     const size_t sent = net_send(&c->world->net, c->stream, 0, bytes_of_str(text));
 
-    /* Requests are small enough to fit in the send window. */
+    /* net_send() must accept the whole request, because requests are smaller than the
+     * simulated TCP send window. */
     check(sent == strlen(text));
     c->asked_ns = c->world->time.now_ns;
 }
@@ -58,7 +59,8 @@ static void take_bytes(struct caller *c)
 
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
 {
-    if (c->stream != s) { /* The client abandoned this connection while connecting. */
+    /* The event is for an old connection, which the client abandoned while connecting. */
+    if (c->stream != s) {
         if (kind == INPUT_OPEN) net_close(&c->world->net, s, 0);
         return;
     }

@@ -28,12 +28,13 @@ struct caller {
 
 /* Handles a network event on the stream `s`. */
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind);
-/* Handles timeouts and reconnects, and must be called regularly. `waits` says whether a
- * reply is due. Returns whether the connection is open. */
+/* Reconnects if the connection is closed or has timed out. The workload must call this
+ * function regularly, with `waits` set if the client is waiting for a reply. Returns
+ * whether the connection is open. */
 bool caller_tick(struct caller *c, bool waits);
 /* Sends `text`, which holds one or more complete commands. */
 void caller_ask(struct caller *c, const char *text);
-/* Closes the connection and calls `gone`. */
+/* Closes the connection and calls the `gone` callback. */
 void caller_give_up(struct caller *c);
 /* Makes the next connection go to the next server. */
 void caller_next(struct caller *c);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Manages the connections and timers of the basic clients, and passes each reply to the
- * code that handles that kind of operation. See client.h. */
+/* Manages the connections and timers of the basic clients, which run in every simulation
+ * and record their operations for the linearizability check (client.h). This file passes
+ * each reply to the handler for that kind of operation. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -149,7 +150,8 @@ void clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 
     check(index <= cs->n);
     struct client *c = &cs->list[index];
-    if (c->stream != s) { /* The client abandoned this connection while connecting. */
+    /* The event is for an old connection, which the client abandoned while connecting. */
+    if (c->stream != s) {
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }
@@ -301,8 +303,8 @@ void clients_begin(struct world *w)
 {
     struct clients *cs = w->clients;
 
-    /* These clients stay idle in MODE multi plans, because that mode is not
-     * linearizable. */
+    /* These clients check linearizability, which MODE multi does not guarantee. They
+     * therefore send no requests in tests of MODE multi. */
     cs->asking = w->multi_clients == NULL;
     cs->snapshots_before = w->report.marks[MARK_snapshots];
     for (uint32_t i = 0; i < cs->n; i++)

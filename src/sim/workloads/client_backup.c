@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Adds each completed backup to the histories of the basic clients (client.h), as a read
- * of every object. The linearizability check then verifies the backup. */
+/* Verifies backups with the linearizability check. Each completed backup is added to the
+ * operation histories that the simulated clients record (client.h), as if the backup were
+ * a read of every key. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>

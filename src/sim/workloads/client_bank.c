@@ -78,8 +78,8 @@ static void ask_watch(struct client *c, struct object *o)
 }
 
 /* Queues a transaction that moves money between two accounts by writing new balances.
- * `read` is the value that was read after WATCH, so EXEC must abort if the bank has
- * changed since. */
+ * `read` identifies the balances that the client read after WATCH. EXEC must abort if any
+ * balance has changed since that read. */
 static void ask_watched(struct client *c, struct object *o, uint32_t read)
 {
     int64_t balances[LINEAR_ACCOUNTS];
@@ -120,7 +120,7 @@ void client_ask_bank(struct client *c, struct object *o)
         ask_open_bank(c, o);
         return;
     }
-    /* The MSET that creates the bank has not been acknowledged. */
+    /* Send nothing until the MSET that creates the accounts has been acknowledged. */
     if (!o->usable) return;
     if (what < 30)
         client_ask_read(c, o);

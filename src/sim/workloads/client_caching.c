@@ -10,17 +10,18 @@
 enum {
     CLIENTS = 3,
     WRITERS = 2,
-    /* Number of cached keys (own:C0 ...). Each is written for KEY_MS and then left
-     * alone. */
+    /* Number of keys that clients cache (own:C0, own:C1, ...). Each key is written
+     * repeatedly for KEY_MS, and then the writers move to the next key. */
     KEYS = 1024,
     KEY_MS = 100,
-    /* Number of keys for keyspace events (own:E0 ...). Each is written once. */
+    /* Number of keys for testing keyspace events (own:E0, own:E1, ...). Each key is
+     * written once. */
     WRITES = 4096,
-    /* This many recent keys are read again although they are cached, to detect stale
-     * values. */
+    /* Clients read this many of the most recent keys from the server again, even if the
+     * keys are cached, to detect stale values in the cache. */
     AUDITED = 40,
-    /* Longest time that a value may stay stale. A deposed leader has stepped down by
-     * then. */
+    /* Longest time that a cached value may stay stale. The limit is long enough for a
+     * partitioned old leader to step down. */
     STALE_MS = 4000,
     TICK_MS = 30,
     KEY_PREFIX_BYTES = sizeof "own:C" - 1,
@@ -28,11 +29,11 @@ enum {
 
 struct cached {
     uint64_t read_ns;  /* When the value was cached, or 0 if the key is not cached. */
-    int64_t value;     /* -1 if the key did not exist. */
+    int64_t value;     /* The cached value, or -1 if the key did not exist. */
     uint64_t stale_ns; /* Since when the cached value is known to be stale, or 0. */
 };
 
-/* A caching client or a writer. */
+/* A simulated client that either reads and caches keys, or writes them. */
 struct caching_client {
     struct caching_clients *all;
     struct prng prng;
@@ -48,10 +49,9 @@ struct caching_clients {
     struct world *world;
     struct caching_client list[CLIENTS + WRITERS];
     uint64_t begun_ns;
-    uint32_t writes,
-        /* Number of writes sent, and the index of the next write that the final reads
-         * must confirm (E2). */
-        found;
+    /* `writes` is the number of writes sent. `found` is the index of the next write that
+     * the final reads must find, if a client received that write's keyspace event. */
+    uint32_t writes, found;
     bool announced[WRITES];
     bool ends;
 };
@@ -104,8 +104,9 @@ static void keep(struct caching_client *c, const struct parsed_part *reply)
     if (at->value != value && at->stale_ns == 0) at->stale_ns = w->time.now_ns;
 }
 
-/* Marks the cached values that were read before this acknowledged write was sent as
- * stale. Plans that may lose the write are exempt. */
+/* Handles the acknowledgement of a write. Marks each cached value of the key as stale if
+ * that value was read before the write was sent. Does nothing if the test plan allows
+ * acknowledged writes to be lost. */
 static void written(const struct caching_client *writer)
 {
     const struct world *w = writer->all->world;
@@ -118,8 +119,9 @@ static void written(const struct caching_client *writer)
     }
 }
 
-/* Checks E3. This runs only when a reply arrives, because only then is the server known
- * to be running. */
+/* Fails the run if a cached value has been stale for longer than STALE_MS (rule E3). Call
+ * this only when a reply arrives. A reply proves that the server is running and could
+ * have sent an invalidation. */
 static void check_results(const struct caching_client *c)
 {
     struct world *w = c->all->world;

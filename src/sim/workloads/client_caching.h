@@ -16,7 +16,9 @@ struct caching_clients *caching_clients_new(struct world *w);
 void caching_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void caching_clients_begin(struct world *w);
-/* Stops the writers, and makes one client read every key whose event was received. */
+/* Stops the writers. One client then reads every key for which a keyspace event was
+ * received, to check that the write was not lost. */
 void caching_clients_finish(struct world *w);
-/* Returns whether every write whose event was received has been found (E2). */
+/* Returns whether the final reads have found every write for which a keyspace event was
+ * received (rule E2). */
 bool caching_clients_finished(struct world *w);

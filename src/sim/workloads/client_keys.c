@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Creates the objects of the basic clients (client.h), sends random operations on
- * registers and counters, and records the replies in each object's history. */
+/* Sends the random commands of the simulated clients (client.h) on string keys and
+ * counters. The requests and replies are recorded per key, for the linearizability
+ * check. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -84,8 +85,8 @@ uint32_t client_op_add(struct clients *cs, struct object *o, const struct linear
 
 /* ---- requests ---- */
 
-/* Returns the number that histories use for a value. Large values are identified by
- * length and hash. */
+/* Returns the id that stands for the value `b` in recorded operations. Equal values get
+ * equal ids. For a large value, only the length and a hash are stored. */
 static uint32_t value_of(struct clients *cs, struct bytes b)
 {
     char text[64];
@@ -147,7 +148,8 @@ static void ask_set(struct client *c, struct object *o, struct linear_op op,
     op.lapses = deadlines && prng_chance(&c->prng, 400);
     const uint32_t extra = op.lapses ? 2 : 0;
     if (op.kind == LINEAR_WRITE_EQUAL) {
-        /* Guess the current value by picking a recent write from the history. */
+        /* SET IFEQ needs the key's current value. Guess that value by picking a recent
+         * write to the key. */
         uint32_t guess = written;
         for (uint32_t i = o->n_ops; i-- > 0 && guess == written;)
             if (o->ops[i].kind == LINEAR_WRITE && prng_chance(&c->prng, 600))
@@ -191,7 +193,7 @@ static void ask_register(struct client *c, struct object *o)
     const bool large = (c->all->world->plan->traits & (PLAN_LARGE | PLAN_MIDDLING)) != 0;
     const bool absent_often = (c->all->world->plan->traits & PLAN_KEYSPACES) != 0 &&
                               prng_chance(&c->prng, 200);
-    /* 90 selects DEL below. */
+    /* Setting `what` to 90 selects the DEL branch below. */
     const uint64_t what = absent_often ? 90 : prng_below(&c->prng, 100);
     const struct bytes long_time = BYTES_OF("1000000");
     struct buf value = buf_new(&c->all->world->mem);
@@ -256,8 +258,9 @@ static void ask_of(struct client *c, struct object *o)
     }
 }
 
-/* Returns whether the client should send WAIT 2 now. This is done only with three
- * machines, where two followers overlap with every majority. */
+/* Returns whether the client should send WAIT 2 now. Clients do so only in a cluster of
+ * three machines. There, WAIT 2 confirms the write on both followers, so every majority
+ * has the write. */
 static bool asks_for_copies(struct client *c)
 {
     return clients_are_lossy(c->all) && c->all->world->plan->machines == 3 &&

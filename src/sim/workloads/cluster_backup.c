@@ -16,7 +16,9 @@ struct one {
     struct cluster_backup_client *all;
     struct caller caller;
     bool waits;
-    uint32_t groups[GROUPS_MAX]; /* The groups that this server leads and holds. */
+    /* The Raft groups that this server leads and has listed in the reply to BACKUP
+     * HOLD. */
+    uint32_t groups[GROUPS_MAX];
     uint32_t n;
 };
 
@@ -26,9 +28,10 @@ struct cluster_backup_client {
     struct one list[PLAN_MACHINES_MAX];
     enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
     uint32_t n_waiting;
-    /* In phase TAKES, the current server and the index of the next group. */
+    /* While the backups are downloaded (phase TAKES): the current server, and the index
+     * of that server's next Raft group. */
     uint32_t server, group;
-    bool failed; /* The current attempt has failed. */
+    bool failed; /* The current attempt to back up all shards has failed. */
     bool finishing, finished;
     uint64_t begun_ns;
     struct backup_contents copy;
@@ -236,8 +239,8 @@ void cluster_backup_client_begin(struct world *w)
     if (w->cluster_backup_client != NULL) on_tick(w, 0, 0);
 }
 
-/* Abandon the current attempt, because B5 needs a backup that begins in the quiet
- * period. */
+/* Abandons any backup in progress and starts another. Rule B5 requires that a backup that
+ * begins after all faults have ended succeeds. */
 void cluster_backup_client_finish(struct world *w)
 {
     if (w->cluster_backup_client == NULL) return;

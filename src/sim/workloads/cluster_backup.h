@@ -18,7 +18,7 @@ void cluster_backup_client_stream(struct world *w, struct net_stream *s,
                                   enum input_kind kind);
 /* Starts the client, if the plan uses this workload. */
 void cluster_backup_client_begin(struct world *w);
-/* Makes the client take one last backup. */
+/* Makes the client take one last backup, which must succeed. */
 void cluster_backup_client_finish(struct world *w);
 /* Returns whether the last backup has succeeded. */
 bool cluster_backup_client_finished(struct world *w);

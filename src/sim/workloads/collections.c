@@ -14,7 +14,8 @@
 enum {
     CLIENTS = 3,
     STEPS_MAX = 16,
-    /* The first transaction number. All numbers in the trail then have five digits. */
+    /* The first transaction number. Each writing transaction appends its number to the
+     * key TRAIL, and starting at 10000 gives every number five digits. */
     NUMBER_FIRST = 10000,
     NUMBER_BYTES = 5,
     AUDIT_MS = 400,
@@ -25,25 +26,28 @@ enum {
 
 enum ending { ENDS_WELL = 0, ENDS_FAILING, ENDS_ASTRAY, ENDS_SPENT, ENDINGS };
 
-/* For each way in which a script can end: the last line, and the start of the expected
- * error. The script keeps the replies in the Lua variable `told`. */
+/* For each way in which a test script can end: the script's last line of Lua, and the
+ * start of the expected error reply. The Lua variable `told` holds the replies to the
+ * script's commands. */
 static const struct {
     const char *line, *error;
 } endings[ENDINGS] = {
     [ENDS_WELL] = {"return told", NULL},
     [ENDS_FAILING] = {"redis.call('GET')", "-ERR Wrong number of args"},
-    /* The key "elsewhere" belongs to another shard. */
+    /* The key "elsewhere" belongs to another shard, so the server aborts the script. */
     [ENDS_ASTRAY] = {"redis.call('GET', 'elsewhere')", "-ERR Script attempted"},
-    /* This call uses up all of the script's steps immediately. A loop would take 0.2
-     * s. */
+    /* This call exceeds the script's instruction limit immediately. Reaching the limit
+     * with a loop would take 0.2 s. */
     [ENDS_SPENT] = {"pcall(string.rep, '', 1e9) return told",
                     "-ERR the script was stopped"},
 };
 #define SCRIPT_OF_ONE "local told = redis.pcall(unpack(ARGV))"
-/* The script for a whole transaction. ARGV holds the transaction number, followed by the
- * commands, each preceded by the argument count. The script appends one digit to the
- * trail first and the other digits last, so the trail's length reveals a partly applied
- * script. */
+/* A Lua script that runs a whole transaction. ARGV holds the transaction number, followed
+ * by the commands, each preceded by its argument count.
+ *
+ * The script appends the five-digit transaction number to KEYS[1] in two steps: one digit
+ * before the commands, and four digits after them. If only part of a script is applied,
+ * the length of KEYS[1] is therefore not a multiple of five. */
 #define SCRIPT_OF_ALL                                                                    \
     "local told, at = {redis.call('GET', KEYS[1])}, 2 "                                  \
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(1, 1)) end "       \
@@ -57,10 +61,12 @@ static const struct {
 struct deed {
     struct model_step steps[STEPS_MAX];
     uint32_t n;
-    /* The number appended to the trail, or 0 if the transaction only reads. */
+    /* The transaction's number, which the transaction appends to the key TRAIL. 0 for a
+     * read-only transaction. */
     uint32_t number;
     bool scripted; /* The whole transaction is one script instead of an EXEC. */
-    /* How the script ends. In an EXEC, this applies to a script around the last step. */
+    /* Whether the transaction's script succeeds, raises an error or is aborted. If the
+     * transaction is an EXEC, this applies to a script that wraps the last command. */
     enum ending ending;
 };
 
@@ -68,15 +74,19 @@ struct collection_client {
     struct collection_clients *all;
     struct prng prng;
     struct caller caller;
-    uint32_t waits; /* Number of outstanding replies. Only the last is checked. */
-    /* The current transaction, with no steps if the client sent another command. */
+    uint32_t waits; /* Number of outstanding replies. Only the last reply is checked. */
+    /* The transaction in progress. `deed.n` is 0 if the pending command is not a
+     * transaction. */
     struct deed deed;
     struct collection_model model;
-    struct buf trail; /* The transactions that `model` has applied. */
-    /* The number that the next trail on this connection must contain, or 0. */
+    /* The numbers of the transactions that `model` has applied, in order. */
+    struct buf trail;
+    /* The number of an acknowledged transaction that the next read of the key TRAIL on
+     * this connection must show, or 0. */
     uint32_t owed;
-    bool surveys;      /* The current transaction is one of the final reads. */
-    uint32_t surveyed; /* Number of keys that the final reads have covered. */
+    bool surveys; /* The current transaction is one of the reads at the end of the run. */
+    /* Number of keys that this client has read completely at the end of the run. */
+    uint32_t surveyed;
 };
 
 struct collection_clients {
@@ -85,7 +95,8 @@ struct collection_clients {
     struct collection_client list[CLIENTS];
     struct buf deeds; /* All transactions that write, indexed by number - NUMBER_FIRST. */
     struct buf text, words;
-    struct hmap states; /* State for trees_audit(). */
+    /* Hashes of the replicas' data, which trees_audit() compares across calls. */
+    struct hmap states;
     bool ends, tidy;
 };
 
@@ -138,10 +149,13 @@ static void put_exec(struct collection_client *c)
     c->waits = 3 + d->n + (d->number != 0);
 }
 
-/* Appends the transaction as one script, whose reply starts like that of the EXEC form.
- * Keys other than the trail are declared at random. A script that will be aborted
- * declares all keys, so that the mutant script_halves is caught only when a script is
- * visible in part. */
+/* Appends the whole transaction to the request as one script. The script's reply starts
+ * like the reply to the equivalent EXEC.
+ *
+ * The script always declares the key TRAIL, and declares the other keys only some of the
+ * time. A script that will be aborted declares all keys. The deliberate bug script_halves
+ * (mutant.def) affects only undeclared keys, so that bug is then detected only by finding
+ * a partly applied script. */
 static void put_script(struct collection_client *c)
 {
     const struct deed *d = &c->deed;
@@ -189,8 +203,8 @@ static bool has_tag_of_trail(const struct model_step *step)
 
 static void act(struct collection_client *c)
 {
-    /* With several shards, a flush is not atomic, and a script can reach only one
-     * shard. */
+    /* FLUSH and scripts need extra care if the keyspace has several shards: KEYSPACE
+     * FLUSH is not atomic across shards, and these scripts can access only one shard. */
     const bool one_shard = strstr(clients_policy(c->all->world), "SHARDS") == NULL;
     struct deed *d = &c->deed;
 
@@ -200,8 +214,9 @@ static void act(struct collection_client *c)
         caller_ask(&c->caller, "KEYSPACE FLUSH own\r\n");
         return;
     }
-    /* Under READ any, a read outside a transaction makes a follower show the received but
-     * uncommitted writes. */
+    /* Sometimes read outside a transaction. Under READ any and ACK async, such a read
+     * makes a follower expose writes that the follower has received but that are not yet
+     * committed. */
     if (prng_chance(&c->prng, 150)) {
         c->waits = 1;
         caller_ask(&c->caller, "STRLEN " TRAIL "\r\n");
@@ -218,8 +233,8 @@ static void act(struct collection_client *c)
         d->n += n;
         left--;
     }
-    /* A script around one step declares only one key, and so cannot wrap a step with two
-     * keys. */
+    /* In an EXEC, the script that fails or aborts wraps the last command and declares
+     * only one key. If that command has two keys, let the transaction succeed instead. */
     const struct model_step *last = &d->steps[d->n - 1];
     if (!d->scripted && last->key != last->other) d->ending = ENDS_WELL;
     ask(c);
@@ -263,7 +278,9 @@ static void follow(struct collection_client *c, struct bytes trail)
         !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len})) {
         c->model = (struct collection_model){0};
         c->trail.len = 0;
-        c->owed = 0; /* The keyspace was flushed, or writes were lost. */
+        /* The server's list of applied transactions does not extend the previous list, so
+         * the keyspace was flushed or writes were lost. */
+        c->owed = 0;
     }
     while (c->trail.len < trail.len) {
         const struct bytes text = {trail.at + c->trail.len, NUMBER_BYTES};
@@ -320,7 +337,9 @@ static void check_results(struct collection_client *c, struct cursor in)
     check(bytes_equal(told, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
     follow(c, trail);
 
-    /* Restore the model afterwards, because the next trail may lack this transaction. */
+    /* Run this transaction in the model only to compute the expected replies, and restore
+     * the model afterwards. The transaction may still be lost, so the model applies it
+     * permanently only when a later read of the key TRAIL lists it. */
     const struct collection_model before = c->model;
     for (uint32_t i = 0; i < c->deed.n; i++) {
         struct bytes expected = run(c, &c->deed.steps[i]);
@@ -337,8 +356,9 @@ static void check_results(struct collection_client *c, struct cursor in)
     c->all->world->report.marks[MARK_collected]++;
 }
 
-/* Notes that the next trail must contain this transaction (E4). An empty trail is exempt,
- * because a later flush could not be detected. */
+/* Records that the next read of the key TRAIL on this connection must list the
+ * transaction just acknowledged (rule E4). The check is skipped if TRAIL was empty,
+ * because the client could then not distinguish a later flush from a lost write. */
 static void owe(struct collection_client *c)
 {
     if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
@@ -405,8 +425,8 @@ static void on_tick(void *ctx, uint64_t number, uint64_t unused)
     if (c->surveyed == MODEL_KEYS) return;
     if (caller_tick(&c->caller, c->waits > 0) && c->waits == 0)
         (c->all->ends ? survey : act)(c);
-    /* Send a burst in the first 50 ms of each second, so that several entries are staged
-     * together. */
+    /* Send a burst of requests in the first 50 ms of each second, so that the leader has
+     * several uncommitted log entries at the same time. */
     const uint64_t most_ms = w->time.now_ns % SEC_NS < 50 * MS_NS ? 5 : 200;
     timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, MS_NS, most_ms * MS_NS),
                 on_tick, w, number, 0);

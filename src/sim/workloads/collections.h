@@ -27,9 +27,11 @@ struct collection_clients *collection_clients_new(struct world *w);
 /* Handles a network event on a client's connection. */
 void collection_clients_stream(struct world *w, struct net_stream *s,
                                enum input_kind kind);
-/* Starts the clients and the periodic audit of the stores (trees.h). */
+/* Starts the clients, and the periodic check of the collections in every replica's store
+ * (trees.h). */
 void collection_clients_begin(struct world *w);
 /* Makes each client stop writing and read every key. */
 void collection_clients_finish(struct world *w);
-/* Returns whether all keys have been read and nothing is left to expire or sweep. */
+/* Returns whether all keys have been read, all keys with a short TTL have expired, and
+ * the pages of all deleted collections have been freed. */
 bool collection_clients_finished(struct world *w);

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for MODE multi with fewer replicas than servers.  Two
- * clients each increment a counter, and all clients read both, often through forwarding.
+/* A workload (workload.h) for MODE multi with fewer replicas than servers. Two clients
+ * each increment a counter, and all clients read both counters. A server without a
+ * replica forwards these requests to another server.
  *
- *   CR1  on one connection a counter never decreases, and each increment shows in later replies
+ *    CR1  On one connection a counter never decreases, and every reply includes the
+ *         connection's earlier increments.
  *
- * A LOST reply or a new connection resets what the client may expect. */
+ * The check starts again after a LOST error and on each new connection. */
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
@@ -12,11 +14,13 @@
 enum { WRITERS = 2 };
 
 struct reader {
-    int64_t seen[WRITERS]; /* The highest value of each counter on this connection. */
+    /* The highest value of each counter that this connection has read. */
+    int64_t seen[WRITERS];
     uint32_t connection;
-    uint32_t counter; /* The counter of the pending request. */
+    uint32_t counter; /* Index of the counter that the pending request uses. */
     bool increments;
-    /* The last request, sent after all faults have ended, is pending or has succeeded. */
+    /* `finishing` means that the current request was sent after all faults ended.
+     * `finished` means that such a request has succeeded. */
     bool finishing, finished;
 };
 

@@ -69,7 +69,9 @@ static void draw_move(struct one *c, struct deed *d)
     to->under = from->key;
 }
 
-/* Returns 0 for no TTL.  With PLAN_DEADLINES many TTLs are as short as the differences between clocks. */
+/* Returns a random TTL in milliseconds, or 0 for no TTL. If the test plan has the flag
+ * PLAN_DEADLINES, many TTLs are as short as the differences between the servers'
+ * clocks. */
 static uint32_t draw_ttl_ms(struct one *c)
 {
     const bool many = (c->all->world->plan->traits & PLAN_DEADLINES) != 0;
@@ -105,8 +107,8 @@ static void draw_touches(struct one *c, struct deed *d)
                 prng_chance(&c->prng, 300);
 }
 
-/* Gives the EXEC the keys of the preceding WATCH. The EXEC writes the first key and a
- * random subset of the others. */
+/* Makes the EXEC transaction `d` use the keys of the preceding WATCH request `watch`. The
+ * EXEC writes the first key and a random subset of the other keys. */
 static void take_watched(struct one *c, struct deed *d, const struct deed *watch)
 {
     d->watched = true;
@@ -129,8 +131,9 @@ static void put_keys(struct buf *out, const char *name, const struct deed *d,
     buf_putf(out, "\r\n");
 }
 
-/* Appends an APPEND command, sometimes wrapped in a script. In a cross-shard transaction,
- * the script declares the key. A script that runs `alone` builds the key name and
+/* Adds to `out` an APPEND of the number `word` to the key of `t`, wrapped in a script if
+ * t->calls is set. `alone` means that the command is not part of an EXEC. Inside an EXEC,
+ * the script declares the key. With `alone`, the script computes the key name itself and
  * declares a different key of the same shard. */
 static void put_append(struct buf *out, const struct touch *t, uint32_t word, bool alone)
 {
@@ -150,8 +153,9 @@ static void put_append(struct buf *out, const struct touch *t, uint32_t word, bo
                  key, word);
 }
 
-/* Appends a RENAME or COPY from the first key to the second. After a RENAME, the first
- * key is written again. */
+/* Adds to `out` a RENAME or COPY from the transaction's first key to the second key. A
+ * RENAME is followed by an APPEND of the number `word`, which creates the first key
+ * again. */
 static void put_moved(struct buf *out, const struct deed *d, uint32_t word)
 {
     const bool copies = d->moves == FORM_COPY;
@@ -203,8 +207,9 @@ static void put_new(struct buf *out, const struct deed *d, uint32_t word)
     if (d->in_multi) buf_putf(out, "EXEC\r\n");
 }
 
-/* Appends commands that drop or create the keyspace "stray". Keys with that prefix in the
- * default keyspace would prevent the creation, so they are deleted first. */
+/* Adds to `out` the commands that drop the keyspace "stray" if `word` is even, or create
+ * that keyspace if `word` is odd. KEYSPACE CREATE fails while the default keyspace has
+ * keys with the prefix "stray:", so those keys are deleted first. */
 static void put_keyspace(struct buf *out, uint32_t word)
 {
     if (word % 2 == 0)
@@ -317,8 +322,8 @@ static uint64_t take_length(struct one *c, const struct parsed_part *p)
     return (uint64_t)p->n;
 }
 
-/* Checks the reply to RENAME or COPY in an EXEC. The second key now has the length that
- * the first key had. */
+/* Checks the reply to a RENAME or COPY inside an EXEC, and advances `*p` past that reply.
+ * Records that the destination key now has the source key's length. */
 static void take_moved(struct one *c, struct deed *d, const struct parsed_part **p)
 {
     const bool copies = d->moves == FORM_COPY;
@@ -398,7 +403,9 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-')
         c->watches = false;
     if (--c->answers_left > 0) {
-        d->lacks |= p->type == '-'; /* The SET of the source key may have failed. */
+        /* If an earlier command failed, that may have been the SET that creates the
+         * source key of a RENAME or COPY. */
+        d->lacks |= p->type == '-';
         return;
     }
     world_log(w,
@@ -416,7 +423,8 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
         note_done(w, d, c->deed);
         end_deed(c, DEED_DONE);
     }
-    /* The WATCH may be in effect despite the error, so reconnect. */
+    /* WATCH or the following MGET has failed, but the server may still watch the keys.
+     * Reconnect to clear that state. */
     if (d->form == FORM_WATCH && !c->watches) caller_give_up(&c->caller);
 }
 
@@ -511,8 +519,9 @@ bool cross_shard_forgotten(struct world *w)
 
 /* ---- committed log entries ---- */
 
-/* Returns the last word of a value, which is the number of the writing transaction.
- * Stores the length of the preceding text in `before`. */
+/* Parses a value such as "12.17.", which lists the numbers of the transactions that
+ * appended to the key. Returns the last number. Stores the length of the text before that
+ * number in `before`. */
 static uint32_t last_word(struct bytes value, size_t *before)
 {
     int64_t word = 0;
@@ -531,9 +540,10 @@ static void add_version(struct cross_shard *x, uint32_t number, struct version v
     struct key *k = &x->keys[number];
 
     check(number < x->n_keys && v.deed < x->n_deeds);
-    /* Only a transaction's last write to a key is visible, so that write replaces an
-     * earlier version from the same entry. Separate APPENDs can share an entry and keep
-     * their own versions. */
+    /* If a transaction writes a key twice, only the last write is visible. That write
+     * therefore replaces the version recorded for the same log entry. Standalone APPEND
+     * commands can share a log entry too, but each is a transaction and keeps its own
+     * version. */
     if (k->n > 0 && k->versions[k->n - 1].index == v.index &&
         k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
@@ -570,9 +580,10 @@ static void note_end(struct cross_shard *x, uint32_t number, uint64_t index)
     add_version(x, number, (struct version){.index = index, .deed = deed_new(x, d)});
 }
 
-/* Triggers waiting faults when a shard commits a prepare record, before the coordinator
- * learns of the commit. After an aborted attempt, the coordinator retries shard by shard
- * (MOMENT_AGAIN). */
+/* Handles a committed change to a shard's two-phase commit record. If the shard has just
+ * prepared a transaction, triggers the faults that wait for that event, before the
+ * coordinator learns the shard's vote. MOMENT_AGAIN is the same event in the retry of an
+ * aborted transaction, where the coordinator prepares one shard at a time. */
 static void note_part(struct world *w, const struct effect *e)
 {
     const uint32_t server = load_u32le(e->key.at + 1);
@@ -604,8 +615,9 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
     return true;
 }
 
-/* Records a committed effect. Only expiry ends a key, because every transaction that
- * deletes a key writes that key again in the same entry. */
+/* Records one change (effect) from a committed log entry. A deletion of a shared key is
+ * recorded only if the key expired. Other deletions are invisible, because every
+ * transaction that deletes such a key writes the key again in the same log entry. */
 static void note_effect(struct cross_shard *x, uint64_t index, const struct effect *e)
 {
     const bool ends = (e->flags & EFFECT_EXPIRED) != 0;

@@ -1,22 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload of transactions that span several shards.
  *
- * Each write appends a unique word to a key's text, or replaces the text with that word.
- * A value therefore shows the writing transaction and what the key held before. RENAME
- * and COPY take the text along, so the text becomes a version of both keys. An expiry
- * also creates a version. Each shard's log gives the order of the versions.
+ * Each transaction has a unique number. A write appends that number and a dot to a key's
+ * value, or replaces the value with them. A value therefore shows which transaction wrote
+ * it, and what the key held before. RENAME and COPY carry the value to another key, so
+ * the value becomes a version of both keys. The expiry of a key also counts as a version.
+ * Each shard's log gives the order of a key's versions.
  *
- *   A1  An acknowledged transaction is applied completely and once. A rejected one
- *       is not applied. One with an unknown outcome is applied completely or not
- *       at all.
- *   A2  No transaction reads a value that was never committed.
- *   A3  The history is strictly serializable (serial.h).
- *   A4  In the quiet period, no shard keeps any state of a transaction.
+ *    A1  An acknowledged transaction is applied completely and once. A rejected
+ *        transaction is not applied. A transaction with an unknown outcome is applied
+ *        completely or not at all.
+ *    A2  No transaction reads a value that was never committed.
+ *    A3  The history is strictly serializable (serial.h).
+ *    A4  After the faults have ended, no shard keeps any state of a transaction.
  *
- * With PLAN_STRAYS, transactions also write to a keyspace that is created and dropped.
- * Only A1 is checked for those writes. A shard that is dropped without its majority may
- * leave a transaction partly applied, but the faults of that plan are too short to cause
- * this. */
+ * With PLAN_STRAYS, transactions also write to a keyspace that is repeatedly created and
+ * dropped. Only A1 is checked for those writes. Dropping a shard whose majority is down
+ * may leave a transaction partly applied, but the outages in such a test are too short to
+ * cause this. */
 #pragma once
 
 #include "sim/world/world.h"
@@ -31,16 +32,20 @@ void cross_shard_begin(struct world *w);
 void cross_shard_finish(struct world *w);
 /* Returns whether no reply is outstanding. */
 bool cross_shard_finished(struct world *w);
-/* Returns whether no shard has an open transaction (A4). */
+/* Returns whether every shard has finished all cross-shard transactions and removed their
+ * records (rule A4). */
 bool cross_shard_forgotten(struct world *w);
-/* Records the group's next committed entry. `e` is NULL if the entry is no longer in
- * memory, in which case the history cannot be checked. */
+/* Records the writes in `e`, the newly committed entry at `index` in the Raft group's
+ * log. `e` is NULL if the server has already evicted the entry from memory. The final
+ * check of the transactions is then skipped. */
 void cross_shard_committed(struct world *w, struct group_id group, uint64_t index,
                            const struct raft_entry *e);
 struct backup_contents;
-/* Records a backup of all shards that began at `begun_ns`, for rule B4 of
- * cluster_backup.h. */
+/* Records the content of a backup of all shards that began at `begun_ns`.
+ * cross_shard_check() later verifies that no transaction is only partly in the backup
+ * (rule B4 of cluster_backup.h). */
 void cross_shard_record_backup(struct world *w, const struct backup_contents *copy,
                                uint64_t begun_ns);
-/* Checks A1 to A3 and B4 at the end of a run. */
+/* Checks at the end of a run that the transactions were atomic and strictly serializable,
+ * also in backups (rules A1 to A3 and B4). Fails the run if not. */
 void cross_shard_check(struct world *w);

@@ -1,19 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state that cross_shard.c and cross_shard_check.c share.
+/* The state of the cross-shard transaction workload, shared by cross_shard.c and
+ * cross_shard_check.c.
  *
- * A deed is one transaction, and its form is the kind of command. A touch is the access
- * of a deed to one key. A deed's word is its number followed by a dot, which is the text
- * that the deed writes. */
+ * A struct deed is one transaction, and `form` is the kind of command that the
+ * transaction uses. A struct touch is one transaction's access to one key. Each
+ * transaction writes its own number followed by a dot, which the code calls the
+ * transaction's `word`. */
 #pragma once
 
 #include "sim/workloads/caller.h"
 #include "sim/workloads/cross_shard.h"
 
 enum {
-    /* Number of clients. They use the network nodes that start at WORKLOAD_NODE. */
+    /* Number of clients. Their node numbers in the simulated network start at
+     * WORKLOAD_NODE. */
     CALLERS = WORKLOAD_CLIENTS_MAX,
-    PLACES = 6,          /* Number of keys in use at a time. */
-    WRITES_PER_KEY = 40, /* After this many writes, a new key replaces the key. */
+    PLACES = 6, /* Number of keys in use at a time. */
+    /* After this many writes to a key, the clients switch to a new key. */
+    WRITES_PER_KEY = 40,
     TOUCHED_MAX = 4,
     NO_KEY = INT32_MAX,
 };
@@ -25,44 +29,60 @@ enum form {
     FORM_APPEND,
     FORM_WATCH,
     FORM_MSETNX,
-    /* The next three forms use a private source key, so that the value identifies the
-     * transaction that moved it. */
+    /* For RENAME, RENAMENX and COPY, the client first sets a source key that no other
+     * transaction uses. The moved value therefore identifies the transaction. */
     FORM_RENAME,
     FORM_RENAMENX,
     FORM_COPY,
     /* Creates or drops the keyspace "stray", to which some EXECs also write. */
     FORM_KEYSPACE,
-    FORM_END, /* The expiry of a key. No client sends this. */
+    /* A pseudo-transaction that stands for the expiry of a key. No client sends this
+     * form. */
+    FORM_END,
     FORMS
 };
 enum deed_state { DEED_OPEN = 0, DEED_DONE, DEED_REFUSED, DEED_UNKNOWN };
 
-/* The access of a transaction to one key. A read comes before a write. */
+/* The access of one transaction to one key. If the transaction both reads and writes the
+ * key, the read comes first. */
 struct touch {
     uint32_t key;
     bool reads, writes;
-    bool deletes;    /* The transaction deletes the key before the write. */
-    bool calls;      /* The write is done by a script. */
-    uint32_t under;  /* The key whose text the write appends to, or NO_KEY. */
+    bool deletes; /* The transaction deletes the key before the write. */
+    bool calls;   /* The write is done by a script. */
+    /* The key whose old value is the prefix of the written value: the same key for
+     * APPEND, or the source key for RENAME and COPY. NO_KEY if the write replaces the
+     * value. */
+    uint32_t under;
     uint64_t read;   /* Hash of the value that was read, or 0 if the key was absent. */
     uint64_t length; /* The length that APPEND returned, or 0 if unknown. */
-    /* The version that this write created according to the log, or 0. */
+    /* Position of this write among the key's committed versions, starting at 1. 0 if no
+     * log contains the write. */
     uint32_t version;
 };
 
 struct deed {
     enum form form;
     enum deed_state state;
-    bool watched;  /* The reads were done by the preceding WATCH request. */
+    /* This EXEC follows WATCH and MGET, and the MGET did the transaction's reads. */
+    bool watched;
     bool in_multi; /* A single command is wrapped in MULTI and EXEC. */
-    /* In an EXEC: FORM_RENAME or FORM_COPY from the first key to the second, or 0. */
+    /* FORM_RENAME or FORM_COPY if this EXEC renames or copies its first key to its second
+     * key. Otherwise 0. */
     enum form moves;
-    /* The TTL to set on the first key or the moved key, or 0 for none. */
+    /* The TTL that the transaction sets on its first key, or on the source key of a
+     * RENAME or COPY. 0 for no TTL. */
     uint32_t lives_ms;
-    bool lacks;    /* The source key of a move may be missing. */
-    bool declined; /* The command did nothing because the target key existed. */
-    bool strays;   /* The transaction also writes to the keyspace "stray". */
-    /* Number of logged effects on private source keys and on "stray" keys. */
+    /* The source key of a RENAME or COPY may have expired or never been set, so a "no
+     * such key" error is allowed. */
+    bool lacks;
+    /* MSETNX, RENAMENX or COPY did nothing, because a destination key existed. */
+    bool declined;
+    /* The transaction also writes to the keyspace "stray", which the test repeatedly
+     * creates and drops. */
+    bool strays;
+    /* Number of this transaction's committed writes to keys that are not listed in `of`:
+     * the deletion of a RENAME's source key, and a write to the keyspace "stray". */
     uint32_t besides;
     uint32_t client, n;
     uint64_t call, done;
@@ -73,9 +93,9 @@ struct version {
     uint64_t index; /* Log index of the write. */
     uint32_t nth;   /* Orders the versions within one log entry. */
     uint32_t deed;
-    uint64_t hash,
-        /* Hashes of the value with and without the last word. 0 means absent or empty. */
-        before;
+    /* `hash` is the hash of the value. `before` is the hash of the value without the text
+     * that this write appended. A hash of 0 means absent or empty. */
+    uint64_t hash, before;
     uint64_t length;
 };
 
@@ -88,7 +108,9 @@ struct key {
 /* A backup of all shards. */
 struct backup {
     uint64_t begun;
-    uint32_t n;       /* Number of keys that had been used when the backup ended. */
+    /* Number of elements in `hashes`, one for each key created before the backup
+     * ended. */
+    uint32_t n;
     uint64_t *hashes; /* Hash of each key's value, or 0 if the backup lacks the key. */
 };
 
@@ -104,8 +126,9 @@ struct one {
 
 /* The two-phase commit attempts that one machine coordinates. */
 struct tries {
-    uint64_t newest; /* Number of the newest attempt that a shard has prepared. */
-    bool again;      /* That attempt was aborted. */
+    /* Number of the newest two-phase commit attempt that any shard has prepared. */
+    uint64_t newest;
+    bool again; /* Attempt `newest` was aborted, so the next attempt is a retry. */
 };
 
 struct cross_shard {
@@ -120,20 +143,24 @@ struct cross_shard {
     struct backup *backups;
     uint32_t n_backups, backups_cap;
     bool asking;
-    bool gaps; /* A committed entry left memory without being recorded. */
+    /* A server evicted a committed log entry from memory before this workload could read
+     * the entry. The recorded history is incomplete and cannot be checked. */
+    bool gaps;
 };
 
-/* Grows an array of `n` elements, if needed, so that one more fits. Returns the array. */
+/* Makes room for one more element in the array `old`, which has `n` elements of `size`
+ * bytes and the capacity `*cap`. Returns the array, which may have moved, and updates
+ * `*cap`. */
 void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap,
                        size_t size);
 
-/* Returns whether the form writes only to keys that do not exist. */
+/* Returns whether this kind of command writes only to keys that do not exist yet. */
 static inline bool form_is_new(enum form f)
 {
     return f == FORM_MSETNX || f == FORM_RENAMENX || f == FORM_COPY;
 }
 
-/* Returns whether the form renames or copies a key. */
+/* Returns whether this kind of command renames or copies a key. */
 static inline bool form_moves(enum form f)
 {
     return f == FORM_RENAME || f == FORM_RENAMENX || f == FORM_COPY;

@@ -15,8 +15,8 @@
 
 enum {
     SIDES = 2,
-    /* After this many writes of unknown outcome a client only reads, because each can
-     * double the number of possible states. */
+    /* A client stops writing after this many writes with an unknown outcome. Each such
+     * write can double the number of database states that the checker must consider. */
     OPEN_MAX = 8,
 };
 
@@ -39,11 +39,12 @@ struct database_client {
     uint32_t n_open;
     struct buf cases; /* All states that fit the replies so far (struct possible). */
     uint32_t side;
-    /* Number of the connection on which `side` is selected, or 0. */
+    /* Number of the connection on which the client has SELECTed the database `side`, or
+     * 0. */
     uint32_t selected_on;
-    /* Number of databases that have been read in the quiet period. */
+    /* How many of the client's two databases have been read since the faults ended. */
     uint32_t last_reads;
-    bool is_last; /* The pending command belongs to the final reads. */
+    bool is_last; /* The pending command is one of the reads at the end of the run. */
 };
 
 struct database_clients {
@@ -54,8 +55,8 @@ struct database_clients {
 
 /* ---- the model ---- */
 
-/* Applies a command to a state, and returns the expected reply as a number. OK and null
- * are 0. */
+/* Applies command `c` to the modelled state `p`, and returns the expected reply as a
+ * number. An OK reply and a null reply are both returned as 0. */
 static int64_t apply(struct possible *p, const struct chore *c)
 {
     int64_t *here = &p->values[c->side], *there = &p->values[1 - c->side];
@@ -84,9 +85,10 @@ static struct possible case_at(const struct buf *cases, size_t i)
     return ((const struct possible *)(const void *)cases->at)[i];
 }
 
-/* Adds a possible state, unless the list has one with the same values that has used only
- * a subset of the unknown writes. That state explains at least as much, because an
- * unknown write need never happen. */
+/* Adds `p` to the list of states that the client's databases may be in. `p` is redundant,
+ * and is not added, if a listed state has the same values and has applied only a subset
+ * of p's writes of unknown outcome. The listed state can still apply the remaining writes
+ * later, or never, so it explains every future reply that `p` explains. */
 static void add_case(struct buf *cases, struct possible p)
 {
     for (size_t i = 0; i < count_of(cases); i++) {
@@ -98,8 +100,8 @@ static void add_case(struct buf *cases, struct possible p)
     buf_put(cases, &p, sizeof p);
 }
 
-/* Applies the client's command to all possible states, and keeps those that give this
- * reply. Returns false if none does. */
+/* Applies the client's pending command to every state that the databases may be in, and
+ * keeps only the states that produce `reply`. Returns false if no state is left. */
 static bool explain(struct database_client *t, int64_t reply)
 {
     struct buf kept = buf_new(t->cases.mem);

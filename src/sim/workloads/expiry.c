@@ -9,15 +9,17 @@
 
 enum {
     MINDED_MAX = 12, /* Number of keys that are tracked at a time. */
-    SKEW_MS = 500,   /* The clock skew that simulated servers allow. */
-    SLEW = 100,      /* The cluster's time may run fast or slow by 1 part in SLEW. */
+    /* The maximum difference between clocks that the simulated servers tolerate. */
+    SKEW_MS = 500,
+    SLEW = 100, /* The cluster's shared clock may run fast or slow by 1 part in SLEW. */
     REMOVED_MS = 5000,
 };
 
 struct minded {
     uint64_t number; /* The number in the key's name, or 0 if this entry is unused. */
     int64_t lives_ms;
-    uint64_t from_ns, upto_ns; /* The TTL started between these two times. */
+    /* The server executed the SET, and so started the TTL, between these two times. */
+    uint64_t from_ns, upto_ns;
     bool until; /* The key was set with PXAT, so `from_ns` equals `upto_ns`. */
 };
 
@@ -123,7 +125,7 @@ static void lose_reply(void *ctx)
 {
     struct expiry_client *m = ctx;
 
-    /* The outcome is unknown, so stop tracking the key. */
+    /* The reply to SET was lost, so the key may not exist. Stop tracking the key. */
     if (m->state == WRITES) m->at->number = 0;
     m->state = RESTS;
 }

@@ -21,14 +21,21 @@ struct version {
 };
 
 struct function_clients {
-    struct buf versions; /* An array of struct version, starting with version 1. */
-    /* The last version sent, and the last version that F2 guarantees. 0 means none. */
+    /* An array of struct version, one for each FUNCTION LOAD. Element 0 is library
+     * version 1. */
+    struct buf versions;
+    /* `newest` is the last library version sent with FUNCTION LOAD. `promised` is the
+     * last version that was acknowledged while all servers were reachable, so that later
+     * FCALLs must not run an older version (rule F2). 0 means none. */
     int64_t newest, promised;
     /* The value of `promised` when each client sent FCALL. */
     int64_t owed[WORKLOAD_CLIENTS];
-    /* `promised` was loaded in the quiet period, and no further LOAD follows. */
+    /* Version `promised` was loaded after the faults ended, and no further FUNCTION LOAD
+     * follows. */
     bool is_last;
-    uint32_t finished; /* One bit for each client that has called the last version. */
+    /* One bit for each client that has sent FCALL after the last FUNCTION LOAD and got a
+     * result. */
+    uint32_t finished;
 };
 
 static struct version *version_of(const struct function_clients *all, int64_t number)

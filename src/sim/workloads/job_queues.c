@@ -10,8 +10,11 @@
 enum {
     CLIENTS = WORKLOAD_CLIENTS_MAX - 1,
     PUSHED_MAX = 3,
-    SLACK_MS = 60, /* Longer than all messages and syncs that delivering a job takes. */
-    /* Initial wait until the cluster's feature level supports lists. */
+    /* An upper limit on the time for all messages and disk syncs needed to deliver one
+     * job. */
+    SLACK_MS = 60,
+    /* The clients wait this long before their first request, so that the cluster has
+     * reached a feature level that supports lists. */
     SETTLES_MS = 5000,
 };
 
@@ -23,16 +26,17 @@ enum task {
     TASK_NEWS,    /* A worker sends XREAD, or the producer sends XADD. */
 };
 
-/* An entry of the stream. Entries are numbered from 1, and the number is the entry's
- * id. */
+/* An entry of the Redis stream that workers read with XREAD. Entries are numbered from 1,
+ * and XADD uses that number as the stream id. */
 struct notice {
-    /* JOB_PUSHED if a reply showed that the entry exists, and JOB_REFUSED if a reply
-     * showed the opposite. */
+    /* JOB_PUSHED if a reply showed that the entry exists. JOB_REFUSED if a reply showed
+     * that the entry does not exist. JOB_SENT until then. */
     enum job state;
     uint64_t sent_ns;
 };
 
-/* A worker or the producer. */
+/* A simulated client: either a worker, which pops jobs with blocking commands, or the
+ * producer, which pushes them. */
 struct queue_client {
     struct queue_clients *all;
     struct prng prng;
@@ -42,19 +46,22 @@ struct queue_client {
     uint64_t next_ns;
     uint64_t timeout_ns;  /* Timeout of the blocking command, or 0 for none. */
     uint64_t hangs_up_ns; /* When the worker will close the connection, or 0 for never. */
-    /* When a later worker got a job, or an entry arrived for this XREAD. 0 until then. */
+    /* When this blocked worker should have been served: a worker that blocked later got a
+     * job, or an entry was added for this worker's XREAD. 0 if neither has happened. */
     uint64_t passed_ns;
-    /* The id after which the worker reads. For the id $, the lowest possible value. */
+    /* The stream id after which the worker's XREAD starts. If the worker sent `$` as the
+     * id, this is the lowest id that `$` can have stood for. */
     uint32_t read;
-    /* With the id $, entries sent before this time may be skipped. */
+    /* If the worker sent XREAD with the id `$`, the reply may omit entries whose XADD was
+     * sent before this time. */
     uint64_t reads_from_ns;
 };
 
 struct queue_clients {
     struct world *world;
     struct queue_client list[CLIENTS + 1];
-    struct buf jobs;   /* One byte (enum job) for each job. */
-    size_t pushing;    /* The first job of the pending push. */
+    struct buf jobs; /* One byte (enum job) for each job. */
+    size_t pushing; /* Number of the first job in the producer's pending RPUSH or ZADD. */
     uint32_t n_pushed; /* Number of jobs in state JOB_PUSHED. */
     uint32_t n_unsure; /* Number of pops with an unknown outcome. */
     /* When a job was last popped, or pushed while the lists were empty. */
@@ -115,8 +122,9 @@ static void note_stream_entry(struct queue_clients *all, uint32_t id, enum job s
             p->passed_ns = all->world->time.now_ns;
 }
 
-/* Writes the id for XREAD to `from`, either $ or a number. The time at which the server
- * resolves $ is known only in plans without faults. */
+/* Chooses the id argument of the worker's next XREAD, either `$` or a number, and writes
+ * that id to `from`. The server resolves `$` when the command arrives. Only in tests
+ * without faults is there an upper limit on that arrival time. */
 static void choose_read_id(struct queue_client *p, char *from, size_t size)
 {
     const struct queue_clients *all = p->all;
@@ -133,8 +141,9 @@ static void choose_read_id(struct queue_client *p, char *from, size_t size)
     if (p->read < all->newest) p->passed_ns = now_ns;
 }
 
-/* Checks the entries in an XREAD reply (Q7). The parsed reply has four leading parts, and
- * then five parts per entry. Each entry's field name is its id. */
+/* Checks that an XREAD reply has only new entries, in order and without gaps (rule Q7).
+ * The flattened reply has four header parts, followed by five parts per entry. The
+ * producer stores each entry's id as the entry's field name. */
 static void check_stream_reply(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -166,8 +175,9 @@ static void add_stream_entry(struct queue_client *p)
 
 /* ---- pops ---- */
 
-/* Draws a worker's next task. A stream reader tends to keep reading, because the reader
- * would otherwise never reach the end of the stream and block. */
+/* Chooses a worker's next command at random. A worker that has just sent XREAD is likely
+ * to send XREAD again. Otherwise workers would read too rarely to reach the end of the
+ * stream, and XREAD would never block. */
 static enum task draw_task(struct queue_client *p)
 {
     if (prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80)) return TASK_NEWS;
@@ -212,8 +222,9 @@ static void pop(struct queue_client *p)
     caller_ask(&p->caller, text);
 }
 
-/* Checks a job that a worker has popped or moved (Q1). A moved job must still be popped,
- * which may happen before the reply to BLMOVE arrives. */
+/* Checks that a job that a worker has popped or moved was pushed, and is not popped twice
+ * (rule Q1). A job that BLMOVE moves stays in a list. Another worker may pop that job
+ * before the reply to BLMOVE arrives. */
 static void got(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -262,9 +273,10 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
     all->drained = all->drains;
 }
 
-/* Checks Q5 and Q6 for a blocked worker, and disconnects the worker at the chosen time.
- * Only the sending direction is closed, so the worker still receives a job that the
- * server has already sent. */
+/* Fails the run if this blocked worker should have been served or timed out by now (rules
+ * Q5 and Q6). Also disconnects the worker once `hangs_up_ns` is reached. Only the sending
+ * direction is closed, so the worker still receives a job that the server has already
+ * sent. */
 static void wait_on(struct queue_client *p)
 {
     const struct queue_clients *all = p->all;
@@ -358,8 +370,8 @@ static void gone(void *ctx)
     p->waits = p->hung_up = false;
 }
 
-/* Returns whether no worker is waiting, and enough time has passed for the jobs of
- * disconnected workers to be put back. */
+/* Returns whether no worker is waiting for a reply, and the servers have had time to
+ * return to the queues any jobs that were popped for workers that then disconnected. */
 static bool all_rest(const struct queue_clients *all)
 {
     for (const struct queue_client *p = all->list; p < all->list + CLIENTS; p++)

@@ -30,8 +30,9 @@ struct queue_clients *queue_clients_new(struct world *w);
 void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void queue_clients_begin(struct world *w);
-/* Stops new pops. The producer serves the blocked workers, and then drains the queues to
- * check Q2. */
+/* Makes the workers stop sending blocking commands. The producer pushes jobs until no
+ * worker is blocked, and then pops all remaining jobs to check that none was lost (rule
+ * Q2). */
 void queue_clients_finish(struct world *w);
 /* Returns whether the queues have been drained. */
 bool queue_clients_finished(struct world *w);

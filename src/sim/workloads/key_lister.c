@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for the commands without keys in MODE paxos.  Clients create
- * and delete keys in database 1, and list, count and flush them.  Each key is created once and
- * never created again, so its state only moves from absent to present to deleted.
+/* A workload (workload.h) for the MODE paxos commands that take no key argument. Clients
+ * create and delete keys in database 1, and list, count and flush them. No key is created
+ * twice, so a key only moves from absent to present to deleted.
  *
- *   KL1  KEYS, SCAN and DBSIZE include a key that was acknowledged or listed before they began,
- *        unless a DEL or FLUSHDB may have removed it
- *   KL2  no reply includes a key whose DEL or FLUSHDB was acknowledged before the command began
- *   KL3  WAIT after SET counts only servers that have the key */
+ *    KL1  KEYS, SCAN and DBSIZE include every key that was acknowledged or listed before
+ *         the command began, unless a DEL or FLUSHDB may have removed the key.
+ *    KL2  No reply includes a key whose DEL or FLUSHDB was acknowledged before the
+ *         command began.
+ *    KL3  WAIT after SET counts only servers that have the key. */
 #include <stdio.h>
 
 #include "base/text.h"
@@ -18,8 +19,9 @@ enum { KEYS_MAX = 4000, LIVE_MAX = 12 };
 
 enum action { SELECTS = 1, SETS, DELETES, FLUSHES, LISTS, SCANS, COUNTS, PICKS, WAITS };
 
-/* `present_at` and `deleted_at` are values of `listers.step`, or 0 if the event has not
- * happened. */
+/* What the clients know about one key. `present_at` is when a reply showed that the key
+ * exists, and `deleted_at` is when a reply confirmed the deletion. Both are values of the
+ * logical clock `listers.step`, or 0 if there was no such reply. */
 struct key {
     uint64_t present_at, deleted_at;
     bool may_be_deleted, refused;
@@ -30,8 +32,9 @@ struct lister {
     enum action action;
     uint32_t key;
     uint64_t asked_at;
-    uint32_t selected_on; /* The connection that has selected database 1. */
-    bool may_wait;        /* The previous command was a SET that may have been applied. */
+    /* Number of the connection on which the client has sent SELECT 1. */
+    uint32_t selected_on;
+    bool may_wait; /* The previous command was a SET that may have been applied. */
 };
 
 struct listers {
@@ -45,7 +48,8 @@ struct listers {
 
 /* ---- requests ---- */
 
-/* Returns how many keys are known to exist, and the oldest of them. */
+/* Returns how many keys are known to exist. Stores the index of the oldest such key in
+ * `oldest`. */
 static uint32_t count_live(const struct listers *all, uint32_t *oldest)
 {
     uint32_t n = 0;
@@ -72,8 +76,10 @@ static enum action draw(struct workload_client *m, struct listers *all, struct l
     return all->n_keys < KEYS_MAX ? SETS : LISTS;
 }
 
-/* Most keys of a client share a hash slot.  The client's server then owns the slot, and
- * logs writes that no other server receives during a partition. */
+/* Names a new key and returns the key's index. Most keys of one client get the same hash
+ * tag, and so the same hash slot. The client's server then becomes the Paxos owner of
+ * that slot. During a partition, that server logs writes that no other server receives,
+ * which is the case to test. */
 static uint32_t key_new(struct workload_client *m, struct listers *all)
 {
     const uint32_t number = all->n_keys++;
@@ -132,7 +138,8 @@ static bool may_show(const struct key *k, const struct lister *l)
     return !k->refused && (k->deleted_at == 0 || k->deleted_at > l->asked_at);
 }
 
-/* Reads one key of a reply, and returns the assigned number. */
+/* Parses one key name from a reply, and returns the key's index in `listers.keys`. Fails
+ * the run if the key should no longer exist. */
 static uint32_t check_shown(struct workload_client *m, struct cursor *in)
 {
     struct listers *all = m->run->state;
@@ -185,8 +192,9 @@ static void check_count(struct workload_client *m, int64_t n)
                    m->number, (int)n, (int)least, (int)most);
 }
 
-/* Checks KL3. A server that has crashed since confirming the write counts as having the
- * key. */
+/* Checks that the `n` replicas that WAIT reported, plus the writing server, really have
+ * the key (rule KL3). A server that is down counts as having the key, because that server
+ * may have crashed after confirming the write. */
 static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
 {
     const struct listers *all = m->run->state;

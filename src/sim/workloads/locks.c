@@ -12,20 +12,22 @@ enum {
     CLIENTS = 4,
     DRIFT = 1000, /* Clock rates differ by less than 1 part in DRIFT. */
     ABANDONED_TTL_MS = 6000,
-    /* The delay that K5 allows. The delay covers the leadership transfers, including one
-     * that ends in an election. */
+    /* How long after its TTL an abandoned lock may still be held (rule K5). The delay
+     * allows for leadership transfers, including a transfer that ends in an election. */
     ABANDONED_LATE_MS = 4000,
 };
 
 enum lock_client_state {
     RESTS = 0,
-    TRIES, /* Acquires two private locks to check that tokens increase. */
+    /* The client acquires two uncontended locks, to check that fencing tokens
+     * increase. */
+    TRIES,
     ACQUIRES,
     RENEWS,
     WRITES,
     RELEASES,
     READS,
-    ABANDONS /* Acquires a lock that is never renewed or released. */
+    ABANDONS /* The client acquires a lock and never renews or releases it. */
 };
 
 struct lock_client {
@@ -33,15 +35,17 @@ struct lock_client {
     struct prng prng;
     struct caller caller;
     enum lock_client_state state;
-    uint32_t answers; /* Number of outstanding replies. The last one holds the result. */
-    uint64_t ttl_ms;  /* The requested TTL. */
+    /* Number of outstanding replies. The last reply holds the result. */
+    uint32_t answers;
+    uint64_t ttl_ms; /* The requested TTL. */
     bool waits;
-    /* The highest token known when the request was sent. In state TRIES, the last token
-     * received. */
+    /* The highest fencing token that any client had received when the request was sent.
+     * In state TRIES, the last token that this client received. */
     uint64_t newest;
-    uint64_t token;     /* The client's fencing token, or 0 without a lock. */
-    uint64_t until_ns;  /* The client relies on holding the lock until this time. */
-    uint64_t passed_ns; /* When another client received a higher token, or 0. */
+    uint64_t token;    /* The client's fencing token, or 0 without a lock. */
+    uint64_t until_ns; /* The client relies on holding the lock until this time. */
+    /* When another client received a higher fencing token than this client's, or 0. */
+    uint64_t passed_ns;
     uint64_t next_ns;
     bool slept;
 };
@@ -49,9 +53,10 @@ struct lock_client {
 struct lock_clients {
     struct world *world;
     struct lock_client list[CLIENTS];
-    uint64_t newest; /* The highest token that any client has received. */
+    uint64_t newest; /* The highest fencing token that any client has received. */
     bool ends, checked;
-    /* The abandoned lock must have expired by this time. 0 means unknown. */
+    /* The lock that one client acquires and never renews must have expired by this time.
+     * 0 means unknown. */
     uint64_t free_by_ns;
 };
 
@@ -108,7 +113,9 @@ static void take_token(struct lock_client *l, uint64_t token)
     l->token = token;
     l->until_ns = 0;
     l->passed_ns = token < all->newest ? now_of(l) : 0;
-    /* With WAIT, the lease may have begun at any time since the request. */
+    /* Without WAIT, the client counts the lease's TTL from the time of its request. With
+     * WAIT, the lease may have begun at any time since the request, so the client does
+     * not rely on the lease yet. */
     if (!l->waits) count_on(l);
     if (token > all->newest) all->newest = token;
     pass(all, l, token);
@@ -123,7 +130,8 @@ static void succeed(struct lock_client *l, const char *what)
                    what, l->token, l->all->newest);
 }
 
-/* Checks K4. The text lists the token of each write in order, each followed by a dot. */
+/* Checks that the writes that FENCE guarded took effect in the order of their fencing
+ * tokens (rule K4). Each write appended its token and a dot to `text`. */
 static void check_writes(struct lock_clients *all, struct bytes text)
 {
     int64_t last = 0, token;
@@ -141,7 +149,9 @@ static void check_writes(struct lock_clients *all, struct bytes text)
     all->checked = true;
 }
 
-/* Checks K2 and K5 against a reply to the request for the abandoned lock. */
+/* Checks a reply to LOCK ACQUIRE for the lock that is never renewed or released. The lock
+ * must not be granted again before its TTL ends (rule K2), and must be free soon
+ * afterwards (rule K5). `type` is the RESP type of the reply. */
 static void check_abandoned(struct lock_client *l, char type)
 {
     struct lock_clients *all = l->all;
@@ -157,7 +167,9 @@ static void check_abandoned(struct lock_client *l, char type)
     if (type == ':')
         all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
     else if (type == '-')
-        all->free_by_ns = 0; /* The lock may have been granted again. */
+        /* Despite the error, the request may have acquired the lock, so the expiry time
+         * is unknown. */
+        all->free_by_ns = 0;
 }
 
 /* ---- requests ---- */
@@ -170,8 +182,8 @@ static void ask(struct lock_client *l, enum lock_client_state state, const char 
     caller_ask(&l->caller, text);
 }
 
-/* Acquires two uncontended locks in one pipeline, to check that their tokens increase
- * (K1). */
+/* Acquires two uncontended locks in one pipeline, to check that their fencing tokens
+ * increase (rule K1). */
 static void try_tokens(struct lock_client *l)
 {
     const unsigned number = (unsigned)(l - l->all->list);
@@ -182,7 +194,9 @@ static void try_tokens(struct lock_client *l)
     ask(l, TRIES, text);
 }
 
-/* Returns whether this client is the one that abandons a lock.  K5 holds only without unplanned failovers. */
+/* Returns whether this client tests expiry by acquiring a lock and never releasing it. A
+ * lock expires on time (rule K5) only if all leader changes are planned, so no client
+ * does this if the test has other faults. */
 static bool abandons(const struct lock_client *l)
 {
     const struct plan_fault *faults = l->all->world->plan->faults;

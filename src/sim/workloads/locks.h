@@ -21,7 +21,9 @@ struct lock_clients *lock_clients_new(struct world *w);
 void lock_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void lock_clients_begin(struct world *w);
-/* Stops the lock requests, and makes one client read the written text. */
+/* Stops the lock requests. One client then reads the key to which every lock holder
+ * appended its fencing token. */
 void lock_clients_finish(struct world *w);
-/* Returns whether the written text has been read and checked (K4). */
+/* Returns whether the fencing tokens that the lock holders wrote have been read back and
+ * found to be in order (rule K4). */
 bool lock_clients_finished(struct world *w);

@@ -8,14 +8,15 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    /* Number of keys in use: one for each collection type, and one that gets all
-     * types. */
+    /* Number of keys in use: one each for hash, set, sorted set and list commands, and
+     * one key that receives commands of every type. */
     KINDS = 5,
-    /* New keys are used after this many requests, because the checker's work grows with
-     * the writes per key. */
+    /* The clients switch to new keys after this many requests, because the checker's work
+     * grows with the number of writes per key. */
     KEY_ASKS = 400,
     NAMES = 8,
-    /* Element names are multiples of this length, so that a few elements fill a page. */
+    /* The length of each element name is a multiple of this number, so that a few
+     * elements fill a storage page. */
     NAME_BYTES = 90,
     LARGE_BYTES = 1100,
 };
@@ -32,8 +33,14 @@ struct crdt_clients {
     uint64_t asked;
 };
 
-/* Command templates. The lowercase letters stand for: k the key, o the key that gets all
- * types, m an element name, n a number, v a large value, s SITES_SCORE_STEP. */
+/* Command templates. Each lowercase letter is a placeholder:
+ *
+ *    k  the key
+ *    o  the key that receives commands of every type
+ *    m  an element name
+ *    n  a number
+ *    v  a large value
+ *    s  the constant SITES_SCORE_STEP */
 static const char *const lines[KINDS][8] = {
     {"HSET k m n", "HSET k m n m n", "HSET k m v", "HINCRBY k m n", "HINCRBY k m n",
      "HINCRBY k m n", "HDEL k m", "HDEL k m m m"},
@@ -47,9 +54,14 @@ static const char *const lines[KINDS][8] = {
      "RENAME k o"},
 };
 
-/* Additional templates for plan->merges. The letters stand for: r the prefix of a key of
- * sites_merges.c, b one of 200 bits, f one of 5 bits (so few that no edit history drops
- * one), t a short TTL. */
+/* Additional command templates for tests that set plan->merges, which check the merging
+ * of concurrent PFADD, SETBIT and ZADD GT. More placeholders:
+ *
+ *    r  the prefix of a key that sites_merges.c checks
+ *    b  one of 200 bit offsets
+ *    f  one of 5 bit offsets, so few that a bitmap's limited history of recent edits
+ *       (crdt/edits.h) never has to drop an edit
+ *    t  a short TTL */
 static const char *const merge_lines[] = {
     "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
     "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
@@ -126,8 +138,8 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
                 on_tick, w, machine, 0);
 }
 
-/* If no client owns the stream any more, client 0 gets the event and closes the
- * stream. */
+/* All clients share one network node, so search for the client that uses the connection
+ * `s`. If no client does, client 0 gets the event and closes the connection. */
 void crdt_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind)
 {
     uint32_t i = w->plan->machines - 1;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload for MODE multi collections, with one client at each server. All clients
- * write to the same few keys. They check nothing themselves, because sites.h compares
- * each replica with the logged writes. */
+ * write to the same few keys. The clients do not check their replies, because the checker
+ * in sites.h compares each replica with the logged writes. */
 #pragma once
 
 #include "sim/world/world.h"

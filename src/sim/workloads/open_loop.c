@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Open-loop clients: a workload (workload.h) that sends a request every few milliseconds without waiting for
- * replies, as a client library does when many threads share one connection.
+/* A workload (workload.h) of open-loop clients. Such a client sends a request every few
+ * milliseconds without waiting for replies, as a client library does when many threads
+ * share one connection.
  *
- * Each client has its own counters in the keyspace "own", which it increments and reads.  The seed chooses
- * the mix of commands for each client.  The checker has two rules:
+ * Each client increments and reads its own counters in the keyspace "own". The seed
+ * chooses the mix of commands for each client. The checker has two rules:
  *
- *   O1  In a run without faults, every request succeeds within ROUND_TRIPS_MAX round trips.
- *   O2  A reply includes every earlier increment that was acknowledged to the client, and no increment that
- *       the client sent later.
- */
+ *    O1  In a run without faults, every request succeeds within ROUND_TRIPS_MAX network
+ *        round trips.
+ *    O2  A reply includes every earlier increment that was acknowledged to the client,
+ *        and no increment that the client sent later. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -20,14 +21,17 @@ enum {
     KEYS = 1024,
     HOT_KEYS = 4,
     OUTSTANDING_MAX = 4096, /* A client with this many open requests stops sending. */
-    /* The slowest path is in MODE paxos, through a server without a replica: one round trip to that
-     * server, one to a replica, two for earlier reads, two to acquire the hash slot and one to write. */
+    /* Number of network round trips that a request may take. The slowest path is in MODE
+     * paxos, through a server without a replica. That path takes one round trip from the
+     * client to that server, one from there to a replica, two for waiting on earlier
+     * reads, two to acquire ownership of the hash slot, and one to write. */
     ROUND_TRIPS_MAX = 8,
 };
 
 enum operation { OP_INCR, OP_GET, OP_EXEC, OP_EVAL, OP_NO_CHANGE, OP_PUBLISH, OP_END };
 
-/* Each mix is a set of operations, with one bit for each. */
+/* The command mixes, of which each client uses one. A mix is a bit mask of enum operation
+ * values. */
 static const uint32_t mixes[] = {
     1 << OP_INCR,
     1 << OP_GET,
@@ -43,7 +47,9 @@ enum reply_kind { REPLY_OTHER, REPLY_READ, REPLY_INCREMENT };
 struct expected {
     enum reply_kind kind;
     uint32_t key;
-    uint32_t most; /* The client had sent this many increments of the key. */
+    /* Number of increments of the key that the client had sent, up to and including this
+     * request. */
+    uint32_t most;
     uint64_t sent_ns;
 };
 
@@ -61,8 +67,10 @@ static struct sender *sender_of(const struct workload_client *m)
     return (struct sender *)m->run->state + m->number;
 }
 
-/* Chooses the hash tags.  Without faults, no two clients share a hash slot, because rule O1 does not allow for
- * a slot that moves between servers in MODE paxos.  With faults, all clients use the same slots. */
+/* Chooses the hash tags of each client's keys. In a run without faults, no two clients
+ * share a hash slot. In MODE paxos the ownership of a shared slot would move between
+ * servers, and the latency limit (rule O1) does not allow time for that. In a run with
+ * faults, all clients use the same slots. */
 static void choose_tags(struct workload_run *run)
 {
     const bool shared = run->world->schedule.n > 0;

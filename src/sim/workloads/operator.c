@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The simulated operator: a client that sends administrative commands from a queue, one
- * at a time. Setup and faults add the commands. See client.h. */
+ * at a time. The cluster setup and the injected faults add commands to the queue. See
+ * client.h. */
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -20,9 +21,9 @@ static void order_put(struct clients *cs, int target, bool once, const char *tex
     cs->orders_end = &o->next;
 }
 
-/* Queues the creation or removal of a keyspace for the object's key prefix. Both are
- * operations in the object's history. A creation succeeds only if the key is absent, and
- * a drop deletes the key. */
+/* Queues a KEYSPACE CREATE, or a KEYSPACE DROP if `drops` is set, for the prefix of the
+ * key `o`. Both commands count as operations on that key in the linearizability check:
+ * CREATE succeeds only if the key is absent, and DROP deletes the key. */
 static void order_keyspace(struct client *c, struct object *o, bool drops)
 {
     struct clients *cs = c->all;
@@ -39,7 +40,8 @@ static void order_some_keyspace(struct client *c)
     struct object *o = c->all->active[prng_below(&c->prng, OBJECTS_ACTIVE)];
     struct object *other = c->all->active[prng_below(&c->prng, OBJECTS_ACTIVE)];
 
-    /* Prefer the newer object, whose first write may be in progress. */
+    /* Prefer the key with fewer operations, so that KEYSPACE CREATE may race with the
+     * key's first write. */
     if (o != NULL && other != NULL && other->n_ops < o->n_ops) o = other;
     if (o == NULL || !o->own_space || o->n_ops >= OPS_PER_OBJECT) return;
     if (o->made && prng_chance(&c->prng, 500)) return;
@@ -51,7 +53,8 @@ static void keyspace_asked(struct client *c, struct operator_command *o)
     struct linear_op op = client_op_of(
         c, strncmp(o->text, "KEYSPACE DROP", 13) == 0 ? LINEAR_WRITE : LINEAR_TOUCH);
 
-    op.a = 0; /* A DROP counts as a write of "absent". */
+    /* KEYSPACE DROP deletes the key, which is recorded as a write of value 0 (absent). */
+    op.a = 0;
     o->op = client_op_add(c->all, o->object, &op);
 }
 
@@ -73,7 +76,9 @@ static void keyspace_told(struct clients *cs, const struct operator_command *o,
     } else if (client_text_begins(p->b, "UNCERTAIN ")) {
         o->object->made = !o->object->made;
         client_op_end(cs, o->object, o->op, OP_UNKNOWN);
-    } else { /* The keyspace already exists, does not exist, or there is no leader. */
+    } else {
+        /* The command did nothing. Either the keyspace already exists, or it does not
+         * exist, or there is no leader. */
         if (client_text_begins(p->b, "ERR ")) o->object->made = true;
         if (client_text_begins(p->b, "NOKEYSPACE ")) o->object->made = false;
         client_op_end(cs, o->object, o->op, OP_DROPPED);
@@ -89,9 +94,9 @@ void operator_pop_command(struct clients *cs)
     mem_free(&cs->world->mem, o, sizeof *o);
 }
 
-/* Notes whether FAILOVER FORCE may have lost acknowledged writes. A plain OK means that
- * none was lost, and an error other than UNCERTAIN means that the failover did not
- * happen. */
+/* Records from the reply `p` whether FAILOVER FORCE may have lost acknowledged writes. A
+ * plain OK means that no write was lost. An error other than UNCERTAIN means that the
+ * failover did not happen. After any other reply, writes may be lost. */
 static void force_told(struct clients *cs, const struct parsed_part *p)
 {
     const bool sure = p->type == '+' && bytes_equal(p->b, BYTES_OF("OK"));
@@ -117,7 +122,8 @@ void operator_take_reply(struct client *c, const struct parsed_part *p)
         cs->world->report.marks[MARK_server_orders]++;
     if (o->is_force) force_told(cs, p);
     if (ok && o->is_failover) cs->world->report.marks[MARK_failovers] += !o->is_force;
-    /* An earlier attempt, whose reply was lost, has created the keyspace. */
+    /* An "exists" error for KEYSPACE CREATE counts as success. An earlier attempt has
+     * created the keyspace, but the reply to that attempt was lost. */
     const bool made = strstr(cs->last_refusal, "exists") != NULL &&
                       strncmp(o->text, "KEYSPACE CREATE", 15) == 0;
     if (ok || o->once || made) operator_pop_command(cs);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the probes that time replies during outages. outage_probe.h lists the rules
- * P1 to P4. */
+/* Implements the probes, which are clients that measure reply times while a majority of
+ * the servers is down. outage_probe.h lists the rules P1 to P4. */
 #include "sim/workloads/outage_probe.h"
 
 #include <inttypes.h>
@@ -11,21 +11,24 @@
 enum {
     SAMPLE_MS = 5,
     SOON_MS = 100,
-    /* For P3: if the majority is down for longer than this, servers may know that and
-     * reject requests quickly. */
+    /* If the majority has been down for longer than this, a server may reject requests
+     * quickly instead of waiting for a failover (rule P3). */
     FAILOVER_MS = 950,
-    /* For P3: otherwise a server must wait at least this long for a leader. */
+    /* Unless the majority is known to be down, a server must wait at least this long for
+     * a new leader before rejecting requests (rule P3). */
     PATIENCE_MS = 4500,
-    /* For P3: a rejection that takes longer than this counts as having waited. */
+    /* A rejection that takes less time than this counts as quick, meaning that the server
+     * did not wait for a failover (rule P3). */
     QUICK_MS = 1000,
     /* A server that started less than this long ago may know nothing about the
      * cluster. */
     YOUNG_MS = 10000,
     DIAL_MS = 3000,
-    /* A server without a replica stops asking a peer that has been unreachable for this
-     * long. */
+    /* A server without a replica of the shard stops forwarding requests to a peer that
+     * has been unreachable for this long. */
     ASKED_MS = 1600,
-    /* Time for a server without a replica to find the leader and connect. */
+    /* Time that a server without a replica of the shard needs to find the leader and
+     * connect to the leader. */
     KNOWN_MS = 1200,
 };
 
@@ -34,15 +37,15 @@ enum probe { RESTS = 0, SETS, WAITS };
 struct outage_probe {
     struct net_stream *stream; /* NULL if not connected. */
     bool up, leaves;
-    bool led; /* The probe's server was leader when the request was sent. */
+    bool led; /* This client's server was the leader when the request was sent. */
     uint32_t machine;
     struct buf in;
     enum probe probe;
     uint64_t asked_ns, next_ns;
-    /* When the request was sent: the last time that the probe's server could have known a
-     * leader. */
+    /* The last time before the pending request at which this client's server could have
+     * known a leader. */
     uint64_t led_ns;
-    uint64_t value;      /* The last value that the probe has sent in a SET. */
+    uint64_t value;      /* The last value that this client has sent in a SET. */
     bool unsure;         /* The last SET got UNCERTAIN, so WAIT comes next. */
     uint64_t refused_ns; /* Time of the first rejection in the current outage, or 0. */
     uint64_t process, life_ns, knows_ns;
@@ -55,10 +58,11 @@ struct outage_probes {
     uint64_t conns;
     bool over;
     struct outage_probe of[PLAN_MACHINES_MAX];
-    /* Bit masks of the machines that are running, and of those with a replica. */
+    /* Bit masks of the machines that are running, and of the machines that have a replica
+     * of the tested shard. */
     uint32_t running, voters;
     uint64_t changed_ns; /* When `running` last changed. */
-    /* Since when no majority has been running, or 0 if one is running. */
+    /* When the majority of the replicas went down, or 0 if a majority is running. */
     uint64_t lost_ns;
     /* The last time when the majority had been down for more than FAILOVER_MS. */
     uint64_t known_ns;
@@ -121,7 +125,8 @@ static void look(struct outage_probes *p)
         if (is_running(m))
             running |= 1U << i;
         else
-            /* Requests sent before this time do not count for P1. */
+            /* Remember that the server is down or paused. A request that was sent before
+             * this time does not start the check for quick rejections (rule P1). */
             o->stood_ns = now_ns;
         if (o->stood_ns == now_ns) o->refused_ns = 0;
         if (m->process != NULL && m->process->number != o->process) {
@@ -183,14 +188,16 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* Checks P1, both when a reply arrives and while the probe waits. */
+/* Checks rule P1: a server that has already rejected a request in this outage must reject
+ * later requests within SOON_MS. This runs when a reply arrives, and periodically while a
+ * reply is outstanding. */
 static void check_outage(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
 
     if (o->probe == WAITS || p->lost_ns == 0 || o->refused_ns == 0) return;
-    /* A server without a replica must ask peers, and may still ask one that has just
-     * stopped. Allow time for that. */
+    /* A server without a replica of the shard forwards requests to peers, and may still
+     * try a peer that has just stopped. Allow extra time for that attempt. */
     const bool holds = (p->voters & 1U << o->machine) != 0;
     const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
     if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
@@ -201,7 +208,8 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
                o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
 }
 
-/* Checks P2: once the server knows the new leader, requests are fast. */
+/* Checks rule P2: once the server knows the new leader, each request must complete within
+ * SOON_MS. */
 static void check_return(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -210,8 +218,8 @@ static void check_return(struct outage_probes *p, const struct outage_probe *o)
 
     if (o->probe == WAITS || o->knows_ns == 0 || p->leader < 0) return;
     if (p->changed_ns + SAMPLE_MS * MS_NS >= p->term_ns)
-        /* Servers have started or stopped since the election, so the leader may lack a
-         * majority. */
+        /* Skip the check. Servers have started or stopped since the election, so the
+         * leader may lack a majority. */
         return;
     if (o->asked_ns < from_ns) return;
     if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
@@ -228,8 +236,9 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
     const bool young = now_ns < o->life_ns + YOUNG_MS * MS_NS;
 
     w->report.marks[MARK_refusals]++;
-    /* Only a rejected SET starts P1. A read is also rejected when the leader steps down,
-     * which can happen in an ordinary failover. */
+    /* After rejecting a SET, the server must reject later requests quickly (rule P1). A
+     * rejected read does not start that check, because a server also rejects reads when
+     * the leader steps down in an ordinary failover. */
     if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS &&
         o->asked_ns > o->stood_ns)
         o->refused_ns = now_ns;
@@ -244,8 +253,9 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
                    (o->asked_ns - o->led_ns) / MS_NS);
 }
 
-/* Handles an UNCERTAIN reply. If the server was leader when the majority was lost, that
- * server knows of the outage, so the reply counts as a first rejection for P1. */
+/* Handles an UNCERTAIN reply. A server that was the leader when the majority went down
+ * knows about the outage. That server must therefore reject later requests quickly (rule
+ * P1), as if this reply had been a rejection. */
 static void uncertain(struct outage_probes *p, struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -262,7 +272,7 @@ static void take_wait(struct outage_probes *p, struct outage_probe *o, int64_t n
         world_fail(p->world,
                    "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
                    o->machine + 1, n);
-    /* Either repeat WAIT or write the next value. */
+    /* Choose at random whether the next request is another WAIT or a SET. */
     o->unsure = prng_chance(&p->prng, 500);
     p->world->report.marks[MARK_counted_none]++;
 }

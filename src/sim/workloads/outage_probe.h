@@ -13,11 +13,12 @@
 
 #include "sim/world/world.h"
 
-/* Creates the probes. Returns NULL if the plan does not use them. */
+/* Creates the probes, which are clients that measure reply times during outages. Returns
+ * NULL if the test plan does not use them. */
 struct outage_probes *outage_probes_new(struct world *w);
-/* Handles a network event on a probe's connection. */
+/* Handles a network event on the connection of one probing client. */
 void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind kind);
-/* Starts the probes, if the plan has them. */
+/* Starts the probing clients, if the test plan has them. */
 void outage_probes_begin(struct world *w);
 /* Stops sending requests and checking replies. */
 void outage_probes_finish(struct world *w);

@@ -14,15 +14,17 @@ enum {
     SAYERS = 2,
     SAID_MAX = 5,
     PAYLOAD_MAX = 40,
-    /* Initial wait, because servers repeat their handshake once all support a newer
-     * feature level. */
+    /* The clients wait this long before their first request. Servers repeat their peer
+     * handshake when the whole cluster supports a newer feature level, and the test
+     * should start after that. */
     SETTLES_MS = 5000,
 };
 
 /* The messages that a subscriber has received from one publisher since subscribing. */
 struct heard_of {
     uint32_t next; /* Number of the next expected message. */
-    /* A message has arrived, so `next` is exact. Until then, `next` is an upper limit. */
+    /* A message from this publisher has arrived, so the next message must have exactly
+     * the number `next`. Before the first message, any number up to `next` is allowed. */
     bool begun;
 };
 
@@ -33,23 +35,29 @@ struct speaker {
     struct caller caller;
     uint32_t waits; /* Number of outstanding replies. */
     uint64_t next_ns;
-    /* The next fields are for subscribers. */
+    /* Only subscribers use the fields from here to `final`. `hears` means that the client
+     * is subscribed, and `by_pattern` means that the client uses PSUBSCRIBE. */
     bool hears, by_pattern;
     /* Maps each publisher connection to 1 + the number of the last received message. */
     struct hmap last;
     struct heard_of sayers[SAYERS];
-    uint32_t final; /* Number of the last message received in the quiet period. */
-    /* The next field is for publishers. */
-    uint32_t said; /* Number of messages published on this connection. */
+    /* Number of the last message received in the final check, after the faults have
+     * ended. */
+    uint32_t final;
+    /* For a publisher, the number of messages published on this connection. */
+    uint32_t said;
 };
 
 struct pubsub_clients {
     struct world *world;
     struct speaker list[SUBSCRIBERS + SAYERS];
     bool ends;
-    uint32_t final;  /* Number of the newest message of the quiet period. */
-    int64_t counted; /* The subscriber count that PUBLISH returned for that message. */
-    /* Number of servers from which a message has reached all subscribers. */
+    /* Number of the newest message published in the final check, after the faults have
+     * ended. */
+    uint32_t final;
+    int64_t counted; /* The subscriber count that PUBLISH returned for message `final`. */
+    /* Number of servers through which the final check has published a message that
+     * reached all subscribers. */
     uint32_t passed;
 };
 
@@ -121,7 +129,8 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
                    number_of(p));
     p->waits--;
     if (bytes_equal(what, BYTES_OF("pong"))) return;
-    /* True for subscribe and psubscribe, false for the unsubscribe replies. */
+    /* The reply type is "subscribe" or "unsubscribe", with a leading "p" for patterns. An
+     * "s" after that prefix means that the client is now subscribed. */
     p->hears = what.at[p->by_pattern] == 's';
     for (uint32_t i = 0; i < SAYERS; i++)
         p->sayers[i] = (struct heard_of){p->all->list[SUBSCRIBERS + i].said, false};
@@ -167,8 +176,8 @@ static bool all_have_heard(const struct pubsub_clients *all)
     return all->counted == SUBSCRIBERS;
 }
 
-/* Checks H3 by publishing through one server until a message reaches all subscribers, and
- * then moving to the next server. */
+/* Checks that a message from any server reaches all subscribers (rule H3). Publishes
+ * through one server until that happens, and then moves to the next server. */
 static void say_last(struct speaker *p)
 {
     struct pubsub_clients *all = p->all;
@@ -176,7 +185,9 @@ static void say_last(struct speaker *p)
 
     if (all->final > 0 && all_have_heard(all)) {
         all->passed++;
-        all->final++; /* Skip a number, so that all_have_heard() is false again. */
+        /* No subscriber has received this new number, so all_have_heard() is false
+         * again. */
+        all->final++;
         caller_next(&p->caller);
         caller_give_up(&p->caller);
         return;
@@ -222,8 +233,8 @@ static void gone(void *ctx)
 
     p->hears = false;
     p->waits = p->said = 0;
-    /* The next server may still deliver messages that the old server has already
-     * delivered. */
+    /* Reset the check for duplicates. After the client reconnects, the new server may
+     * deliver messages that the old server has already delivered. */
     hmap_free(&p->last);
 }
 

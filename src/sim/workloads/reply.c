@@ -16,7 +16,8 @@ static bool line(struct bytes in, size_t from, struct bytes *out, size_t *after)
     return false;
 }
 
-/* Parses the part at offset `*at`, and advances `*at` past it. */
+/* Parses one RESP value or array header at offset `*at` of `in`, and advances `*at` past
+ * the parsed bytes. */
 static enum parse_reply_result part(struct bytes in, size_t *at, struct parsed_part *out)
 {
     struct bytes text;

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the clients that test request deduplication, sessions and WATCH. sessions.h
- * defines the three roles: repeater, roamer and watcher. */
+/* Implements the clients that test request deduplication, sessions and WATCH. Each client
+ * has one of three roles (see sessions.h). A repeater retries APPEND commands with the
+ * same request id. A roamer moves its session between servers. A watcher runs
+ * transactions with WATCH. */
 #include "sim/workloads/sessions.h"
 
 #include <inttypes.h>
@@ -21,8 +23,8 @@ enum {
 
 enum wait_kind {
     WAIT_OK = 1,  /* +OK, +QUEUED or an error. */
-    WAIT_APPEND,  /* The reply to a request with an id. */
-    WAIT_TEXT,    /* The reply to the final GET of a text. */
+    WAIT_APPEND,  /* The reply to an APPEND that has a request id (CLIENT REQUEST). */
+    WAIT_TEXT,    /* The reply to the final GET of a key that the clients appended to. */
     WAIT_COUNT,   /* The reply to INCR. */
     WAIT_READ,    /* The reply to GET of a counter. */
     WAIT_TOKEN,   /* The reply to SESSION TOKEN. */
@@ -40,8 +42,8 @@ struct wait {
 
 struct word {
     char at[WORD_MAX];
-    /* The length that APPEND returned, which is where the word ends. 0 if there was no
-     * reply. */
+    /* The length that APPEND returned, which is the offset at which the appended word
+     * ends in the key's value. 0 if no successful reply has arrived. */
     int64_t told;
 };
 
@@ -63,20 +65,29 @@ struct session_client {
     struct buf in, out;
     struct wait waits[WAITS_MAX];
     uint32_t n_waits;
-    /* The next fields describe a repeater's current request. */
+    /* The fields from here to `first_ns` are for the deduplication test. They describe
+     * the APPEND that the client is retrying. */
     bool open;
     uint32_t serial, text, word, asked;
     uint64_t first_ns;
-    uint32_t reads; /* Index of the text that WAIT_TEXT refers to. */
-    /* The next fields describe a roamer's session. */
+    /* Index in `session_clients.texts` of the key that the pending GET reads. */
+    uint32_t reads;
+    /* The last reply to SESSION TOKEN, or an empty string. The client resumes the session
+     * with this token after moving to another server. */
     char token[TOKEN_MAX];
-    /* The highest value seen of each counter: now, and when the token was taken. */
+    /* `seen` is the highest value of each counter that the session has seen. `covered` is
+     * a copy of `seen` from when the session token was taken. */
     int64_t seen[COUNTERS], covered[COUNTERS];
-    bool lost; /* The session has seen lost writes, so a new session must begin. */
-    /* The next fields describe a watcher's transaction. */
+    /* The client got a LOST error, because writes that the session had seen were lost in
+     * a failover. The client must begin a new session. A client that tests WATCH sets
+     * this after any error. */
+    bool lost;
+    /* The fields from here to `hold_until_ns` are for the WATCH test. They describe the
+     * client's current transaction. */
     enum watch_step step;
     uint32_t key;
-    char read[WORD_MAX]; /* Id of the write whose value the watcher has read. */
+    /* Id of the write that produced the value that GET returned after WATCH. */
+    char read[WORD_MAX];
     uint64_t hold_until_ns;
 };
 
@@ -100,8 +111,9 @@ static bool watches(const struct session_clients *rs)
     return (rs->world->plan->traits & PLAN_WATCHERS) != 0;
 }
 
-/* Returns the key prefix of the repeaters' texts. If the plan has its own keyspace, the
- * texts are stored there and roamers send no counter commands. */
+/* Returns the prefix of the keys to which the deduplication test appends. If the test
+ * plan creates the keyspace "own", those keys are stored there, and the clients that test
+ * sessions send no INCR or GET. */
 static const char *texts_prefix(const struct session_clients *rs)
 {
     return rs->world->plan->policies[0] != NULL ? "own:" : "";
@@ -112,8 +124,8 @@ static bool repeats(const struct session_client *r)
     return r->index < REPEATERS && !watches(r->all);
 }
 
-/* Returns whether the client uses a keyspace that can lose acknowledged writes with the
- * primary. Such a client may get a LOST error. */
+/* Returns whether the client uses a keyspace that can lose acknowledged writes when the
+ * primary fails. Such a client may get a LOST error. */
 static bool is_loose(const struct session_client *r)
 {
     return r->index == WORKLOAD_CLIENTS_MAX - 1 || watches(r->all);
@@ -133,7 +145,7 @@ static void flush(struct session_client *r)
     buf_cut_front(&r->out, taken);
 }
 
-/* ---- repeaters ---- */
+/* ---- clients that retry requests with the same request id ---- */
 
 static struct text *text_now(struct session_clients *rs)
 {
@@ -167,8 +179,9 @@ static void request_new_one(struct session_client *r)
              r->serial);
 }
 
-/* Sends the current request, with the same bytes on every attempt. Every fourth request
- * is a transaction. */
+/* Sends or resends the current APPEND. Every attempt has the same bytes and the same
+ * request id, so the server must apply the APPEND only once. Every fourth request is
+ * wrapped in MULTI and EXEC. */
 static void ask(struct session_client *r)
 {
     struct world *w = r->all->world;
@@ -193,8 +206,10 @@ static void ask(struct session_client *r)
     w->report.marks[MARK_repeats] += r->asked++ > 0;
 }
 
-/* Reads the next unread text. This waits until no request is open, because a word that is
- * acknowledged after the read need not be in the text. */
+/* Sends the final GET for the next unread key that the clients appended to. Does nothing
+ * while any client is still retrying an APPEND. The final check expects every
+ * acknowledged APPEND in the value, but an APPEND that is acknowledged after the GET may
+ * be missing. */
 static void read_text(struct session_client *r)
 {
     struct session_clients *rs = r->all;
@@ -217,8 +232,9 @@ static void tick_repeater(struct session_client *r)
     const uint64_t now = rs->world->time.now_ns;
 
     if (r->n_waits > 0) return;
-    /* Stop retrying an old request, because the server may have forgotten the request id.
-     * The outcome stays unknown. */
+    /* Stop retrying an old request. The server remembers request ids only for a limited
+     * time, so a late retry could be applied twice. The request's outcome stays
+     * unknown. */
     if (r->open && now > r->first_ns + rs->patience_ns) r->open = false;
     if (!r->open && rs->asking) request_new_one(r);
     if (r->open)
@@ -227,7 +243,7 @@ static void tick_repeater(struct session_client *r)
         read_text(r);
 }
 
-/* ---- roamers ---- */
+/* ---- clients that move their session between servers ---- */
 
 static void begin_session(struct session_client *r)
 {
@@ -256,9 +272,10 @@ static void tick_session_client(struct session_client *r)
     expect(r, WAIT_TOKEN, 0);
 }
 
-/* ---- watchers ---- */
+/* ---- clients that test WATCH ---- */
 
-/* Sets a watched key without WATCH, so that other watchers have changes to detect. */
+/* Writes one of the watched keys with a plain SET, so that the other clients' WATCH
+ * commands have changes to detect. */
 static void set_blindly(struct session_client *r)
 {
     const uint32_t key = (uint32_t)prng_below(&r->prng, WATCHED_KEYS);
@@ -296,8 +313,9 @@ static void tick_watcher(struct session_client *r)
         expect(r, WAIT_EXEC, 0);
         break;
     }
-    /* Often wait long enough for another client to change the key, and after the read,
-     * long enough for an election. */
+    /* Often pause before the next step. After WATCH, the pause is long enough for another
+     * client to change the key. After GET, the pause is long enough for a leader
+     * election. */
     static const uint64_t late_ms[] = {
         [STEP_WATCH] = 1000, [STEP_READ] = 3000, [STEP_EXEC] = 100};
     const uint64_t most_ms = prng_chance(&r->prng, 600) ? late_ms[r->step] : 100;
@@ -305,8 +323,9 @@ static void tick_watcher(struct session_client *r)
     r->step = r->step == STEP_EXEC ? STEP_WATCH : r->step + 1;
 }
 
-/* Stores the id of the write that produced `value`, or "0" if the key is absent. A value
- * has the form "write id<id of the write that was read". */
+/* Stores in `out` the id of the write that produced `value`, or "0" if the key is absent.
+ * A value has the form "A<B". A is the id of the write, and B is the id of the write that
+ * the client had read before. */
 static void who_set(struct bytes value, char out[WORD_MAX])
 {
     const uint8_t *end = value.len == 0 ? NULL : memchr(value.at, '<', value.len);
@@ -372,7 +391,8 @@ static void take_error(struct session_client *r, struct bytes text)
         r->lost = true;
         return;
     }
-    if (watches(r->all)) r->lost = true; /* A watcher starts over after any error. */
+    /* A client that tests WATCH restarts its transaction after any error. */
+    if (watches(r->all)) r->lost = true;
     if (starts(text, "STALE ")) r->all->world->report.marks[MARK_stale]++;
     for (uint32_t i = 0; i < sizeof may_be / sizeof may_be[0]; i++)
         if (starts(text, may_be[i])) return;
@@ -406,7 +426,7 @@ static void take_text(struct session_client *r, const struct parsed_part *p)
     struct text *t = r->all->texts[r->reads];
 
     if (p->type == '-') {
-        t->read_asked = false; /* The text will be read again. */
+        t->read_asked = false; /* The GET failed, so a client must read this key again. */
         take_error(r, p->b);
         return;
     }
@@ -507,8 +527,9 @@ static void take_bytes(struct session_client *r)
 
 /* ---- connections ---- */
 
-/* Closes the connection. Outstanding requests have an unknown outcome, and the session
- * falls back to the state of the last token. */
+/* Closes the connection. Outstanding requests have an unknown outcome. The client will
+ * resume the session from the last session token, so the session is now only guaranteed
+ * the counter values seen before that token. */
 static void give_up(struct session_client *r)
 {
     for (uint32_t i = 0; i < r->n_waits; i++)
@@ -526,7 +547,8 @@ void session_clients_stream(struct world *w, struct net_stream *s, enum input_ki
 {
     struct session_client *r = &w->session_clients->list[s->ends[0].node - WORKLOAD_NODE];
 
-    if (r->stream != s) { /* The client abandoned this connection while connecting. */
+    /* The event is for an old connection, which the client abandoned while connecting. */
+    if (r->stream != s) {
         if (kind == INPUT_OPEN) net_close(&w->net, s, 0);
         return;
     }
@@ -558,8 +580,8 @@ static void dial(struct session_client *r)
 
     r->target = (r->target + 1 + (uint32_t)prng_below(&r->prng, w->plan->machines - 1)) %
                 w->plan->machines;
-    /* Watchers prefer the leader, because a partitioned primary shows the most writes
-     * that are later lost. */
+    /* Clients that test WATCH prefer the leader. A partitioned leader is the server most
+     * likely to return writes that are later lost. */
     const int leader = world_leader(w, world_first_group(w));
     if (watches(r->all) && leader >= 0 && prng_chance(&r->prng, 500))
         r->target = (uint32_t)leader;
@@ -619,8 +641,9 @@ struct session_clients *session_clients_new(struct world *w)
 
     struct session_clients *rs = mem_zero(&w->mem, sizeof *rs);
     rs->world = w;
-    /* Stop retrying well before the server forgets the id, because a partition or a
-     * paused server can delay a retry for a long time. */
+    /* Stop retrying a request well before the servers drop its request id from their
+     * deduplication table. The margin is needed because a partition or a paused server
+     * can delay a retry for a long time. */
     rs->patience_ns = w->machines[0].limits.dedup_keep_ns / 5;
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS_MAX; i++) {
         struct session_client *r = &rs->list[i];
@@ -660,8 +683,9 @@ bool session_clients_finished(struct world *w)
     return true;
 }
 
-/* Returns the offset at which `word` ends in the text, or 0 if the word is absent. Stores
- * the number of occurrences in `times`. */
+/* Searches the final value of a key, t->whole, for the appended `word`. Returns the
+ * offset at which the word ends, or 0 if the word is absent. Stores the number of
+ * occurrences in `times`. */
 static int64_t place_of(const struct text *t, const char *word, uint32_t *times)
 {
     const size_t len = strlen(word);

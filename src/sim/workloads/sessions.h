@@ -2,24 +2,28 @@
 /* A workload for request deduplication, sessions and WATCH. Each client has one of three
  * roles.
  *
- * A repeater gives each request an id (CLIENT REQUEST) and retries on any server until a
- * result arrives, and sometimes once more. Each request appends a unique word to a text,
- * so the text shows how often and where the request was executed.
+ * A "repeater" tests deduplication. This client gives each request an id (CLIENT REQUEST)
+ * and retries on any server until a result arrives, and sometimes once more. Each request
+ * APPENDs a unique word to a string key, so the key's value shows how often and in which
+ * order the requests were executed.
  *
- *   O1  A word is in its text at most once, and exactly once if its request was
- *       acknowledged.
- *   O2  Every successful reply to a request gives the position of its word.
+ *    O1  A word is in the key's value at most once, and exactly once if the APPEND was
+ *        acknowledged.
+ *    O2  Every successful reply to an APPEND or its retries is the offset at which the
+ *        word ends.
  *
- * A roamer increments and reads counters under READ any, takes a SESSION TOKEN, and
- * resumes the session on another server.
+ * A "roamer" tests sessions. This client increments and reads counters under READ any,
+ * takes a SESSION TOKEN, and resumes the session on another server.
  *
- *   O3  A session never reads a lower value than it has read or written. If writes
- *       can be lost with the primary, it may get LOST, but never older data.
+ *    O3  A session never reads a lower value than the session has read or written. If a
+ *        failover can lose writes, the session may get a LOST error, but never older
+ *        data.
  *
- * A watcher pauses between WATCH, GET and EXEC, in a keyspace that can lose acknowledged
- * writes. Each written value names the value that was read.
+ * A "watcher" tests WATCH. This client pauses between WATCH, GET and EXEC, in a keyspace
+ * that can lose acknowledged writes. Each written value names the value that was read.
  *
- *   O4  A committed EXEC has read the value that was committed directly before it. */
+ *    O4  A committed EXEC has read the value that was committed directly before
+ *        the EXEC. */
 #pragma once
 
 #include "sim/world/world.h"
@@ -30,12 +34,15 @@ struct session_clients *session_clients_new(struct world *w);
 void session_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void session_clients_begin(struct world *w);
-/* Stops new requests, and makes the repeaters read the texts. */
+/* Stops new requests, and makes the clients read the final value of every key that they
+ * appended to. */
 void session_clients_finish(struct world *w);
-/* Returns whether no request is open and every text has been read. */
+/* Returns whether no request is pending or being retried, and every key that the clients
+ * appended to has been read. */
 bool session_clients_finished(struct world *w);
-/* Checks O1 at the end of a run. */
+/* Checks at the end of a run that each retried APPEND was applied at most once, and
+ * exactly once if acknowledged (rule O1). */
 void session_clients_check(struct world *w);
-/* Checks O4 for the next committed entry. `e` is NULL if the entry is no longer in
- * memory. */
+/* Checks that no EXEC in the newly committed log entry `e` missed a change to a watched
+ * key (rule O4). `e` is NULL if the server has already evicted the entry from memory. */
 void session_clients_committed(struct world *w, const struct raft_entry *e);

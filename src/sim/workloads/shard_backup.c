@@ -14,7 +14,7 @@ struct shard_backup_client {
     struct prng prng;
     struct caller caller;
     bool finishing, finished;
-    /* The client waits until the next tick before requesting the next piece. */
+    /* The client is pausing, and sends the next BACKUP NEXT when its timer fires. */
     bool idles;
     enum { RESTS = 0, BEGINS, TAKES } state;
     uint64_t begun_ns, told_ns; /* Times of BACKUP BEGIN and of the reply. */
@@ -165,8 +165,8 @@ void shard_backup_client_begin(struct world *w)
     if (w->shard_backup_client != NULL) on_tick(w, 0, 0);
 }
 
-/* Abandon the current backup, because B3 needs a backup that begins in the quiet
- * period. */
+/* Abandons any backup in progress and starts another. Rule B3 requires that a backup that
+ * begins after all faults have ended succeeds. */
 void shard_backup_client_finish(struct world *w)
 {
     if (w->shard_backup_client == NULL) return;

@@ -7,29 +7,32 @@
 #include "tree/tree.h"
 
 enum {
-    FOREMAN = WORKLOAD_CLIENTS -
-              /* The foreman is the client that creates the groups and makes the final
-               * reads. The foreman never blocks. */
-              1,
+    /* Index of the client that coordinates the test. This client creates the consumer
+     * groups and makes the final reads, and never sends a blocking read. */
+    FOREMAN = WORKLOAD_CLIENTS - 1,
     RECENT = 8,
-    /* Time for blocked readers to wake: twice as long as a leader remembers the waiters
-     * of an unreachable server. */
+    /* Time allowed for blocked readers to wake after an XADD. A leader keeps the blocked
+     * readers of an unreachable server in its wait queue for half this time. */
     WAKES_MS = 10000,
 };
 
-/* The foreman's steps. The foreman advances when a step succeeds, but repeats a read
- * until the read returns nothing. */
+/* The requests that the coordinating client (FOREMAN) sends, in order. The client moves
+ * to the next request after a success, but repeats each XREADGROUP until that read
+ * returns no entries. */
 static const struct step {
     enum errand_kind kind;
     uint32_t group;
 } steps[] = {
     {ERRAND_CREATE, 0},
     {ERRAND_CREATE, 1},
-    /* In the quiet period, these steps repeat while any client is blocked. */
+    /* After the faults have ended, the next three requests repeat for as long as any
+     * client is blocked. They read both consumer groups to the end, and add an entry to
+     * wake the blocked readers. */
     {ERRAND_READ, 0},
     {ERRAND_READ, 1},
     {ERRAND_ADD, 0},
-    /* These are the final steps. */
+    /* The remaining requests fetch the final state of the consumer groups and the
+     * stream. */
     {ERRAND_READ, 0},
     {ERRAND_READ, 1},
     {ERRAND_PENDING, 0},
@@ -39,9 +42,9 @@ static const struct step {
 enum { STEP_QUIET = 2, STEP_LAST_READS = 5 };
 
 struct consumer {
-    uint32_t errand; /* Index of the client's last request in the history. */
+    uint32_t errand; /* Index of the client's last request in `history.errands`. */
     uint32_t renamed;
-    /* Ids of the entries that the client has yet to acknowledge. */
+    /* Ids of the stream entries that the client has received and has yet to XACK. */
     uint64_t held[ENTRIES_AT_ONCE];
     uint32_t n_held;
 };
@@ -49,14 +52,20 @@ struct consumer {
 struct consumers {
     struct history history;
     struct consumer list[WORKLOAD_CLIENTS];
-    /* Recently delivered ids of each group. Unused elements are 0. */
+    /* The stream ids that each consumer group delivered most recently. Unused elements
+     * are 0. */
     uint64_t recent[GROUPS][RECENT];
     uint64_t newest; /* The highest id that an XADD has returned. */
-    /* The value of `newest` when blocked readers were last given time to wake, or 0. */
+    /* The value of `newest` when the coordinating client last paused to let blocked
+     * readers wake, or 0. After that pause, no reader may be blocked while an entry up to
+     * this id is undelivered. */
     uint64_t offered;
     uint32_t step;
-    bool winds_up; /* The foreman has begun the steps of the quiet period. */
-    bool paused;   /* The foreman has already paused before the current step. */
+    /* The faults have ended, and the coordinating client has begun its final requests. */
+    bool winds_up;
+    /* The coordinating client has already paused for blocked readers before its current
+     * request. */
+    bool paused;
 };
 
 static struct errand *errand_of(const struct workload_client *m)
@@ -92,8 +101,9 @@ static const struct errand *errand_begin(struct workload_client *m, struct step 
     return errand_of(m);
 }
 
-/* Sends and records a request. `id` is the entry for XACK, XDEL or XCLAIM. A claim with
- * id 0 is sent as XAUTOCLAIM. */
+/* Sends the request that `step` describes, and records the request in the history. `id`
+ * is the stream id for XACK, XDEL or XCLAIM. ERRAND_CLAIM with an `id` of 0 is sent as
+ * XAUTOCLAIM. */
 static void errand_send(struct workload_client *m, struct step step, uint64_t id)
 {
     const struct consumers *all = m->run->state;
@@ -144,8 +154,8 @@ static void errand_send(struct workload_client *m, struct step step, uint64_t id
     }
 }
 
-/* Sends a random request. Some claims and XACKs name entries that another consumer holds
- * or has already acknowledged. */
+/* Sends a random request. Some XCLAIMs and XACKs deliberately name stream entries that
+ * another consumer owns or has already acknowledged. */
 static void work(struct workload_client *m)
 {
     static const enum errand_kind kinds[] = {
@@ -172,8 +182,9 @@ static void work(struct workload_client *m)
     errand_send(m, step, id);
 }
 
-/* Sends the foreman's next step. In the quiet period, the foreman adds an entry and waits
- * for blocked readers to wake, until no reader is blocked. */
+/* Sends the coordinating client's next request from `steps`. After the faults have ended,
+ * this client repeatedly adds a stream entry and waits for blocked readers to wake. The
+ * final reads begin once no reader is blocked. */
 static void wind_up(struct workload_client *m)
 {
     struct consumers *all = m->run->state;
@@ -239,8 +250,9 @@ static uint64_t take_id(struct cursor *in)
                       sequence);
 }
 
-/* Returns whether the process at the other end of the client's connection is still
- * running. A client may not have noticed a power cut yet. */
+/* Returns whether the server process at the other end of the client's connection is still
+ * running. After a power cut, the connection can look open to the client although the
+ * server is gone. */
 static bool is_served(const struct workload_client *m)
 {
     const struct net_end *end = &m->caller.stream->ends[1];

@@ -25,7 +25,10 @@
 
 #include "sim/workloads/workload.h"
 
-enum { GROUPS = 2, ENTRIES_AT_ONCE = 3 /* The COUNT of every read and claim. */ };
+enum {
+    GROUPS = 2,
+    ENTRIES_AT_ONCE = 3 /* The COUNT of every XREADGROUP and XAUTOCLAIM. */
+};
 #define NEVER_NS UINT64_MAX
 
 enum { SEQUENCE_BITS = 16 };
@@ -36,7 +39,9 @@ enum errand_kind {
     ERRAND_CREATE = 1,
     ERRAND_ADD,
     ERRAND_READ,
-    ERRAND_WAIT, /* A read with BLOCK. A null reply proves nothing. */
+    /* XREADGROUP with BLOCK. A null reply does not prove that the consumer group has
+     * delivered all entries. */
+    ERRAND_WAIT,
     ERRAND_CLAIM,
     ERRAND_ACK,
     ERRAND_DELETE,
@@ -46,10 +51,11 @@ enum errand_kind {
 
 /* A reference to a stream entry in a request or a reply. */
 struct mention {
-    /* Both parts of the stream id, packed into one number that sorts like the id. */
+    /* The stream id. The time and the sequence number are packed into one number that
+     * sorts like the id. */
     uint64_t id;
-    /* Index of the XADD request, which is stored as the entry's field name, or -1 if
-     * unknown. */
+    /* Index in `history.errands` of the XADD that added the entry, or -1 if unknown. XADD
+     * stores this index as the entry's field name. */
     int64_t added_by;
     int64_t owner;      /* The consumer that XPENDING reports. */
     int64_t deliveries; /* The delivery count that XPENDING reports. */
@@ -60,13 +66,16 @@ struct errand {
     enum errand_kind kind;
     enum fate fate;
     uint32_t group;
-    /* The consumer name. A client takes a new name after each unknown outcome. */
+    /* The consumer name, which is a number. A client switches to a new name after each
+     * request with an unknown outcome. */
     uint32_t consumer;
     uint64_t asked_ns;
     uint64_t told_ns; /* Time of the reply, or NEVER_NS if the request did not succeed. */
-    uint32_t first, n; /* The request's range in history.mentions. */
-    bool noack;        /* The request is a read with NOACK. */
-    bool removed;      /* XACK returned 1. */
+    /* The stream entries that this request or its reply names: `n` elements of
+     * `history.mentions`, starting at `first`. */
+    uint32_t first, n;
+    bool noack;   /* The request is a read with NOACK. */
+    bool removed; /* XACK returned 1. */
 };
 
 /* Returns whether the request is an XREADGROUP. */
@@ -79,5 +88,6 @@ struct history {
     struct buf errands, mentions;
 };
 
-/* Checks the history, whose last request must be the final XRANGE. */
+/* Checks the recorded stream requests and replies against the rules above, and fails the
+ * run on a violation. The last request in `h` must be an XRANGE of the whole stream. */
 void streams_check(struct world *w, const struct history *h);

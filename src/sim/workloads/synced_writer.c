@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for WAITAOF in keyspaces with DURABILITY memory.  Each client
- * has a keyspace of MODE multi, in which it repeats INCR and WAITAOF on one counter.
+/* A workload (workload.h) for WAITAOF in keyspaces with DURABILITY memory. Each client
+ * has its own MODE multi keyspace, and repeats INCR and WAITAOF on one counter there.
  *
- *   SW1  a value that WAITAOF has counted at all three replicas survives every power cut, so
- *        the next INCR returns more */
+ *    SW1  Once WAITAOF has confirmed a counter value on all three replicas, that value
+ *         survives every power cut. Each later INCR must return a higher value. */
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
 struct writer {
     bool created, waits;
-    /* The connection of an INCR that WAITAOF has not followed yet, or 0. */
+    /* Number of the connection on which the last INCR succeeded, or 0 if the client has
+     * sent another command since. */
     uint32_t wrote_on;
     int64_t written, synced;
 };

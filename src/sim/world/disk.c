@@ -135,8 +135,9 @@ int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
     return 0;
 }
 
-/* Extends a file, immediately and durably, for a write past the end. This simplification
- * is safe because the server never writes past the end of a WAL file. */
+/* Extends a file to `length` bytes for a write past the end. Unlike on a real disk, the
+ * new length is durable immediately. This simplification hides no bug, because the server
+ * never writes past the end of a WAL file. */
 static void file_lengthen(struct disk *d, struct disk_file *f, uint64_t length)
 {
     if (length <= f->length) return;
@@ -147,7 +148,8 @@ static void file_lengthen(struct disk *d, struct disk_file *f, uint64_t length)
     f->length = length;
 }
 
-/* Makes overwritten sectors readable again, as a drive does by remapping them. */
+/* Makes unreadable sectors readable again when a write overwrites them, as a real drive
+ * does by remapping the sectors. */
 static void sectors_heal(struct disk *d, uint32_t file, uint64_t offset, uint64_t len)
 {
     uint32_t kept = 0;
@@ -291,8 +293,8 @@ struct disk_loss disk_power_cut(struct disk *d, struct prng *prng)
     return loss;
 }
 
-/* Returns whether the extent overlaps an unsynced write, or data from a sync after the
- * one numbered `newest`. */
+/* Returns whether the byte range `e` overlaps an unsynced write, or overlaps data that
+ * was synced later than sync number `newest`. */
 static bool is_young(const struct disk *d, const struct disk_extent *e, uint64_t newest)
 {
     const uint64_t end = e->offset + e->len;
@@ -368,8 +370,8 @@ bool disk_shorten(struct disk *d, struct prng *prng)
     struct disk_file *f = some_place(d, prng, &at);
 
     if (f == NULL) return false;
-    /* Often truncate within the segment header. Keep at least one byte, because the
-     * server cannot recognize an empty file as a former segment. */
+    /* Often truncate the file within the WAL segment header. Keep at least one byte,
+     * because the server cannot recognize that an empty file once held a segment. */
     if (prng_below(prng, 3) == 0) at %= WAL_SEGMENT_HEAD;
     if (at == 0) at = 1;
     writes_forget(d, f->id);

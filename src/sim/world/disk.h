@@ -26,8 +26,8 @@ struct disk_write {
     uint64_t offset, len;
     uint64_t number;
     uint8_t *data;
-    /* A sync failed, so this write counts as clean although the data may not be on
-     * disk. */
+    /* A sync of this write failed. Later syncs skip the write, although the data may not
+     * be on disk. */
     bool lost;
 };
 
@@ -74,8 +74,9 @@ void disk_free(struct disk *d);
  * files. */
 uint32_t disk_list(const struct disk *d, struct wal_file *out, uint32_t most);
 
-/* The next five functions perform one file operation each. They return 0 or an errno, as
- * the real WAL thread would. */
+/* disk_create(), disk_read(), disk_write(), disk_sync() and disk_remove() each perform
+ * one file operation. They return 0 or an errno, as the server's real WAL thread
+ * would. */
 int disk_create(struct disk *d, uint32_t file, uint64_t length);
 int disk_read(struct disk *d, uint32_t file, uint64_t offset, uint8_t *into,
               uint64_t length, uint64_t *got);

@@ -41,8 +41,8 @@ static void schedule_iteration(struct machine *m, uint64_t at_ns)
                 l->number);
 }
 
-/* The random delay lets several inputs accumulate, as they do while a real event loop is
- * busy. */
+/* Runs the event loop iteration after a random delay. The delay lets several inputs
+ * accumulate, as they do while a real event loop is busy. */
 void world_wake(struct machine *m)
 {
     struct world *w = m->world;
@@ -75,8 +75,8 @@ static void on_wake(void *ctx, uint64_t index, uint64_t number)
     schedule_iteration(m, w->time.now_ns);
 }
 
-/* Returns the process at this end of the stream, or NULL if that process has ended or has
- * closed the connection. */
+/* Returns the server process at end `side` of the connection `s`. Returns NULL if that
+ * end is a client, or if the process has ended or has closed the connection. */
 static struct process *process_of(struct world *w, const struct net_stream *s, int side)
 {
     const struct net_end *e = &s->ends[side];
@@ -227,7 +227,8 @@ static void on_iteration(void *ctx, uint64_t index, uint64_t number)
 
     if (m->process == NULL || m->process->number != number) return;
     m->process->iteration_planned = false;
-    if (m->paused > 0) return; /* The end of the pause wakes the process. */
+    /* The process is paused. Another iteration is scheduled when the pause ends. */
+    if (m->paused > 0) return;
     run_iteration(m);
 }
 
@@ -327,9 +328,9 @@ static void perform(struct machine *m, const struct server_action *a, const char
     }
 }
 
-/* Performs the server's actions. The list and the texts are copied first, because they
- * are valid only until the next call into the server, and SERVER_SEND makes such a
- * call. */
+/* Performs the actions (sends, disk operations and so on) that the server requested in
+ * `out`. The list and its strings are copied first. They are valid only until the next
+ * call into the server, and performing SERVER_SEND makes such a call. */
 static void perform_all(struct machine *m, const struct server_actions *out)
 {
     struct world *w = m->world;
@@ -410,7 +411,8 @@ static void stream_input(struct world *w, struct net_stream *s, int side,
         return;
     }
     if (process_of(w, s, side) == NULL) {
-        /* The process has ended, so the kernel closes the connection. */
+        /* The server process has ended, so close the new connection as the kernel
+         * would. */
         if (kind == INPUT_OPEN) net_close(&w->net, s, side);
         return;
     }

@@ -74,7 +74,9 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t number)
     struct kv_job *job = l->jobs[0];
     world_trace(w, number * 16 + 9, job->id);
     if (job->run == rollback_run && errnos_at(m, PLACE_ROLLBACK) != 0) {
-        start_job(m); /* Retry until the write succeeds. */
+        /* The write to rollback/ failed. Keep the job queued and retry until the write
+         * succeeds. */
+        start_job(m);
         return;
     }
     memmove(l->jobs, l->jobs + 1, (l->n_jobs - 1) * sizeof *l->jobs);

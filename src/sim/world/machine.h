@@ -5,7 +5,8 @@
 
 #include "sim/world/world.h"
 
-/* Returns the value that identifies the machine in timeline events. */
+/* Returns the argument that identifies the machine to the callback of a scheduled
+ * event. */
 static inline uint64_t machine_event_key(const struct machine *m)
 {
     return (uint64_t)m->index;
@@ -27,8 +28,8 @@ struct net_user world_net_user(struct world *w);
 
 /* Queues a WAL operation, which completes after a random latency. */
 void machine_queue_wal_op(struct machine *m, const struct wal_op *op);
-/* Applies a random part of the WAL operation in progress, for a process that is
- * killed. */
+/* Simulates killing the process during a WAL operation: applies a random part of the
+ * operation in progress to the disk. */
 void machine_interrupt_wal_op(struct machine *m);
 
 /* ---- jobs.c ---- */

@@ -54,8 +54,9 @@ static bool is_cut(const struct net *n, uint32_t from, uint32_t to)
     return n->cut[from][to] > 0;
 }
 
-/* Returns a random delay, usually near the low end of the range. One delay in a hundred
- * is much longer, unless the plan fixes the delay. */
+/* Returns a random network delay between two nodes, usually near the low end of the
+ * configured range. One delay in a hundred is much longer, unless the range has only one
+ * value. */
 static uint64_t delay(struct net *n, uint32_t from, uint32_t to)
 {
     const uint64_t a = prng_range(&n->prng, n->low_ns, n->high_ns);
@@ -140,7 +141,9 @@ static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
     if (ended)
         end_of_bytes(n, s, side);
     else if (p->deaf && news && n->user.has_power(n->user.ctx, s->ends[1 - side].node))
-        net_break(n, s); /* The receiver's kernel replies with a reset. */
+        /* The receiver has closed the connection, so the receiver's kernel replies with a
+         * reset. */
+        net_break(n, s);
 }
 
 static void put_on_way(struct net *n, struct net_stream *s, int side, const uint8_t *at,
@@ -348,8 +351,9 @@ void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool 
             }
             go_deaf(n, s, side);
             s->pipes[side].ended = true;
-            /* The other end notices by a timeout, or when it sends after the machine has
-             * power again (on_arrival). */
+            /* A machine that loses power sends nothing. The other end notices by a
+             * timeout, or by a reset if that end sends data after the power has returned
+             * (see on_arrival()). */
             const uint64_t patience = prng_range(&n->prng, 2 * SEC_NS, 20 * SEC_NS);
             timeline_at(n->time, n->time->now_ns + patience, on_reset, n, s->id,
                         (uint64_t)(1 - side));

@@ -27,22 +27,27 @@ struct net_pipe {
     uint64_t on_way, arrival_ns;
     /* When the first chunk began to wait because the link is cut. */
     uint64_t held_since_ns;
-    /* held: the link is cut. ended: the sender has closed. deaf: the receiver has
-     * closed. */
+    /* `held` means that the bytes are waiting because the link is cut. `ended` means that
+     * the sender has closed the connection. `deaf` means that the receiver has closed the
+     * connection. */
     bool held, ended, deaf;
     bool sender_waits;
     struct buf readable; /* Bytes that have arrived but have not been read. */
     bool end_arrived;
-    struct buf frames; /* The start of a frame that the sender has not finished. */
-    struct buf late;   /* A frame that is held back so that later frames overtake it. */
-    uint32_t late_by;  /* Number of frames that will still overtake `late`. */
+    /* The bytes of an incomplete frame, kept until the sender writes the rest. */
+    struct buf frames;
+    struct buf late; /* A frame that is held back so that later frames overtake it. */
+    /* Number of frames that will still be delivered before the held-back frame `late`. */
+    uint32_t late_by;
 };
 
 struct net_end {
     uint32_t node;
     uint64_t process; /* Number of the server process, or 0 for a client. */
     struct conn_id conn;
-    bool open; /* The owner was notified that the stream opened, and has not closed it. */
+    /* The server or client at this end was notified that the connection opened, and has
+     * not closed the connection. */
+    bool open;
 };
 
 struct net_stream {
@@ -77,9 +82,10 @@ struct net {
     uint64_t *marks;
     uint64_t low_ns, high_ns;
     uint64_t window_bytes;
-    /* Streams between servers are split into frames, as FAULT_FRAMES requires. */
+    /* Split the bytes between servers into protocol frames, so that FAULT_FRAMES can
+     * drop, duplicate and reorder whole frames. */
     bool by_frames;
-    /* Current chance that a frame is dropped, duplicated or delayed. */
+    /* Current chance, in thousandths, that a frame is dropped, duplicated or delayed. */
     uint32_t frames_per_thousand;
     /* cut[from][to] is the number of faults that cut this direction. */
     uint32_t cut[NET_NODES_MAX][NET_NODES_MAX];
@@ -97,11 +103,14 @@ void net_free(struct net *n);
  * `failed` callback reports the result. */
 struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
                             struct conn_id conn, uint32_t target, bool peer);
-/* Sends as many bytes as fit in the window, and returns their number. */
+/* Sends as many bytes from end `side` of the connection as fit in the simulated TCP
+ * window. Returns the number of bytes sent. */
 size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes);
-/* Consumes the first `len` readable bytes at this side. */
+/* Removes the first `len` bytes from the receive buffer at end `side` of the
+ * connection. */
 void net_took(struct net *n, struct net_stream *s, int side, size_t len);
-/* Closes this side. The other side sees the close after the bytes already sent. */
+/* Closes end `side` of the connection. The other end sees the close after the bytes that
+ * were already sent. */
 void net_close(struct net *n, struct net_stream *s, int side);
 /* Closes only the sending direction of this side, like shutdown(SHUT_WR). */
 void net_shut(struct net *n, struct net_stream *s, int side);
@@ -113,8 +122,8 @@ void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool 
 
 /* Cuts the link in one direction. Cuts nest, so each needs its own net_mend(). */
 void net_cut(struct net *n, uint32_t from, uint32_t to);
-/* Undoes one net_cut(). After the last, waiting bytes are delivered or their connection
- * breaks. */
+/* Undoes one net_cut(). When no cut of this link remains, each affected connection either
+ * delivers its waiting bytes or breaks. */
 void net_mend(struct net *n, uint32_t from, uint32_t to);
 /* Resets every open connection of the node. */
 void net_break_all_of(struct net *n, uint32_t node);

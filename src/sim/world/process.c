@@ -46,8 +46,9 @@ static struct process *process_new(struct machine *m)
     return l;
 }
 
-/* Returns a boot id that changes with each power cut. In some runs one machine reports 0
- * (unknown), so that server must assume a power cut at every start. */
+/* Returns the machine's boot id, which changes with each power cut. A server compares
+ * boot ids to distinguish a power cut from a process restart. In some runs one machine
+ * reports 0 (unknown), so that server must assume a power cut at every start. */
 static uint64_t boot_of(const struct world *w, const struct machine *m)
 {
     const bool is_shy = (w->plan->traits & PLAN_POWER_VICTIM) != 0 && w->seed % 5 == 2 &&
@@ -56,8 +57,10 @@ static uint64_t boot_of(const struct world *w, const struct machine *m)
     return is_shy ? 0 : (m->boots + 1) * 1000 + m->index;
 }
 
-/* Returns whether servers relay around broken links in this run.  A relay ends most partial partitions within
- * two seconds, so half of the seeds run without it to test the other protocols under longer ones. */
+/* Returns whether servers in this run relay messages through a third server when a direct
+ * link is broken. Relaying hides most partial partitions within two seconds. Half of the
+ * seeds therefore disable relaying, to test the other protocols under long partial
+ * partitions. */
 static bool relays(const struct world *w)
 {
     return w->plan->workload == &workload_links || w->seed % 2 == 0;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Performs the WAL operations of a server on its simulated disk, with random latencies
- * and injected errors. Operations run one at a time. Those with the `beside` flag have a
- * second queue that runs concurrently. */
+ * and injected errors. Operations run one at a time. Background operations (flag
+ * `beside`) have a second queue, which runs concurrently with the first. */
 #include "sim/world/machine.h"
 
 #include <errno.h>
@@ -23,7 +23,7 @@ static uint64_t op_latency(struct machine *m, const struct wal_op *op)
         ns = (a < b ? a : b) * 1000;
     }
     ns *= m->disk_factor;
-    /* Overlapping faults multiply their factors. */
+    /* Limit the latency, because overlapping slow-disk faults multiply their factors. */
     if (ns > DISK_SLOWEST_NS) ns = DISK_SLOWEST_NS;
     if (m->disk_stalled_until_ns > w->time.now_ns)
         ns += m->disk_stalled_until_ns - w->time.now_ns;
@@ -77,8 +77,10 @@ static int perform_op(struct machine *m, const struct wal_op *op, uint64_t *got)
     return EINVAL;
 }
 
-/* Performs an operation or fails with an injected errno. A failed write may be partly
- * done. A failed sync may have written some data, and the rest then counts as clean. */
+/* Performs a WAL operation, or fails with an injected errno. Returns 0 or the errno. A
+ * failed write may be partly done. A failed sync may have made some data durable, and
+ * later syncs skip the rest. A sync covers the writes up to number `upto`. A read stores
+ * the number of bytes in `got`. */
 static int perform_any(struct machine *m, const struct wal_op *op, uint64_t upto,
                        uint64_t *got)
 {
@@ -132,8 +134,9 @@ static void start_beside(struct machine *m)
                 w, machine_event_key(m), l->number);
 }
 
-/* Completes an operation of the second queue. A sync there covers only the writes that
- * were done before the sync started. */
+/* Completes a background WAL operation (flag `beside`). Other writes continue during a
+ * background sync, so the sync covers only the writes that were done before the sync
+ * started. */
 static void on_beside_done(void *ctx, uint64_t index, uint64_t number)
 {
     struct world *w = ctx;

@@ -64,9 +64,10 @@ void world_trace(struct world *w, uint64_t a, uint64_t b)
 
 /* ---- memory ---- */
 
-/* The allocator. This function fills new memory with the salt and pads each block by an
- * amount that depends on the salt. Code that reads uninitialized memory or depends on
- * addresses therefore behaves differently under another salt. */
+/* The simulator's realloc(). `ctx` holds the salt, a byte that differs between two
+ * otherwise identical runs. New memory is filled with the salt, and each block is padded
+ * by an amount that depends on the salt. Code that reads uninitialized memory or depends
+ * on addresses therefore behaves differently in the two runs. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     const uint8_t salt = (uint8_t)(uintptr_t)ctx;
@@ -123,8 +124,9 @@ static uint64_t pick(struct prng *p, const uint64_t *from, uint32_t n)
     return from[prng_below(p, n)];
 }
 
-/* Draws the machine's server limits and clock errors from the seed. The limits are small
- * enough for a short run to reach them. */
+/* Chooses the machine's server settings, such as buffer sizes, and the machine's clock
+ * errors at random from the seed. The size limits are small enough for a short run to
+ * reach them. */
 static void draw_limits(struct world *w, struct machine *m)
 {
     static const uint64_t small[] = {16 << 10, 64 << 10, 256 << 10, 1 << 20};
@@ -142,7 +144,8 @@ static void draw_limits(struct world *w, struct machine *m)
     l->uncommitted_bytes_max = prng_chance(&p, 300) ? 64 << 10 : 4 << 20;
     if (large) l->uncommitted_bytes_max = 16 << 20;
     if ((w->plan->traits & PLAN_REPLACES) != 0) {
-        /* Gives every machine the same value. */
+        /* Use a generator that does not depend on the machine, so that every machine gets
+         * the same setting. */
         struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
         l->replace_after_ns = (4000 + prng_below(&once, 4000)) * MS_NS;
     }
@@ -154,7 +157,8 @@ static void draw_limits(struct world *w, struct machine *m)
     if (prng_chance(&p, 300)) l->client_output_pause_bytes = 4096;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {
-        /* Gives every machine the same value. */
+        /* Use a generator that does not depend on the machine, so that every machine gets
+         * the same settings. */
         struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
         if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * SEC_NS;
         if (prng_chance(&once, 300)) l->dedup_max = 100;
@@ -163,8 +167,8 @@ static void draw_limits(struct world *w, struct machine *m)
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
     if ((w->plan->traits & PLAN_WILD_CLOCKS) != 0)
         m->wall_offset_ms = (int64_t)prng_below(&p, 7200000) - 3600000;
-    /* Machine 0 never starts with the wrong clock. That machine founds the cluster, so
-     * this clock alone defines the cluster's time until other servers join. */
+    /* Never give machine 0 the wrong wall clock at the start. Machine 0 creates the
+     * cluster, so its clock alone defines the cluster's time until other servers join. */
     const bool wrong = (w->plan->traits & PLAN_WRONG_CLOCK) != 0 && m->index != 0 &&
                        m->index == plan_victim(w->plan, w->seed);
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;

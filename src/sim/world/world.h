@@ -52,8 +52,8 @@ struct disk_copy;
 struct checks;
 struct world;
 
-/* Events that trigger a waiting fault. A fault on a timer would almost always miss
- * them. */
+/* Events that a fault can wait for before it begins. These events are so brief that a
+ * fault at a random time would almost always miss them. */
 enum moment {
     MOMENT_TRANSFER = 0, /* A leadership transfer begins. */
     MOMENT_LEADS,        /* A leader is elected. */
@@ -61,12 +61,16 @@ enum moment {
     MOMENT_INSTALLED,    /* A replica has installed a snapshot. */
     MOMENT_HALVED,       /* Part of a checkpoint is written, and more will follow. */
     MOMENT_JOINT,        /* A joint consensus begins. */
-    MOMENT_FENCE,        /* A replica learns of a new epoch before its leader does. */
-    MOMENT_ASKED,        /* A client sends a cross-shard transaction. */
-    MOMENT_PREPARED,     /* A shard has prepared its part of a cross-shard transaction. */
-    /* The first shard has prepared its part of a retry that goes shard by shard. */
+    /* A replica learns that FAILOVER FORCE has begun a new epoch, before the old leader
+     * does. */
+    MOMENT_FENCE,
+    MOMENT_ASKED, /* A client sends a cross-shard transaction. */
+    /* A shard has prepared its part of a cross-shard transaction (two-phase commit). */
+    MOMENT_PREPARED,
+    /* The first shard has prepared its part of a retried cross-shard transaction. A retry
+     * prepares the shards one at a time. */
     MOMENT_AGAIN,
-    MOMENT_EPOCH, /* The first leader of an epoch that FAILOVER FORCE began is elected. */
+    MOMENT_EPOCH, /* The first leader after a FAILOVER FORCE is elected. */
     MOMENT_END,
 };
 
@@ -81,16 +85,17 @@ enum input_kind {
     INPUT_ROLLBACK_DONE,
 };
 
-/* Limit on queued WAL operations with the `beside` flag: one sync, plus the write and the
- * sync of a WAL note. */
+/* Limit on queued background WAL operations (flag `beside`). A server needs one sync of
+ * the log, plus one write and one sync of the note that marks a segment as retired
+ * (wal.h). */
 enum { BESIDES_MAX = 4 };
 
 struct input {
     enum input_kind kind;
     struct net_stream *stream;
     int side;
-    /* For INPUT_WAL_DONE, the operation's id and the bytes read. For INPUT_ROLLBACK_DONE,
-     * `a` is the group. */
+    /* For INPUT_WAL_DONE, `a` is the operation's id and `b` is the number of bytes read.
+     * For INPUT_ROLLBACK_DONE, `a` is the Raft group's id. */
     uint64_t a, b;
     int error;
     struct kv_job *job;
@@ -99,12 +104,14 @@ struct input {
 
 /* One incarnation of a server: a process from start to exit. */
 struct process {
-    uint64_t number; /* Unique across all machines, and never reused. */
+    /* Identifies the process. Unique across all machines, and never reused. */
+    uint64_t number;
     struct server *server;
     struct mem mem;
     bool ready, stopping;
-    bool saw_read_error; /* A disk read failed, so the process may exit. */
-    bool engine_failed;  /* The storage engine failed, so the process must exit. */
+    /* A disk read failed, so the checker allows the process to exit with an error. */
+    bool saw_read_error;
+    bool engine_failed; /* The storage engine failed, so the process must exit. */
     /* When a write got an error after which the process must exit, or 0. */
     uint64_t broken_ns;
     bool wal_checked; /* recycled_wal_check() has run for this process. */
@@ -118,8 +125,8 @@ struct process {
     struct hmap paused;  /* The streams from which the server has paused reading. */
     struct wal_op *ops;  /* Queued WAL operations. The first one is in progress. */
     uint32_t n_ops, ops_cap;
-    /* A second queue for WAL operations with the `beside` flag, which run concurrently
-     * with `ops`. */
+    /* A second queue for background WAL operations (flag `beside`), which run
+     * concurrently with `ops`. */
     struct wal_op besides[BESIDES_MAX];
     uint32_t n_besides;
     uint64_t beside_from; /* Value of disk.written when besides[0] started. */
@@ -138,14 +145,17 @@ struct machine {
     struct process *process; /* NULL while no process is running. */
     bool removal_asked;      /* The operator has asked to remove this server. */
     bool removed;            /* The server is out of the cluster and is not restarted. */
-    uint32_t away;           /* While this is not 0, the machine stays off. */
-    /* The server id that was on the machine's last lost disk (lost_disk.h). */
+    uint32_t away; /* Number of active faults that keep the machine powered off. */
+    /* The id that this machine's server had before the machine last lost its disk
+     * (lost_disk.h). */
     struct server_id lost_id;
-    /* On the spare machine: 1 + the index of the fault whose lost disk it has. */
+    /* Used only on the spare machine, which starts from a disk that another machine has
+     * lost (lost_disk.h): 1 + the index of the fault that lost the disk. */
     uint64_t lost_number;
     bool recovering; /* The next process runs `sennit recover`. */
-    bool outcast;    /* The cluster was recovered without this server. */
-    /* If `wanted` is set, the supervisor restarts the process after an exit. */
+    bool outcast;    /* `sennit recover` has rebuilt the cluster without this server. */
+    /* If `wanted` is set, the simulated service manager restarts the process after an
+     * exit. */
     bool power, started, wanted;
     struct server_limits limits;
     /* If not 0, each event loop iteration handles only one input. */
@@ -156,7 +166,8 @@ struct machine {
     uint64_t anchor_ns, anchor_local_ns;
     int64_t rate_ppm, wall_offset_ms;
 
-    /* The remaining fields mostly describe the faults that are in effect. */
+    /* Most fields from here on describe active faults. `paused` and `disk_full` count the
+     * active faults of each kind. */
     uint32_t paused, disk_full;
     uint64_t disk_stalled_until_ns;
     uint32_t disk_factor;
@@ -164,10 +175,13 @@ struct machine {
     bool sync_error_next, engine_error_next, damaged;
     bool wrong_secret; /* Future processes start with the wrong cluster secret. */
     uint32_t feature;  /* The feature level that future processes support. */
-    /* Until this time, a downgrade of this server may have raced with a rise of the
-     * cluster's feature level. */
+    /* This server was downgraded. Until this time, the cluster may still raise its
+     * feature level beyond what the server supports, because other servers may not know
+     * of the downgrade yet. */
     uint64_t put_back_until_ns;
-    uint32_t may_exit; /* Number of error exits that injected faults still explain. */
+    /* Number of times that the server may still exit with an error without failing the
+     * run. Each injected fatal error adds one. */
+    uint32_t may_exit;
     uint64_t incarnations, boots;
 };
 
@@ -177,7 +191,8 @@ struct world {
     uint64_t seed;
     bool verbose;
     enum mutant mutant;
-    /* `server_mem` is the template for each process's allocator. */
+    /* `mem` is the simulator's allocator. Each server process gets a copy of `server_mem`
+     * as its own allocator. */
     struct mem mem, server_mem;
     struct timeline time;
     struct net net;
@@ -186,23 +201,27 @@ struct world {
     uint64_t incarnations;
     uint64_t faults_began_ns; /* When the fault phase began. */
     bool calm;
-    /* Time from which the last process killed by FAULT_KILL with n = 1 counts as healthy
-     * again. */
+    /* A FAULT_KILL with n = 1 is skipped before this time, because the server that the
+     * previous such fault killed has not yet restarted and reconnected. */
     uint64_t well_ns;
     uint32_t founder; /* The machine that new servers contact to join. */
     /* Number of servers that lost their disk and have not rejoined (lost_disk.h). */
     uint32_t disks_lost;
-    /* The next fields, up to `survived`, belong to disaster.c. */
+    /* The fields from here to `survived` are for the test of `sennit recover`
+     * (disaster.c). `survivor` is the machine that is not lost. `old_returning` is the
+     * number of lost machines that will return with their old disks. */
     uint32_t survivor, old_returning;
     uint64_t cut_ns, lost_ns; /* Writes acknowledged between these times may be lost. */
     uint64_t recovered_ns;    /* When the recovery finished, or 0. */
-    struct buf survived;      /* The values that the survivor's stores and logs held. */
-    struct buf rolled_back;   /* Everything that servers have written to rollback/. */
-    /* For each event, 1 + the index of the waiting fault, or 0. */
+    /* The values in the surviving machine's stores and logs before `sennit recover`. */
+    struct buf survived;
+    struct buf rolled_back; /* Everything that servers have written to rollback/. */
+    /* For each enum moment value, 1 + the index of the fault that waits for that event,
+     * or 0. */
     uint64_t waiting[MOMENT_END];
     struct clients *clients;
-    /* This and the next pointers, up to `workload_run`, are NULL if the plan lacks that
-     * workload. */
+    /* Each pointer from here to `workload_run` is NULL if the test plan does not use that
+     * workload or checker. */
     struct session_clients *session_clients;
     struct shard_backup_client *shard_backup_client;
     struct cluster_backup_client *cluster_backup_client;
@@ -218,7 +237,8 @@ struct world {
     struct sites *sites;
 
     struct collection_clients *collection_clients;
-    struct workload_run *workload_run; /* Also NULL before the fault phase. */
+    /* The running workload (workload.h). NULL until the clients start. */
+    struct workload_run *workload_run;
     struct checks *checks;
     struct report report;
 };
@@ -229,7 +249,8 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
                         bool verbose);
 /* Returns the feature level that the servers support until they are upgraded. */
 uint32_t world_first_feature(const struct world *w);
-/* Starts a server process on a machine that has power and no process. */
+/* Starts a server process on the machine. The machine must have power and no running
+ * process. */
 void world_start(struct world *w, uint32_t machine);
 /* Kills the machine's process, if any. With `power`, also cuts the machine's power. */
 void world_kill(struct world *w, uint32_t machine, bool power);
@@ -237,22 +258,22 @@ void world_kill(struct world *w, uint32_t machine, bool power);
 void world_wipe(struct world *w, uint32_t machine);
 /* Asks the machine's server to shut down cleanly, unless the process is paused. */
 void world_stop(struct world *w, uint32_t machine);
-/* Runs events until the time `until_ns`, or until until() returns true. until() may be
- * NULL, and is called after every event. Returns true if until() ended the run of
- * events. */
+/* Runs simulation events until the virtual time `until_ns`, or until the callback `until`
+ * returns true. `until` is called after every event, and may be NULL. Returns true if the
+ * callback stopped the simulation, and false if the time ran out. */
 bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w));
 /* Schedules an event loop iteration for the machine's process after a short delay. */
 void world_wake(struct machine *m);
-/* Runs until all faults have ended, restarts stopped machines, and begins the quiet
- * period. */
+/* Runs the simulation until all faults have ended, and restarts the stopped machines.
+ * This begins the quiet period, in which no further faults are injected. */
 void world_heal(struct world *w);
 
 /* Ends the run as failed, with this message. */
 _Noreturn void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Prints a line with the virtual time if --verbose is set. */
 void world_log(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
-/* Mixes the current time and two numbers into the trace, the hash that identifies a
- * run. */
+/* Mixes the current time and two numbers into the trace, a hash of all events of the run.
+ * Two runs with the same seed must have the same trace. */
 void world_trace(struct world *w, uint64_t a, uint64_t b);
 
 /* Returns the time on the machine's wall clock. */
@@ -266,12 +287,14 @@ struct instant world_instant(const struct machine *m);
 int world_leader(struct world *w, struct group_id group);
 /* Returns the machine's replica of the group, or NULL. */
 struct shard *world_replica(const struct machine *m, struct group_id group);
-/* Returns a data group for faults and clients to target. This is the highest group id if
- * the plan has its own keyspace, and otherwise the lowest id after the meta shard. */
+/* Returns the Raft group that faults and clients should target. If the test plan creates
+ * its own keyspace, this is the group with the highest id. Otherwise this is the group
+ * with the lowest id, excluding the meta shard. */
 struct group_id world_first_group(struct world *w);
 
-/* Schedules all faults of the run, starting now, and starts the supervisor. */
+/* Schedules all faults of the run, starting now. Also starts the simulated service
+ * manager, which restarts server processes that have exited. */
 void faults_plan(struct world *w);
-/* Reports that `moment` is happening on machine `leader`, and triggers the fault that
- * waits for that moment, if any. */
+/* Reports that the event `moment` is happening on machine `leader`. If a fault is waiting
+ * for that event, begins the fault. */
 void faults_moment(struct world *w, enum moment moment, uint32_t leader);

@@ -4,19 +4,23 @@
 #include "peer/clock.h"
 
 enum {
-    /* Time to wait for a majority of readings, and again for more readings if the clocks
-     * disagree. */
+    /* How long a starting server waits for clock readings from a majority. If those
+     * clocks disagree, the server waits this long again for more readings. */
     WAIT_MS = 3000,
-    /* The best reading of the current and the previous such period is used. */
+    /* Clock readings are grouped into periods of this length. The least delayed reading
+     * of the current and the previous period is used. */
     HALF_WINDOW_MS = 30000,
-    /* A wall clock that shifts more than this between two readings has been set. */
+    /* If a server's wall clock shifts by more than this against its monotonic clock
+     * between two readings, the wall clock is considered to have been set. */
     SET_MS = 20,
     SLEW = 100, /* The time is corrected by at most 1 ms per this many ms (C1). */
-    /* Largest difference from the median that the time still follows (C2). */
+    /* The cluster time follows the median wall clock only if the two differ by at most
+     * this much (C2). */
     FAR_MS = 60000,
-    /* How long the time may jump forward after the first agreement (C6). */
+    /* How long the cluster time may still jump forward after it was first agreed (C6). */
     SETTLE_MS = 10000,
-    /* A smaller difference may be a rounding error and causes no jump (C6). */
+    /* The cluster time does not jump forward by this much or less, because such a
+     * difference may be a rounding error (C6). */
     ROUNDING_MS = 2,
 };
 
@@ -105,8 +109,9 @@ void clock_poll_add(struct clock_poll *p, const struct clock_heard *h)
     if (h->agreed) put_in_order(p->times, &p->n_times, wall_ms + h->time_ms);
 }
 
-/* Returns the median wall clock. With an even count, returns the middle value closer to
- * the cluster time, because the other clock has probably been set. */
+/* Returns the median wall clock. With an even count there are two middle values. Returns
+ * the one closer to the cluster time, because the other has probably been changed by an
+ * operator or NTP. */
 static int64_t middle_wall(const struct clock_poll *p, int64_t time_ms)
 {
     const int64_t low = p->walls[(p->n_walls - 1) / 2], high = p->walls[p->n_walls / 2];
@@ -152,8 +157,8 @@ static int64_t earliest(const struct clock *c, struct instant now,
     return p->walls[i];
 }
 
-/* Attempts the first agreement (C4). If no majority of the clocks match, the agreement is
- * still made after WAIT_MS. */
+/* Attempts to agree on the cluster time for the first time since startup (C4). If no
+ * majority of the wall clocks match, a time is still chosen after WAIT_MS. */
 static void agree_first(struct clock *c, struct instant now, const struct clock_poll *p,
                         uint32_t members, int64_t bound_ms)
 {
@@ -181,7 +186,9 @@ static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
     if (behind_ms > ROUNDING_MS && behind_ms <= bound_ms) leap(c, now, offset_ms);
 }
 
-/* C6.  Moves the time to where the first agreement would have put it with the fastest messages so far. */
+/* Corrects a cluster time that was first agreed from delayed, and so too early, clock
+ * readings (C6). Moves the time forward to the value that the fastest readings so far
+ * give. */
 static void settle(struct clock *c, struct instant now, const struct clock_poll *p,
                    int64_t bound_ms)
 {
@@ -232,8 +239,8 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     if (apart(middle_ms, c->offset_ms) <= far_ms)
         follow(c, middle_ms, step_ms);
     else if (most)
-        /* The wall clocks are too far away, so only keep the servers' times together
-         * (C2). */
+        /* The wall clocks are too far from the cluster time to be followed (C2). Only
+         * keep this server's cluster time close to that of the other servers. */
         follow(c, middle_time(p), step_ms);
     if (most || c->state != CLOCK_OFF) judge(c, middle_ms, bound_ms, far_ms);
 }

@@ -59,8 +59,9 @@ struct clock_word {
 /* An estimate of another server's clocks, based on its readings. */
 struct clock_heard {
     struct instant at; /* When the last reading arrived, or 0 if none has. */
-    /* Lower bounds for the offset of that server's wall clock. Element 0 is the best
-     * reading since `since`, and element 1 is the best of the preceding 30 seconds. */
+    /* Lower bounds for that server's wall clock minus this server's monotonic clock.
+     * Element 0 comes from the least delayed reading since `since`, and element 1 from
+     * the least delayed reading of the preceding 30 seconds. */
     int64_t wall_ms[2];
     struct instant since;
     int64_t set_ms;  /* That server's wall clock minus its monotonic clock. */
@@ -70,7 +71,8 @@ struct clock_heard {
 
 /* The clocks of all members, collected for one call of clock_agree(). */
 struct clock_poll {
-    /* Sorted offsets of the wall clocks and of the cluster times. */
+    /* The members' wall clocks and cluster times, each sorted, and each stored as an
+     * offset from this server's monotonic clock. */
     int64_t walls[CLOCKS_MAX], times[CLOCKS_MAX];
     uint32_t n_walls, n_times;
 };
@@ -86,19 +88,23 @@ enum clock_state {
 };
 
 struct clock {
-    int64_t offset_ms; /* Offset of the cluster time. */
-    int64_t wall_ms;   /* Offset of the local wall clock. */
+    int64_t offset_ms; /* The cluster time minus the monotonic clock. */
+    int64_t wall_ms;   /* The local wall clock minus the monotonic clock. */
     int64_t last_ms;   /* The last cluster time that was returned. */
     /* The cluster time saved before the last restart, or 0 if unknown. */
     int64_t past_ms;
     struct instant turned;
-    /* End of the wait for more readings before the first agreement. */
+    /* Time at which this server stops waiting for other servers' clock readings to agree
+     * on the first cluster time. */
     struct instant until;
-    /* Rule C6 applies until this time. 0 before the first agreement. */
+    /* Until this time, the newly agreed cluster time may still jump forward (C6). 0
+     * before the first agreement. */
     struct instant settled;
     bool agreed;
-    bool from_walls; /* no other server knew the time at the first agreement */
-    bool many;       /* Readings from a majority have arrived. */
+    /* The first cluster time was taken from the median wall clock, because no other
+     * server had a cluster time yet. */
+    bool from_walls;
+    bool many; /* Clock readings from a majority of the servers have arrived. */
     enum clock_state state;
     int64_t ahead_ms; /* The local wall clock minus the median wall clock. */
     int64_t apart_ms; /* The cluster time minus the median wall clock. */
@@ -107,8 +113,8 @@ struct clock {
 /* Initializes the clock. The cluster time starts at the local wall clock. */
 void clock_begin(struct clock *c, struct instant now, struct wall wall);
 
-/* Records the local wall clock and returns the cluster time. This is the only clock work
- * in every event loop iteration. */
+/* Records the local wall clock and returns the cluster time. Called in every event loop
+ * iteration; all other clock work runs less often. */
 static inline struct wall clock_time(struct clock *c, struct instant now,
                                      struct wall wall)
 {
@@ -124,8 +130,9 @@ struct clock_word clock_say(const struct clock *c, struct instant now);
 /* Updates the estimate `h` of another server's clocks with a received reading. */
 void clock_hear(struct clock_heard *h, struct instant now, const struct clock_word *word);
 
-/* Returns the estimated offset of another server's wall clock. The true value is later by
- * at most the delay of the fastest reading. */
+/* Returns the estimate of another server's wall clock, as an offset from this server's
+ * monotonic clock. The true value is later by at most the network delay of the fastest
+ * reading. */
 static inline int64_t clock_heard_wall(const struct clock_heard *h)
 {
     return h->wall_ms[0] > h->wall_ms[1] ? h->wall_ms[0] : h->wall_ms[1];
@@ -140,14 +147,15 @@ void clock_poll_add(struct clock_poll *p, const struct clock_heard *h);
 void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
                  uint32_t members, int64_t bound_ms);
 
-/* Returns whether the agreed time may still jump forward (C6). */
+/* Returns whether the cluster time was first agreed so recently that it may still jump
+ * forward (C6). */
 static inline bool clock_settles(const struct clock *c, struct instant now)
 {
     return now.ns < c->settled.ns;
 }
 
-/* Returns whether the server is still waiting for the first agreement, and so must not
- * expire keys yet. */
+/* Returns whether this server is still waiting to agree on the cluster time with the
+ * other servers, and so must not expire keys yet. */
 static inline bool clock_waits(const struct clock *c, struct instant now)
 {
     return !c->agreed && now.ns < c->until.ns;

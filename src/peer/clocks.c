@@ -20,7 +20,8 @@
 enum {
     CLOCK_FEATURE = 2, /* Lowest feature level that has the CLOCK message. */
     TELL_MS = 1000,
-    /* Shorter send interval before the first agreement, because key expiry is waiting. */
+    /* Interval for sending clock readings until the cluster time is first agreed. It is
+     * short, because keys cannot expire before then. */
     ASK_MS = 100,
     LATELY_MS = 10000,
     SAVE_MS = 300000,

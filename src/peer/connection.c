@@ -108,8 +108,8 @@ void peer_notify_lost(struct server *s, struct server_id id)
     }
 }
 
-/* Returns whether the other server may send its messages on this connection.  A tunnel is
- * used in both directions. */
+/* Returns whether server `id` may send its messages on this connection. A server normally
+ * sends on the connection that it opened, but a tunnel is used in both directions. */
 static bool is_inbound(const struct peer_conn *c, struct server_id id)
 {
     return c->id.v == id.v && c->state == PEER_UP &&
@@ -282,8 +282,9 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
     peer_conn_accepted(s, c);
 }
 
-/* The loss is logged only if no other connection to that server remains. For example, a
- * server that has just joined reconnects. */
+/* The loss is logged only if no other connection to that server remains. A single
+ * connection can close in normal operation, for example when a server that has just
+ * joined reconnects. */
 void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
 {
     struct peer_conn *c = peer_conn_find(s, conn);

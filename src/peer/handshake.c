@@ -17,8 +17,8 @@
 #include "peer/peer_state.h"
 
 enum {
-    /* A connection that was active within this time shows that a second process has the
-     * same identity. */
+    /* If a server with the same id but another incarnation has sent something within this
+     * time, then two processes are running with the same identity. */
     TWIN_MS = 3000,
     /* After this uptime, all connections of this server's previous run have timed out. */
     TWIN_ENDS_MS = 10000,
@@ -70,10 +70,10 @@ void peer_refuse(struct server *s, struct peer_conn *c, const char *why)
     peer_refuse_for(s, c, REFUSED_OTHER, why);
 }
 
-/* Every version refuses a server whose feature level is more than one above its own.
- * After an upgrade that skips a level, a server therefore announces a lower level until
- * the others are upgraded. Released versions send and compare this exact text, so do not
- * change the text. */
+/* The text with which every version refuses a server whose feature level is more than one
+ * above its own. After an upgrade that skips a level, a server that receives this text
+ * announces a lower level until the others are upgraded. Older releases send and compare
+ * this exact text, so do not change it. */
 static const char too_new[] = "its feature level is more than one ahead";
 
 static uint32_t announced_level(const struct server *s)
@@ -168,11 +168,13 @@ static void incarnation_begins(struct server *s, struct peer *p,
     peer_notify_lost(s, c->id);
 }
 
-/* Returns whether the new connection `c` replaces `old`, which leads to the same server. */
+/* Returns whether the new connection `c` replaces `old`, which leads to the same
+ * server. */
 static bool replaces(const struct peer_conn *c, const struct peer_conn *old)
 {
     if (peer_conn_is_tunnel(c) != peer_conn_is_tunnel(old))
-        return peer_conn_is_tunnel(c) && old->hello_got; /* RL2 in relay.h */
+        /* A new tunnel replaces the direct connections (RL2 in relay.h). */
+        return peer_conn_is_tunnel(c) && old->hello_got;
     return old->state == PEER_UP && old->dialed == c->dialed && old->conn.v < c->conn.v &&
            (!c->dialed || peer_conn_is_tunnel(c));
 }
@@ -253,10 +255,11 @@ static bool let_in(struct server *s, struct peer_conn *c)
     return false;
 }
 
-/* Returns whether messages to `p` go out on the new connection `c` from now on.  An
- * accepted connection is used only while no dialed one is up, for example because the
- * server's address is unknown. An accepted connection does not replace a tunnel, because
- * the direct link may work in one direction only. */
+/* Returns whether messages to `p` go out on the new connection `c` from now on. A
+ * connection that `p` opened (accepted) is used only while none that this server opened
+ * (dialed) is up, for example because the address of `p` is unknown. An accepted direct
+ * connection does not replace a tunnel, because the direct link may work in one direction
+ * only. */
 static bool is_better_way(const struct peer *p, const struct peer_conn *c)
 {
     if (c->dialed || p->way == NULL) return true;
@@ -291,7 +294,9 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
             peer_flush_batch(s, p);
         p->way = c;
         if (!peer_conn_is_tunnel(c)) p->dial_tries = 0;
-        /* The clock reading must be the first message on the new connection. */
+        /* The clock reading must be the first message on the new connection, so that a
+         * peer that has just started knows the cluster time before it handles a
+         * request. */
         clocks_tell(s, c->id);
         relay_report_closed(s, p);
     }
@@ -307,8 +312,9 @@ static bool is_alone(const struct server *s)
     return s->wal_open && s->now.ns < s->keys_at.ns;
 }
 
-/* Returns whether the dialer belongs to another cluster and addresses this server by name
- * as a member of that cluster. See server/lost_disk.c. */
+/* Returns whether the server that opened `c` belongs to another cluster and addresses
+ * this server by name as a member of that cluster. That happens when a member lost its
+ * disk and created a new cluster (server/lost_disk.c). */
 static bool is_claimed(const struct server *s, const struct peer_conn *c,
                        const struct frame *f, const struct hello *h)
 {
@@ -327,8 +333,8 @@ static const char *hello_refusal(const struct server *s, const struct peer_conn 
                            "with the same --cluster-secret-file"
                          : "the refusing server requires a cluster secret; start all "
                            "servers with the same --cluster-secret-file";
-    /* The other server has no cluster yet. Such a server may dial to join, but must not
-     * be the acceptor. */
+    /* The other server has no cluster yet. Such a server may connect to this server in
+     * order to join. But if this server opened the connection, it expected a member. */
     if (f->cluster.v == 0 && f->from.v == 0)
         return c->dialed ? "the refused server is not a member of a cluster yet" : NULL;
     /* This server is joining and has no cluster id to compare. */
@@ -449,7 +455,7 @@ static bool is_from_recovered_member(const struct server *s, const struct peer_c
 {
     return c->dialed && c->id.v != 0 && f->from.v == c->id.v &&
            f->cluster.v != s->identity.cluster.v &&
-           /* A deliberate bug for the simulator. */
+           /* This mutant is a deliberate bug that tests the simulator's checkers. */
            s->config.mutant != MUTANT_outcast_goes_on &&
            (s->config.secret.len == 0 || c->proved);
 }

@@ -131,13 +131,15 @@ void vouch_end(struct server *s, struct group_state *gs)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (!take_out(&c->out_vouches, gs->group)) continue;
-        /* If this message is lost, the next checksum will not match. */
+        /* If the WAKE message is lost, the checksum in the next idle heartbeat will not
+         * match the follower's, so the follower wakes anyway. */
         (void)say(s, c->id, gs->group, VOUCH_WAKE, 0);
     }
 }
 
-/* An idle leader sends nothing and so gets no replies. Without this DENY a replaced
- * leader would not learn of the new term. */
+/* An idle leader sends no Raft messages and so gets no replies. Without the DENY message
+ * that this function sends, a leader that was replaced would not learn of the new
+ * term. */
 void vouch_woken(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
@@ -190,8 +192,8 @@ static void wake(struct server *s, struct peer_conn *c, struct group_id group)
     if (shard != NULL && shard_wake(shard, c->id, s->now)) group_state_touch(s, gs);
 }
 
-/* Wakes all groups in the connection's outgoing idle set and empties the set. If `tell`
- * is set, also sends WAKE for each group. */
+/* Wakes all idle groups that this server leads and covers with heartbeats on connection
+ * `c`, and empties that set. If `tell` is set, also sends WAKE for each group. */
 static void wake_led(struct server *s, struct peer_conn *c, bool tell)
 {
     struct vouches all = take_all(&c->out_vouches);

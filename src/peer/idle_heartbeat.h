@@ -13,30 +13,35 @@ struct vouches;
 void vouches_init(struct vouches *v, struct mem *mem);
 /* Frees a set of idle groups. */
 void vouches_free(struct vouches *v);
-/* Adds the group to the sending connection's idle set, after its leader sent the
- * RAFT_IDLE append `msg`. */
+/* Adds the group to the set of idle groups that the heartbeats to server msg->to cover.
+ * Call this after the local leader has queued the RAFT_IDLE append `msg`. */
 void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg *msg);
-/* Removes the group from all outgoing idle sets and sends WAKE to its followers. Call
- * this when the group stops being idle or led here, before sending its next messages. */
+/* Stops covering the group with this server's idle heartbeats, and sends WAKE to the
+ * group's followers. Call this when the group stops being idle or this server stops
+ * leading it, before sending the group's next messages. */
 void vouch_end(struct server *s, struct group_state *gs);
-/* Tells the group's leader that the local follower is no longer idle. */
+/* Notifies the group's leader that the local follower is no longer idle. */
 void vouch_woken(struct server *s, struct group_state *gs);
-/* Adds the group to the connection's incoming idle set if `msg` is a RAFT_IDLE append. */
+/* If `msg` is a RAFT_IDLE append, adds the group to the set of idle groups that the
+ * heartbeats received on connection `c` cover. */
 void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
                  const struct raft_msg *msg);
 /* Handles an idle heartbeat message (BEAT, WAKE or DENY). Returns false if the message is
  * malformed. */
 MUST_USE bool vouch_message(struct server *s, struct peer_conn *c, struct group_id group,
                             struct bytes body);
-/* Wakes all groups in both idle sets of a lost connection. */
+/* Wakes all idle groups that the heartbeats on a lost connection covered, in either
+ * direction. */
 void vouch_conn_lost(struct server *s, struct peer_conn *c);
-/* Wakes the groups whose idle heartbeats have timed out. Call this before the shards are
- * stepped. */
+/* Wakes the groups whose idle heartbeats have timed out. Call this before the shards
+ * produce their output for the event loop iteration. */
 void vouch_on_iteration(struct server *s);
-/* Sends the idle heartbeats that are due. Call this at the end of the iteration, so that
- * each checksum covers all messages sent earlier. */
+/* Sends the idle heartbeats that are due. Each heartbeat carries a checksum of the set of
+ * idle groups. Call this at the end of the event loop iteration, so that the checksum
+ * includes the changes made by all messages sent earlier. */
 void vouch_beats(struct server *s);
 /* Returns the time of the next idle heartbeat or timeout, or 0 if there is none. */
 struct instant vouch_wake(const struct server *s);
-/* Checks invariant PS1 for the group. */
+/* Checks that an idle follower of the group is covered by the idle heartbeats of an open
+ * connection from its leader (invariant PS1). */
 void vouch_verify(const struct server *s, const struct group_state *gs);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* links - sends, stores and looks up reports of broken links.
+/* Sends, stores and looks up reports of broken links between servers.
  *
  * A server sends its report when the report changes, and every second while any link is
  * broken. A report that is not repeated expires.
  *
- *   LINKS body: for each broken link of the sender, u32 other server, u32 relay */
+ *    LINKS body: for each broken link of the sender, u32 other server, u32 relay */
 #include "peer/peer_state.h"
 
 enum { REPEAT_MS = 1000, EXPIRES_MS = 3000, LINK_BYTES = 8 };

@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* links - which direct links between servers are broken.
+/* Tracks which direct links between servers are broken.
  *
- * A link counts as broken while one of its two servers sends to the other through a relay
- * (relay.h).  Each server reports its own broken links to all others, so that SERVER LIST and
- * KEYSPACE HEALTH can name them on any server. */
+ * A link counts as broken while one of its two servers sends to the other through a third
+ * server, the relay (relay.h). Each server reports its own broken links to all others, so
+ * that SERVER LIST and KEYSPACE HEALTH can name them on any server. */
 #pragma once
 
 #include "peer/peer.h"
 
-/* Returns the server that relays between `a` and `b`, or 0 if their link is not known to be
- * broken. */
+/* Returns the server that relays between `a` and `b`, or 0 if their link is not known to
+ * be broken. */
 struct server_id links_relay(const struct server *s, struct server_id a,
                              struct server_id b);
-/* Returns the number of tunnel bytes that this server has forwarded for other servers. */
+/* Returns the number of bytes that this server has relayed between other servers whose
+ * direct link is broken. */
 uint64_t links_relayed_bytes(const struct server *s);
 /* Logs this server's broken links, and reports them to the other servers. */
 void links_on_iteration(struct server *s);
-/* Stores another server's report. */
+/* Stores another server's report of its broken links. */
 heard_fn links_message;

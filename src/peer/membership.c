@@ -20,7 +20,8 @@ static void refuse_removed(struct server *s)
     }
 }
 
-/* Former members must not be dialed, because their addresses may have been reused. */
+/* This server must stop connecting to former members, because their addresses may have
+ * been reused. */
 void peers_forget_strangers(struct server *s)
 {
     uint64_t at = 0, key;
@@ -61,8 +62,8 @@ void peer_joined_reply(struct server *s, struct conn_id conn, const struct joine
     frame_end(&c->out, at);
 }
 
-/* A waiting server repeats its request every second, so the line is logged only once per
- * incarnation. */
+/* A waiting server repeats its join request every second, so the message is logged only
+ * once per process run of that server. */
 void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why)
 {
     const struct peer_conn *c = peer_conn_find(s, conn);

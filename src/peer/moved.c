@@ -114,9 +114,9 @@ static const struct meta_server *who_shares(const struct server *s)
 }
 
 /* Logs an error if another member has had one of this server's addresses for several
- * seconds. Unlike a joining server, a member is not refused for this, because two servers
- * that swap addresses would block each other. A swap resolves quickly, but a wrong flag
- * persists. */
+ * seconds. A joining server is refused for such a conflict, but a member is not, because
+ * two members that swap addresses would block each other. The delay tells the cases
+ * apart: a swap resolves quickly, but a wrong --advertise flag persists. */
 static void tell_shared(struct server *s)
 {
     const struct meta_server *other = who_shares(s);

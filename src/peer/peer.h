@@ -36,8 +36,8 @@ struct peer { /* Another server of the cluster. */
     uint32_t dial_tries;
     struct buf batch;     /* Small messages queued in this event loop iteration. */
     struct instant heard; /* When the last frame from this server arrived. */
-    /* The last frame that proves that the link works in both directions.  A HELLO on an
-     * accepted connection does not prove that. */
+    /* When the last frame arrived that proves that the link works in both directions. A
+     * HELLO on a connection that the other server opened does not prove that. */
     struct instant responded;
     /* When a cluster-wide query last timed out waiting for this server, or 0. */
     struct instant missed;
@@ -49,10 +49,12 @@ struct peer { /* Another server of the cluster. */
     uint32_t relay_tries;
     /* The last tunnel to the peer that this server tried to open. */
     struct conn_id dialed_tunnel;
-    /* Ids of the last closed incoming and outgoing tunnel, or 0. */
+    /* Ids of the last closed incoming and outgoing tunnel (a connection through a third
+     * server), or 0. */
     uint64_t closed_tunnels[2];
 
-    /* links.c: the server's last report of its broken links */
+    /* The server's last report of its broken links, and when the report arrived
+     * (links.c). */
     struct buf links;
     struct instant links_at;
 };
@@ -73,8 +75,8 @@ typedef bool heard_fn(struct server *s, const struct heard *heard);
 void peers_listen(struct server *s, enum message_kind kind, heard_fn *listener);
 
 /* Starts a message to server `to`, and returns the buffer to which the caller appends the
- * body before calling peer_said(). Returns NULL if there is no connection or its output
- * is full. */
+ * body. The caller then passes `*start`, the message's offset in that buffer, to
+ * peer_said(). Returns NULL if there is no connection or its output is full. */
 struct buf *peer_say(struct server *s, struct server_id to, struct group_id group,
                      enum message_kind kind, size_t *start);
 /* Finishes the message that peer_say() started. */
@@ -105,7 +107,8 @@ void peer_forget(struct server *s, struct server_id id);
  * of removed servers. */
 void peers_forget_strangers(struct server *s);
 /* Refuses the connections of servers that do not support the cluster's feature level.
- * Also reconnects where this server had announced a lower level than it supports. */
+ * Also closes, so that they are reopened, the connections whose handshake announced a
+ * lower level than this server supports. */
 void peers_refuse_old(struct server *s);
 /* Returns when the last frame from the server arrived, or 0 if none has. */
 struct instant peer_heard(const struct server *s, struct server_id id);
@@ -138,10 +141,12 @@ struct peers_events {
                          struct incarnation incarnation, const struct join *j);
     /* The reply to this server's join request has arrived. */
     void (*joined)(struct server *s, const struct joined *j);
-    /* A server of another cluster treats this server as its member, and will send that
-     * cluster's join address. */
+    /* A server of another cluster has addressed this server as a member of that cluster,
+     * which happens after this server lost its disk. The other server will send its
+     * cluster's join address next. */
     void (*suspected)(struct server *s);
-    /* That server, at address `by`, has sent the join address. `join` is empty if no
+    /* The server at address `by`, which treats this server as a member of its own,
+     * different cluster, has sent that cluster's join address. `join` is empty if no
      * address was sent. */
     void (*claimed)(struct server *s, const char *by, struct bytes join);
 };
@@ -149,7 +154,7 @@ struct peers_events {
 void peer_joined_reply(struct server *s, struct conn_id conn, const struct joined *j);
 /* Logs why a joining server has to wait, once per process run of that server. */
 void peer_joiner_waits(struct server *s, struct conn_id conn, struct bytes why);
-/* Connects to the --join address to ask to join, about once a second. */
+/* Connects to the --join address and asks to join the cluster, about once a second. */
 void peers_join_on_iteration(struct server *s);
 /* Returns the time of the next join attempt, or 0 while an attempt is in progress. */
 struct instant peers_join_wake(const struct server *s);

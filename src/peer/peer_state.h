@@ -22,10 +22,10 @@ struct vouches {
     uint64_t sum;
 };
 
-struct
-    /* A connection to another server. Messages are sent on a dialed connection, or on an
-     * accepted one if no dialed one is up. Both kinds are read. */
-    peer_conn {
+/* A connection to another server. This server sends on a connection that it opened
+ * (dialed), or on an accepted connection if no dialed one is up. It reads from both
+ * kinds. */
+struct peer_conn {
     struct conn_id conn;
     bool dialed;
     enum peer_conn_state state;
@@ -38,8 +38,8 @@ struct
     bool proved; /* The other server has proved that it knows the cluster secret. */
     bool hello_got, joining;
     bool joiner; /* The other server is not yet a member of any cluster. */
-    /* Like `claimed`, and the handshake has completed, including the secret if there is
-     * one. */
+    /* `claimed` is set and the handshake has completed, including the proof of the
+     * cluster secret if there is a secret. */
     bool claims;
     /* The other server belongs to another cluster and treats this server as a member of
      * that cluster. */
@@ -87,13 +87,16 @@ struct peers {
     struct peer_conn *join_conn;
     /* Time of the next attempt to connect to the --join address. */
     struct instant join_at;
-    struct incarnation joiner_told; /* The last waiting joiner that was logged. */
+    /* The process run of the last server for which "join request is waiting" was
+     * logged. */
+    struct incarnation joiner_told;
     /* Time of the next announcement of changed addresses (moved.c). */
     struct instant moved_at;
     /* Number of consecutive checks in which another member had one of this server's
      * addresses. */
     uint32_t shared_turns;
-    /* A lower feature level to announce in HELLO, or 0 to announce the real level. */
+    /* A feature level to announce in HELLO that is lower than this server's real level,
+     * because an older server refused the real one. 0 to announce the real level. */
     uint32_t says;
     uint8_t *spare; /* Scratch buffer for input on a connection that is already closed. */
     /* Scratch array for the entries of the Raft message that is being decoded. */
@@ -105,7 +108,8 @@ struct peers {
     uint64_t relayed_bytes;
     struct instant relay_checked;
 
-    /* links.c: when this server last sent its report, and the report's length */
+    /* When this server last sent its report of broken links, and the report's length
+     * (links.c). */
     struct instant links_sent;
     size_t links_len;
 
@@ -126,11 +130,12 @@ static inline bool peer_conn_is_tunnel(const struct peer_conn *c)
     return c->tunnel.relay.v != 0;
 }
 
-/* Creates a connection with a new id.  The caller sets its state. */
+/* Creates a connection with a new id. The caller sets its state. */
 struct peer_conn *peer_conn_new(struct server *s, bool dialed);
 /* Starts waiting for the HELLO on an accepted connection. */
 void peer_conn_accepted(struct server *s, struct peer_conn *c);
-/* Handles the complete frames in c->in.  This may close and free the connection. */
+/* Handles the complete frames in c->in. This function may close and free `c`, so the
+ * caller must not use `c` afterwards. */
 void peer_conn_parse(struct server *s, struct peer_conn *c);
 /* Closes and frees the connection. */
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why);
@@ -150,8 +155,8 @@ void peer_conn_free(struct server *s, struct peer_conn *c);
 void peer_notify_lost(struct server *s, struct server_id id);
 /* Informs all local replicas and waiting requests that server `id` is reachable. */
 void peer_notify_up(struct server *s, struct server_id id);
-/* Connects to each peer that has no direct dialed connection and whose retry time has
- * come. */
+/* Connects to each peer to which this server has not opened a direct connection, if that
+ * peer's retry time has come. */
 void peers_dial_due(struct server *s);
 /* Closes connections whose handshake or pings have timed out. */
 void peers_close_timed_out(struct server *s);
@@ -167,7 +172,8 @@ void peer_send_ping(struct server *s, struct peer_conn *c);
 /* Moves the small messages queued for `p` into a BATCH frame on its sending
  * connection. */
 void peer_flush_batch(struct server *s, struct peer *p);
-/* Sends this iteration's output, either on all tunnels or on all direct connections. */
+/* Sends the output of this event loop iteration: on all connections through a relay if
+ * `tunnels` is set, and otherwise on all direct connections. */
 void peers_flush(struct server *s, bool tunnels);
 
 /* ---- handshake.c ---- */

@@ -4,8 +4,9 @@
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
-/* Maximum size of a reassembled message. A request can hold two values of maximum size
- * (client-query-buffer-limit). The rest is space for the request's encoding. */
+/* Maximum size of a message that is reassembled from pieces. A request can hold two
+ * values of maximum size (client-query-buffer-limit). The extra 32 MiB are for the
+ * request's encoding. */
 #define BULK_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
 static_assert(BULK_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
               "the largest reply plus one error per command of an EXEC must fit");

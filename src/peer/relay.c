@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* relay - opens, forwards and closes tunnels.  relay.h explains the protocol.
+/* Opens, forwards and closes tunnels, which are connections through a third server.
+ * relay.h explains the protocol.
  *
- *   RELAY body: u8 kind, u32 from, u32 to, u64 tunnel, u64 offset, bytes (DATA only)
- */
+ *    RELAY body: u8 kind, u32 from, u32 to, u64 tunnel, u64 offset, bytes (DATA only) */
 #include <stdio.h>
 
 #include "peer/events.h"
@@ -17,9 +17,12 @@ enum {
     UNREACHABLE_MS = 1500,
     RETRY_MS = 500,
     OPEN_TIMEOUT_MS = 2000,
-    /* The other end needs up to 6 s to give up a hanging dial and dial directly again. */
+    /* How long a tunnel stays open after the direct link works again. The other server
+     * needs up to 6 s to abandon a hanging connection attempt and connect directly
+     * again. */
     LINGER_MS = 8000,
-    /* Small enough that later messages cannot overtake a chunk (P1 in peer.h). */
+    /* Maximum tunnel data per message. Small messages may overtake a large one (P1 in
+     * peer.h), so a chunk must be small enough not to count as large. */
     CHUNK_BYTES = PIECE_BYTES / 2,
     WINDOW_BYTES = 2 << 20,
     ACK_BYTES = WINDOW_BYTES / 8,
@@ -169,8 +172,9 @@ static void on_open(struct server *s, struct server_id relay, const struct relay
     peer_conn_accepted(s, tunnel_new(s, t, false));
 }
 
-/* A server that was only stalled replies on the direct link as soon as it accepts the
- * tunnel.  The direct connections are kept then, with the requests that are on them. */
+/* Handles the other server's acceptance of a tunnel. If that server was only stalled, it
+ * has by now also replied on the direct link. In that case the tunnel is closed, so that
+ * the direct connections and the requests on them are kept. */
 static void on_accept(struct server *s, struct peer_conn *c)
 {
     const struct peer *p = peer_find(s, c->tunnel.far);
@@ -182,8 +186,9 @@ static void on_accept(struct server *s, struct peer_conn *c)
         server_peer_open(s, c->conn, BYTES_OF(""), true);
 }
 
-/* This parses frames while the frame that carries them is being parsed.  The nesting
- * ends there, because DATA is refused inside a tunnel (RL1). */
+/* Parses the frames inside a tunnel's DATA message, while the outer frame that carries
+ * the DATA is still being parsed. The recursion goes no deeper, because DATA is refused
+ * inside a tunnel (RL1). */
 static void on_data(struct server *s, struct peer_conn *c, const struct relay_msg *m)
 {
     if (c->state == PEER_DIALING || m->offset != c->tunnel.received) {
@@ -236,7 +241,9 @@ bool relay_message(struct server *s, struct peer_conn *c, struct bytes body)
         if (closed != NULL) server_peer_closed(s, closed->conn, "the tunnel was closed");
         return true;
     }
-    /* Either the sender or the receiver of the message is the relay. */
+    /* A relayed message makes two hops, and the relay is at one end of each. So either
+     * this server is the final receiver, or the connection comes from the original
+     * sender, but not both. */
     if (peer_conn_is_tunnel(c) || is_for_us == (m.from.v == c->id.v)) return false;
     if (is_for_us)
         deliver(s, c->id, &m);
@@ -247,7 +254,8 @@ bool relay_message(struct server *s, struct peer_conn *c, struct bytes body)
 
 /* ---- opening and closing ---- */
 
-/* Returns the next server that could relay to `p`, or 0.  Servers are tried in turn. */
+/* Returns the next server that could relay to `p`, or 0. Servers are tried in
+ * rotation. */
 static struct server_id next_relay(const struct server *s, struct peer *p)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {

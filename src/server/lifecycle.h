@@ -9,21 +9,28 @@
 #include "client/client.h"
 
 struct lifecycle {
-    bool wal_alive;        /* A log operation has finished since the last iteration. */
-    uint32_t renew_at;     /* Index of the next group whose storage reader is renewed. */
+    bool wal_alive; /* A log operation has finished since the last iteration. */
+    /* Index of the next group whose storage reader is moved to the storage engine's
+     * latest state, so that old pages can be reused. */
+    uint32_t renew_at;
     uint32_t trim_at;      /* Index of the next group whose read cache is trimmed. */
     uint32_t trim_in_vain; /* Number of consecutive groups that had nothing to trim. */
     struct instant wal_wake;
     /* Time of the next sweep, which checks timeouts and expired keys. */
     struct instant next_sweep;
-    struct wall swept_wall;    /* Cluster time of the last sweep. */
-    struct instant expired_at; /* When expired keys were last removed between sweeps. */
+    /* Cluster time of the last periodic check for timeouts and expired keys (the
+     * sweep). */
+    struct wall swept_wall;
+    /* When expired keys were last removed outside the 100 ms periodic check. */
+    struct instant expired_at;
     struct instant stop_at;
     bool stop_noted;
-    /* Rate limit of role_log.c: the time at which a full burst of lines is allowed again. */
+    /* Rate limit for logging Raft role changes (role_log.c): the time at which a full
+     * burst of log lines is allowed again. */
     struct instant role_lines_refilled;
     uint64_t join_why; /* Hash of the last logged reason why the join is waiting. */
-    /* The running job that saves the identity, or NULL. */
+    /* The running storage job that saves this server's identity (cluster id, server id
+     * and name), or NULL. */
     struct identity_job *identity_job;
     /* Number of log files that are still being removed (lost_disk.c). */
     uint32_t old_files;
@@ -50,9 +57,9 @@ void start_free(struct server *s);
 /* Starts a job that saves the identity. start_job_done() is called when the job
  * finishes. */
 void identity_save(struct server *s);
-/* Raises the identity's format at feature level 3, so that older versions refuse this
- * data directory. From that level on, the directory may contain shards that they cannot
- * open. */
+/* Saves the identity record in a newer format once the cluster reaches feature level 3,
+ * so that older versions refuse this data directory. From that level on, the directory
+ * may contain shards that older versions cannot open. */
 void start_follow_level(struct server *s);
 /* Returns whether `job` is the job that saves the identity. */
 bool start_owns_job(const struct server *s, const struct kv_job *job);
@@ -60,22 +67,26 @@ bool start_owns_job(const struct server *s, const struct kv_job *job);
 void start_job_done(struct server *s, int error);
 
 /* ---- lost_disk.c ---- */
-/* Delays serving keys, because a server of another cluster has addressed this server as a
- * member and will send that cluster's join address. */
+/* Delays serving keys, because this server may be a member that lost its disk and created
+ * a new cluster by mistake. A server of another cluster has addressed this server as a
+ * member, and will send that cluster's join address. */
 void claimed_suspect(struct server *s);
-/* Records that the server at `by` claims this server as a member of another cluster.
- * `join` is that cluster's join address, and may be empty. The process exits once the
- * claim is on disk. */
+/* Records that the server at address `by` treats ("claims") this server as a member of
+ * another cluster. `join` is that cluster's join address, and may be empty. The process
+ * exits once that fact is saved on disk. */
 void claimed_by(struct server *s, const char *by, struct bytes join);
-/* Exits a claimed server. The process restarts if the join address is known, and
- * otherwise fails with instructions. */
+/* Exits this server because another cluster treats it as a member whose data is not in
+ * this data directory. The process restarts to rejoin if that cluster's join address is
+ * known, and otherwise fails with instructions. */
 void claimed_refuse(struct server *s);
-/* At startup, starts clearing the data directory of a claimed server. Returns false if
- * the server is not claimed or has no join address. */
+/* At startup, starts clearing the data directory if an earlier run found that this server
+ * is a member of another cluster and lost its disk. Returns false if that is not the case
+ * or that cluster's join address is unknown. */
 bool claimed_begin(struct server *s);
 /* Handles the result of removing one log file for claimed_begin(). */
 void claimed_file_gone(struct server *s, int error);
-/* Sets the address to join, after the data directory has been cleared. */
+/* Uses the saved join address of this server's old cluster as if --join had been given.
+ * Called after claimed_begin() has cleared the data directory. */
 void claimed_join(struct server *s);
 
 /* ---- recover.c ---- */

@@ -17,8 +17,8 @@
 #include "base/file_error.h"
 #include "server/lifecycle.h"
 
-/* Time for the other server to send its join address. Matches GREETING_MS in
- * peer/connection.c. */
+/* How long a server of this server's old cluster may take to send its join address.
+ * Matches GREETING_MS in peer/connection.c. */
 enum { WORD_MS = 5000 };
 
 void claimed_suspect(struct server *s)

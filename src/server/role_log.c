@@ -19,8 +19,9 @@ static enum logged_role role_of(const struct server *s, const struct raft_info *
                                                                : LOGGED_NOTHING;
 }
 
-/* Returns whether `now` deserves a line. A replica that only loses contact with its leader,
- * and then finds the same leader in the same term, has not changed its role. */
+/* Returns whether the state `now` differs enough from `logged` to be logged. A replica
+ * that only loses contact with its leader, and then finds the same leader in the same
+ * term, has not changed its role. */
 static bool is_change(const struct role_log *logged, const struct role_log *now)
 {
     if (now->role == LOGGED_NOTHING) return false; /* Not in the membership. */
@@ -32,7 +33,8 @@ static bool is_change(const struct role_log *logged, const struct role_log *now)
            now->leader.v != logged->leader.v;
 }
 
-/* Returns whether the rate limit allows a line for `group` now, and counts the line if so. */
+/* Returns whether the rate limit allows logging a role change of `group` now. If so,
+ * counts the log line against the limit. */
 static bool take_line(struct server *s, struct group_id group)
 {
     struct instant *refilled = &s->lifecycle->role_lines_refilled;

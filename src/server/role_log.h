@@ -5,9 +5,9 @@
  * each new leader. A pre-candidate counts as a follower, because a pre-vote changes no
  * term. Replicas of MODE multi and MODE paxos shards have no leader and log nothing.
  *
- * Thousands of shards or a flapping election must not flood the log, so the lines are rate
- * limited. A line over the limit is logged at debug level, and one summary a minute reports
- * the number of such lines. */
+ * Thousands of shards or a flapping election must not flood the log, so the log lines are
+ * rate limited. A line over the limit is logged at debug level, and one summary a minute
+ * reports the number of such lines. */
 #pragma once
 
 #include "context/context.h"

@@ -18,32 +18,37 @@
 #include "txn/transact.h"
 
 enum {
-    /* How long the store has priority for disk space after a failed job. Three times a
-     * shard's retry delay. */
+    /* After a storage job has failed for lack of disk space, the store has priority over
+     * the write-ahead log for this long. The value is three times a shard's delay before
+     * retrying a job. */
     STORE_ROOM_MS = 3000,
     /* Maximum number of shards examined per iteration for a read cache to trim. */
     TRIM_LOOKS = 64,
     /* Interval for checking reply timeouts, waiting requests and dead clients. */
     SWEEP_MS = 100,
-    PASSES_PER_ITERATION =
-        4, /* Maximum number of passes over the touched groups in one iteration. */
-    /* Between sweeps, one log entry of expired keys is written per this interval. */
+    /* Maximum number of passes over the groups with pending work in one event loop
+     * iteration. */
+    PASSES_PER_ITERATION = 4,
+    /* While many keys have expired, one log entry that deletes expired keys is written
+     * per this interval, in addition to the periodic check (SWEEP_MS). */
     EXPIRE_ENTRY_MS = 1,
-    /* Maximum number of such expiry entries in one iteration. */
+    /* Maximum number of log entries that delete expired keys in one event loop iteration,
+     * outside the periodic check. */
     EXPIRE_PER_ITERATION = 4,
     STOP_MS = 3000, /* Maximum time for transferring leadership at shutdown. */
     /* Shutdown waits until no forwarded request has arrived for this long. */
     STOP_QUIET_MS = 50,
-    TICKS_PER_ITERATION =
-        /* Maximum number of shard timers per iteration, so that thousands of elections do
-         * not starve clients. */
-    512,
+    /* Maximum number of shard timers handled per event loop iteration, so that thousands
+     * of elections do not starve clients. */
+    TICKS_PER_ITERATION = 512,
     /* Between checkpoints, the log may grow by at most free memory divided by this. */
     TABLES_PART = 4,
-    /* Divides the size of the data in memory to scale the log growth between
-     * checkpoints. */
+    /* The log growth allowed between checkpoints rises with the size of the data in
+     * memory, divided by this value (see log_growth_max()). */
     LOG_PART = 2,
-    RENEW_PER_JOB = 256, /* Number of storage readers renewed after each job. */
+    /* Number of shards whose storage reader is moved to the latest state after each
+     * storage job (see renew_some()). */
+    RENEW_PER_JOB = 256,
 };
 
 /* ---- setup and teardown ---- */
@@ -140,7 +145,8 @@ void server_time(struct server *s, struct instant now, struct wall wall)
     s->now = now;
     s->wall = clocks_time(s, now, wall);
     if (s->config.mutant == MUTANT_deadlines_by_wall)
-        s->wall = wall; /* A deliberate bug for the simulator. */
+        /* This mutant is a deliberate bug that tests the simulator's checkers. */
+        s->wall = wall;
 }
 
 void server_iteration_took(struct server *s, uint64_t ns)
@@ -233,9 +239,11 @@ static void store_room_on_iteration(struct server *s)
     wal_make_way(s->wal, false);
 }
 
-/* Renews the storage readers of the next few shards. A reader prevents reuse of the pages
- * that were live at the last renewal. An idle shard never renews its reader, so every
- * finished job renews some readers in rotation. */
+/* Moves the storage readers of the next few shards to the storage engine's latest state.
+ * A reader is a read transaction on a snapshot, and the engine cannot reuse that
+ * snapshot's disk pages while the reader is open. An idle shard never moves its own
+ * reader forward, so the files would keep growing. Each finished storage job therefore
+ * calls this function, which visits the shards in rotation. */
 static void renew_some(struct server *s)
 {
     for (uint32_t i = 0; i < RENEW_PER_JOB && i < s->n_slots; i++) {
@@ -355,10 +363,9 @@ static void stop_on_iteration(struct server *s)
     const bool asked = s->route->forwarded_at.ns != 0 &&
                        s->now.ns < s->route->forwarded_at.ns + STOP_QUIET_MS * MS_NS;
     if ((leads || asked) && s->now.ns < s->lifecycle->stop_at.ns) return;
-    if (!s->lifecycle
-             /* Log the commit indexes, so that the next start can apply the logs without
-              * the other servers. */
-             ->stop_noted) {
+    /* Write the commit indexes to the write-ahead log, so that the next start can apply
+     * the logs without the other servers. */
+    if (!s->lifecycle->stop_noted) {
         note_commits(s);
         return;
     }
@@ -473,8 +480,9 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
                       s->now);
 }
 
-/* Lets the write-ahead log drop the group's released entries, but only after all
- * discarded entries have been saved in rollback/. */
+/* Lets the write-ahead log drop the entries that the group no longer needs. Waits while
+ * discarded entries are still being saved in rollback/, because a restart would need the
+ * log to save them again. */
 static void release(struct server *s, struct group_state *gs)
 {
     if (gs->controller->released.v == 0 || gs->controller->n_keeping > 0) return;
@@ -482,8 +490,9 @@ static void release(struct server *s, struct group_state *gs)
     gs->controller->released.v = 0;
 }
 
-/* Starts the shard's pending storage job once all discarded entries have been saved in
- * rollback/. After the job, a restart could no longer find those entries. */
+/* Starts the shard's pending storage job, but only once all discarded log entries have
+ * been saved in rollback/. The job may replace the log with a snapshot, after which a
+ * restart could no longer find those entries. */
 static void run_job(struct server *s, struct group_state *gs)
 {
     if (gs->job == NULL || gs->controller->n_keeping > 0) return;
@@ -573,9 +582,10 @@ static void group_state_step(struct server *s, struct group_state *gs)
         heap_remove(&s->group_state_timers, &gs->timer);
 }
 
-/* Steps the groups that this iteration touched. A step can touch groups again, for
- * example when a commit unblocks a request, so there are several passes. Returns true if
- * groups remain, in which case the next iteration starts immediately. */
+/* Produces the output (log entries, messages, replies) of each group that has pending
+ * work. Doing so can give groups new work, for example when a commit unblocks a request,
+ * so there are several passes. Returns true if work remains, in which case the next event
+ * loop iteration starts immediately. */
 static bool step_dirty_groups(struct server *s)
 {
     for (uint32_t pass = 0; pass < PASSES_PER_ITERATION && s->n_dirty > 0; pass++) {
@@ -605,18 +615,19 @@ static void expire(struct server *s, struct group_state *gs)
         return;
     }
     const bool expired = shard_expire(gs->shard, s->wall, s->now);
-    /* Also step a MODE multi replica, which polls the other replicas while it has
-     * tombstones to remove. */
+    /* Schedule a MODE multi replica for processing even if no key expired, because it
+     * polls the other replicas while it has tombstones to remove. */
     if (expired || shard_is_site(gs->shard)) group_state_touch(s, gs);
-    /* Deduplication records have no expiry timer, so check them again in the next
-     * sweep. */
+    /* The records that deduplicate retried requests have no expiry timer, so check the
+     * shard again in the next periodic sweep. */
     if (shard_remembered(gs->shard) > 0) group_state_watch(s, gs);
     if (shard_is_tidying(gs->shard)) {
         heap_set(&s->due, &gs->due, (uint64_t)s->lifecycle->swept_wall.ms - 1);
         return;
     }
     if (!store_next_deadline(shard_store(gs->shard), &first)) return;
-    /* Nothing could be removed now, so wait for the next sweep. */
+    /* A key is overdue but could not be removed now, so wait for the next periodic sweep
+     * instead of retrying immediately. */
     if (!expired && first.ms < s->wall.ms) first = s->wall;
     heap_set(&s->due, &gs->due, first.ms > 0 ? (uint64_t)first.ms : 0);
 }
@@ -627,9 +638,9 @@ static bool expiry_goes_on(const struct server *s)
     return node != NULL && (int64_t)node->key < s->lifecycle->swept_wall.ms;
 }
 
-/* Continues key expiry between sweeps, because a sweep writes only one log entry per
- * shard. The most overdue shard goes first, and the rate is limited so that clients are
- * barely delayed. */
+/* Removes more expired keys between the periodic sweeps (SWEEP_MS), because a sweep
+ * writes only one log entry of deletes per shard. The most overdue shard goes first, and
+ * the rate is limited so that clients are barely delayed. */
 static void expiry_on_iteration(struct server *s)
 {
     uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) /
@@ -786,8 +797,9 @@ static struct instant wake_of(struct server *s, bool more)
     return wake;
 }
 
-/* Resumes scripts that had to yield, but only after the messages that the scripts would
- * delay have been sent. */
+/* Resumes the Lua scripts that were postponed because scripts had used up their time for
+ * one event loop iteration. They resume only after an iteration has ended and sent its
+ * messages, which the scripts would otherwise delay. */
 static void scripts_resume(struct server *s)
 {
     struct scripts *scripts = s->scripts;
@@ -811,11 +823,13 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         asks_on_iteration(s);
         expiry_on_iteration(s);
         reconcile_on_iteration(s);
-        /* Run blocked pops now, so that they share a log write with this iteration's
-         * pushes. So do the commands pipelined after them. */
+        /* Run the blocked commands (such as BLPOP) that now have data, and the commands
+         * pipelined after them. They then share one log write with the pushes of this
+         * iteration. */
         if (blocked_turn(s)) clients_go_on(s);
         more = step_dirty_groups(s);
-        /* Reply to blocked clients whose reply conditions are now met. */
+        /* Reply to the blocked clients whose commands have run and may now be
+         * acknowledged. */
         (void)blocked_turn(s);
         /* Apply metadata changes before any new command is routed, so that waiting
          * requests reach their keys' new shards first. */

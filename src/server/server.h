@@ -62,7 +62,8 @@ bool server_sent(struct server *s, struct conn_id conn, size_t taken);
 /* Reports that the connection can accept more output. */
 void server_writable(struct server *s, struct conn_id conn);
 
-/* Reports that the log operation `op` has finished. `error` is 0 or an errno value. */
+/* Reports that the write-ahead log operation `op` has finished. `error` is 0 or an errno
+ * value. For a read, `got` is the number of bytes read. */
 void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got);
 /* Reports that a storage job has finished. `error` is 0 or an errno value. */
 void server_job_done(struct server *s, struct kv_job *job, int error);

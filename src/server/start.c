@@ -224,9 +224,10 @@ static void restore(struct server *s, const struct wal_record *r)
     shard_restore(group_state_with_shard(s, r->group)->shard, r);
 }
 
-/* Logs each stored shard that the write-ahead log should contain but does not. Returns
- * true if there is such a shard and no log file at all. No replica can be trusted then,
- * least of all those without a checkpoint. */
+/* Logs each shard that is in the store but missing from the write-ahead log. Returns true
+ * if there is such a shard and no log file at all. In that case every replica on this
+ * server may have lost entries, including replicas that never wrote a checkpoint to the
+ * store. */
 static bool log_is_gone(struct server *s)
 {
     bool gone = false;
@@ -296,8 +297,9 @@ static void found(struct server *s)
     identity_save(s); /* Continues in start_job_done(). */
 }
 
-/* Handles a data directory that another cluster has claimed, or that `sennit recover` has
- * changed. Returns true if the normal startup must not continue. */
+/* Handles a data directory that `sennit recover` has changed, or whose server turned out
+ * to be a member of another cluster (lost_disk.c). Returns true if the normal startup
+ * must not continue. */
 static bool is_unsound(struct server *s)
 {
     const bool recovers = s->config.recover != RECOVER_NOT;
@@ -433,7 +435,8 @@ void start_job_done(struct server *s, int error)
     mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     s->lifecycle->identity_job = NULL;
     if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_SOUND &&
-        /* The job came from start_follow_level(). */
+        /* The server is running, so the job only saved the identity in a newer format
+         * (start_follow_level()). */
         (error == 0 || file_error_is_transient(error))) {
         if (error != 0) s->identity.format = FORMAT_FIRST;
         return;

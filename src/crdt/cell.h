@@ -1,21 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A cell is the CRDT state of one key, or of one collection element, in MODE multi. A
  * cell combines a register (crdt/reg.h), a counter (crdt/counter.h) and expiry times
- * (crdt/deadlines.h). A "part" of a cell is a version in its register or a row of its
- * counter. dot.h defines the terms site, writer and dot.
+ * (crdt/deadlines.h). A "part" of a cell is either a version (one written value) in its
+ * register, or a row (one writer's sum of increments) of its counter. A writer is the id
+ * under which a replica numbers its writes, and a dot is the id of one write (dot.h).
  *
- * Cells are replicated by operations, in two steps. On the site that runs the client's
- * command, cell_see() records which parts the write has observed. Then every site,
- * including that one, applies the write with cell_write(). Given causal delivery, sites
- * that have applied the same writes have identical cells. cell_join() merges whole
- * states, for a state transfer.
+ * Cells are replicated by operations, in two steps. On the replica that runs the client's
+ * command, cell_see() records which parts the write has observed. Then every replica,
+ * including that one, applies the write with cell_write(). Given causal delivery,
+ * replicas that have applied the same writes have identical cells. cell_join() merges
+ * whole states, for a replica that catches up from another replica's checkpoint.
  *
  *      struct write w = {.kind = WRITE_PUT, .dot = dot, .time = time, .value = value};
- *      cell_see(&seen, &cell, &w, more, NULL, now_ms);      on the originating site
+ *      cell_see(&seen, &cell, &w, more, NULL, now_ms);      on the originating replica
  *      w.seen = buf_bytes(&seen);
- *      cell_write(&cell, &w, NULL);                         on every site
+ *      cell_write(&cell, &w, NULL);                         on every replica
  *
- * There are four kinds of write:
+ * There are four kinds of write. `lww` means that the register is last-writer-wins.
  *
  *    PUT       Adds a version, replaces the observed versions and resets the observed
  *              increments.

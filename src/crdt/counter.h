@@ -1,38 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A counter CRDT that supports increments, decrements and observed reset. No concurrent
- * increment is lost. dot.h defines the terms site, writer and dot.
+ * increment is lost. A writer is the id under which a replica numbers its writes, and a
+ * dot is the id of one write (dot.h).
  *
  * Each writer has a "row", which holds the sum of the writer's increments since the write
  * that began the row. A "tally" is the state of a row at one point. An increment is
  * replicated as the row's new tally, not as a delta.
  *
- * SET and DEL reset the counter by listing the tallies that their site had seen. Each row
- * records the latest such tally as removed (`gone`). Increments that were concurrent with
- * the reset therefore survive:
+ * SET and DEL reset the counter by listing the tallies that their replica had seen. Each
+ * row records the latest such tally as removed (`gone`). Increments that were concurrent
+ * with the reset therefore survive:
  *
  *      value = the latest SET (crdt/reg.h) + the sum over all rows of (all.sum - gone)
  *
- *      struct tally t = counter_next(row, dot, amount);   INCR, on the originating site
- *      counter_add(&c, &t, NULL, 0);                      INCR, on every site
- *      counter_take(&c, seen, n_seen);                    SET or DEL, on every site
+ *      struct tally t = counter_next(row, dot, amount);  INCR, on the writing replica
+ *      counter_add(&c, &t, NULL, 0);                     INCR, on every replica
+ *      counter_take(&c, seen, n_seen);                   SET or DEL, on every replica
  *
  *  K1  counter_join() is commutative, associative and idempotent on pairs of a counter
  *      and its version vector.
- *  K2  Rows are sorted by writer and then by `since`, so sites that have seen the same
+ *  K2  Rows are sorted by writer and then by `since`, so replicas that have seen the same
  *      writes have identical counters.
  *  K3  A row that has been reset completely (gone_n == all.n) never grows again, because
- *      its writer begins a new row. The row can be removed once every site has seen the
- *      reset.
+ *      its writer begins a new row. The row can be removed once every replica has seen
+ *      the reset.
  *  K4  A new row replaces its writer's older rows, except those that the write lists as
- *      kept. A writer keeps rows that have expired, because another site may have
+ *      kept. A writer keeps rows that have expired, because another replica may have
  *      extended their TTL.
  *
  * Integer increments are summed modulo 2^128 and clamped to 64 bits when read.
  * Floating-point increments (INCRBYFLOAT) are summed separately and in writer order, so
- * all sites compute the same digits. That sum is clamped to a finite value.
+ * all replicas compute the same digits. That sum is clamped to a finite value.
  *
- * The number of rows is not limited, because a site must accept every remote write. The
- * caller uses its version vector to deliver each write once. */
+ * The number of rows is not limited, because a replica must accept every remote write.
+ * The caller uses its version vector to deliver each write once. */
 #pragma once
 
 #include "crdt/dot.h"

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A register CRDT: the versions of one value that no later write has replaced. dot.h
- * defines the terms site, writer and dot.
+/* A register CRDT: the versions of one value that no later write has replaced. Each
+ * version is identified by a dot, the id (writer id, sequence number) of its write. See
+ * dot.h.
  *
  * By default this is a multi-value register. A write lists the dots of the versions that
- * its writer had seen. Every site removes those versions and adds the new one, so
- * concurrent versions remain as siblings. A delete removes the listed versions and adds
- * nothing.
+ * the writing replica had seen. Every replica removes those versions and adds the new
+ * one, so concurrent versions remain as siblings. A delete removes the listed versions
+ * and adds nothing.
  *
- * Under the `lww` conflict policy this is a last-writer-wins register. A write replaces
- * all versions with an older timestamp, and a delete is stored as a tombstone. The
- * exception is a write with a merge rule (crdt/rule.h): concurrent versions that have a
- * rule remain as siblings. The "latest" version is the one with the highest timestamp,
- * and the lower writer id wins a tie.
+ * With CONFLICT lww this is a last-writer-wins register. A write replaces all versions
+ * with an older timestamp, and a delete is stored as a tombstone. The exception is a
+ * write with a merge rule (crdt/rule.h): concurrent versions that have a rule remain as
+ * siblings. The "latest" version is the one with the highest timestamp, and the lower
+ * writer id wins a tie.
  *
  * Each version has its own expiry times (crdt/deadlines.h). Under `lww`, only the most
  * recently written expiry time of a version is kept.
@@ -22,16 +23,16 @@
  *
  *  J1  reg_join() is commutative, associative and idempotent on pairs of a register and
  *      its version vector.
- *  J2  Versions are sorted by dot, so sites that have seen the same writes have identical
- *      registers.
+ *  J2  Versions are sorted by dot, so replicas that have seen the same writes have
+ *      identical registers.
  *  J3  Under `lww`, at most one version has no merge rule. That version is the oldest,
  *      and is a tombstone if there are others. Each version has at most one expiry time.
- *      Under the other policies there are no tombstones.
+ *      A multi-value register has no tombstones.
  *  J4  A dot identifies one write, so versions are compared by dot, not by value. If one
- *      site has turned a version into a tombstone, the merged version is a tombstone.
+ *      replica has turned a version into a tombstone, the merged version is a tombstone.
  *
- * The number of versions is not limited here, because a site must accept every remote
- * write. A command that adds a version checks the limit on its own site first.
+ * The number of versions is not limited here, because a replica must accept every remote
+ * write. A command that adds a version checks the limit on its own replica first.
  *
  * Values are borrowed, not copied. A reused register keeps its capacity and so avoids
  * allocation. Arguments must not point into the register that a call modifies. */

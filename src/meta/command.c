@@ -62,8 +62,9 @@ static void reply_why(struct reply *reply, struct buf *why)
     reply_error(reply, (const char *)why->at);
 }
 
-/* Returns an error text if the policy needs a feature that this version or the cluster's
- * feature level lacks. Otherwise returns NULL. */
+/* Returns an error text if the keyspace options `p` need a feature that this release
+ * lacks, or that not all servers support yet (the cluster's feature level). Otherwise
+ * returns NULL. */
 static const char *not_yet(const struct meta *m, const struct policy *p)
 {
     if (p->mode == MODE_MULTI && m->cluster.feature < META_FEATURE_MULTI)
@@ -121,7 +122,8 @@ static bool may_create(const struct meta *m, struct bytes name, struct reply *re
     return true;
 }
 
-/* Returns whether ADOPT appears as an option name, as opposed to an option's value. */
+/* Returns whether ADOPT appears as an option name in the `n` name-value arguments
+ * `options`. An option value that happens to be "adopt" does not count. */
 static bool wants_adopt(const struct bytes *options, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i += 2)
@@ -204,8 +206,9 @@ static const struct meta_keyspace *named(const struct meta *m, struct bytes name
     return k;
 }
 
-/* Returns whether changing policy `a` to `b` affects the Raft membership or rules of the
- * shards. Such a change takes effect only after each shard has applied the change. */
+/* Returns whether changing a keyspace's options from `a` to `b` affects the Raft
+ * membership or quorum rules of its shards. Such a change takes effect only after each
+ * shard has changed its Raft configuration. */
 static bool targets_differ(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
@@ -213,8 +216,10 @@ static bool targets_differ(const struct policy *a, const struct policy *b)
            a->learners != b->learners;
 }
 
-/* Gives each shard a new target version if the policy change affects membership or rules.
- * The shard's `settled` flag then shows when the change is complete. */
+/* Updates the shard records of a keyspace whose options changed from `old` to `now`, if
+ * the change affects Raft membership or quorum rules. Each shard gets a new version of
+ * its desired membership (its target). The shard's `settled` flag is set again once its
+ * leader has applied that version, which shows that the change is complete. */
 static void alter_shards(const struct meta *m, const struct meta_judge *judge,
                          const struct meta_keyspace *old, const struct meta_keyspace *now,
                          struct meta_change *out)
@@ -250,8 +255,9 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
     struct meta_keyspace k = *old;
     if (!take_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
     if (targets_differ(&old->policy, &k.policy) && meta_has_unborn(m, k.id)) {
-        /* All initial voters of a new shard must create the shard with the same members
-         * and rules. */
+        /* Each initial voter of a new shard creates its replica independently from the
+         * metadata, and all must use the same members and quorum rules. These options
+         * therefore cannot change until the shard has started. */
         reply_errorf(
             reply, "ERR keyspace '%.*s' has shards that have not started yet; try again",
             shown(args[2]), (const char *)args[2].at);
@@ -275,8 +281,9 @@ static void on_drop(const struct meta *m, const struct meta_judge *judge,
         return;
     }
 
-    /* Until the creation completes, keys with this prefix belong to keyspace `default`. A
-     * DROP would appear to delete those keys but would leave them. */
+    /* Until the creation completes, keys with the new keyspace's prefix belong to
+     * keyspace `default`. A DROP would appear to delete those keys but would leave
+     * them. */
     if (k->state == KEYSPACE_CREATING) {
         reply_errorf(reply, "ERR keyspace '%.*s' is still being created; try again",
                      shown(args[2]), (const char *)args[2].at);
@@ -315,8 +322,8 @@ static const char *state_name(enum meta_keyspace_state state)
     return "";
 }
 
-/* Returns the number of shards of `k` whose members or rules do not yet match their
- * target. */
+/* Returns the number of shards of `k` whose Raft members or quorum rules do not yet match
+ * what the cluster metadata prescribes. */
 static uint32_t unsettled(const struct meta *m, const struct meta_keyspace *k)
 {
     const struct meta_shard *shard;
@@ -456,9 +463,10 @@ void meta_database_make(const struct meta *m, const struct meta_judge *judge,
     create(m, judge, &k, out, reply);
 }
 
-/* Returns whether `database` can be swapped, and writes an error reply if not. MODE multi
- * prevents a swap, because a partitioned replica would keep accepting writes under the
- * old database number. */
+/* Returns whether SWAPDB may swap `database`, and writes an error reply if not. A
+ * database with a MODE multi keyspace cannot be swapped, because a partitioned replica
+ * would not learn of the swap and would keep accepting writes under the old database
+ * number. */
 static bool may_swap(const struct meta *m, uint32_t database, struct reply *reply)
 {
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {

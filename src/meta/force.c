@@ -11,8 +11,8 @@ static bool holds(const struct server_id *ids, uint8_t n, struct server_id id)
     return false;
 }
 
-/* Gives the shard a new target in which `voter` is the only voter and all other members
- * are learners. */
+/* Changes the shard's desired membership (its target), so that `voter` is the only voter
+ * and all other members are learners. */
 static void set_one_voter(struct meta_shard *s, struct server_id voter)
 {
     const struct meta_shard old = *s;
@@ -74,9 +74,11 @@ static bool is_longer(const struct meta_fenced *a, const struct meta_fenced *b)
     return a->last.v > b->last.v;
 }
 
-/* Returns the minimum number of replicas that hold an acknowledged write under this
- * target. With elections, the result is capped at a majority, because a majority that did
- * not report could renew the old leader's lease. */
+/* Returns the minimum number of replicas of shard `s` that hold each acknowledged write.
+ * meta_force_needs() derives from this how many replicas a forced failover must reach. If
+ * the shard elects its leader, the result is capped at a majority, so that the failover
+ * always reaches a majority. Otherwise the replicas that the failover did not reach could
+ * form a majority and renew the old leader's lease. */
 static uint32_t copies_of(const struct policy *policy, const struct meta_shard *s)
 {
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;
@@ -89,9 +91,10 @@ static uint32_t copies_of(const struct policy *policy, const struct meta_shard *
                                                              : policy->ack + 1u;
 }
 
-/* If c of n replicas hold each acknowledged write, any n - c + 1 replicas include one of
- * them [architecture, FORCE]. While the shard is not settled its membership is unknown
- * here, so all possible members must report. */
+/* Returns how many replicas must report their log position in a forced failover, so that
+ * no acknowledged write is lost. If c of n replicas hold each acknowledged write, any n -
+ * c + 1 replicas include one of them. During a membership change (`settled` is false) the
+ * actual members are unknown here, so all possible members must report. */
 uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s)
 {
     const uint32_t members = (uint32_t)s->n_voters + s->n_learners;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evaluates and applies changes to the function libraries in the meta shard. */
+/* Evaluates and applies changes to the libraries of FUNCTION LOAD, which are stored with
+ * the cluster metadata in the meta shard. */
 #include "meta/functions.h"
 
 #include "data/command.h"
@@ -91,7 +92,8 @@ static bool read_change(struct change *c, enum command_id id)
         c->deleted = functions_library(&c->scripts->functions, c->args[2]);
         return c->deleted != NULL || refuse(c, "Library not found");
     }
-    /* Only a request from another server can get here. */
+    /* The subcommand does not change libraries. Only a request from another server, not
+     * one from a client, can get this far. */
     return refuse(c, "syntax error");
 }
 
@@ -126,8 +128,8 @@ static bool fits(struct change *c)
     return function_room(n, bytes, &c->why);
 }
 
-/* Writes the effects of the change. Removals come first, so that no server exceeds
- * LIBRARIES_MAX while applying them. */
+/* Appends to `effects` the log records that remove and add libraries. Removals come
+ * first, so that no server exceeds LIBRARIES_MAX while applying the records. */
 static void put_effects(const struct change *c, struct buf *effects)
 {
     const struct functions *now = &c->scripts->functions;

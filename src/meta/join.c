@@ -1,21 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evaluates join requests. A joining server is either new, or replaces a member whose
- * disk was lost. For example, after s2 (id 2) has lost its disk:
+/* Evaluates requests to join the cluster. A joining server is either new, or replaces a
+ * member whose disk was lost. For example, after s2 (id 2) has lost its disk:
  *
- *    SERVER REPLACE s2    Opens the record: the next server named s2 may replace
- *                         server 2 (meta_await()).
+ *    SERVER REPLACE s2    Marks the record of server 2 as "open": the next server named
+ *                         s2 may replace server 2 (meta_await()).
  *    s2 asks to join      s2 gets id 4. Server 2 loses its name and addresses, enters
  *                         state SERVER_LEAVING, and has server 4 as its successor.
- *    the planner runs     The planner moves the replicas of server 2 to server 4, shard
- *                         by shard. Then the record of server 2 is deleted.
+ *    meta_plan() runs     The replicas of server 2 move to server 4, shard by shard.
+ *                         Then the record of server 2 is deleted.
  *
  * The replacement never gets the old id, because other servers rely on the votes and
  * acknowledgements given under that id. If the old disk reappears before server 2 is
- * deleted, a server started on it is still a useful member.
+ * deleted, a server started on that disk is still a useful member.
  *
- * An open record has the server's own id as its successor. Version 0.1.0 can read such a
- * record and ignores the meaning. The record is closed when the server becomes reachable
- * again, or by SERVER ACTIVATE. */
+ * An open record is stored with the server's own id as its successor. Version 0.1.0 can
+ * read such a record and ignores the meaning. The record stops being open when the server
+ * becomes reachable again, or on SERVER ACTIVATE. */
 #include <stdio.h>
 
 #include "base/buf.h"
@@ -88,8 +88,9 @@ static bool is_counted_on(const struct meta *m, struct server_id id)
     return false;
 }
 
-/* Returns a live member other than `but`, or NULL. The command suggested to the operator
- * uses that member's address. */
+/* Returns a reachable member other than `but`, or NULL. The error text for a refused join
+ * suggests a command to the operator, and that command needs the address of such a
+ * member. */
 static const struct meta_server *somebody(const struct meta *m,
                                           const struct meta_judge *judge,
                                           const struct meta_server *but)
@@ -188,9 +189,9 @@ static void pass_on(const struct meta *m, struct server_id from, struct server_i
     }
 }
 
-/* Retires the record of `old`, which server `next` replaces. If `old` still holds
- * replicas, the record stays without its name and addresses, because those now refer to
- * the successor. */
+/* Retires the record of server `old`, which server `next` replaces. If no shard lists
+ * `old` any more, the record is deleted. Otherwise the record stays, but without its name
+ * and addresses, because those now belong to `next`. */
 static void hand_over(const struct meta *m, const struct meta_server *old,
                       struct server_id next, struct meta_change *out)
 {
@@ -251,8 +252,9 @@ bool meta_update_self(const struct meta *m, struct server_id self, struct bytes 
     const struct meta_server *old = meta_server(m, self);
 
     if (old == NULL || client.len > META_ADDRESS_MAX) return false;
-    /* This server has been replaced and must not get its addresses back. The server can
-     * still connect to the other servers, which reply on that connection. */
+    /* Another server has replaced this one and taken over its addresses, so do not store
+     * them again. This server can still work without addresses: it connects to the other
+     * servers, which reply on that connection. */
     if (old->peer.len == 0 && old->state == SERVER_LEAVING) return false;
     if (peer.len > META_ADDRESS_MAX || zone.len > META_ADDRESS_MAX) return false;
     if (bytes_equal(meta_text_bytes(&old->client), client) &&

@@ -5,20 +5,21 @@
  *          └──► REFUSED, and deleted in the same log entry
  *
  * CREATING: keys with the new keyspace's prefix still belong to keyspace `default`. Each
- * shard of `default` closes the prefix (it logs that it refuses such keys), counts its
- * keys with that prefix, and reports the count to the meta leader. If all counts are
- * zero, the keyspace gets its shards and becomes ACTIVE. Otherwise the keyspace would
- * hide existing keys and is REFUSED.
+ * shard of `default` "closes" the prefix, which means that the shard logs that it refuses
+ * such keys from now on. The shard then counts its keys with that prefix and reports the
+ * count to the leader of the meta shard. If every shard reports zero, the keyspace gets
+ * its shards and becomes ACTIVE. Otherwise the keyspace would hide existing keys and is
+ * REFUSED.
  *
- * DROPPING: each shard of the keyspace closes and reports. When all have reported, the
- * keyspace is deleted.
+ * DROPPING: each shard of the keyspace starts to refuse all keys and reports that. When
+ * all shards have reported, the keyspace is deleted.
  *
- * A report stays true, because a shard reopens a prefix only after the keyspace is
- * deleted. Reports therefore need not be stored, and shards repeat them to a new meta
- * leader.
+ * A shard's report stays true, because a shard accepts a closed prefix again only after
+ * the keyspace is deleted. Reports therefore need not be stored, and shards repeat them
+ * to a new leader of the meta shard.
  *
- * A keyspace with the DATABASE option cannot hide keys, so it becomes ACTIVE
- * immediately. */
+ * A keyspace with the DATABASE option is not selected by key prefix and cannot hide keys,
+ * so it becomes ACTIVE immediately. */
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "meta/place.h"
@@ -62,9 +63,10 @@ void meta_activate(const struct meta *m, const struct meta_judge *judge,
     create_shards(m, judge, &k, out);
 }
 
-/* Marks the keyspace as refused and deletes it in the same log entry. A server sees the
- * refusal only while it applies that entry, which is enough for the server that has the
- * waiting client. */
+/* Refuses the creation of keyspace `old`, because `keys` existing keys already have its
+ * prefix. One log entry marks the keyspace as refused and then deletes it. Servers
+ * therefore see the refusal only while they apply that entry. That is enough for the
+ * server whose client is waiting for the result of KEYSPACE CREATE. */
 static void refuse(const struct meta_keyspace *old, uint64_t keys,
                    struct meta_change *out)
 {
@@ -98,8 +100,9 @@ uint32_t meta_closes(const struct meta_keyspace *k)
     return 0;
 }
 
-/* Returns whether all shards that must close for keyspace `k` have closed. Sets `keys` to
- * the sum of their reported key counts. */
+/* Returns whether every affected shard has reported that it now refuses the keys of
+ * keyspace `k`, which is being created or dropped. Sets `keys` to the total number of
+ * such keys in those reports. */
 static bool all_closed(const struct meta *m, const struct meta_keyspace *k,
                        meta_closed_fn *closed, void *ctx, uint64_t *keys)
 {

@@ -196,8 +196,8 @@ static void remove_keyspace(struct meta *m, const struct meta_keyspace *k)
     m->keyspaces = gap_close(m->mem, m->keyspaces, m->n_keyspaces, at);
     m->n_keyspaces--;
 
-    /* If another keyspace's name has the same hash, that keyspace takes over the map
-     * entry. */
+    /* m->by_name holds only one keyspace per name hash. If another keyspace's name has
+     * the same hash as the removed one, put that keyspace in the map. */
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         if (name_hash(m->keyspaces[i]) == hash)
             hmap_put(&m->by_name, hash, m->keyspaces[i]);
@@ -297,8 +297,9 @@ static bool apply_clear(struct meta *m, const struct record_key *key)
     return false;
 }
 
-/* Rebuilds m->databases from all keyspaces. An incremental update would be wrong, because
- * two keyspaces have the same database number halfway through a SWAPDB. */
+/* Rebuilds m->databases from all keyspaces. An incremental update would be wrong: SWAPDB
+ * changes two keyspace records in turn, and between the two changes both keyspaces have
+ * the same database number. */
 static void index_databases(struct meta *m)
 {
     memset(m->databases, 0, sizeof m->databases);
@@ -325,8 +326,9 @@ bool meta_apply(struct meta *m, const struct effect *e)
     if (key.kind != RECORD_SHARD) m->version_others = m->version;
     if (key.kind != RECORD_KEYSPACE) return true;
     index_databases(m);
-    /* Creating a numbered database moves no key, and so must not abort any client's
-     * WATCH. */
+    /* A change of version_keyspaces aborts clients' WATCHes, because keys may have moved.
+     * Creating a numbered database moves no key, so leave the version unchanged in that
+     * case. */
     if (m->n_keyspaces <= n_keyspaces ||
         !meta_keyspace_named(m, key.name)->policy.numbered)
         m->version_keyspaces = m->version;

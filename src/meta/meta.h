@@ -44,26 +44,40 @@ enum {
     META_ADDRESS_MAX = 255,
     META_GROUP = 0,
     META_FEATURE = 4, /* Highest feature level that this version supports. */
-    /* Each constant below is the lowest cluster feature level that allows a feature. This
-     * one is for MODE multi. */
+    /* A cluster may use a feature only once all its servers support the feature. Each
+     * META_FEATURE_* constant is the lowest cluster feature level that allows one
+     * feature. META_FEATURE_MULTI is for MODE multi. */
     META_FEATURE_MULTI = 3,
-    META_FEATURE_PAXOS = 3,          /* MODE paxos. */
-    META_FEATURE_TXN = 3,            /* Transactions that span several shards. */
-    META_FEATURE_FUNCTION = 3,       /* Function libraries (FUNCTION LOAD). */
-    META_FEATURE_LOCK = 3,           /* The LOCK commands. */
-    META_FEATURE_DBS = 3,            /* Numbered databases. */
-    META_FEATURE_TYPES = 3,          /* Hashes, sets, sorted sets and lists. */
-    META_FEATURE_ABSENCE = 4,        /* ABSENCE messages */
-    META_FEATURE_LOCK_REMAINDER = 4, /* lock items that record the remaining time */
-    META_FEATURE_RELAY = 4,          /* servers relay around a broken link */
-    META_FEATURE_HASH_ORDER = 4,     /* new hashes store the order of their fields */
-    META_FEATURE_EXEC_KEYS = 4,      /* a shard evaluates KEYS as part of an EXEC */
-    META_FEATURE_MERGE_COST = 4,     /* all work of a merge function counts as steps */
-    META_FEATURE_MONITOR = 4,        /* monitors get the commands of remote scripts */
-    META_FEATURE_MERGE = 4,  /* MODE multi: merge rules, restoring of expired data */
-    META_FEATURE_SURVEY = 4, /* the SURVEY and BALLOTS messages of MODE paxos */
-    META_FEATURE_COPIES = 4, /* the COPIES message, and positions of paxos writes */
-    /* Every server is a member of the meta shard's Raft group. */
+    META_FEATURE_PAXOS = 3,    /* MODE paxos. */
+    META_FEATURE_TXN = 3,      /* Transactions that span several shards. */
+    META_FEATURE_FUNCTION = 3, /* Function libraries (FUNCTION LOAD). */
+    META_FEATURE_LOCK = 3,     /* The LOCK commands. */
+    META_FEATURE_DBS = 3,      /* Numbered databases. */
+    META_FEATURE_TYPES = 3,    /* Hashes, sets, sorted sets and lists. */
+    /* The ABSENCE message, which lists the servers that the meta shard's leader cannot
+     * reach. */
+    META_FEATURE_ABSENCE = 4,
+    META_FEATURE_LOCK_REMAINDER = 4, /* Stored locks that record their remaining time. */
+    /* Relaying messages through a third server when a link is broken. */
+    META_FEATURE_RELAY = 4,
+    META_FEATURE_HASH_ORDER = 4, /* New hashes store the order of their fields. */
+    /* A shard evaluates the KEYS command as part of an EXEC. */
+    META_FEATURE_EXEC_KEYS = 4,
+    /* In MODE multi, all work of a Lua merge function counts towards its step limit. */
+    META_FEATURE_MERGE_COST = 4,
+    /* MONITOR also shows the commands of scripts that run on other servers. */
+    META_FEATURE_MONITOR = 4,
+    /* In MODE multi, rules that combine concurrent values (crdt/rule.h), and keeping
+     * recently expired data whose TTL another replica may have extended. */
+    META_FEATURE_MERGE = 4,
+    /* The SURVEY and BALLOTS messages, with which MODE paxos confirms reads such as
+     * KEYS. */
+    META_FEATURE_SURVEY = 4,
+    /* The COPIES message, which asks whether a replica has a write, and the reporting of
+     * write positions in MODE paxos. */
+    META_FEATURE_COPIES = 4,
+    /* The maximum number of servers. Every server is a member of the Raft group that
+     * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
     META_REPLICAS_MAX = 16, /* Maximum number of replicas in a shard's record. */
 };
@@ -105,30 +119,30 @@ struct meta_server {
     struct server_id id;
     enum meta_server_state state;
     struct meta_text name, client, peer, zone;
-    struct incarnation joined; /* The incarnation (process run) that asked to join. */
-    /* SHRINK was given: drain even if no other server can take the replicas. */
+    struct incarnation joined; /* The id of the server process that asked to join. */
+    /* True if the operator gave SHRINK: the server is drained even if no other server can
+     * take its replicas. */
     bool shrink;
-    struct server_id
-        /* The server that should take over the replicas of this draining server, or 0 for
-         * any server. If this is the server's own id, its disk is lost and the next
-         * server that joins under its name replaces it (join.c). */
-        successor;
+    /* The server that should take over the replicas of this draining server, or 0 for any
+     * server. If this is the server's own id, its disk is lost and the next server that
+     * joins under its name replaces it (join.c). */
+    struct server_id successor;
 };
 
-enum meta_keyspace_state { /* keyspace_state.c describes the transitions. */
-                           KEYSPACE_CREATING =
-                               /* The keyspace has no shards yet. Keys with its prefix
-                                * still belong to keyspace `default`, which refuses writes
-                                * to them. */
-                           1,
-                           KEYSPACE_ACTIVE,
-                           /* Creation was refused, because the keyspace would have hidden
-                            * existing keys. The same log entry deletes the record. */
-                           KEYSPACE_REFUSED,
-                           /* Keys are still routed to the keyspace's shards, which refuse
-                            * them. */
-                           KEYSPACE_DROPPING,
-                           KEYSPACE_STATE_END
+/* The states of a keyspace. keyspace_state.c describes the transitions. */
+enum meta_keyspace_state {
+    /* The keyspace has no shards yet. Keys with its prefix still belong to keyspace
+     * `default`, which refuses writes to them. */
+    KEYSPACE_CREATING = 1,
+    KEYSPACE_ACTIVE,
+    /* Creation was refused, because keys with the keyspace's prefix already exist in
+     * keyspace `default` and would have become unreachable. The same log entry deletes
+     * the record. */
+    KEYSPACE_REFUSED,
+    /* The keyspace is being dropped. Commands on its keys are still routed to its shards,
+     * which refuse them. */
+    KEYSPACE_DROPPING,
+    KEYSPACE_STATE_END
 };
 
 struct meta_keyspace {
@@ -141,16 +155,22 @@ struct meta_keyspace {
     struct policy policy;
 };
 
-/* The progress of a forced failover (FAILOVER ... FORCE), which starts a new epoch:
+/* A flag in meta_shard.heard: a forced failover reached enough replicas to lose no
+ * acknowledged write. */
+enum { META_HEARD_ENOUGH = 0x80 };
+/* The progress of a forced failover (FAILOVER ... FORCE), which starts a new epoch (the
+ * high bits of a Raft term):
  *
  *      NONE ──FORCE──► FENCED ──reports──► NAMED ──FORCE──► FENCED, in the next epoch
  *
  * FENCED: a replica that sees this state no longer follows a leader of an older epoch and
- * cannot be elected. Each replica reports the end of its log. NAMED: the replica with the
- * longest reported log is the first leader of the epoch and its only voter (see Epochs in
- * raft.h). The planner then adds voters again. The reports exist only in the meta
- * leader's memory, so replicas repeat them until a leader is named. */
-enum { META_HEARD_ENOUGH = 0x80 };
+ * cannot be elected. Each replica reports the end of its log.
+ *
+ * NAMED: the replica with the longest reported log is the first leader of the epoch and
+ * its only voter (see Epochs in raft.h). meta_plan() then adds voters again.
+ *
+ * The reports exist only in the memory of the meta shard's leader, so replicas repeat
+ * them until a leader is named. */
 enum meta_decree { DECREE_NONE = 0, DECREE_FENCED, DECREE_NAMED, DECREE_END };
 
 struct meta_shard {
@@ -158,27 +178,29 @@ struct meta_shard {
     uint32_t keyspace; /* Keyspace id, or 0 for the meta shard. */
     uint16_t slot_first, slot_last;
     uint32_t epoch;
-    struct server_id
-        /* The initial voter that starts the group's first election. Never changes. For
-         * the meta shard this is server 1. See meta_unborn(). */
-        founder;
-    /* Version of the target, from 0. A Raft membership records which version it
-     * follows. */
+    /* The initial voter that starts the group's first election. Never changes. For the
+     * meta shard this is server 1. See meta_unborn(). */
+    struct server_id founder;
+    /* The version of the desired membership (`voters` and `learners`), from 0. Each Raft
+     * configuration of the shard records the version from which it was derived. */
     uint64_t version;
-    /* The shard's leader has reported that the membership matches this target. */
+    /* True once the shard's leader has reported that the Raft membership matches `voters`
+     * and `learners`. */
     bool settled;
     struct server_id lead; /* The preferred leader, or 0 for no preference. */
-    /* An operator chose `lead`, so leader balancing does not change the field. */
+    /* True if an operator chose `lead`. Leader balancing then does not change `lead`. */
     bool pinned;
     enum meta_decree decree; /* Progress of the forced failover to `epoch`. */
-    struct server_id named;  /* In state DECREE_NAMED: the first leader of the epoch. */
-    /* In state DECREE_NAMED: the number of replicas that had reported when the leader was
-     * chosen. The bit META_HEARD_ENOUGH is set if those replicas are certain to hold
-     * every acknowledged write. */
+    /* In state DECREE_NAMED: the leader that the forced failover appointed. */
+    struct server_id named;
+    /* In state DECREE_NAMED: the number of replicas that had reported their log position
+     * when the forced failover chose the leader. The bit META_HEARD_ENOUGH is set if
+     * those replicas are certain to hold every acknowledged write. */
     uint8_t heard;
     uint8_t n_voters, n_learners, n_old;
     struct server_id voters[META_REPLICAS_MAX], learners[META_REPLICAS_MAX];
-    /* Servers of earlier targets that may still hold a replica. */
+    /* Servers that were members before the current membership change and may still hold a
+     * replica. */
     struct server_id old[META_REPLICAS_MAX];
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed;
@@ -188,7 +210,7 @@ struct meta {
     struct mem *mem;
     uint32_t speaks; /* Highest feature level that this server can read. */
     struct meta_cluster cluster;
-    bool founded;                 /* The cluster record exists. */
+    bool founded;                 /* True if the cluster record (`cluster`) exists. */
     struct meta_server **servers; /* Sorted by id. */
     uint32_t n_servers;
     struct meta_keyspace **keyspaces; /* Sorted by id. */
@@ -199,24 +221,23 @@ struct meta {
     uint64_t version;
     /* The `version` of the last change to a record other than a shard. */
     uint64_t version_others;
-    uint64_t
-        /* The `version` of the last keyspace change that may have moved keys to another
-         * shard. */
-        version_keyspaces;
-    const struct meta_keyspace
-        /* The keyspace of each database number: `default`, a numbered keyspace, or
-         * NULL. */
-        *databases[DATABASES];
+    /* The `version` of the last keyspace change that may have moved keys to another
+     * shard. */
+    uint64_t version_keyspaces;
+    /* For each database number, its keyspace: `default`, a keyspace with the DATABASE
+     * option, or NULL. */
+    const struct meta_keyspace *databases[DATABASES];
     struct hmap by_name, by_group;
     struct hmap by_keyspace; /* Maps a keyspace id to its shards in hash slot order. */
 };
 
-/* Initializes empty metadata that accepts feature levels up to `speaks`. */
+/* Initializes empty cluster metadata. `speaks` is the highest cluster feature level that
+ * this server supports; meta_apply() rejects a higher one. */
 void meta_init(struct meta *m, struct mem *mem, uint32_t speaks);
 /* Frees all records and leaves `m` empty. */
 void meta_free(struct meta *m);
-/* Applies a committed effect of the meta shard. Returns false if this version cannot read
- * the effect. The caller must then stop the server. */
+/* Applies one committed change `e` of the meta shard to the in-memory metadata. Returns
+ * false if this release cannot read the change. The caller must then stop the server. */
 MUST_USE bool meta_apply(struct meta *m, const struct effect *e);
 
 /* ---- lookups ---- */
@@ -244,8 +265,9 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
  * name. */
 bool meta_key_prefix(struct bytes key, struct bytes *name);
 /* Returns the keyspace of `key`, or NULL if the database has no keyspace. In the database
- * of keyspace `default`, the key's prefix selects the keyspace, provided that the named
- * keyspace has shards. This function is on the hot path. */
+ * that holds keyspace `default`, a key such as "cache:a" belongs to the keyspace named by
+ * its prefix, if that keyspace exists and has shards. This function is on the hot
+ * path. */
 const struct meta_keyspace *meta_keyspace_of(const struct meta *m, uint8_t database,
                                              struct bytes key);
 /* Returns the shard that holds `key` in `database`, or NULL if there is none. */
@@ -264,24 +286,25 @@ bool meta_group_has(const struct meta *m, struct group_id group, struct bytes ke
  * shard. */
 const struct meta_shard *meta_shard_of(const struct meta *m, uint32_t keyspace,
                                        uint32_t i);
-/* Returns whether server `id` is a voter or learner in the shard's target. */
+/* Returns whether the shard's record lists server `id` as a desired voter or learner. */
 bool meta_server_has(const struct meta_shard *s, struct server_id id);
-/* Returns whether server `id` is in the shard's target or in its `old` list, and so may
- * hold a replica. */
+/* Returns whether server `id` may hold a replica of the shard: as a desired voter or
+ * learner, or as a former member in the `old` list. */
 bool meta_server_may_have(const struct meta_shard *s, struct server_id id);
-/* Returns whether the shard is MODE multi or MODE paxos. Each voter of such a shard is a
- * site, which runs a separate single-voter Raft group under the shard's group id. In MODE
- * multi each site accepts writes independently. A site in `old` accepts no more writes,
- * and remains until the other sites have all its writes. */
+/* Returns whether the shard is MODE multi or MODE paxos. The replicas ("sites") of such a
+ * shard do not form one Raft group. Each is listed as a voter and keeps its log in a
+ * separate single-voter Raft group under the shard's group id. In MODE multi each replica
+ * accepts writes independently. A replica in the `old` list accepts no more writes, and
+ * remains until the other replicas have all its writes. */
 bool meta_has_sites(const struct meta *m, const struct meta_shard *s);
-/* Returns whether the shard is MODE paxos, in which a majority of the sites must agree on
- * each write and read. */
+/* Returns whether the shard is MODE paxos, in which a majority of the replicas must agree
+ * on each write and read. */
 bool meta_has_acceptors(const struct meta *m, const struct meta_shard *s);
 /* Returns whether the shard's Raft group is not yet known to have started. Each initial
  * voter creates the group independently and must create the same state: empty, with the
- * voters and rules of this record. The voters and rules therefore must not change until
- * the leader reports the shard as settled. After that, no server creates the group
- * again. */
+ * voters and quorum rules of this record. The voters and rules therefore must not change
+ * until the group's leader has reported its membership, which sets `settled`. After that,
+ * no server creates the group again. */
 bool meta_unborn(const struct meta_shard *s);
 /* Returns whether meta_unborn() is true for any shard of the keyspace. */
 bool meta_has_unborn(const struct meta *m, uint32_t keyspace);
@@ -302,13 +325,15 @@ void meta_target_of(const struct meta *m, const struct meta_shard *s,
 struct meta_joiner {
     struct bytes name, client, peer, zone;
     struct incarnation incarnation;
-    /* Simulator mutant: a server that lost its disk gets its old id back. */
+    /* A deliberate bug for testing the simulator's checks: a server that lost its disk
+     * gets its old id back. */
     bool bug_same_id;
 };
 
 /* The health of a server as seen by the meta leader. */
 enum meta_health {
-    HEALTH_ALIVE = 1, /* Recently received a message from the server. */
+    /* The meta leader has recently received a message from the server. */
+    HEALTH_ALIVE = 1,
     HEALTH_SILENT,
     /* Unreachable for so long that its replicas should be rebuilt on other servers. */
     HEALTH_LOST,
@@ -320,11 +345,12 @@ struct meta_judge {
     /* Returns 0 if the leader is unknown. */
     struct server_id (*leader)(void *ctx, struct group_id group);
     void *ctx;
-    /* Returns whether the server's clock is wrong, so that the server should lead only if
-     * no other can. May be NULL. */
+    /* Returns whether the server's clock is wrong, so that the server should lead a shard
+     * only if no other server can. This callback may be NULL. */
     bool (*unfit)(void *ctx, struct server_id id);
 };
-/* The output of a change: encoded effects that form the payload of one log entry. */
+/* The output of a metadata change. `effects` collects the encoded record updates, which
+ * form the payload of one log entry of the meta shard. */
 struct meta_change {
     struct buf *effects;
 };
@@ -333,11 +359,11 @@ struct meta_change {
  * shard, and keyspace `default` with its shard. */
 void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
                 const struct meta_server *founder);
-/* Evaluates a KEYSPACE command. CREATE, ALTER and DROP write effects and a reply, or only
- * an error reply. Committing the effects only starts the change, so the reply is the
- * keyspace id, with which the caller watches the metadata for completion. ALTER is
- * complete when all shards of the keyspace are settled. LIST and INFO write only a
- * reply. */
+/* Evaluates a KEYSPACE command. CREATE, ALTER and DROP append metadata updates to `out`
+ * and write a reply, or write only an error reply. Committing the updates only starts the
+ * change, so the reply is the keyspace id, with which the caller watches the metadata for
+ * completion. ALTER is complete when every shard of the keyspace has its `settled` flag
+ * set. LIST and INFO write only a reply. */
 void meta_command(const struct meta *m, const struct meta_judge *judge,
                   const struct bytes *args, uint32_t n_args, struct meta_change *out,
                   struct reply *reply);
@@ -345,32 +371,35 @@ void meta_command(const struct meta *m, const struct meta_judge *judge,
  * database already has one. Replies with the keyspace id, or with an error. */
 void meta_database_make(const struct meta *m, const struct meta_judge *judge,
                         uint32_t database, struct meta_change *out, struct reply *reply);
-/* Evaluates SWAPDB. Replies with the id of keyspace `default`, like a KEYSPACE ALTER of
- * that keyspace. */
+/* Evaluates SWAPDB. Replies with the id of keyspace `default`, so that the caller can
+ * wait for completion in the same way as after a KEYSPACE ALTER of that keyspace. */
 void meta_database_swap(const struct meta *m, const uint32_t databases[2],
                         struct meta_change *out, struct reply *reply);
-/* Writes the effects that make a keyspace active and create its shards. The keyspace need
- * not be in `m` yet. */
+/* Appends to `out` the metadata updates that make the keyspace `old` active and create
+ * its shards. The keyspace need not be in `m` yet. */
 void meta_activate(const struct meta *m, const struct meta_judge *judge,
                    const struct meta_keyspace *old, struct meta_change *out);
-/* Returns the id of the keyspace whose shards must close before the creation or drop of
- * `k` can complete, or 0 if `k` is in neither state. */
+/* Returns the id of the keyspace whose shards must start refusing the keys of `k` before
+ * `k` can be created or dropped. That is `default` for a creation, and `k` itself for a
+ * drop. Returns 0 if `k` is not being created or dropped. */
 uint32_t meta_closes(const struct meta_keyspace *k);
-/* Returns whether shard `s` has reported that it is closed for keyspace `k`. Sets `keys`
- * to the number of keys with the prefix of `k` in that shard. */
+/* Returns whether shard `s` has reported that it now refuses the keys of keyspace `k`,
+ * which is being created or dropped. Sets `keys` to the number of keys with the prefix of
+ * `k` in that shard. */
 typedef bool meta_closed_fn(void *ctx, const struct meta_keyspace *k,
                             const struct meta_shard *s, uint64_t *keys);
-/* Completes the creation or drop of one keyspace for which all required shards have
- * closed. The keyspace becomes active, is refused, or is deleted. Returns true if effects
- * were written. */
+/* Completes the creation or drop of one keyspace, once all affected shards have reported
+ * that they refuse its keys. The keyspace becomes active or is deleted, or its creation
+ * fails because keys with its prefix exist. Returns true if updates were appended to
+ * `out`. */
 bool meta_settle(const struct meta *m, const struct meta_judge *judge,
                  meta_closed_fn *closed, void *ctx, struct meta_change *out);
-/* Evaluates a join request. On success, writes effects, sets `id` and returns true.
- * Otherwise returns false and writes the reason for the joining server to `why`. A reason
- * that begins with "ERR " is permanent. After any other reason the joining server
- * retries.
+/* Evaluates a request to join the cluster. On success, appends the metadata updates to
+ * `out`, sets `id` and returns true. Otherwise returns false and writes the reason for
+ * the joining server to `why`. A reason that begins with "ERR " is permanent. After any
+ * other reason the joining server retries.
  *
- * If the same incarnation asks again because the reply was lost, the id is the same. A
+ * If the same server process asks again because the reply was lost, the id is the same. A
  * server that lost its disk never gets its old id back, because the votes and
  * acknowledgements given under that id are lost. Such a server gets a new id immediately
  * if the old id was only a learner of the meta shard. Otherwise the server must wait
@@ -379,40 +408,40 @@ bool meta_join(const struct meta *m, const struct meta_judge *judge,
                const struct meta_joiner *joiner, struct meta_change *out,
                struct server_id *id, struct buf *why);
 /* Evaluates SERVER REPLACE with a single name: allows the next server that joins under
- * that name to replace the unreachable member `old`. Writes effects and a reply. */
+ * that name to replace the unreachable member `old`. Appends any metadata update to `out`
+ * and writes a reply. */
 void meta_await(const struct meta *m, const struct meta_judge *judge,
                 const struct meta_server *old, struct meta_change *out,
                 struct reply *reply);
 /* Cancels the pending replacement of one server that has become reachable again with its
- * data. Returns true if effects were written. */
+ * data. Returns true if an update was appended to `out`. */
 bool meta_returned(const struct meta *m, const struct meta_judge *judge,
                    struct meta_change *out);
-/* Raises the cluster's feature level to the highest level that all members support.
- * `speaks` returns a server's level, or 0 if that is unknown. Returns true if effects
- * were written. */
+/* Raises the cluster's feature level to the highest level that all members support. The
+ * `speaks` callback returns the level that a server supports, or 0 if that is unknown.
+ * Returns true if an update was appended to `out`. */
 bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct server_id id),
                 void *ctx, struct meta_change *out);
-/* Updates the addresses and zone in the record of server `self`. Returns true if effects
- * were written, and false if the record is current or missing. */
+/* Updates the addresses and zone in the record of server `self`. Returns true if an
+ * update was appended to `out`, and false if the record is current or missing. */
 bool meta_update_self(const struct meta *m, struct server_id self, struct bytes client,
                       struct bytes peer, struct bytes zone, struct meta_change *out);
 /* The planner's position, kept between calls of meta_plan(). A round is one pass of each
  * planning step over all shards. Zero this struct before the first call. */
 struct meta_planner {
-    /* The hash of server health and the meta.version_others that this round is based
-     * on. */
+    /* The inputs when this planning round began: a hash of all servers' health, and
+     * meta.version_others. If either changes, the round starts over. */
     uint64_t health, others;
-    uint64_t version; /* The meta.version at the start of the round. */
-    uint32_t step, at,
-        /* The current step, the index of the next shard, and the number of shards left in
-         * this step. */
-        left;
-    uint32_t looked; /* Number of shards that the last call examined. */
-    bool rests;      /* The last round found nothing to change. */
+    uint64_t version; /* The meta.version at the start of the planning round. */
+    /* The current planning step, the index of the next shard to examine, and the number
+     * of shards left in this step. */
+    uint32_t step, at, left;
+    uint32_t looked; /* Number of shards that the last meta_plan() call examined. */
+    bool rests;      /* True if the last planning round found nothing to change. */
 };
-/* Plans the next placement changes, in this order:
+/* Plans the next changes to the placement of replicas, in this order:
  *
- *   1. Required changes: new targets for shards that lack REPLICAS or LEARNERS, or that
+ *   1. Required changes: new members for shards that lack REPLICAS or LEARNERS, or that
  *      have draining or lost members. The meta shard gets 3 voters, or 5 with at least
  *      5 servers.
  *   2. Optional moves, a few at a time, that spread replicas over zones and servers.
@@ -422,54 +451,56 @@ struct meta_planner {
  * includes a learner. Every server that is not a voter of the meta shard is its learner.
  *
  * One call examines some of the shards and either changes a few of them or removes one
- * server. If the last round found nothing and nothing has changed since, the call returns
- * immediately. Returns true if effects were written. Those effects must be applied before
- * the next call. */
+ * server. If the last pass over all shards found nothing and nothing has changed since,
+ * the call returns immediately. Returns true if updates were appended to `out`. The
+ * caller must commit and apply those updates before the next call. */
 bool meta_plan(const struct meta *m, const struct meta_judge *judge,
                struct meta_planner *planner, struct meta_change *out);
-/* Marks the shard as settled, after its leader reported that the membership matches
- * target `version`. Returns true if effects were written. */
+/* Sets the shard's `settled` flag, after its leader reported that the Raft membership
+ * matches the desired membership with this `version`. Returns true if an update was
+ * appended to `out`. */
 bool meta_arrived(const struct meta *m, struct group_id group, uint64_t version,
                   struct meta_change *out);
-/* Pins `lead` as the shard's preferred leader, at an operator's request. Returns true if
- * effects were written. */
+/* Makes `lead` the shard's preferred leader at an operator's request, and exempts the
+ * shard from leader balancing. Returns true if an update was appended to `out`. */
 bool meta_prefer(const struct meta *m, struct group_id group, struct server_id lead,
                  struct meta_change *out);
-/* Starts a forced failover by fencing every shard of the keyspace. `lead` becomes the
- * preferred leader, if nonzero. Returns false and changes nothing if the keyspace does
- * not exist, a shard has no replica on `lead`, or all shards have exhausted their epoch
- * numbers. */
+/* Starts a forced failover: raises the epoch of every shard of the keyspace, so that
+ * replicas stop following their old leaders. `lead` becomes the preferred leader, if
+ * nonzero. Returns false and changes nothing if the keyspace does not exist, a shard has
+ * no replica on `lead`, or all shards have exhausted their epoch numbers. */
 bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
                 struct meta_change *out);
-/* The report of one replica of a fenced shard: where its log ends. */
+/* One replica's report of where its log ends, sent during a forced failover. */
 struct meta_fenced {
     struct server_id id;
     struct term last_term;
     struct log_index last;
     bool needs_repair; /* The replica's log may lack entries that it acknowledged. */
 };
-/* Chooses the first leader of a fenced shard's new epoch from `n` reports. The replica
- * with the longest log wins, even if it is about to leave the shard, because during a
- * membership change the voters may still be those of an earlier target. Returns true if
- * effects were written. */
+/* Completes a forced failover by choosing the shard's leader for `epoch` from the log
+ * positions in the `n` `reports`. The replica with the longest log wins. That holds even
+ * for a replica that is about to leave the shard, because during a membership change that
+ * replica may still be a voter. Returns true if an update was appended to `out`. */
 bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
                  const struct meta_fenced *reports, uint32_t n, struct meta_change *out);
 /* Makes server `to` the single voter of every shard of a keyspace with FAILOVER manual.
- * Returns false and changes nothing if the keyspace does not have that policy, a shard
+ * Returns false and changes nothing if the keyspace does not have that option, a shard
  * has not started, or a shard has no replica on `to`. */
 bool meta_move_voter(const struct meta *m, uint32_t keyspace, struct server_id to,
                      struct meta_change *out);
 /* Returns how many replicas must report in a forced failover to guarantee that no
  * acknowledged write is lost. */
 uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s);
-/* Evaluates SERVER DRAIN, REMOVE, REPLACE or ACTIVATE. Writes effects and a reply, or
- * only an error reply. */
+/* Evaluates SERVER DRAIN, REMOVE, REPLACE or ACTIVATE. On success, appends the metadata
+ * updates to `out` and writes a reply. On failure, writes only an error reply. */
 void meta_server_command(const struct meta *m, const struct meta_judge *judge,
                          const struct bytes *args, uint32_t n_args,
                          struct meta_change *out, struct reply *reply);
-/* Writes the metadata for `sennit recover`: a new cluster `id` whose only server is
- * `self`. `epoch` returns the new epoch of a shard, or 0 if `self` has no replica of the
- * shard. Shards without a replica are recreated empty. */
+/* Appends to `out` the metadata updates for `sennit recover`: a new cluster `id` whose
+ * only server is `self`. The `epoch` callback returns the new epoch (the high bits of the
+ * Raft term) for a shard, or 0 if `self` has no replica of the shard. Shards without a
+ * replica are recreated empty. */
 void meta_recover(const struct meta *m, struct server_id self, struct cluster_id id,
                   uint32_t (*epoch)(void *ctx, const struct meta_shard *shard), void *ctx,
                   struct meta_change *out);
@@ -479,9 +510,9 @@ uint32_t meta_held(const struct meta *m, struct server_id id);
 /* Returns whether `id` belonged to a server that has been removed. Server ids are never
  * reused. */
 bool meta_was_removed(const struct meta *m, struct server_id id);
-/* Returns the Raft acknowledgement and durability rules for a shard with this policy and
- * number of voters. A NULL policy stands for the meta shard, which uses standard Raft
- * rules. */
+/* Returns the Raft acknowledgement and durability rules for a shard with the keyspace
+ * options `policy` and `n_voters` voters. Pass a NULL `policy` for the meta shard, which
+ * uses standard Raft rules. */
 struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters);
 /* Callbacks through which a shard's leader reports the replication progress of the
  * members. */

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* pattern - applies the routing rules of meta_route() to the literal prefix of a glob. */
+/* Decides which shards can contain a match of a KEYS or SCAN pattern. This file applies
+ * the key routing rules of meta_route() to the text before the pattern's first
+ * wildcard. */
 #include "meta/pattern.h"
 
 #include <string.h>
@@ -36,7 +38,8 @@ void key_pattern_parse(struct key_pattern *out, struct bytes glob)
     out->slot = out->has_slot ? key_slot(prefix_of(out)) : 0;
 }
 
-/* Returns whether a key that begins with `prefix` can continue with the rest of `name`. */
+/* Returns whether `prefix`, without a leading '{', is the beginning of the keyspace name
+ * `name`. A key that starts with `prefix` could then belong to that keyspace. */
 static bool may_complete_name(struct bytes prefix, const struct meta_text *name)
 {
     const size_t brace = prefix.len > 0 && prefix.at[0] == '{';

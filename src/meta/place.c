@@ -8,10 +8,11 @@
 
 enum place_role { ROLE_NONE = 0, ROLE_LEARNER, ROLE_VOTER };
 
-/* The order in which servers are chosen for a role. Lower tiers are chosen first. */
+/* The order of preference in which servers are chosen as voters or learners of a shard.
+ * Lower tiers are chosen first. */
 enum tier {
-    TIER_VOTER,   /* Already a voter. */
-    TIER_LEARNER, /* Already has the data. */
+    TIER_VOTER,   /* The server is already a voter of the shard. */
+    TIER_LEARNER, /* The server already has a replica of the shard. */
     TIER_NEW,
     TIER_LOST,    /* A lost server, kept only until a replacement is available. */
     TIER_LEAVING, /* A draining server, kept only until a replacement is available. */
@@ -112,7 +113,8 @@ static enum tier learner_tier(const struct place *p, const struct place_server *
     return s->alive ? TIER_NEW : TIER_OUT;
 }
 
-/* Returns whether a server other than `s` is a planned voter in the zone of `s`. */
+/* Returns whether another server in the same zone as `s` has already been chosen as a
+ * voter of the shard that is being placed. */
 static bool zone_has_voter(const struct place *p, const struct place_server *s)
 {
     return p->zones[s->zone].is > (s->is == ROLE_VOTER);
@@ -127,8 +129,9 @@ static void role_set(struct place *p, struct place_server *s, enum place_role ro
     s->is = (uint8_t)role;
 }
 
-/* Returns whether server `a` is a better choice than `b`. On a tie `b` wins, because it
- * has the lower id. */
+/* Returns whether server `a` is a better choice than `b` for a new replica. The caller
+ * tries servers in id order and passes the earlier one as `b`, so returning false on a
+ * tie prefers the lower id. */
 static bool goes_before(const struct place *p, const struct place_server *a,
                         const struct place_server *b)
 {
@@ -143,7 +146,9 @@ static bool goes_before(const struct place *p, const struct place_server *a,
     return a->replicas < b->replicas;
 }
 
-/* Returns the best server that has no planned role yet, or NULL if none is left. */
+/* Returns the best server for the next replica of the shard that is being placed, or NULL
+ * if none is left. Servers that have already been chosen are skipped. `tier_of` ranks the
+ * servers. */
 static struct place_server *best(const struct place *p,
                                  enum tier (*tier_of)(const struct place *p,
                                                       const struct place_server *s))
@@ -182,8 +187,8 @@ struct place_options place_options_of(const struct policy *policy)
     };
 }
 
-/* Returns whether `s` is leaving and has a live successor. The two then count as one
- * voter. */
+/* Returns whether server `s` is being drained or removed and its designated replacement
+ * is reachable. The two servers then count as only one possible voter. */
 static bool has_given_seat(const struct place *p, const struct place_server *s)
 {
     const struct place_server *next = s->active ? NULL : find(p, s->server->successor);
@@ -201,12 +206,14 @@ static uint32_t voters_wanted(const struct place *p, const struct place_options 
         n++;
         alive += p->servers[i].alive;
     }
-    /* Start a MODE multi shard on live servers only. An unreachable site would never be
-     * replaced automatically, and its server can be added later. */
+    /* Start a new MODE multi shard on reachable servers only. An unreachable replica of
+     * such a shard would never be replaced automatically, and its server can still get a
+     * replica later. */
     if (options->sites && p->begins && alive > 0) n = alive;
     uint32_t voters = place_voters(n, options->one_voter ? 1 : options->replicas,
                                    options->sites);
-    /* The live voters must form a majority. */
+    /* For a new shard, reduce the number of voters until the reachable ones form a
+     * majority. */
     while (p->begins && alive > 0 && alive <= voters / 2)
         voters -= 2;
     return voters;
@@ -233,8 +240,8 @@ static struct server_id leader_of(const struct place *p, const struct meta_shard
     return p->judge == NULL ? unknown : p->judge->leader(p->judge->ctx, s->group);
 }
 
-/* Loads the present roles of shard `s` into `p`. Returns false if a member has left the
- * cluster. */
+/* Records in `p` which servers are currently voters and learners of shard `s`. Returns
+ * false if a member has left the cluster. */
 static bool roles_of(struct place *p, const struct meta_shard *s)
 {
     const struct server_id leader = leader_of(p, s);
@@ -273,9 +280,9 @@ static void choose(struct place *p, const struct place_options *options)
     }
 }
 
-/* Returns whether the planned replacement of lost voters should wait. That is so if fewer
- * zones would have voters, or if so many voters are lost that no majority could commit
- * the membership change. */
+/* Returns whether the planned replacement of voters on lost (long unreachable) servers
+ * should be postponed. That is the case if fewer zones would have voters, or if so many
+ * voters are lost that no majority could commit the membership change. */
 static bool replacing_harms(const struct place *p)
 {
     uint32_t voters = 0, lost = 0;
@@ -327,7 +334,8 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
     }
 }
 
-/* Writes the planned roles into the record `s` as its new target. */
+/* Writes the voters and learners that were chosen in `p` into the shard record `s`, as
+ * its new desired membership. */
 static void put_members(struct place *p, const struct place_options *options,
                         struct meta_shard *s)
 {
@@ -352,7 +360,8 @@ static void put_members(struct place *p, const struct place_options *options,
     *s = next;
 }
 
-/* Returns whether a live site other than `but` remains in the current shard. */
+/* Returns whether the MODE multi shard that is being placed keeps at least one of its
+ * present replicas, on a reachable server other than `but`. */
 static bool site_stays(const struct place *p, const struct place_server *but)
 {
     for (uint32_t i = 0; i < p->n_servers; i++) {

@@ -41,18 +41,21 @@ struct place_server {
     bool active, alive, lost;
     /* The server's clock is wrong, so the server leads only if no other server can. */
     bool unfit;
-    /* The server is the successor of a draining member of the current shard. */
+    /* True if the server is the designated replacement of a draining member of the shard
+     * that is being placed. */
     bool named;
-    bool leader;       /* The server is known to lead the current shard. */
+    bool leader; /* True if the server is known to lead the shard that is being placed. */
     uint32_t replicas; /* Number of replicas on the server, excluding the meta shard. */
     uint32_t leads;    /* Number of shards that have this server as preferred leader. */
     /* Index into place.zones. A server without a zone has its own entry. */
     uint32_t zone;
-    /* The server's previous and planned role (enum place_role) in the current shard. */
+    /* The server's previous (`was`) and planned (`is`) role, an enum place_role, in the
+     * shard that is being placed. */
     uint8_t was, is;
 };
 
-/* The previous and planned number of the current shard's voters in one zone. */
+/* The previous (`was`) and planned (`is`) number of voters that one zone has in the shard
+ * that is being placed. */
 struct place_zone {
     uint32_t was, is;
 };
@@ -63,44 +66,50 @@ struct place {
     struct place_server *servers; /* Sorted by server id. */
     struct place_zone *zones;     /* Has n_servers entries. */
     uint32_t n_servers;
-    /* Previous and planned number of zones that have voters of the current shard. */
+    /* The previous and planned number of zones with voters of the shard that is being
+     * placed. */
     uint32_t zones_were, zones_are;
-    /* Keep the lost servers of the current shard, because replacing them would do
-     * harm. */
+    /* True if the shard that is being placed keeps its replicas on lost (long
+     * unreachable) servers. That applies to MODE multi, and when a replacement would
+     * reduce the zones with voters or could not be committed. */
     bool keep_lost;
-    bool begins; /* The current shard is being created. */
+    bool begins; /* True if the shard that is being placed is new. */
 };
 
 struct place_options {
     uint32_t replicas, learners;
-    bool one_voter; /* FAILOVER manual: a single voter, without elections. */
+    bool one_voter; /* True for FAILOVER manual: a single voter, without elections. */
     bool sites;
-    bool
-        /* MODE paxos: make one membership change at a time, and list all previous members
-         * in `old`. */
-        accepts;
+    /* True for MODE paxos: make one membership change at a time, and list all previous
+     * members in meta_shard.old. */
+    bool accepts;
 };
 /* Returns the placement options that a keyspace's policy implies. */
 struct place_options place_options_of(const struct policy *policy);
 
-/* Returns a placement state with the health and replica count of each server. The state
- * keeps the pointer `judge`. If `judge` is NULL, all servers count as alive. */
+/* Returns the working state for placing replicas, with the health and replica count of
+ * each server. `judge` reports the servers' health and must stay valid as long as the
+ * result is used. If `judge` is NULL, all servers count as alive. */
 struct place place_new(const struct meta *m, const struct meta_judge *judge);
 /* Frees the memory of a placement state. */
 void place_free(struct place *p);
-/* Makes the required changes to the target members of `s`. Returns whether the members
- * changed. A shard without a founder is new. A new shard may get unreachable servers as a
- * minority of its voters, and the founder is the live voter that leads the fewest
- * shards. */
+/* Makes the required changes to the desired voters and learners in `s`, and returns
+ * whether they changed. If s->founder is 0, the shard is new. A new shard may get
+ * unreachable servers as a minority of its voters. Its founder, which starts the first
+ * election, is the reachable voter that leads the fewest shards. */
 bool place_shard(struct place *p, const struct place_options *options,
                  struct meta_shard *s);
-/* Makes one optional move that improves the spread over zones or servers. Returns whether
- * such a move exists. Never moves the single voter of a FAILOVER manual keyspace. */
+/* Moves one replica in the shard record `s` to another server, if that improves the
+ * spread over zones or servers. Returns whether `s` changed. Never moves the single voter
+ * of a FAILOVER manual keyspace. */
 bool place_improve(struct place *p, const struct place_options *options,
                    struct meta_shard *s);
-/* Chooses a new preferred leader if the present one is not a voter, is draining, or leads
- * at least two shards more than another voter and is not pinned. Returns whether the
- * preferred leader changed. */
+/* Chooses a new preferred leader for shard `s` if the present one is not a voter or is
+ * draining. Also does so if the present one leads at least two shards more than another
+ * voter, unless an operator chose that leader. Returns whether the preferred leader
+ * changed. */
 bool place_lead(struct place *p, struct meta_shard *s);
-/* Returns the number of voters that a shard gets when `servers` servers are available. */
+/* Returns the number of voters that a shard with `replicas` replicas gets when `servers`
+ * servers are available. `sites` is true if every replica is a voter, as in MODE
+ * multi. */
 uint32_t place_voters(uint32_t servers, uint32_t replicas, bool sites);

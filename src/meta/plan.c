@@ -8,18 +8,19 @@
 #include "meta/record.h"
 
 enum {
-    /* Optional moves wait while at least this many shards are changing their membership.
-     * This limits the number of unfinished moves. The transfer rate is limited
-     * elsewhere. */
+    /* Replica moves that only improve the balance wait while at least this many shards
+     * are changing their membership. This limits the number of unfinished moves. The
+     * transfer rate is limited elsewhere. */
     MOVING_LEAST = 4,
-    /* Large clusters may run one optional move per this many shards. */
+    /* A large cluster may exceed MOVING_LEAST, and run one balancing move per this many
+     * shards. */
     SHARDS_EACH_MOVES = 256,
-    /* Maximum number of shards changed per call, so that losing a server with many shards
-     * causes neither a huge log entry nor a burst of transfers. */
+    /* Maximum number of shards that one meta_plan() call changes, so that losing a server
+     * with many shards causes neither a huge log entry nor a burst of transfers. */
     CHANGES_MAX = 16,
     MOVING_MANY = 64,
-    /* Maximum number of (shard, server) pairs examined per call. This takes a few
-     * milliseconds. */
+    /* Maximum number of (shard, server) pairs that one meta_plan() call examines. That
+     * many take a few milliseconds. */
     PLAN_WORK_MAX = 1 << 18,
 };
 
@@ -82,9 +83,10 @@ bool meta_was_removed(const struct meta *m, struct server_id id)
            meta_server(m, id) == NULL;
 }
 
-/* Deletes the record of one leaving server that holds no replicas. Returns true if
- * effects were written. The meta shard must be settled first, because until then a
- * demoted voter may still be voting. */
+/* Deletes the record of one server that is being removed and holds no replicas. Returns
+ * true if updates were appended to `out`. Nothing is deleted while the meta shard is
+ * changing its membership, because a server that is no longer listed as its voter may
+ * then still be voting. */
 static bool forget(const struct meta *m, struct meta_change *out)
 {
     const struct meta_shard *root = meta_shard(m, (struct group_id){META_GROUP});
@@ -128,14 +130,15 @@ static bool step_lead(const struct meta *m, struct place *p, struct meta_shard *
     return s->group.v != META_GROUP && !meta_has_sites(m, s) && place_lead(p, s);
 }
 
-/* A planning round makes three passes over all shards: required changes, optional moves,
- * and preferred leaders. */
+/* One round of placement planning makes three passes over all shards: required membership
+ * changes, moves that only improve the balance, and the choice of preferred leaders. */
 enum { STEP_PLACE = 0, STEP_IMPROVE, STEP_LEAD, STEPS };
 static plan_step *const steps[STEPS] = {step_place, step_improve, step_lead};
 
-/* Returns how many shards one call may change, given that `moving` shards are already
- * changing their membership. Required changes always continue, because the moving shards
- * may be stuck. */
+/* Returns how many shards one meta_plan() call may change in planning step `step`, given
+ * that `moving` shards are already changing their membership. Required changes
+ * (STEP_PLACE) never stop completely, because the moving shards may be stuck and would
+ * otherwise block them forever. */
 static uint32_t changes_max(const struct meta *m, uint32_t step, uint32_t moving)
 {
     const uint32_t by_size = m->n_shards / SHARDS_EACH_MOVES;
@@ -149,8 +152,8 @@ static uint32_t changes_max(const struct meta *m, uint32_t step, uint32_t moving
     return 0;
 }
 
-/* Runs the current planning step on the next shards and returns how many of them changed.
- * Stops after a change to the meta shard. */
+/* Runs the current placement planning step on the next shards, and returns how many of
+ * them changed, at most `max`. Stops after a change to the meta shard. */
 static uint32_t look(const struct meta *m, struct meta_planner *planner, struct place *p,
                      uint32_t max, struct meta_change *out)
 {
@@ -177,7 +180,8 @@ static void begin_step(const struct meta *m, struct meta_planner *planner, uint3
     if (step == STEP_PLACE) planner->version = m->version;
 }
 
-/* Continues the planning round. Returns true if effects were written. */
+/* Continues placement planning where the previous call stopped. Returns true if updates
+ * were appended to `out`. */
 static bool go_on(const struct meta *m, struct meta_planner *planner, struct place *p,
                   struct meta_change *out)
 {
@@ -188,7 +192,8 @@ static bool go_on(const struct meta *m, struct meta_planner *planner, struct pla
     for (;;) {
         const uint32_t max = changes_max(m, planner->step, moving);
         if (look(m, planner, p, max, out) > 0) return true;
-        /* The next call continues this step. */
+        /* This call has examined as many shards as it may. The next call continues with
+         * the remaining shards. */
         if (planner->left > 0 && max > 0) return false;
         const bool round_ends = planner->step + 1 == STEPS;
         if (round_ends && planner->version == m->version) {
@@ -279,8 +284,9 @@ static bool in_target(const struct meta_target *t, struct server_id id)
     return in_list(t->voters, t->n_voters, id) || in_list(t->learners, t->n_learners, id);
 }
 
-/* Removes the learners that are not in the target, and returns whether there were any.
- * This is the last step of a change, unless the group is full. */
+/* Removes from `c` the learners that are not in the desired membership `target`, and
+ * returns whether there were any. This is normally the last step of a membership change,
+ * but happens earlier if the Raft group has no space for new members. */
 static bool drop_learners(const struct meta_target *target, struct raft_config *c)
 {
     uint32_t kept = 0;
@@ -318,15 +324,17 @@ struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters)
         .memory = memory,
         .ack = policy->ack == ACK_ALL ? RAFT_ACK_ALL : policy->ack,
     };
-    /* With a small ACK, the leader and its acknowledging followers are fewer than a
-     * majority. An election must then reach enough voters to include one of them. */
+    /* If the ACK option is small, the leader and the followers that acknowledge a write
+     * are fewer than a majority. Use that number as the commit quorum, which makes
+     * elections need enough votes to include one of those replicas. */
     if (policy->ack != ACK_ALL && policy->ack > 0 && policy->ack + 1u < n_voters / 2 + 1)
         r.copies = (uint8_t)(policy->ack + 1);
     return r;
 }
 
-/* Sets the voters of `c` to those of the target. The other learners stay. A former voter
- * becomes a learner if the target lists that server as a learner. */
+/* Sets the voters of the Raft configuration `c` to those of the desired membership
+ * `target`. Learners that do not become voters stay learners. A former voter becomes a
+ * learner if `target` lists that server as a learner. */
 static void move_voters(const struct meta_target *target, struct raft_config *c)
 {
     const struct raft_config old = *c;
@@ -358,9 +366,10 @@ bool meta_config_is(const struct meta_target *target, const struct policy *polic
            now->version == target->version && same_members(target, now);
 }
 
-/* Sets `next` to the present members with the policy's rules, and returns whether the
- * rules differ. This lets new acknowledgement rules take effect without waiting for new
- * voters to catch up. */
+/* Sets `next` to the configuration `now`, but with the quorum rules that the keyspace
+ * options `policy` call for. Returns false, and leaves `next` alone, if the rules already
+ * match. This lets a new ACK option take effect without waiting for new voters to catch
+ * up. */
 static bool next_rules(const struct policy *policy, const struct raft_members *now,
                        struct raft_config *next)
 {
@@ -398,7 +407,8 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
 {
     struct raft_config c;
 
-    /* A previous leader followed a newer target than this server knows. */
+    /* The Raft configuration was derived from newer cluster metadata than this server
+     * has. Wait, so as not to undo a previous leader's change. */
     if (now->version > target->version) return false;
     if (now->n_old > 0 || target->n_voters == 0) return false;
     raft_members_config(now, &c);

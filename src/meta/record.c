@@ -145,10 +145,9 @@ void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, boo
     buf_put_u64(&v, k->hidden);
     buf_put_blob(&v, meta_text_bytes(&k->name));
     policy_encode(&v, &k->policy);
-    if (k->policy.numbered ||
-        /* Omit these fields when they are unused, so that version 0.1.0 can read the
-         * record. */
-        k->policy.database != 0) {
+    /* Omit the database fields when they are unused, so that version 0.1.0 can read the
+     * record. */
+    if (k->policy.numbered || k->policy.database != 0) {
         buf_put_u8(&v, k->policy.numbered);
         buf_put_u8(&v, k->policy.database);
     }

@@ -38,14 +38,15 @@ MUST_USE bool record_server_decode(struct bytes in, struct meta_server *out);
 MUST_USE bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out);
 MUST_USE bool record_shard_decode(struct bytes in, struct meta_shard *out);
 
-/* Each of these functions appends an effect that stores one record. `fresh` says that the
- * record did not exist before. */
+/* Each of these functions appends to `effects` a logged update that stores one metadata
+ * record. `fresh` must be true if the record did not exist before. */
 void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool fresh);
 void record_put_server(struct buf *effects, const struct meta_server *s, bool fresh);
 void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool fresh);
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fresh);
 void record_put_library(struct buf *effects, const struct library *l, bool fresh);
-/* Each of these functions appends an effect that deletes one record. */
+/* Each of these functions appends to `effects` a logged update that deletes one metadata
+ * record. */
 void record_clear_library(struct buf *effects, const struct library *l);
 void record_clear_keyspace(struct buf *effects, const struct meta_keyspace *k);
 void record_clear_server(struct buf *effects, const struct meta_server *s);

@@ -120,9 +120,9 @@ static void on_drain(struct leaving *l, const struct bytes *args, uint32_t n_arg
     leave(l, removes ? SERVER_LEAVING : SERVER_DRAINING, out);
 }
 
-/* SERVER REPLACE old new works like SERVER REMOVE, but prefers server `new` for the
- * replicas. SERVER REPLACE old waits for the next server that joins under the same
- * name. */
+/* Evaluates SERVER REPLACE. `SERVER REPLACE old new` works like SERVER REMOVE, but
+ * prefers server `new` for the replicas. `SERVER REPLACE old` lets the next server that
+ * joins under the same name replace `old`. */
 static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_args,
                        struct meta_change *out)
 {
@@ -145,10 +145,11 @@ static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_a
     leave(l, SERVER_LEAVING, out);
 }
 
-/* Returns whether MODE multi shards may already have dropped this leaving, unreachable
- * server. The other replicas may then have removed tombstones that its last writes depend
- * on. The server must be started first, in order to learn of this and rebuild those
- * replicas. */
+/* Returns whether MODE multi shards may already have dropped their replicas on this
+ * server, which is being removed and is unreachable. The remaining replicas may then have
+ * removed tombstones that are needed to merge this server's last writes. SERVER ACTIVATE
+ * is refused until the server is running again, so that the server learns of this and
+ * rebuilds its replicas. */
 static bool may_be_given_up(const struct leaving *l)
 {
     if (l->server.state != SERVER_LEAVING || is_alive(l, l->server.id)) return false;
@@ -259,10 +260,9 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
     for (uint32_t i = 0; i < m->n_shards; i++) {
         struct meta_shard s = *m->shards[i];
         const uint32_t begins = epoch(ctx, &s);
-        if (begins ==
-            /* No replica survived. Use a new group id, so that votes and acknowledgements
-             * of the old group cannot count in the new one. */
-            0) {
+        if (begins == 0) {
+            /* No replica of the shard survived. Use a new group id, so that votes and
+             * acknowledgements of the old Raft group cannot count in the new one. */
             record_clear_shard(out->effects, &s);
             s.group.v = cluster.next_group++;
             s.founder = self;

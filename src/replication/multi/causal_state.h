@@ -14,7 +14,7 @@
  *  N6  `clock` never decreases, and is at least the time of `mark` and of `settled`.
  *  N7  The log index of `mark` is at least that of `settled`.
  *  N8  Only a connected peer has entries in flight.
- *  N9  `peers` contains no duplicates and does not contain this site. */
+ *  N9  `peers` contains no duplicates and does not contain this replica. */
 #pragma once
 
 #include "crdt/rows.h"

@@ -414,6 +414,7 @@ bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct rep
     /* Keep large values inside the reply buffer, because dedup_record() needs the
      * complete reply. */
     const size_t start = reply->out->len;
+    const size_t entry_before = s->entry.len; /* In MODE paxos the ballot comes first. */
     struct shard_request plain = *q;
     plain.far = NULL;
     const bool hold = evaluation_run(s, &plain, reply, true);
@@ -421,7 +422,8 @@ bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct rep
     const struct bytes answer = {reply->out->at + start, reply->out->len - start};
     /* A script that fails keeps its earlier writes, so a retry must not run it again. */
     const bool failed = answer.len > 0 && answer.at[0] == '-';
-    if (!failed || (has_effects(s) && command_is_script(q->commands[0])))
+    const bool wrote = s->entry.len != entry_before || s->entry_block != NULL;
+    if (!failed || (wrote && command_is_script(q->commands[0])))
         dedup_record(s, q, reply->version, answer);
     return true;
 }

@@ -112,9 +112,9 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
                         uint64_t *position)
 {
     const struct meta *m = &s->meta;
-    struct admin_replica *all = mem_zero(
-        /* The extra element absorbs peers that are no longer cluster members. */
-        s->mem, (m->n_servers + 1) * sizeof *all);
+    /* The extra element collects the lag of Raft peers that are no longer cluster
+     * members, and is then ignored. */
+    struct admin_replica *all = mem_zero(s->mem, (m->n_servers + 1) * sizeof *all);
     uint32_t n = 0;
 
     *position = 0;

@@ -30,8 +30,8 @@ typedef void clients_figures_fn(const struct server *s, struct clients_figures *
 
 struct admin {
     struct client_ctx *asking; /* The client whose command is being executed. */
-    /* Hash of the last slot assignment (struct deal) that CLUSTER reported, and the
-     * config epoch of that assignment. */
+    /* Hash of the last assignment of hash slots to servers (struct deal) that CLUSTER
+     * reported, and the Redis Cluster config epoch that was reported with it. */
     uint64_t deal_seen, deal_epoch;
     struct backup *backups;
     uint32_t n_backups; /* Number of clients with a backup in progress. */
@@ -66,8 +66,8 @@ bool admin_is_up(const struct server *s, struct server_id id);
 void admin_address_of(const struct server *s, struct server_id id, struct address *out);
 /* Returns the server that all commands report as the master of a shard. This is the
  * leader, or another replica while the leader is unknown or unreachable. If this server
- * has no quorum and steers clients away (steer.c), the result is a voter that this server
- * cannot reach. */
+ * has no quorum (steer.c), the result is a voter that this server cannot reach, because
+ * the majority must be among those voters. */
 struct server_id admin_master(const struct server *s, const struct meta_shard *shard);
 /* Writes the shard's voters and then its learners to `out`, as the cluster metadata
  * assigns them. Returns their number. */
@@ -81,17 +81,21 @@ uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i);
 
 /* ---- steer.c ---- */
-/* Returns whether clients of the keyspace should use another server, because this one has no
- * quorum.  `k` may be NULL. */
+/* Returns whether clients of keyspace `k` should use another server, because this server
+ * cannot reach a quorum for the keyspace. Returns false if `k` is NULL. */
 bool steer_away(const struct server *s, const struct meta_keyspace *k);
-/* Returns steer_away() for the keyspace of a shard. `shard` may be NULL. */
+/* Returns whether clients of the shard's keyspace should use another server (see
+ * steer_away()). Returns false if `shard` is NULL. */
 bool steer_away_from(const struct server *s, const struct meta_shard *shard);
 /* Returns whether the clients of every keyspace should use another server. */
 bool steer_serves_nothing(const struct server *s);
-/* Returns whether server `id` is offered to clients.  These are the reachable servers, or the
- * unreachable ones if clients are steered `away`. */
+/* Returns whether SENTINEL and CLUSTER should recommend server `id` to clients. Normally
+ * they recommend the reachable servers. If `away` is set, this server has no quorum, so
+ * they recommend the unreachable servers, among which the majority must be. */
 bool steer_offers(const struct server *s, bool away, struct server_id id);
-/* Returns a voter of the shard that is probably in the majority, or 0 if all are reachable. */
+/* Guesses the master of a shard for which this server has no quorum. Returns a voter that
+ * this server cannot reach, and that is therefore probably in the majority. Returns 0 if
+ * all voters are reachable. */
 struct server_id steer_guess_master(const struct server *s,
                                     const struct meta_shard *shard);
 
@@ -100,8 +104,8 @@ struct server_id steer_guess_master(const struct server *s,
 struct present {
     const char *mode; /* Value of the INFO field redis_mode. */
     bool cluster;     /* Value of the INFO field cluster_enabled. */
-    /* The hash slots are divided among all servers, and each is a master (struct
-     * deal). */
+    /* The hash slots are divided among all servers, and each server appears as a master
+     * (--present cluster, see struct deal). */
     bool deals;
     bool replica; /* This server appears as a replica of `master` and not as a master. */
     struct server_id master;
@@ -111,24 +115,26 @@ const char *present_version(const struct server *s);
 /* Returns the role in which this server appears to client `c`. */
 struct present present_to(const struct server *s, const struct client_ctx *c);
 /* A deal is the assignment of hash slots to servers under --present cluster. The masters
- * are the servers that steer_offers() accepts, ordered by id, and each gets an equal
- * range of slots. Servers that can reach the same servers therefore report the same
- * assignment. */
+ * are normally the reachable servers (see steer_offers()), ordered by id, and each gets
+ * an equal range of slots. Servers that can reach the same servers therefore report the
+ * same assignment. */
 struct deal {
     uint32_t n;
     struct server_id masters[META_SERVERS_MAX];
 };
 /* Computes the current assignment of hash slots to servers for --present cluster. */
 void present_deal(const struct server *s, struct deal *out);
-/* Returns the hash slots of master `i`. The `end` of the range is exclusive. */
+/* Returns the hash slots that assignment `d` gives to its master number `i`. The `end` of
+ * the range is exclusive. */
 struct slot_range deal_slots(const struct deal *d, uint32_t i);
 /* Returns the hash slots that whole-keyspace commands such as KEYS cover for client `c`.
  * Under --present cluster these are this server's slots, because the client combines the
  * replies of all masters. Otherwise they are all slots. */
 struct slot_range present_slots(const struct server *s, const struct client_ctx *c);
-/* Records what a command reveals about the kind of client. Returns an error text if the
- * command must be refused because the server does not appear to this client as a cluster
- * node or Sentinel. Otherwise returns NULL. */
+/* Records what a command reveals about the kind of client (standalone, cluster or
+ * Sentinel). Returns an error text if the command is a CLUSTER or SENTINEL command and
+ * this server does not appear to the client as a cluster node or Sentinel. Otherwise
+ * returns NULL. */
 const char *present_refusal(const struct server *s, struct client_ctx *c,
                             const struct command *command);
 
@@ -142,7 +148,8 @@ struct admin_replica {
 };
 /* Allocates in *out a list of the other reachable servers, and returns their number. Sets
  * *position to the sum of the applied log indexes of all local shards. The caller must
- * call admin_replicas_free() before the cluster membership changes. */
+ * call admin_replicas_free() before the cluster membership changes, because that function
+ * computes the list's size from the number of servers. */
 uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
                         uint64_t *position);
 /* Frees the list that admin_replicas() allocated. */
@@ -182,7 +189,8 @@ void backup_command(struct server *s, struct client_ctx *c, const struct command
                     const struct bytes *args, uint32_t n_args);
 /* Ends the client's backup, if the client has one. */
 void backup_end(struct server *s, struct client_ctx *c);
-/* Releases expired holds, and aborts backups whose client is idle or too slow. */
+/* Resumes the cross-shard transactions whose pause by BACKUP HOLD has timed out, and
+ * aborts backups whose client is idle or too slow. */
 void backups_on_iteration(struct server *s);
 /* Frees all backups. */
 void backups_free(struct server *s);

@@ -24,19 +24,23 @@ enum {
     BACKUPS_MAX = 8,
     GIVEN_BYTES = 1 << 20,
     RATE_BYTES_S = 1 << 20,
-    WAIT_MS = 60000,  /* Maximum time that BEGIN waits for a checkpoint. */
-    GRACE_MS = 60000, /* Time before the minimum rate applies. */
+    WAIT_MS = 60000, /* Maximum time that BEGIN waits for a checkpoint. */
+    /* Time from the start of a backup before its client must read at least
+     * RATE_BYTES_S. */
+    GRACE_MS = 60000,
     IDLE_MS = 60000,
     ASK_AGAIN_MS = 100,
 };
 
-struct begin { /* The state of a BACKUP BEGIN command that is waiting for its export. */
+/* The state of a BACKUP BEGIN command that is waiting for a checkpoint to read from. */
+struct begin {
     struct task task;
     struct group_id group;
     struct term term;
     struct log_index wanted;
     struct instant ask_at;
-    /* In MODE paxos, the id of the sweep that BEGIN waits for (see is_swept()). */
+    /* In MODE paxos, the id of the pass over all hash slots that brings the local replica
+     * up to date before the backup (see is_swept()). */
     uint64_t sweep;
 };
 
@@ -158,8 +162,9 @@ static void open(struct server *s, struct begin *w)
     give(s, w->task.answer->client_ctx->backup, w->group, source, &r);
 }
 
-/* Requests a checkpoint that includes the log up to w->wanted, and opens the export once
- * that checkpoint exists. Returns true when BEGIN has a reply, which may be an error. */
+/* Requests a checkpoint that includes the log up to w->wanted, and opens a reader
+ * (export) of that checkpoint once it exists. Returns true when BACKUP BEGIN has a reply,
+ * which may be an error. */
 static bool is_written(struct server *s, struct begin *w)
 {
     struct group_state *gs = server_group_state_find(s, w->group);
@@ -183,7 +188,8 @@ static bool is_written(struct server *s, struct begin *w)
 
 /* Returns whether the local replica is complete enough for a backup. A MODE paxos replica
  * may lack writes that a majority of the other replicas has accepted. The replica must
- * therefore first run a sweep, which acquires every hash slot once. */
+ * therefore first run a sweep: it becomes the proposer of every hash slot once, and so
+ * learns all agreed writes. */
 static bool is_swept(struct server *s, struct begin *w)
 {
     const struct meta_shard *record = meta_shard(&s->meta, w->group);
@@ -303,8 +309,8 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
         return;
     }
     if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
-        /* A new export would not be consistent with the shards that the client has
-         * already read. */
+        /* The backup of several shards was aborted. A new checkpoint of this shard would
+         * not be consistent with the shards that the client has already read. */
         reply_timed_out(s, c);
         return;
     }

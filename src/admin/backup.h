@@ -21,25 +21,28 @@
 
 struct backup_part {
     struct group_id group;
-    /* The export that FIX opened. NULL before FIX, and after BEGIN has taken the
-     * export. */
+    /* The reader of the shard's checkpoint (export) that BACKUP FIX opened. NULL before
+     * FIX, and after BACKUP BEGIN has taken over the reader. */
     struct store_export *copy;
 };
 
 struct backup {
     struct client_ctx *client_ctx;
-    struct backup_part *parts; /* The shards that HOLD holds. */
+    /* The shards whose cross-shard transactions BACKUP HOLD has paused. */
+    struct backup_part *parts;
     uint32_t n_parts, parts_cap;
-    /* Time at which the hold expires. 0 if nothing is held or all shards are frozen. */
+    /* Time at which the pause of cross-shard transactions (BACKUP HOLD) times out. 0 if
+     * nothing is paused, or if BACKUP FIX has frozen the state of all the shards. */
     struct instant held_until;
     struct group_id group; /* The shard that is being streamed. */
-    /* The export that NEXT reads, or NULL if there is none. */
+    /* The checkpoint reader (export) that BACKUP NEXT reads from, or NULL. */
     struct store_export *source;
     /* The backup was aborted because the client was too slow. NEXT returns an error. */
     bool ended;
     uint64_t given;
     struct instant opened; /* Time at which streaming of `source` began. */
-    /* Time of the client's last activity. 0 until an export is ready. */
+    /* Time of the client's last activity. 0 until the backup's data is ready to be
+     * read. */
     struct instant used;
     struct backup *next;
 };
@@ -63,11 +66,14 @@ void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *arg
                  uint32_t n_args);
 /* Executes BACKUP FIX. */
 void backup_fix(struct server *s, struct client_ctx *c);
-/* Releases the backup's holds, and closes the exports that BEGIN has not taken. */
+/* Resumes the cross-shard transactions that the backup has paused, and closes the
+ * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */
 void backup_let_go(struct server *s, struct backup *b);
-/* Returns the export that FIX opened for a shard, and passes its ownership to the caller.
- * Returns NULL if there is no such export or it was already taken. `b` may be NULL. */
+/* Returns the checkpoint reader (export) that BACKUP FIX opened for a shard. The caller
+ * must close the reader. Returns NULL if there is no such reader or it was already
+ * returned. `b` may be NULL. */
 struct store_export *backup_fixed(struct backup *b, struct group_id group);
-/* Cancels the hold's timeout once all shards are frozen, or releases the shards if the
- * timeout has passed. */
+/* Checks the pause of cross-shard transactions that BACKUP HOLD started. Cancels its
+ * timeout once BACKUP FIX has frozen the state of all the shards, or ends the pause if
+ * the timeout has passed. */
 void backup_hold_on_iteration(struct server *s, struct backup *b);

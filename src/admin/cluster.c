@@ -43,7 +43,8 @@ static struct slot_view current_view(struct server *s)
 struct part {
     uint32_t first, last;
     struct server_id master;
-    /* The shard with these slots, or NULL if the range comes from a struct deal. */
+    /* The shard with these slots, or NULL if the slots are divided evenly among the
+     * servers (--present cluster). */
     const struct meta_shard *shard;
 };
 
@@ -198,8 +199,8 @@ static void nodes(const struct slot_view *t, struct reply *r)
 }
 
 /* Returns the leader of a shard, or id 0 if this server knows of none. A server without a
- * replica does not see elections, so it assumes that the reported master leads if that
- * master is reachable. */
+ * replica does not see elections. Such a server assumes that the server from
+ * admin_master() is the leader, if that server is reachable. */
 static struct server_id leads(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
@@ -258,8 +259,9 @@ static void slot_node(const struct server *s, struct server_id id, struct reply 
     reply_array(r, 0);
 }
 
-/* Executes CLUSTER SLOTS. Replicas that steer_offers() rejects are left out, because
- * clients read from the listed replicas and would wait for one that is down. */
+/* Executes CLUSTER SLOTS. Replicas that clients should not use, normally the unreachable
+ * ones (steer_offers()), are left out. Clients read from the listed replicas and would
+ * wait for a replica that is down. */
 static void slots(const struct slot_view *t, struct reply *r)
 {
     struct part part;

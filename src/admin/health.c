@@ -61,7 +61,8 @@ static bool has_answered(const struct shard_view *a, struct server_id id)
     return part != NULL && part->state == PART_ANSWERED;
 }
 
-/* Returns whether `row` is a better choice for a->lead than the current one. In a
+/* Returns whether the replica that reported `row` should represent the shard (a->lead)
+ * instead of the current choice. The leader with the highest term is preferred. In a
  * leaderless mode any replica qualifies, and a replica without a problem is preferred. */
 static bool leads_rather(const struct shard_view *a, const struct report_row *row)
 {
@@ -83,8 +84,9 @@ static void find_leader(struct shard_view *a)
     }
 }
 
-/* Returns how many of `n` voters must have a write before an early acknowledgement (the
- * ACK option). Returns 1 if writes are acknowledged only at commit. */
+/* Returns how many of `n` voters must have a write before the client gets its reply, if
+ * the keyspace's ACK option allows a reply before the commit. Returns 1 if writes are
+ * acknowledged only at commit. */
 static uint32_t acked_by(const struct raft_rules *r, uint32_t n)
 {
     if (!r->early) return 1;
@@ -118,9 +120,9 @@ static void sort_voters(struct shard_view *a)
     }
 }
 
-/* Evaluates one set of voters, and stores the result in `a` if this set has fewer voters
- * to spare. Joint consensus needs both the old and the new set, so the weaker set
- * decides. */
+/* Evaluates one set of voters, and stores the result in `a` if this set tolerates fewer
+ * failures than the set already stored there. Joint consensus needs a quorum in both the
+ * old and the new set, so the weaker set decides. */
 static void look_at_set(struct shard_view *a, const struct server_id *ids, uint32_t n,
                         const struct raft_rules *rules)
 {
@@ -146,8 +148,9 @@ static uint32_t able(const struct shard_view *a)
     return a->voters.n - a->unreachable.n - a->impaired.n;
 }
 
-/* Fills `a` for a shard. Uses the current membership of the local replica, or the target
- * membership from the cluster metadata if there is no local Raft replica. */
+/* Fills `a` with the state of a shard's voters. Uses the current membership of the local
+ * replica, or the membership from the cluster metadata if there is no local Raft
+ * replica. */
 static void look_at_members(struct server *s, const struct gather *g,
                             const struct meta_shard *shard, struct shard_view *a)
 {
@@ -426,8 +429,9 @@ static int32_t count_relays(const struct shard_view *a, struct server_id x,
     return n;
 }
 
-/* Two voters whose link is broken depend on a relay, so the last possible relay must not
- * fail. */
+/* Lowers the failure tolerance in `h` if the link between voters `x` and `y` is broken.
+ * The two then communicate through a third server, so at least one server that can relay
+ * their traffic must stay up. */
 static void assess_link(const struct shard_view *a, struct server_id x,
                         struct server_id y, struct health *h)
 {

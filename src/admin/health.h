@@ -23,23 +23,20 @@ enum { HEALTH_TEXT_MAX = 400 };
 enum health_level { /* The values are also the exit codes of `sennit status`. */
                     /* The keyspace is writable and tolerates a server failure. */
                     HEALTH_WELL = 0,
-                    HEALTH_WEAK =
-                        /* The keyspace is writable but tolerates no failure, or it is
-                         * being created or dropped. */
-                    1,
+                    /* The keyspace is writable but tolerates no failure, or it is being
+                     * created or dropped. */
+                    HEALTH_WEAK = 1,
                     HEALTH_REFUSES = 3, /* The keyspace is not writable. */
 };
 
 struct health {
-    const struct meta_keyspace
-        /* NULL stands for the meta shard, which stores the cluster metadata. */
-        *keyspace;
+    /* The keyspace, or NULL for the meta shard, which stores the cluster metadata. */
+    const struct meta_keyspace *keyspace;
     enum health_level level;
     bool readable, writable;
-    int32_t
-        /* Number of further servers, whichever they are, that may fail before writes
-         * stop. -1 if unknown. */
-        left;
+    /* Number of further servers, whichever they are, that can fail while writes continue.
+     * -1 if unknown. */
+    int32_t left;
     /* The value that `left` would have if all servers were up. -1 if unknown. */
     int32_t most;
     /* The cause, such as "2 of 3 replicas are unreachable (s2, s3)", and advice for the
@@ -52,8 +49,8 @@ struct health_list { /* Health results, sorted with the worst first. */
     uint32_t n, cap;
 };
 
-/* Returns the health of the keyspace that `g` asked about, or of all keyspaces and the
- * meta shard. Free the result with health_free(). */
+/* Returns the health of the keyspace that the cluster-wide query `g` asked about, or of
+ * all keyspaces and the meta shard. Free the result with health_free(). */
 struct health_list health_all(struct server *s, const struct gather *g);
 /* Frees the result of health_all(). */
 void health_free(struct server *s, struct health_list *l);

@@ -82,8 +82,9 @@ static bool hold_step(struct server *s, struct task *t)
     return true;
 }
 
-/* Holds the shards named in `args`. Skips shards that this server does not lead, shards
- * of the leaderless modes, and shards that another backup holds. */
+/* Pauses the cross-shard transactions of the shards named in `args`. Skips shards that
+ * this server does not lead, shards of the leaderless modes, and shards that another
+ * backup has already paused. */
 static void hold_all(struct server *s, struct backup *b, const struct bytes *args,
                      uint32_t n_args)
 {

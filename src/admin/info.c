@@ -49,12 +49,12 @@ struct info {
 
     struct info_site *sites; /* One element per server, in the order of meta.servers. */
     uint32_t n_sites;        /* Number of local MODE multi shards. */
-    struct shard_site_info
-        /* Tombstone statistics of the shard with the oldest tombstone, except that
-         * `to_forget` is the total over all shards. */
-        forgets;
+    /* Tombstone statistics of the shard with the oldest tombstone, except that the number
+     * of tombstones (`to_forget`) is the total over all shards. */
+    struct shard_site_info forgets;
 
-    /* Number of local MODE paxos shards. The following fields are sums over them. */
+    /* Number of local MODE paxos shards. The three counters on the next line are sums
+     * over those shards. */
     uint32_t n_acceptors;
     uint64_t buckets, ballot_conflicts_recent, agree_waits;
 };

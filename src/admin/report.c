@@ -33,9 +33,9 @@ static const char *name_of(const struct server *s, struct server_id id)
     return server == NULL ? "" : server->name.at;
 }
 
-/* Returns the reason why a server sent no row for a replica, or `none` if the server did
- * reply. `sennit status`, including released versions, matches the prefix "did not
- * answer". */
+/* Returns the reason why a server sent no report about a replica, or the text `none` if
+ * the server did reply. Keep the prefix "did not answer", because `sennit status` matches
+ * it, also in older releases. */
 static const char *missing_row_reason(const struct gather_part *part, const char *none)
 {
     if (part == NULL) return "did not answer: the server has just joined";
@@ -175,8 +175,9 @@ static uint32_t copies_of(const struct raft_rules *r, uint32_t n_voters)
     return r->copies > 0 ? r->copies : n_voters / 2 + 1;
 }
 
-/* Returns the rules of a Raft membership. During joint consensus both the old and the new
- * rules apply, so an acknowledgement waits for both. */
+/* Returns the replication rules (acknowledgement, durability, commit quorum) of a Raft
+ * membership. During joint consensus both the old and the new rules apply, so an
+ * acknowledgement waits for both. */
 static struct in_force rules_of(const struct raft_members *m)
 {
     const bool joint = m->n_old > 0;
@@ -195,9 +196,9 @@ static struct in_force rules_of(const struct raft_members *m)
     return f;
 }
 
-/* Returns the rules of a shard that has no replica on this server. If the leader has
- * reported the shard as settled (fully reconfigured), the rules are those of the
- * keyspace's policy. Otherwise only the replicas know them. */
+/* Returns the replication rules of a shard that has no replica on this server. If the
+ * leader has reported that no membership or policy change is in progress (`settled`), the
+ * rules are those of the keyspace's policy. Otherwise only the replicas know them. */
 static struct in_force rules_asked(const struct server *s, const struct meta_shard *shard)
 {
     const struct raft_members asked = {
@@ -298,8 +299,9 @@ static void fill_from_row(const struct shard_view *a, const struct report_row *r
         out->problem = BYTES_OF("the log is corrupt and is being repaired");
 }
 
-/* Fills in a replica that sent no row.  A server that did not reply may be down, so its last
- * known role is not shown, and its lag only if it is certainly behind. */
+/* Fills in the SHARD LIST row of a replica whose server sent no report about it. A server
+ * that did not reply may be down, so its last known role is not shown. Its lag is shown
+ * only if the local leader knows that the replica is behind. */
 static void fill_without_row(const struct shard_view *a, struct replica *out)
 {
     const struct gather_part *part = gather_part(a->gather, out->server);
@@ -424,7 +426,8 @@ static void reply_site(const struct server *s, const struct gather *g,
     reply_problem(
         r, told ? row->problem
                 : bytes_of_str(missing_row_reason(part, "replica not created yet")));
-    /* These are the standard names of "to-forget" and "to-forget-ms". */
+    /* These fields repeat "to-forget" and "to-forget-ms" under their documented names.
+     * The old names remain for existing programs. */
     reply_pair_int(r, "tombstones", told ? (int64_t)site.to_forget : -1);
     reply_pair_int(r, "tombstone-age-ms", told ? (int64_t)site.to_forget_ms : -1);
 }
@@ -471,7 +474,8 @@ static void reply_acceptor(const struct server *s, const struct gather *g,
         {"waiting", a.waits},
     };
     const struct figure standard_names[] = {
-        /* These repeat "buckets", "duels", "duels-minute" and "reads-again". */
+        /* These fields repeat "buckets", "duels", "duels-minute" and "reads-again" under
+         * their documented names. The old names remain for existing programs. */
         {"owned-slots", a.owned},
         {"ballot-conflicts", a.ballot_conflicts},
         {"ballot-conflicts-minute", a.ballot_conflicts_recent},

@@ -15,7 +15,8 @@
 enum {
     FIELDS = 12,
     MASTER_FIELDS = 4,
-    ASKED_MAX = 16 /* leader lookups per SENTINEL MASTERS */
+    /* Maximum number of keyspaces whose leader one SENTINEL MASTERS looks up. */
+    ASKED_MAX = 16
 };
 
 static const struct meta_shard *first_shard(const struct server *s,
@@ -116,7 +117,8 @@ static void replicas(const struct server *s, const struct meta_keyspace *k,
     struct server_id all[2 * META_REPLICAS_MAX];
     const uint32_t n = replicas_of(shard, leader, all);
     const bool away = steer_away(s, k);
-    /* Only READ any without MAXLAG works without a quorum. */
+    /* Without a quorum, replicas serve reads only in a keyspace with READ any and no
+     * MAXLAG. */
     const bool reads_stale = k->policy.read == READ_ANY && k->policy.maxlag_ms == 0;
     struct address at;
 

@@ -94,7 +94,8 @@ void admin_servers(struct server *s, struct reply *r)
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, problem);
         pair_broken_links(s, server->id, r);
-        /* These are the standard names of "trouble" and "to-go". */
+        /* These fields repeat "trouble" and "to-go" under their documented names. The old
+         * names remain for existing programs. */
         reply_pair_str(r, "problem", problem);
         reply_pair_int(r, "shards-remaining", remaining);
     }

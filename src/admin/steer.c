@@ -13,10 +13,11 @@ enum { GUESS_MS = 2000 };
 bool steer_away(const struct server *s, const struct meta_keyspace *k)
 {
     if (k == NULL) return false;
-    /* Normally clients are sent away only if no shard of the keyspace has a quorum here.
-     * If this server also lacks a quorum for the meta shard, one shard without a quorum
-     * is enough, because the majority probably serves more of the keyspace. MODE multi is
-     * exempt, because its clients may be unable to reach the majority. */
+    /* Normally clients are sent to other servers only if this server lacks a quorum for
+     * every shard of the keyspace. If it also lacks a quorum for the meta shard, it is
+     * probably on the minority side of a partition. Then one shard without a quorum is
+     * enough, because the majority side probably serves more of the keyspace. MODE multi
+     * is exempt, because its clients may be unable to reach the majority side. */
     const bool one_is_enough = k->policy.mode != MODE_MULTI &&
                                outage_is_cut_off(s, (struct group_id){META_GROUP});
     const struct meta_shard *shard;
@@ -46,7 +47,8 @@ bool steer_offers(const struct server *s, bool away, struct server_id id)
     return admin_is_up(s, id) != away;
 }
 
-/* The guess changes every few seconds, because some of the unreachable servers may be down. */
+/* Rotates through the unreachable voters every GUESS_MS. Some of them may really be down,
+ * so a client that retries must get a different guess. */
 struct server_id steer_guess_master(const struct server *s,
                                     const struct meta_shard *shard)
 {

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit cluster`: lists the servers, changes membership and transfers leadership.
+/* Implements `sennit cluster`, which lists the servers, changes membership and transfers
+ * leadership.
  *
  * Most subcommands send one SERVER or FAILOVER command. After drain, remove and replace,
  * the CLI polls SERVER LIST until the replicas have moved. To "renew" a server means
@@ -135,8 +136,8 @@ static bool ask_list(struct client *c, const struct value **reply)
 }
 
 /* Returns how many data shards server `name` currently leads, according to SHARD LIST.
- * The `leads` field of SERVER LIST is different: that field counts planned
- * leaderships. */
+ * The `leads` field of SERVER LIST is different: that field counts the shards for which
+ * the server is the preferred leader. */
 static int64_t leads_of(const struct value *shards, struct bytes name)
 {
     const struct value *row = shards + 1;
@@ -340,7 +341,8 @@ static const struct value *row_of_id(const struct value *servers, int64_t id)
 }
 
 /* Returns the id of the server whose departure to wait for, or 0 if the name is unknown.
- * If a renewed server has already rejoined, this is the id of its predecessor. */
+ * After `replace NAME`, the server rejoins under the same name with a new id. If it has
+ * already rejoined, the result is its old id. */
 static int64_t id_to_watch(const struct value *servers, const struct options *o)
 {
     const int64_t id = number_of(row_of(servers, o->words.all[1]), "id");
@@ -353,10 +355,10 @@ static int64_t id_to_watch(const struct value *servers, const struct options *o)
     return id;
 }
 
-/* Returns whether the cluster still waits for a renewed server to rejoin; the server's
- * record then names itself as its successor. Returns false if the server came back with
- * its old data, which cancels the renewal. The first call prints instructions and sets
- * *told. */
+/* After `replace NAME`, returns whether the cluster still waits for that server to rejoin
+ * with an empty disk. During the wait, the server's SERVER LIST row names the server as
+ * its own successor. Returns false if the server came back with its old data, which
+ * cancels the replacement. The first call prints instructions and sets *told. */
 static bool still_awaits(const struct options *o, const struct value *row, bool *told)
 {
     const char *name = o->words.all[1];
@@ -436,8 +438,9 @@ static int build_command(const struct options *o, const char *args[8])
     return n;
 }
 
-/* Warns about each MODE multi keyspace that has a replica on server `name`, if that server does
- * not reply.  The other replicas stop waiting for its writes once it is removed. */
+/* Warns about each MODE multi keyspace that has a replica on server `name`, if that
+ * server does not reply. Once the server is removed, the other replicas stop waiting for
+ * the writes that only that server has. */
 static void warn_of_unreplicated_writes(struct link *link, const char *name)
 {
     static const char *const list[] = {"SHARD", "LIST"};

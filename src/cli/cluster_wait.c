@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cluster_wait - the options, polling loop and output of `sennit cluster wait`. */
+/* Implements the options, polling loop and output of `sennit cluster wait`. */
 #include "cli/cluster_wait.h"
 
 #include <stdio.h>
@@ -18,7 +18,8 @@ struct waiter {
     struct safe_stop state;
     uint64_t started_ms, timeout_ms;
     bool json;
-    char progress[MESSAGE_TEXT_MAX]; /* The obstacle that was printed last. */
+    /* The last printed reason why a server cannot be stopped yet. */
+    char progress[MESSAGE_TEXT_MAX];
     uint64_t progress_ms;
 };
 
@@ -36,9 +37,9 @@ static bool read_time(const char *flag, const char *text, uint64_t *ms)
     return true;
 }
 
-/* Connects or reconnects the link, and returns whether it is open. The --server address
- * may still be starting, so this reopens the link from scratch until other servers are
- * known. */
+/* Connects or reconnects to the cluster, and returns whether the connection is open. The
+ * server at the --server address may still be starting. So until the other servers'
+ * addresses are known, each attempt starts again from that address. */
 static bool connect_link(struct link *link, const struct target *target)
 {
     if (link->n_servers <= 1) {

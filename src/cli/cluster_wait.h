@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cluster_wait - `sennit cluster wait`: polls a cluster until a server can be stopped safely,
- * and reports what it is waiting for.  safe_stop.h defines what is safe. */
+/* Implements `sennit cluster wait`, which polls a cluster until a server can be stopped
+ * safely, and reports what it is waiting for. safe_stop.h defines what is safe. */
 #pragma once
 
 #include "cli/cli.h"

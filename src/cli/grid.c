@@ -83,7 +83,8 @@ static struct bytes cell_text(const struct grid *g, const struct grid_cell *cell
 
 /* ---- printing a table, or one section of a folded table ---- */
 
-/* The columns of one section of a folded table. */
+/* The columns of one section of a table that is too wide and is therefore printed in
+ * several sections. */
 struct part {
     uint32_t columns[GRID_COLUMNS_MAX], n;
     size_t width;
@@ -117,8 +118,9 @@ static void print_row(const struct grid *g, FILE *out, bool coloured,
     fputc('\n', out);
 }
 
-/* Returns whether the row has text in this section, apart from its identifying columns.
- * Rows without text are printed only in the first section. */
+/* Returns whether the row has text in the table section `p`, apart from the columns that
+ * identify the row. A wide table is printed in several sections, and rows without text
+ * appear only in the first. */
 static bool says_something(const struct grid *g, const struct part *p,
                            const struct grid_cell *cells)
 {

@@ -45,10 +45,11 @@ struct grid {
     uint32_t n_columns, n_cells, cells_cap;
     /* Number of leading columns that identify a row. The default is 1. */
     uint32_t n_names;
-    /* Extra columns are also omitted to fit this width, even in a pipe. 0 means no
-     * limit. */
+    /* Width that the table must fit into, by omitting optional (GRID_EXTRA) columns and
+     * then by folding. 0 means no limit. */
     uint32_t width;
-    /* Extra columns are omitted to fit this width too, even in a pipe. 0 means no limit. */
+    /* Optional (GRID_EXTRA) columns are also omitted to fit this width, even if the
+     * output is a pipe. The table is not folded for this width. 0 means no limit. */
     uint32_t extras_width;
     /* Never omit GRID_EXTRA columns. */
     bool all;

@@ -18,10 +18,10 @@ void json_map(FILE *out, const struct value *map);
 void json_pairs(FILE *out, const struct value *map);
 /* Prints "name":"text" followed by a comma. */
 void json_field(FILE *out, const char *name, struct bytes text);
-/* Prints a standard name for each field of `map` whose name in the server's reply is
- * obscure, such as "problem" for "trouble". A name that `map` already has is skipped, so
- * this function adds names only for older servers. Each pair starts with a comma. The
- * original fields must be printed too, because existing scripts read them. */
+/* Prints the fields of `map` that have an obsolete name again under their documented
+ * name, such as "trouble" as "problem". A name that `map` already has is skipped, so this
+ * function adds names only for older servers. Each pair starts with a comma. The caller
+ * must print the original fields too, because existing scripts read them. */
 void json_aliases(FILE *out, const struct value *map);
 /* Prints an array of maps as a JSON array of objects. */
 void json_rows(FILE *out, const struct value *rows);

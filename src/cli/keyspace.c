@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit keyspace`: creates, alters, drops, flushes and inspects keyspaces. The
- * subcommands send KEYSPACE or CONFLICTS to a server and format the reply. The server
- * validates the keyspace options. */
+/* Implements `sennit keyspace`, which creates, alters, drops, flushes and inspects
+ * keyspaces. The subcommands send KEYSPACE or CONFLICTS to a server and format the reply.
+ * The server validates the keyspace options. */
 #include <stdio.h>
 #include <string.h>
 
@@ -269,8 +269,9 @@ static int list(struct client *c, const struct options *o)
 
 /* ---- drop, flush ---- */
 
-/* Returns the number of keys in keyspace `name`, or -1 if SHARD LIST fails. For each
- * shard, the highest count among the authoritative replicas is used. */
+/* Returns the number of keys in keyspace `name`, or -1 if SHARD LIST fails. Each shard
+ * contributes its leader's count or, in a leaderless mode, the highest count of any
+ * replica. */
 static int64_t keys_of(struct client *c, const char *name)
 {
     const char *const args[] = {"SHARD", "LIST", name};
@@ -296,8 +297,8 @@ static bool may_delete(struct client *c, const struct options *o, bool keyspace_
     const char *name = o->words.all[1];
     const int64_t keys = o->yes ? 0 : keys_of(c, name);
 
-    /* If the count failed, skip the prompt. The command itself will report the unknown
-     * keyspace or the lost connection. */
+    /* If the keys could not be counted, skip the confirmation prompt. The command itself
+     * will report the unknown keyspace or the lost connection. */
     if (keys < 0) return true;
     if (keyspace_too)
         return confirm(o->yes, "This permanently deletes keyspace %s and its %lld keys.",

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit lock list`: prints the reply to LOCK LIST as a table or as JSON. */
+/* Implements `sennit lock list`, which prints the reply to LOCK LIST as a table or as
+ * JSON. */
 #include <stdio.h>
 
 #include "cli/backup/load.h"

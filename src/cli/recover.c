@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit recover`: parses the options and calls recover_run() in host/recover.c, which
+/* Parses the options of `sennit recover` and calls recover_run() in host/recover.c, which
  * does the work. */
 #include <stdio.h>
 #include <string.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* safe_stop - decides whether a server can be stopped safely; safe_stop.h has the rules. */
+/* Decides whether a server can be stopped safely. safe_stop.h has the rules. */
 #include "cli/safe_stop.h"
 
 #include <stdarg.h>
@@ -11,7 +11,9 @@
 
 enum {
     DIRECT_TIMEOUT_MS = 2000, /* Timeout for querying one specific server. */
-    SITE_IN_FLIGHT = 1000,    /* Allowance in writes; see check_site_lag(). */
+    /* Number of unsent writes that a busy MODE multi replica may have in addition to its
+     * recent log entries, and still count as caught up (see check_site_lag()). */
+    SITE_IN_FLIGHT = 1000,
 };
 
 /* The arguments for "%.*s" of a text field of a row. */
@@ -68,8 +70,8 @@ static bool query_rows(struct link *link, const char *command, const char *subco
     return false;
 }
 
-/* Advances *shard to the next shard of `shards`.  Start with a zeroed struct.  Returns false
- * after the last shard. */
+/* Advances *shard to the rows of the next shard in the SHARD LIST reply `shards`. Start
+ * with a zeroed struct. Returns false after the last shard. */
 static bool next_shard(const struct value *shards, struct shard_rows *shard)
 {
     const struct value *row = shard->end == NULL ? shards + 1 : shard->end;
@@ -85,7 +87,8 @@ static bool next_shard(const struct value *shards, struct shard_rows *shard)
     return true;
 }
 
-/* A drained server holds no replicas and may be switched off. */
+/* Returns whether server `id` is drained. Such a server holds no replicas, so it may be
+ * switched off without affecting safety. */
 static bool is_drained(const struct value *servers, int64_t id)
 {
     for (const struct value *row = servers + 1; row != end_of(servers); row += row->span)
@@ -95,7 +98,8 @@ static bool is_drained(const struct value *servers, int64_t id)
 
 /* ---- servers and links ---- */
 
-/* Adds an obstacle for each unreachable server in the SERVER LIST of server `source`. */
+/* Records a reason not to stop a server for each unreachable server in `servers`, which
+ * is the SERVER LIST reply of server `source`. */
 static void check_reachable(struct safe_stop *s, const struct value *servers,
                             const struct value *source)
 {
@@ -111,8 +115,9 @@ static void check_reachable(struct safe_stop *s, const struct value *servers,
     }
 }
 
-/* Adds an obstacle for each server with a broken link, because stopping its relay would
- * partition the cluster. */
+/* Records a reason not to stop a server for each server with a broken direct link. A
+ * third server relays that link's traffic, and stopping the relay would partition the
+ * cluster. */
 static void check_broken_links(struct safe_stop *s, const struct value *servers)
 {
     for (const struct value *row = servers + 1; row != end_of(servers);
@@ -124,7 +129,8 @@ static void check_broken_links(struct safe_stop *s, const struct value *servers)
     }
 }
 
-/* Queries one server directly, because only that server knows which of its links are up. */
+/* Checks that `server` reaches all other servers. Queries that server directly, because
+ * only that server knows which of its links are up. */
 static void check_links_of(struct safe_stop *s, const struct link *link,
                            const struct value *server)
 {
@@ -196,7 +202,9 @@ static void check_shard(struct safe_stop *s, const struct value *servers,
 
 /* ---- catching up ---- */
 
-/* Returns the index that the replicas of a shard must reach, or -1 after adding an obstacle. */
+/* Returns the log index that the replicas of a shard must reach to count as caught up. If
+ * the index cannot be queried, records that as a reason not to stop a server, and returns
+ * -1. */
 static int64_t query_goal(struct safe_stop *s, struct link *link,
                           const struct value *leader)
 {
@@ -229,7 +237,8 @@ static void start_round(struct safe_stop *s, struct link *link,
     s->baseline_ms = clock_ms();
 }
 
-/* Returns whether a round is in progress, and for exactly the replicas in `shards`. */
+/* Returns whether catch-up targets have been recorded (a round is in progress), and
+ * whether they are for exactly the replicas in `shards`. */
 static bool has_baseline(const struct safe_stop *s, const struct value *shards)
 {
     const struct value *row = shards + 1;
@@ -242,13 +251,14 @@ static bool has_baseline(const struct safe_stop *s, const struct value *shards)
     return true;
 }
 
-/* Checks that the other replicas of a MODE multi shard have received the writes that this
- * replica (site) had at the baseline.
+/* Checks that the other replicas of a MODE multi shard have received the writes that the
+ * replica in `row` had when the current catch-up round began. `baseline` is that
+ * replica's log index at the time.
  *
- * MODE multi replicas share no log index, so this uses the age and the number of the
+ * MODE multi replicas share no log index, so the check uses the age and the number of the
  * unsent writes. The age alone is not enough: a server underestimates the age while a
  * long backlog drains. So the backlog must also be no longer than the growth of the log
- * since the baseline. One log entry can hold many writes, so a busy replica is allowed
+ * since `baseline`. One log entry can hold many writes, so a busy replica is allowed
  * SITE_IN_FLIGHT more. */
 static void check_site_lag(struct safe_stop *s, const struct value *row, int64_t baseline,
                            uint64_t elapsed_ms)
@@ -295,7 +305,7 @@ static void check_lag(struct safe_stop *s, const struct value *servers,
 
 /* ---- the whole check ---- */
 
-/* Warns of keyspaces whose policy tolerates no stopped server.  Version 0.1.0 has no
+/* Warns about keyspaces whose policy tolerates no stopped server. Version 0.1.0 has no
  * KEYSPACE HEALTH, so an error is ignored. */
 static void warn_of_outages(struct safe_stop *s, struct link *link)
 {

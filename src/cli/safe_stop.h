@@ -1,25 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* safe_stop - decides whether any one server of a cluster can be stopped safely.
+/* Decides whether any one server of a cluster can be stopped safely.
  *
  * A stop is safe when the cluster has all the redundancy that its policies provide:
  *
- *   1. Every server that is not drained replies, and reaches every other such server.
- *   2. No replica reports a problem, and no membership change is in progress.
- *   3. MODE raft and primary: each shard has a leader that all of its replicas follow.
- *      MODE paxos: each acceptor reaches the other voters.
- *   4. Every replica has caught up.
+ *    1. Every server that is not drained replies, and reaches every other such server.
+ *    2. No replica reports a problem, and no membership change is in progress.
+ *    3. MODE raft and primary: each shard has a leader that all of its replicas follow.
+ *       MODE paxos: each acceptor reaches the other voters.
+ *    4. Every replica has caught up.
  *
- * Under load the lag is never zero, so rule 4 is checked in rounds.  A round starts by
- * recording a baseline: how far each log has been written.  The replicas have caught up if
- * they all reach the baseline before the round ends.  Otherwise a new round starts.  Raft
+ * Under load the lag is never zero, so rule 4 is checked in rounds. A round starts by
+ * recording a baseline: how far each log has been written. The replicas have caught up if
+ * they all reach the baseline before the round ends. Otherwise a new round starts. Raft
  * uses the same method to decide when a new member has caught up.
  *
- * Rule 4 does not apply to MODE paxos.  Each write is on a majority of the acceptors, and
+ * Rule 4 does not apply to MODE paxos. Each write is on a majority of the acceptors, and
  * every later majority includes one of them.
  *
- * The checks use only commands that released versions support, because they run during an
- * upgrade.
- */
+ * The checks use only commands that older releases support too, because the checks run
+ * during an upgrade. */
 #pragma once
 
 #include "cli/link.h"
@@ -46,12 +45,16 @@ struct safe_stop {
     struct messages obstacles; /* Reasons why a stop is not safe yet. */
     /* For a safe stop: its side effects, and any checks that were skipped. */
     struct messages warnings;
-    struct replica_baseline *baseline; /* One catch-up target per SHARD LIST row. */
-    uint32_t n_baseline;  /* Number of targets, or 0 if no round is in progress. */
+    /* For each SHARD LIST row, the log position that the replica must reach in the
+     * current round to count as caught up. */
+    struct replica_baseline *baseline;
+    /* Number of elements in `baseline`, or 0 if no round is in progress. */
+    uint32_t n_baseline;
     uint64_t baseline_ms; /* When the current round started. */
 };
 
-/* Queries the cluster once through an open link.  Call it again unless the result is SAFE. */
+/* Queries the cluster once through an open link, and returns whether a server can be
+ * stopped safely. The caller polls until the result is SAFE_STOP_SAFE. */
 enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link);
 /* Frees the baseline. */
 void safe_stop_free(struct safe_stop *s);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit server`: loads the configuration and runs a server with host_run(). */
+/* Implements `sennit server`, which loads the configuration and runs a server with
+ * host_run(). */
 #include <stdio.h>
 
 #include "cli/cli.h"

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit up`: runs a local cluster, with each server in a child process.
+/* Implements `sennit up`, which runs a local cluster, with each server in a child
+ * process.
  *
- *   1. Start the servers, and wait until each is connected to all the others.
- *   2. Create the example keyspaces.
- *   3. Wait until every shard has its voters.
- *   4. Print the summary and wait for a signal.
- *   5. On Ctrl-C, send SIGTERM to all servers, and SIGKILL after UP_STOP_MS.
+ *    1. Start the servers, and wait until each is connected to all the others.
+ *    2. Create the example keyspaces.
+ *    3. Wait until every shard has its voters.
+ *    4. Print the summary and wait for a signal.
+ *    5. On Ctrl-C, send SIGTERM to all servers, and SIGKILL after UP_STOP_MS.
  *
  * Each server has its own process group, so that Ctrl-C reaches only this process. If
  * this process is killed, the kernel sends SIGTERM to the servers (PR_SET_PDEATHSIG). */
@@ -376,7 +377,8 @@ static bool open_server(const struct up_server *s, struct client *c)
     struct endpoint to = {"127.0.0.1", s->port};
 
     if (client_open(c, &to, UP_ASK_MS, NULL)) {
-        /* The callers retry, and a long wait would delay the handling of Ctrl-C. */
+        /* Fail at the timeout instead of waiting longer. The callers retry, and a long
+         * wait would delay the handling of Ctrl-C. */
         c->strict_timeout = true;
         return true;
     }
@@ -610,8 +612,8 @@ static bool is_replicated(const struct up *up)
  * those of wait_ready(), except that a timeout only prints a warning and returns 0.
  *
  * Two consecutive checks must pass. A new replica reports the follower role as soon as it
- * receives the membership change, but the shard needs its previous voters for two more
- * round trips. */
+ * receives the membership change, but that change takes two more round trips to commit.
+ * Until then the shard still depends on its previous voters. */
 static int wait_replicated(struct up *up, bool *whole)
 {
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * MS_NS;
@@ -783,8 +785,8 @@ static bool prepare(struct up *up)
         s->had_data = has_data(up, s);
         if (s->had_data && i >= up->n) up->n = i + 1;
     }
-    /* Start every server that has data, even beyond --nodes. A subset might not be a
-     * majority. */
+    /* Start every server that has data, even if that is more than --nodes asks for. Fewer
+     * servers might not form a majority. */
     if (up->n > asked)
         printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
     hide_from_git(up);

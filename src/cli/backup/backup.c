@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit backup`: downloads each shard from its leader (BACKUP BEGIN, BACKUP NEXT),
- * validates the stream and writes it to the backup directory.
+/* Implements `sennit backup`, which downloads each shard from its leader (BACKUP BEGIN,
+ * BACKUP NEXT), validates the stream and writes it to the backup directory.
  *
  * Shards that can share a transaction are backed up as one set. Their snapshots are all
- * fixed before the first is read (see holds.h), so losing any of their leaders restarts
+ * taken before the first is read (see holds.h), so losing any of their leaders restarts
  * the whole set. MODE multi and MODE paxos shards are backed up one at a time, and a
  * failure restarts only that shard. */
 #include <stdio.h>
@@ -53,8 +53,8 @@ struct run {
     struct mem mem;
     struct link link;
     struct link *from; /* Connection from which the current shard is downloaded. */
-    /* The fixed snapshots of the current set, or NULL for a shard that is backed up
-     * alone. */
+    /* The mutually consistent snapshots of the shards that are being backed up together,
+     * or NULL for a shard that is backed up alone. */
     struct holds *holds;
     struct backup_dir dir;
     struct manifest now;      /* The cluster's layout at the start. */

@@ -48,8 +48,8 @@ static void note(struct holds *h, const struct value *reply)
              (const char *)reply->text.at);
 }
 
-/* Records connection `link` as the leader of each shard listed in its reply to BACKUP
- * HOLD. */
+/* Records that the server on connection number `link` leads each shard that its reply to
+ * BACKUP HOLD lists. */
 static void take_names(struct holds *h, uint32_t link, const struct value *reply,
                        struct manifest_shard *const *shards)
 {
@@ -142,8 +142,8 @@ void holds_keep_alive(struct holds *h, const struct link *giving)
     if (clock_ms() - h->told_ms < STAY_MS) return;
     h->told_ms = clock_ms();
     for (uint32_t i = 0; i < h->n_links; i++)
-        /* Errors are ignored here, because the later BACKUP BEGIN detects a lost
-         * server. */
+        /* Errors of the keep-alive are ignored, because the later BACKUP BEGIN detects a
+         * lost server. */
         if (&h->links[i] != giving && h->links[i].open)
             (void)link_call(&h->links[i], 2, args);
 }

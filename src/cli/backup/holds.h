@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Fixes snapshots of several shards so that each cross-shard transaction is in all of the
+/* Takes snapshots of several shards so that each cross-shard transaction is in all of the
  * snapshots or in none.
  *
- *     struct holds h = {0};
- *     if (holds_take(&h, mem, link, shards, n) == HOLDS_TAKEN) ...
- *     link_call(holds_link(&h, i), BACKUP BEGIN of shards[i])    reads a fixed snapshot
- *     holds_free(&h);
+ *      struct holds h = {0};
+ *      if (holds_take(&h, mem, link, shards, n) == HOLDS_TAKEN) ...
+ *      link_call(holds_link(&h, i), BACKUP BEGIN of shards[i])    reads one snapshot
+ *      holds_free(&h);
  *
  * This takes two rounds. BACKUP HOLD makes every server delay new cross-shard
- * transactions and wait for the open transactions to finish. BACKUP FIX then fixes the
+ * transactions and wait for the open transactions to finish. BACKUP FIX then takes the
  * snapshots. Other commands keep running during both rounds. */
 #pragma once
 
@@ -25,22 +25,22 @@ struct holds {
 
 enum holds_result {
     HOLDS_TAKEN = 1,
-    /* A server is too old for BACKUP HOLD, so the cluster cannot run cross-shard
-     * transactions. */
+    /* A server is too old for BACKUP HOLD. Such a cluster cannot run cross-shard
+     * transactions, so the shards can be backed up one at a time. */
     HOLDS_NEEDLESS,
     HOLDS_FAILED, /* `error` has the reason; the caller may retry. */
 };
 
-/* Connects to every server that `known` lists, and fixes snapshots of the n shards.
- * `known` is not modified. Call holds_free() whatever the result. */
+/* Connects to every server that `known` lists, and takes mutually consistent snapshots of
+ * the n shards. `known` is not modified. Call holds_free() whatever the result. */
 MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem,
                                       const struct link *known,
                                       struct manifest_shard *const *shards, uint32_t n);
 /* Keeps the snapshots on the other servers from expiring while the caller downloads from
  * `giving`. Call this often; the function limits the rate of keep-alives. */
 void holds_keep_alive(struct holds *h, const struct link *giving);
-/* Returns the connection to the server that has the snapshot of shard number i in the
- * set. */
+/* Returns the connection to the server that has the snapshot of shards[i], where `shards`
+ * is the array passed to holds_take(). */
 struct link *holds_link(struct holds *h, uint32_t i);
 /* Closes all connections, which releases the snapshots, and frees the memory. */
 void holds_free(struct holds *h);

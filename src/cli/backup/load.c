@@ -27,8 +27,9 @@ struct key_info {
 struct item {
     size_t key_at, key_len, value_at, value_len;
     struct key_info info;
-    /* UNSET: to be written. IS_THERE: may exist, and must be compared. LOOKS_SAME: the
-     * length and TTL match, and the value is compared next. */
+    /* UNSET: the key must be written. IS_THERE: the key may exist in the cluster, and
+     * must be compared with the backup. LOOKS_SAME: the length and TTL match, and the
+     * value is compared next. */
     enum { UNSET = 0, IS_THERE, LOOKS_SAME, IS_DONE } state;
 };
 
@@ -424,8 +425,8 @@ struct large {
     struct shard_reader *source;
     struct shard_file_position pieces; /* File position of the value's first piece. */
     struct bytes key;
-    /* The data of a small collection part, which is stored inline instead of in
-     * pieces. */
+    /* The data of a small part of a collection, which the backup file stores in one
+     * record. Empty for a large value, which is read piece by piece. */
     struct bytes whole;
     uint8_t kind; /* The part's enum dump_kind, known once the part was sent. */
     uint64_t length;
@@ -438,7 +439,7 @@ static bool next_piece(struct load *l, struct large *v, struct bytes *out)
     bool end;
 
     if (!shard_reader_next(v->source, &record, &end)) return fail(l, l->dir->error);
-    /* The file was verified before loading. */
+    /* The backup file was verified before loading, so the record must be valid. */
     check(!end && record.kind == BACKUP_PIECE);
     *out = record.value;
     return true;
@@ -506,9 +507,9 @@ static enum try_result compare_pieces(struct load *l, struct large *v, bool *sam
     return result;
 }
 
-/* Updates the tally after one part of a large collection was restored. The collection is
- * counted at its first part, and moves to another counter if a later part has a different
- * result. */
+/* Updates the key counts after one part of a large collection was restored. The
+ * collection counts as one key from its first part on. If a later part has a different
+ * result, such as a conflict, the key moves to the counter for that result. */
 static void count_part(struct load *l, const struct large *v, const struct value *reply)
 {
     const int64_t deadline_ms = v->info.deadline_ms;
@@ -665,7 +666,7 @@ static bool siblings_read(struct load *l, struct shard_reader *source, struct si
 
     for (uint64_t i = 0; i < b->n; i++) {
         if (!shard_reader_next(source, &record, &end)) return fail(l, l->dir->error);
-        /* The file was verified before loading. */
+        /* The backup file was verified before loading, so the record must be valid. */
         check(!end && record.kind == BACKUP_KEY);
         if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
         b->key.len = record.key.len;
@@ -689,8 +690,9 @@ static bool has_value(const struct value *there, struct bytes value)
     return false;
 }
 
-/* Returns how many of the backup's leading siblings are in `there`, the key's current
- * values. Returns -1 if the key has a value that the backup lacks. */
+/* Returns how many of the backup's values for a key (siblings), counted from the first,
+ * are already among the key's current values `there`. Returns -1 if the key has a value
+ * that the backup lacks. */
 static int64_t siblings_present(const struct siblings *b, const struct value *there)
 {
     uint64_t first = 0;
@@ -703,9 +705,10 @@ static int64_t siblings_present(const struct siblings *b, const struct value *th
     return known < there->n ? -1 : (int64_t)first;
 }
 
-/* Handles an error from writing siblings. Clients may create at most 100 siblings, but a
- * key can have more after several servers' writes were merged. Exceeding the limit (ERR)
- * counts as a conflict and does not stop the restore. */
+/* Handles an error from writing a key's concurrent values (siblings). Clients may create
+ * at most 100 siblings, but a backed-up key can have more after several servers' writes
+ * were merged. The ERR reply for exceeding the limit counts as a conflict and does not
+ * stop the restore. */
 static enum try_result siblings_refused(struct load *l, const struct value *reply,
                                         const struct siblings *b)
 {
@@ -721,8 +724,9 @@ static enum try_result siblings_refused(struct load *l, const struct value *repl
     return TRY_DONE;
 }
 
-/* Writes the siblings from index `first` onwards, then sets the TTL. The original order
- * is kept, so that the same value is the latest again. */
+/* Writes a key's concurrent values (siblings) from index `first` onwards, then sets the
+ * TTL. The original order is kept, so that the value that was the latest in the backup is
+ * the latest again. */
 static enum try_result siblings_add(struct load *l, const struct siblings *b,
                                     uint64_t first)
 {
@@ -737,7 +741,8 @@ static enum try_result siblings_add(struct load *l, const struct siblings *b,
         buf_putf(text, "*%d\r\n", replaces ? 3 : 4);
         put_arg(text, replaces ? BYTES_OF("SET") : BYTES_OF("VSET"));
         put_arg(text, b->key);
-        /* An empty VSET context replaces no existing sibling. */
+        /* VSET replaces the values that its context argument names. The context is empty,
+         * so the value is added beside the existing ones. */
         if (!replaces) put_arg(text, (struct bytes){NULL, 0});
         put_arg(text, sibling_value(b, i));
     }
@@ -756,7 +761,8 @@ static enum try_result siblings_add(struct load *l, const struct siblings *b,
     return result;
 }
 
-/* Restores only the latest sibling, for a target keyspace that does not keep siblings. */
+/* Restores only the latest of a key's concurrent values (siblings), because the target
+ * keyspace keeps one value per key. */
 static enum try_result siblings_set_latest(struct load *l, const struct siblings *b)
 {
     const struct backup_record latest = {.type = ITEM_STRING,

@@ -47,10 +47,13 @@ struct load {
     uint32_t named; /* Number of conflicts so far; only the first few are printed. */
     /* Which part of a collection the next key record holds. All zero for a whole key. */
     struct backup_key_part part;
-    /* The counter in `tally` that includes the collection whose parts are being loaded.
-     * NULL if the remaining parts are to be skipped. */
+    /* Points to the counter in `tally` under which the current collection was counted,
+     * while that collection is loaded in parts. NULL if its remaining parts are to be
+     * skipped. */
     uint64_t *counted;
-    bool told_latest; /* The warning about dropped sibling values has been printed. */
+    /* The warning has been printed that only one of a key's concurrent values (siblings)
+     * is restored. */
+    bool told_latest;
     struct load_batch *batch;
 };
 

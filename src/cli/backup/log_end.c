@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* log_end - finds the last index in the log of a shard's leader; see log_end.h. */
+/* Finds the last index in the log of a shard's leader. log_end.h explains the method. */
 #include "cli/backup/log_end.h"
 
 #include <stdio.h>
@@ -13,8 +13,9 @@
 
 enum { KEY_TEXT_MAX = CONFIG_NAME_MAX + 16, TOKEN_FORMAT = 1 };
 
-/* Writes a key that starts with `prefix` and belongs to the shard of `row`.  The numbers
- * below 110,000 cover all hash slots. */
+/* Writes a key that starts with `prefix` and belongs to the shard of SHARD LIST row
+ * `row`. Tries the hash tags {0}, {1}, and so on. The numbers below 110,000 cover all
+ * hash slots. */
 static void make_key(const struct value *row, const char *prefix, char key[KEY_TEXT_MAX])
 {
     const struct bytes range = row_text(row, "slots");
@@ -30,7 +31,8 @@ static void make_key(const struct value *row, const char *prefix, char key[KEY_T
     }
 }
 
-/* Reads the log index from a token with one position.  client/token.c defines the format. */
+/* Reads the log index of `shard` from a session token that has a position for only that
+ * shard. Returns false for any other token. client/token.c defines the format. */
 static bool decode_token(struct bytes token, int64_t shard, int64_t *index)
 {
     struct cursor in = cursor_of(token);
@@ -62,7 +64,8 @@ static bool query_token(struct link *link, int64_t shard, int64_t *index)
     return found;
 }
 
-/* Sets *database to the number of a keyspace's database, or to -1 if it has no number. */
+/* Sets *database to the number of a keyspace's database, or to -1 if the keyspace has no
+ * database number. Returns false if the query fails. */
 static bool query_database(struct link *link, const char *keyspace, int64_t *database)
 {
     const struct value *info = link_ask(
@@ -87,7 +90,8 @@ bool log_end_query(struct link *link, const struct value *row, int64_t *index)
     }
     make_key(row, prefix, key);
 
-    /* A new connection has no positions of other shards. */
+    /* Use a new connection, so that the session token has a position for only this
+     * shard. */
     link->database = database < 0 ? 0 : (unsigned)database;
     const bool connected = link_to(link, link->at);
     link->database = 0;

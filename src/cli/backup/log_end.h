@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* log_end - finds the last index in the log of a shard's leader.
+/* Finds the last index in the log of a shard's leader.
  *
  * With ACK async, a leader acknowledges writes before they are committed, and SHARD LIST
- * reports only committed entries.  The last index is available in another way: WATCH is
+ * reports only committed entries. The last index is available in another way: WATCH is
  * executed by the leader and moves the session's position to the end of the leader's log,
- * and SESSION TOKEN returns that position.  Nothing is written, and every released version
- * supports both commands.
- */
+ * and SESSION TOKEN returns that position. Nothing is written, and every released version
+ * supports both commands. */
 #pragma once
 
 #include "cli/link.h"

@@ -130,8 +130,8 @@ struct line {
     uint32_t n;
 };
 
-/* Sets *out to the bytes before the next `mark`, and advances *in past the mark. Returns
- * false if there is no mark. */
+/* Sets *out to the bytes before the next delimiter `mark`, and advances *in past the
+ * delimiter. Returns false if there is no delimiter. */
 static bool take_until(struct bytes *in, char mark, struct bytes *out)
 {
     const uint8_t *end = in->len > 0 ? memchr(in->at, mark, in->len) : NULL;

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit restore`: loads a backup into a running cluster with ordinary commands.
+/* Implements `sennit restore`, which loads a backup into a running cluster with ordinary
+ * commands.
  *
- *   1. Verify the backup, and check that each key will land in its original keyspace.
- *   2. Restore the function libraries, and create the keyspaces.
- *   3. Set the keys (load.h).
- *   4. Check the key counts.
+ *    1. Verify the backup, and check that each key will land in its original keyspace.
+ *    2. Restore the function libraries, and create the keyspaces.
+ *    3. Set the keys (load.h).
+ *    4. Check the key counts.
  *
  * Nothing is changed until step 1 has succeeded. The restored keys are new writes in the
  * target cluster's logs; the log positions of the source cluster are not carried over. */
@@ -333,8 +334,9 @@ static int keyspace_words(struct mem *mem, const char *verb, const char *name,
     return n;
 }
 
-/* Returns whether keyspace `k` exists. A KEYSPACE CREATE with an unknown result may have
- * succeeded, which makes the retry fail. Preserves link.error. */
+/* Returns whether keyspace `k` exists. The caller needs this when a retried KEYSPACE
+ * CREATE fails, because the earlier attempt may have succeeded although its reply was
+ * lost. Preserves link.error. */
 static bool was_made(struct run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "INFO", k->name};
@@ -380,8 +382,8 @@ static bool make_keyspace(struct run *r, const struct manifest_keyspace_entry *k
 
     if (at == r->before.n_keyspaces) return keyspace_command(r, "CREATE", k);
     if (strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return true;
-    /* `default` always exists, so its policy cannot be the user's choice for this
-     * restore. Apply the backup's policy. */
+    /* An existing keyspace normally keeps its policy, because the user created it on
+     * purpose. But `default` exists in every cluster, so it gets the backup's policy. */
     if (strcmp(k->name, "default") == 0) return keyspace_command(r, "ALTER", k);
     fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n",
             k->name, r->before.keyspaces[at].policy);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit bench`: runs the benchmark phases and prints the report.
+/* Implements `sennit bench`, which runs the benchmark phases and prints the report.
  *
- *   for each keyspace:  KEYSPACE INFO ─► fill ─► warm up ─► measure;  then one report
+ *    for each keyspace:  KEYSPACE INFO ─► fill ─► warm up ─► measure;  then one report
  *
  * Worker threads generate the load. The main thread only prints progress and passes
  * Ctrl-C on to the workers. */
@@ -22,7 +22,9 @@ enum {
     /* Polling interval of the main thread. Workers measure their own time, so this does
      * not affect the results. */
     LOOK_MS = 20,
-    FILL_PIPELINE = 16, /* A depth of 64 was no faster, with either Redis or sennit. */
+    /* Pipeline depth for writing the keys before the measurement. A depth of 64 was no
+     * faster, with either Redis or sennit. */
+    FILL_PIPELINE = 16,
     FILL_BATCH_BYTES = 65536,
 };
 static const uint64_t second_ns = 1000000000, begin_in_ns = 1000000;

@@ -15,7 +15,8 @@ struct fault {
 
 /* A set of error counters. A zeroed struct is empty. */
 struct faults {
-    struct fault all[FAULTS_MAX]; /* The last entry counts all further codes. */
+    /* When the array is full, the last entry counts all further error codes. */
+    struct fault all[FAULTS_MAX];
     uint32_t n;
 };
 

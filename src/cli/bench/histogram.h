@@ -37,7 +37,7 @@ void histogram_subtract(struct histogram *from, const struct histogram *earlier)
 
 /* Returns the number of recorded values. */
 uint64_t histogram_count(const struct histogram *h);
-/* Returns the number of values in the parts whose midpoint is below `ns`. */
+/* Returns the number of values in the histogram buckets whose midpoint is below `ns`. */
 uint64_t histogram_count_below(const struct histogram *h, uint64_t ns);
 /* Returns the mean, or 0 if the histogram is empty. */
 double histogram_mean(const struct histogram *h);

@@ -9,8 +9,8 @@
 struct measurement {
     /* Keyspace name, or NULL if none was given and the server has no keyspaces. */
     const char *keyspace;
-    struct owned_reply
-        policy; /* The KEYSPACE INFO reply. Empty for servers such as Redis. */
+    /* The KEYSPACE INFO reply. Empty for servers such as Redis. */
+    struct owned_reply policy;
     bool was_filled, was_stopped;
     struct outcome fill, load;
 };

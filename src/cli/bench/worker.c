@@ -26,7 +26,7 @@ enum {
     NAP_MS = 100,
     RETRY_MS = 100,            /* Delay after a failed connection attempt. */
     SILENCE_MS = 15000,        /* Give up after this long without any traffic. */
-    SILENCE_STOPPED_MS = 1000, /* The same limit after Ctrl-C. */
+    SILENCE_STOPPED_MS = 1000, /* Replaces SILENCE_MS after Ctrl-C. */
 };
 static const uint64_t second_ns = 1000000000, ms_ns = 1000000;
 
@@ -40,11 +40,13 @@ struct conn {
     int fd; /* The socket, or -1 if closed. */
     uint32_t place;
     bool is_open; /* The server has accepted the greeting. */
-    /* The connection is in the worker's `queue`, though it may no longer be idle. */
+    /* The connection is in the worker's queue of idle connections, though it may have
+     * become busy or closed since. */
     bool is_queued;
     /* Requests sent and replies received in the current batch. */
     uint32_t asked, answered;
-    /* In an open loop, the number of the oldest request without a reply. */
+    /* When requests are sent without waiting for replies (open loop), the number of the
+     * oldest request without a reply. */
     uint64_t oldest;
     uint64_t begun_ns; /* When the batch's first request was sent or scheduled. */
     struct replies replies;
@@ -201,7 +203,8 @@ static uint32_t batch_size(const struct worker *w, uint64_t now)
     if (w->step_ns > 0) {
         if (now < due_ns(w, w->sent)) return 0;
         const uint64_t due = (uint64_t)((double)(now - w->first_due_ns) / w->step_ns) + 1;
-        /* due_ns() and the division may round differently. */
+        /* The next request is due, but the count `due` may not include it, because
+         * due_ns() and the division above round differently. */
         if (due <= w->sent) return 1;
         if (due - w->sent < n) n = due - w->sent;
     }
@@ -260,7 +263,8 @@ static bool is_open_loop(const struct worker *w)
     return w->task != NULL && w->task->open_loop;
 }
 
-/* Returns the connection that sends the next request of an open loop, or NULL if its socket is full. */
+/* Returns the connection that sends the next request in an open loop, where requests are
+ * sent without waiting for replies. Returns NULL if that connection's socket is full. */
 static struct conn *next_sender(const struct worker *w)
 {
     struct conn *c = &w->conns[w->sent % w->share.n];
@@ -268,7 +272,9 @@ static struct conn *next_sender(const struct worker *w)
     return c->is_open && c->rest != NULL ? NULL : c;
 }
 
-/* Sends the requests of an open loop that are due, but not so many that replies are read late. */
+/* Sends the requests that are due in an open loop, where requests are sent without
+ * waiting for replies. Sends at most EVENTS requests per call, so that replies are not
+ * read late. */
 static void send_due_requests(struct worker *w, uint64_t now)
 {
     for (uint32_t n = 0; n < EVENTS && batch_size(w, now) > 0; n++) {
@@ -469,7 +475,8 @@ static void end_task(struct worker *w, uint64_t now)
     free(w->out);
     w->step_ns = 0;
     w->task = NULL;
-    /* Refill the queue of idle connections, which an open loop does not maintain. */
+    /* Refill the queue of idle connections for the next benchmark phase. The queue is not
+     * maintained while requests are sent without waiting for replies (open loop). */
     for (uint32_t i = 0; i < w->share.n; i++)
         if (w->conns[i].is_open) next_batch(w, &w->conns[i], now);
 }

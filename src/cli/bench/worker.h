@@ -89,7 +89,8 @@ struct worker *worker_begin(struct share share, const struct place *places,
                             uint32_t n_places, struct bytes greeting);
 /* Opens all of the worker's connections. On failure, returns false and sets `error`. */
 MUST_USE bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX]);
-/* Assigns the next task to the worker and resets the worker's results. */
+/* Assigns the next benchmark phase (task) to the worker and resets the worker's
+ * results. */
 void worker_take(struct worker *w, struct task *task);
 /* Starts the task on a new thread and returns immediately. */
 void worker_run(struct worker *w);

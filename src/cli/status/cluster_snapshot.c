@@ -276,8 +276,9 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
              discarded);
 }
 
-/* Adds a note for each broken link of server `s`. Both ends report a broken link, so only
- * the server that is listed first gets the note. */
+/* Adds a problem to the status output for each broken link of server `s`. Both ends
+ * report a broken link, so the problem is added only for the server that is listed
+ * first. */
 static void note_links(struct cluster_snapshot *snap, const struct snapshot_server *s)
 {
     const struct value *links = value_of(s->row, "broken-links");
@@ -307,8 +308,8 @@ static const struct value *info_of(const struct cluster_snapshot *snap,
     return NULL;
 }
 
-/* Adds a note if a replica reports a problem or lags. Replicas on unreachable servers are
- * skipped, because note_server() reports those servers. */
+/* Adds a problem to the status output if a replica reports one or lags. Replicas on
+ * unreachable servers are skipped, because note_server() reports those servers. */
 static void note_replica(struct cluster_snapshot *snap, const struct value *row)
 {
     const struct bytes name = row_text(row, "name"), problem = row_text(row, "trouble");
@@ -333,8 +334,8 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
              (int)name.len, (const char *)name.at, count_text((uint64_t)lag, text));
 }
 
-/* Adds a note if a shard's ACK or DURABILITY still differs from its keyspace's policy,
- * which happens during KEYSPACE ALTER. */
+/* Adds a problem to the status output if a shard's ACK or DURABILITY still differs from
+ * its keyspace's policy, which happens during KEYSPACE ALTER. */
 static void note_pending_policy(struct cluster_snapshot *snap, const struct value *row)
 {
     const struct bytes keyspace = row_text(row, "keyspace"), ack = row_text(row, "ack"),
@@ -344,7 +345,7 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
     const struct bytes ack_asked = primary ? row_text(info, "ack") : BYTES_OF("majority"),
                        asked = primary ? row_text(info, "durability") : BYTES_OF("fsync");
 
-    /* A shard without a leader reports no policy. */
+    /* The rows of MODE multi and MODE paxos shards have no `ack` field. */
     if (value_of(row, "ack") == NULL) return;
     if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
         return;
@@ -362,8 +363,8 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
              (const char *)ack_asked.at, (int)asked.len, (const char *)asked.at);
 }
 
-/* Counts the shards and adds the notes for each shard. The SHARD LIST rows of a shard are
- * consecutive. */
+/* Counts the shards and adds each shard's problems to the status output. The SHARD LIST
+ * rows of a shard are consecutive. */
 static void note_shards(struct cluster_snapshot *snap)
 {
     const uint32_t n = n_rows(&snap->shards);
@@ -487,8 +488,8 @@ static void text_of(const struct value *row, const char *name, char out[NOTE_TEX
     snprintf(out, NOTE_TEXT_MAX, "%.*s", (int)text.len, (const char *)text.at);
 }
 
-/* Sets the exit code and summary from the first KEYSPACE HEALTH row, which is the worst.
- * Also adds one note per distinct problem. */
+/* Sets the exit code and summary from the first KEYSPACE HEALTH row, which describes the
+ * least healthy keyspace. Also adds each distinct problem to the status output once. */
 static void summarize_health(struct cluster_snapshot *snap)
 {
     const struct value *worst = health_first(snap);

@@ -40,7 +40,8 @@ void sites_json(const struct sites *s, FILE *out);
 
 struct site_sums {
     int64_t conflicts, conflicts_minute, tombstones, tombstone_age_ms;
-    /* The server whose report tombstone removal is waiting for, or empty. */
+    /* The server that must still confirm the deletes before their tombstones can be
+     * removed, or empty. */
     struct bytes waits_for;
 };
 /* Returns the conflict and tombstone totals of `keyspace` from a SHARD LIST reply. */

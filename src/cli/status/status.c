@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit status`: prints a cluster snapshot (cluster_snapshot.h) as text or JSON, once
- * or repeatedly.
+/* Implements `sennit status`, which prints the cluster's state (cluster_snapshot.h) as
+ * text or JSON, once or repeatedly.
  *
  * A healthy cluster gets the compact screen, which has only the summary, the servers and
  * the keyspaces. With --all, or if there is any problem, the screen also has the shards
@@ -21,7 +21,8 @@
 
 enum {
     WATCH_MS = 1000,
-    /* Allows for SHARD LIST, which may wait one second for an unreachable server. */
+    /* Timeout of each query under --watch. Long enough for SHARD LIST, which may wait one
+     * second for an unreachable server. */
     WATCH_TIMEOUT_MS = 3000,
     ELSEWHERE_MS = 1000,   /* Timeout for each fallback server, which may well be down. */
     COMPACT_COLUMNS = 100, /* Width of the compact screen, even in a pipe. */
@@ -593,9 +594,9 @@ static void print_snapshot(FILE *out, const struct options *opts, const struct l
         print_screen(out, opts, link, snap, before);
 }
 
-/* Replaces *snap with the snapshot of the first other server that has a majority, if
- * there is such a server. The queried server may be partitioned while the rest of the
- * cluster works. */
+/* Replaces *snap with the cluster state as seen by the first other server that can reach
+ * a majority, if there is such a server. The queried server may be partitioned while the
+ * rest of the cluster works. */
 static void query_other_servers(struct link *link, struct cluster_snapshot *snap)
 {
     const uint32_t asked = link->at;
@@ -657,8 +658,8 @@ static void print_no_reply(FILE *out, const struct options *opts, const struct l
             link->n_servers - 1, plural(link->n_servers - 1));
 }
 
-/* Takes a snapshot through the current server, or through each other known server until
- * one replies. Returns false if no server replies. */
+/* Fetches the cluster's state through the current server, or through each other known
+ * server until one replies. Returns false if no server replies. */
 static bool query_any_server(struct link *link, struct cluster_snapshot *snap)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {

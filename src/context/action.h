@@ -18,9 +18,10 @@ enum server_action_kind {
     SERVER_DIAL, /* Open peer connection `conn` to the "host:port" in `text`. */
     SERVER_WAL,  /* Perform the write-ahead log operation `wal_op`. */
     SERVER_JOB,  /* Run `job` on the checkpoint thread. */
-    /* Save the discarded log entries in `bytes` as the file rollback/`text`, unless that
-     * file exists. Format them with server_rollback_lines(), then call
-     * server_rollback_done(). */
+    /* Save the discarded log entries in `bytes` to the file in rollback/ that `text`
+     * names, unless that file exists. The host formats the entries with
+     * server_rollback_lines(), and calls server_rollback_done() once the file is
+     * written. */
     SERVER_ROLLBACK,
     SERVER_LOG, /* Write `text` to the server log at `level`. */
     /* Exit with `code`; `text` is the reason. The core must not be called afterwards. */
@@ -40,7 +41,7 @@ struct server_action {
     enum server_action_kind kind;
     struct conn_id conn;
     struct bytes bytes;    /* Payload of SERVER_SEND and SERVER_ROLLBACK. */
-    struct group_id group; /* Group whose entries SERVER_ROLLBACK saves. */
+    struct group_id group; /* For SERVER_ROLLBACK: the Raft group of the entries. */
     /* For SERVER_SEND: the connection has more output queued. The next iteration returns
      * that output once server_sent() has reported all of `bytes` as sent. */
     bool more;
@@ -54,8 +55,7 @@ struct server_action {
 struct server_actions {
     const struct server_action *at;
     uint32_t n;
-    struct instant
-        /* Latest time at which the host must call server_end_iteration() again, or 0 if
-         * no timer is pending. */
-        wake;
+    /* Latest time at which the host must call server_end_iteration() again, or 0 if no
+     * timer is pending. */
+    struct instant wake;
 };

@@ -27,9 +27,10 @@ enum {
 
 struct server_limits {
     uint32_t clients_max; /* Maximum number of client connections. */
-    /* A client with more bytes of unsent replies is disconnected. */
+    /* The server disconnects a client whose unsent replies exceed this many bytes. */
     uint64_t client_output_bytes_max;
-    /* The server stops reading from a client with more bytes of unsent replies. */
+    /* The server stops reading from a client whose unsent replies exceed this many
+     * bytes. */
     uint64_t client_output_pause_bytes;
     uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
@@ -51,12 +52,12 @@ struct server_limits {
     uint64_t election_ns, heartbeat_ns;
     /* Maximum number of log entries in one message between replicas. */
     uint32_t append_entries_max;
-    /* Maximum size of a message between replicas that has more than one log entry. */
+    /* Maximum size of a message between replicas. A message with only one log entry may
+     * be larger. */
     uint64_t append_bytes_max;
-    uint64_t
-        /* A shard without requests for this long becomes idle and stops its own
-         * heartbeats. 0 disables this. */
-        idle_after_ns;
+    /* A shard that has had no requests for this long becomes idle and stops sending its
+     * own Raft heartbeats. With 0, shards never become idle. */
+    uint64_t idle_after_ns;
     uint64_t drift_ns;
     uint64_t log_cache_bytes; /* Bytes of Raft log entries cached in memory per group. */
     uint64_t uncommitted_bytes_max;
@@ -117,18 +118,20 @@ struct server_config {
     /* Highest feature level that this server supports; 0 means META_FEATURE. Tests set
      * this field to act as other versions. */
     uint32_t feature;
-    bool without_relay; /* The simulator sets this to keep partial partitions in place. */
+    /* Disables relaying messages through a third server when the direct link between two
+     * servers is broken. The simulator sets this field to test such partial
+     * partitions. */
+    bool without_relay;
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;
     uint64_t seed; /* Random seed for the cluster id, the incarnation and timeouts. */
     /* A number that changes whenever the machine reboots, or 0 if unknown. */
     uint64_t boot;
-    uint64_t
-        /* How long a server that has just created a new cluster waits before it serves
-         * keys; 0 means no wait. If the server had lost its disk, its old cluster makes
-         * contact during this time (server/lost_disk.c). */
-        claim_ns;
+    /* How long a server that has just created a new cluster waits before it serves keys;
+     * 0 means no wait. A server that has lost its disk also looks new, and the wait gives
+     * its old cluster time to make contact (server/lost_disk.c). */
+    uint64_t claim_ns;
     struct server_limits limits;
     /* Deliberate bug to enable. Only the simulator sets this to anything but
      * MUTANT_NONE. */
@@ -149,8 +152,8 @@ struct server_config {
     /* Reads the clock that the host passes to server_time(), so that the core can measure
      * time within an event loop iteration. May be NULL. */
     struct instant (*clock)(void *ctx);
-    /* Reads the clock that limits the run time of scripts. If NULL, the steps of a script
-     * are counted instead. */
+    /* Reads the clock that limits the run time of scripts. If this callback is NULL, the
+     * core estimates the run time from the number of Lua instructions. */
     uint64_t (*run_time_ns)(void);
     void *world;
 };

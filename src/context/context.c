@@ -17,7 +17,8 @@ struct kept { /* A copy of text or bytes that an action points to. */
     uint8_t bytes[];
 };
 
-/* Returns the action list that is being filled. The host is performing the other list. */
+/* Returns the action list that the core is filling in this event loop iteration. There
+ * are two lists, and the host is performing the actions of the other one. */
 static struct action_list *gathering(struct server *s)
 {
     return &s->lists[s->gathering];

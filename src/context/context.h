@@ -17,11 +17,12 @@
  *      }
  *      server_log(s, LOG_INFO, "...");  queue a log line as an action
  *
- *  G1  The core affects the outside only through the actions that the host receives at the
- *      end of an iteration.
- *  G2  A group state keeps its address until the server is freed. The group's replica may come and go.
- *  G3  A group state is in each of the lists `dirty`, `watched` and `syncing` at most once,
- *      and exactly when its flag of the same name is set. */
+ *  G1  The core affects the outside only through the actions that the host receives at
+ *      the end of an iteration.
+ *  G2  A group state keeps its address until the server is freed. The group's replica
+ *      may be created and removed meanwhile.
+ *  G3  A group state is in each of the lists `dirty`, `watched` and `syncing` at most
+ *      once, and exactly when its flag of the same name is set. */
 #pragma once
 
 #include "base/heap.h"
@@ -44,24 +45,30 @@ struct group_state {
     /* The replica must not serve requests, because it is being removed or lacks data. */
     bool withheld;
     struct heap_node timer; /* Timer for the shard's next wake-up. */
-    /* The group is in server->dirty and will be stepped at the end of this iteration. */
+    /* The group is in server->dirty, so its pending messages and log entries will be sent
+     * at the end of this event loop iteration. That is called stepping the group. */
     bool dirty;
-    bool retry; /* The next step also retries the requests that wait for this group. */
-    /* The group is in server->watched, so the next periodic sweep checks the group. */
+    /* Retry the requests that wait for this group at the end of this event loop
+     * iteration. */
+    bool retry;
+    /* The group is in server->watched, so the next periodic check of active groups (the
+     * sweep) includes this group. */
     bool watched;
     bool syncing; /* The group is in server->syncing and waits for a WAL sync. */
     bool loading; /* A read from the WAL for this group is in progress. */
-    /* This server's idle heartbeats may cover the group (peer/idle_heartbeat.c). */
+    /* This server may have reported the group as idle to its followers. One shared
+     * heartbeat per connection then replaces the group's Raft heartbeats
+     * (peer/idle_heartbeat.c). */
     bool vouched;
-    bool followed; /* Another server's idle heartbeats may cover the group. */
-    struct heap_node
-        /* Node in server->due, ordered by the earliest expiry time of the shard's keys.
-         * Used only while this server leads the shard. */
-        due;
-    struct kv_job
-        /* A storage job of the shard that must wait until the shard's rollback/ files are
-         * written. */
-        *job;
+    /* The group's leader may have reported the group as idle to this server, which then
+     * relies on the leader's shared per-connection heartbeat. */
+    bool followed;
+    /* Node in server->due, ordered by the earliest expiry time of the shard's keys. Used
+     * only while this server leads the shard. */
+    struct heap_node due;
+    /* A storage job of the shard, such as a checkpoint, that must wait until the shard's
+     * discarded log entries have been saved in rollback/. */
+    struct kv_job *job;
     struct route_group *route; /* Per-group state of the routing layer. */
     struct controller_group *controller;
 };
@@ -131,8 +138,8 @@ struct server_stats {
     uint64_t peer_refused;
     uint64_t vouches_differ, vouches_lost;
     uint64_t discarded_entries;
-    /* Number of times that rollback/ may have missed some discarded writes
-     * (controller/retire.c). */
+    /* Number of times that this server discarded writes but may not have saved all of
+     * them in the rollback/ directory (controller/retire.c). */
     uint64_t discarded_unknown;
 };
 
@@ -154,7 +161,8 @@ struct server {
     /* Wall-clock time as agreed with the other servers (peer/clock.h). */
     struct wall wall;
     struct wall started_wall; /* This machine's own wall-clock time at startup. */
-    /* No keys are served before this time. Becomes 0 once keys are served. */
+    /* The server executes no commands on keys before this time. The field is set to 0
+     * once the server has started to serve keys. */
     struct instant keys_at;
     struct server_stats stats;
     struct latency latencies[LATENCY_EVENTS];
@@ -164,13 +172,15 @@ struct server {
     bool wal_open;
     struct lsn durable, written;
     struct lsn checkpoint_lsn; /* WAL position at the last round of checkpoints. */
-    /* While `wal_full` is set: the WAL still has enough space for deletes. */
+    /* Valid while `wal_full` is set. If true, the WAL still has enough space to log
+     * deletes, although it refuses other writes. */
     bool wal_low;
-    /* The errno that currently prevents writes to the WAL and to the store, or 0
-     * (out_of_space.h). */
+    /* The errno that currently prevents writes to the WAL (`wal_full`) or to the storage
+     * engine (`store_lacks`), or 0 if writes work (out_of_space.h). */
     int wal_full, store_lacks;
-    /* The store ran out of disk space, and the WAL leaves space for the store until this
-     * time. 0 if the store has space. */
+    /* After a storage job has failed for lack of disk space, the storage engine has
+     * priority over the WAL for free space until this time. 0 if no job has failed
+     * recently. */
     struct instant store_room_at;
     struct kv_reader *kv_reader;
     struct store_read_cache kept;
@@ -187,17 +197,16 @@ struct server {
     struct hmap slots; /* Maps a group id to its struct group_state. */
     struct group_state **all_groups;
     uint32_t n_slots, groups_cap;
-    struct group_state *(*group_state_new)(
-        /* Allocates a group state together with the per-group state of the higher
-         * layers. */
-        struct server *s);
-    /* Groups that must be stepped, and groups being stepped now. Each array has
-     * `groups_cap` elements. */
+    /* Allocates a group state together with the per-group state of the higher layers. */
+    struct group_state *(*group_state_new)(struct server *s);
+    /* `dirty` lists the Raft groups whose pending messages and log entries must be sent
+     * at the end of this event loop iteration. `stepping` lists the groups for which that
+     * is being done now. Each array has `groups_cap` elements. */
     struct group_state **dirty, **stepping;
     uint32_t n_dirty;
-    /* Groups that the next periodic sweep checks, because they were stepped or received a
-     * request since the last sweep. Other groups are checked only when a timer is due, so
-     * thousands of idle shards cost nothing. */
+    /* The Raft groups that have been active or have received a request since the last
+     * periodic check (the sweep). The next sweep checks these groups. Other groups are
+     * checked only when a timer is due, so thousands of idle shards cost nothing. */
     struct group_state **watched;
     uint32_t n_watched;
     struct group_state **syncing;
@@ -250,10 +259,10 @@ struct group_state *server_group_state_find(const struct server *s,
 /* Schedules the group to be stepped at the end of this iteration, which sends its pending
  * messages and log entries. */
 void group_state_touch(struct server *s, struct group_state *gs);
-/* Schedules a step like group_state_touch(), and also retries the requests that wait for
- * the group. */
+/* Like group_state_touch(), schedules the sending of the group's pending messages and log
+ * entries. Also retries the requests that wait for the group. */
 void group_state_retry(struct server *s, struct group_state *gs);
-/* Makes the next periodic sweep check the group. */
+/* Includes the group in the next periodic check of active groups (the sweep). */
 void group_state_watch(struct server *s, struct group_state *gs);
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
 void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
@@ -262,8 +271,8 @@ void group_state_job(struct server *s, struct group_state *gs, struct kv_job *jo
 /* Assumed speed of a slow disk or link, about 16 MB/s. */
 enum { SERVER_NS_PER_BYTE = 64 };
 /* Returns the deadline for a request that starts now and transfers `bytes`. The deadline
- * is request-timeout plus transfer time, at SERVER_NS_PER_BYTE, for `bytes` or for the
- * WAL backlog, whichever is larger. */
+ * allows request-timeout plus a transfer time of SERVER_NS_PER_BYTE per byte. If the
+ * WAL's backlog is larger than `bytes`, the size of the backlog is used instead. */
 struct instant server_deadline(const struct server *s, uint64_t bytes);
 
 /* ---- lifecycle ---- */

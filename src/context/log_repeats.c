@@ -41,8 +41,10 @@ static void log_notice(struct server *s, struct notice *n)
     n->open = n->holds;
 }
 
-/* Frees the entry of an event that is less severe than `level`, after logging its pending
- * line.  Returns NULL if there is none.  A flood of minor events thus cannot hide an error. */
+/* Makes space in the full table for a log line of severity `level`, so that a flood of
+ * minor events cannot hide an error. Finds the entry of a less severe event, logs that
+ * event's pending line, and returns the entry for reuse. Returns NULL if no event is less
+ * severe. */
 static struct notice *evict(struct server *s, enum server_log_level level)
 {
     for (uint32_t i = 1; i < NOTICES_MAX; i++) {
@@ -55,8 +57,9 @@ static struct notice *evict(struct server *s, enum server_log_level level)
     return NULL;
 }
 
-/* Returns the table entry for a key, and creates it if necessary. If the table is full,
- * returns entry 0, which is reserved for NOTICE_OTHERS. */
+/* Returns the table entry for the log line with this kind and subject (`of`), and creates
+ * the entry if necessary. If the table is full, returns entry 0, which counts all the
+ * lines that did not fit (NOTICE_OTHERS). */
 static struct notice *get(struct server *s, enum notice_kind kind, uint64_t of,
                           enum server_log_level level)
 {
@@ -89,7 +92,7 @@ static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,
         n->level = LOG_WARNING;
         (void)snprintf(n->text, sizeof n->text,
                        "log messages dropped: too many different messages in one minute");
-    } else if (n->n_unsaid == 0 || level >= n->level) { /* keep the most severe line */
+    } else if (n->n_unsaid == 0 || level >= n->level) { /* Keep the most severe text. */
         n->level = level;
         (void)vsnprintf(n->text, sizeof n->text, format, args);
     }
@@ -116,7 +119,9 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
 
     if (n != NULL && n->holds) {
         if (n->level != LOG_ERROR || !is_due(s, n)) return;
-        va_start(args, format); /* the state may have become worse since its first line */
+        /* Format the text again, because the state may have become worse since it was
+         * first logged. */
+        va_start(args, format);
         (void)vsnprintf(n->text, sizeof n->text, format, args);
         va_end(args);
         log_notice(s, n);

@@ -30,14 +30,16 @@ enum notice_kind {
     NOTICE_SERVER,     /* A server is unreachable. Keyed by server. */
     NOTICE_CONNECTION, /* A connection to a server was lost. Keyed by server. */
     NOTICE_LINK,       /* The direct link to a server is broken. Keyed by server. */
-    NOTICE_CUT_OFF,    /* subscribers were disconnected for lack of a quorum */
+    /* Pub/sub subscribers were disconnected because this server cannot reach a
+     * majority. */
+    NOTICE_CUT_OFF,
     NOTICE_REFUSED, /* Either side refused a connection. Keyed by address and reason. */
     NOTICE_JOINING,
     NOTICE_PASSWORD, /* A client sent a wrong password. Keyed by address. */
     NOTICE_CLIENT,   /* Clients were disconnected. Keyed by reason. */
     NOTICE_BACKUP,   /* A client started a backup. Keyed by client. */
-    /* Summarizes the role changes that exceed the rate limit in server/role_log.c. The
-     * key is always 0. */
+    /* Summarizes the Raft role changes that exceed the rate limit in server/role_log.c.
+     * There is only one such notice, so its subject (`of`) is always 0. */
     NOTICE_LEADS,
     /* A server's writes are not accepted because its clock is too far ahead. Keyed by
      * server. */
@@ -52,28 +54,29 @@ struct notice {
     enum notice_kind kind; /* 0 marks a free table entry. */
     uint64_t of;
     enum server_log_level level;
-    bool holds;           /* The notice is a state that has not ended. */
-    bool open;            /* The start of the state has been logged. */
-    struct instant since; /* Time at which the state started. */
+    bool holds;           /* The notice reports a lasting condition that is still true. */
+    bool open;            /* The start of that lasting condition has been logged. */
+    struct instant since; /* Time at which the condition started. */
     struct instant said;  /* Time of the last log line, or 0 if none was written. */
     uint32_t n_unsaid;    /* Number of occurrences since the last log line. */
     char text[NOTICE_TEXT_MAX];
 };
 
-/* Returns a key (`of`) for a notice that is identified by an address and a reason. The
- * port of the address is ignored. */
+/* Returns the subject (`of`) under which to rate-limit a log line about this network
+ * address and reason. The port of the address is ignored. */
 uint64_t notice_of(const char *address, const char *reason);
 
-/* Logs an event, or only counts it if a line with the same key was logged in the last
- * minute. */
+/* Logs a one-time event. If a line with the same `kind` and subject (`of`) was logged in
+ * the last minute, only counts the event. */
 void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
                   enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
-/* Reports that a state holds. The caller may repeat the call for as long as the state
+/* Logs the start of a lasting condition (a state), such as an unreachable server, subject
+ * to the rate limit. The caller may repeat the call for as long as the condition
  * lasts. */
 void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
                   enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
-/* Ends a state, and logs the given line if the start of the state was logged. Does
- * nothing if the state does not hold. */
+/* Ends the lasting condition that notice_state() reported, and logs the given line if the
+ * start of the condition was logged. Does nothing if no such condition is in progress. */
 void notice_end(struct server *s, enum notice_kind kind, uint64_t of, const char *format,
                 ...) PRINTF_LIKE(4, 5);
 /* Logs the postponed lines that are now due, and frees unused table entries. Call this

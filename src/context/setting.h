@@ -15,7 +15,8 @@
 
 enum setting_kind {
     SETTING_IS_FIXED = 1, /* A constant value, given in `text`. */
-    /* A read-only Redis setting that the host derives from other settings. */
+    /* A read-only Redis setting, such as `port`, that the host derives from sennit's own
+     * settings. */
     SETTING_IS_WORLDS,
     SETTING_IS_NAME, /* A name that matches [A-Za-z0-9_.-]{1,64}. */
     SETTING_IS_PATH,

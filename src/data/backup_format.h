@@ -49,7 +49,8 @@ enum backup_kind {
 enum {
     BACKUP_FORMAT = 1,
     BACKUP_PIECE_BYTES = 256 * 1024,
-    /* Elements per PART. A server restores one part in a single step. */
+    /* Approximate maximum number of collection elements in one PART record. A server
+     * restores all elements of one part at once. */
     BACKUP_PART_ELEMENTS = 4096,
     BACKUP_BODY_MAX = BACKUP_PIECE_BYTES + KEY_MAX + 64,
     BACKUP_RECORD_MAX = 4 + BACKUP_BODY_MAX + 8,
@@ -74,15 +75,19 @@ struct backup_record {
     /* For KEY: the whole value, or empty if PIECE records follow. For PIECE: the next
      * part of the value. */
     struct bytes value;
-    uint64_t values;             /* For BESIDE: the number of siblings that follow. */
-    struct backup_key_part part; /* For PART: the position of the part. */
-    uint64_t keys, bytes;        /* For TRAILER: the total keys and value bytes. */
+    /* For BESIDE: the number of concurrent values (siblings) of one key that follow. */
+    uint64_t values;
+    /* For PART: which elements of the collection the next KEY record holds. */
+    struct backup_key_part part;
+    uint64_t keys, bytes; /* For TRAILER: the total keys and value bytes. */
 };
 
 /* Returns whether a DUMP payload that starts with the byte `kind` is a hash with field
- * TTLs. Such a hash can disappear even if the key has no TTL. */
+ * TTLs. Such a hash disappears when its last field expires, even if the key has no
+ * TTL. */
 bool backup_is_timed(uint8_t kind);
-/* Returns whether two DUMP payloads hold hashes with the same fields and values, in any order. */
+/* Returns whether two DUMP payloads hold hashes with the same fields and values, in any
+ * order. */
 bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem);
 
 /* ---- Writing ---- */
@@ -90,7 +95,9 @@ bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem);
 struct backup_writer {
     /* Checksum of the previous record. */
     uint64_t chain;
-    uint64_t beside;      /* Number of sibling KEY records still to be written. */
+    /* Number of KEY records still to be written for the concurrent values (siblings) of
+     * the current key. */
+    uint64_t beside;
     bool more;            /* The next KEY record continues the previous key. */
     uint64_t keys, bytes; /* Number of keys and value bytes written so far. */
 };
@@ -98,7 +105,8 @@ struct backup_writer {
 /* Appends the HEAD record, which starts the stream. */
 void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id group,
                      struct term term, struct log_index index);
-/* Appends a BESIDE record, which announces `values` siblings of one key. */
+/* Appends a BESIDE record, which announces that the next `values` KEY records are
+ * concurrent values (siblings) of one key. */
 void backup_put_beside(struct backup_writer *w, struct buf *out, uint64_t values);
 /* Appends a PART record. The KEY record with the part's elements must follow. */
 void backup_put_part(struct backup_writer *w, struct buf *out,

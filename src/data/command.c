@@ -50,9 +50,9 @@ static const struct command *top_find(struct bytes name)
     return c;
 }
 
-/* Returns the subcommand with this name, or NULL. The subcommands are the rows that
- * follow their container. A linear search is enough, because there are few and none is
- * called often. */
+/* Returns the subcommand of `container` (such as CONFIG) with this name, or NULL. In the
+ * command table, the subcommands directly follow their container. A linear search is
+ * enough, because there are few and none is called often. */
 static const struct command *sub_find(const struct command *container, struct bytes name)
 {
     const size_t len = strlen(container->name);

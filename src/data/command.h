@@ -46,13 +46,14 @@ enum command_flag {
     CF_FANOUT = 1 << 9,     /* Evaluated by every shard; the replies are combined. */
     CF_CONTAINER = 1 << 10, /* Valid only with a subcommand. */
     CF_DANGEROUS = 1 << 11, /* Belongs to the ACL category @dangerous. */
-    /* Needs no key, so any server can evaluate the command. Inside a transaction, the
-     * command is evaluated together with the others. */
+    /* The command needs no key, so any server can evaluate it. Inside MULTI, the shard
+     * that evaluates the transaction's other commands evaluates this one too. */
     CF_KEYLESS = 1 << 12,
     CF_HELP = 1 << 13, /* A HELP subcommand. */
-    /* A lock command. Only the shard's leader evaluates lock commands, and the leader
-     * keeps lock state in addition to the effects. Such a command therefore must not run
-     * in a trial evaluation that is rolled back (src/shard/txn/lock.c). */
+    /* A lock command (LOCK or FENCE). Only the shard's leader evaluates these commands.
+     * They also change lock state in the leader's memory, which discarding their effects
+     * would not undo. So a lock command must not run in a trial evaluation that is rolled
+     * back (src/shard/txn/lock.c). */
     CF_LOCK = 1 << 14,
     CF_BLOCKING = 1 << 15, /* May block until an element arrives (blocking.h). */
 
@@ -112,10 +113,11 @@ struct command {
     const char *summary;
 };
 
-/* Returns the row for the command name in args[0] and, for a container, the subcommand in
- * args[1]. Returns NULL if there is no such row. If args[0] is a container and the
- * subcommand is unknown or missing, *container is set to the container's row, otherwise
- * to NULL. COMMAND is both a command and a container. */
+/* Looks up a command in the command table by args[0]. For a container, which is a command
+ * with subcommands such as CONFIG, args[1] selects the subcommand. Returns NULL if
+ * nothing matches. If args[0] is a container and the subcommand is unknown or missing,
+ * *container is set to the container's row, otherwise to NULL. COMMAND is both a command
+ * and a container. */
 const struct command *command_find(const struct bytes *args, uint32_t n_args,
                                    const struct command **container);
 /* Returns the row with this ID, which must be between 1 and COMMAND_END - 1. */
@@ -187,10 +189,11 @@ struct command_call {
     /* Can hold one large value of the reply by reference, to avoid a copy. May be
      * NULL. */
     struct far *far;
-    /* The value of command_reply_bytes() before the request's first reply. */
+    /* The value of command_reply_bytes() when the request began. The limit on the reply
+     * size counts from this point. */
     uint64_t reply_from;
-    /* Whether effects may be emitted. If false, as on a follower, an expired key reads as
-     * absent but is not deleted. */
+    /* Whether the command may emit effects. If false, as on a follower, an expired key
+     * reads as absent but is not deleted. */
     bool may_write;
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
      * is a multiple of this. */
@@ -209,16 +212,17 @@ struct command_call {
     /* Receives keyspace events (event.h). NULL if no events are wanted. */
     struct events *events;
     bool full; /* Memory or disk is full, so scripts may not call CF_DENYOOM commands. */
-    /* If a script made this call, eval_spend() adds the command's work here, in bytes.
-     * Otherwise NULL. */
+    /* If a script made this call, points to a counter of the command's work, which is
+     * charged to the script's limit. The unit is bytes (see eval_spend()). NULL for a
+     * client's call. */
     uint64_t *written;
-    /* A command sets *stopped to have the whole request rolled back, including a
-     * surrounding EXEC. This happens, for example, when a script is stopped. */
+    /* A command sets *stopped to make the caller roll back the whole request, including a
+     * surrounding EXEC. This happens, for example, when sennit aborts a script. */
     bool *stopped;
 };
 
-/* Returns the current size of the reply, including a value that `far` holds by
- * reference. */
+/* Returns the current size of the reply in bytes. The size includes a large value that
+ * `far` refers to and that is not copied into the reply buffer. */
 static inline uint64_t command_reply_bytes(const struct reply *reply,
                                            const struct far *far)
 {

@@ -37,7 +37,8 @@ static bool is_sub(const struct command *c)
     return memchr(c->name, '|', strlen(c->name)) != NULL;
 }
 
-/* Returns the number of subcommands of `c`, which are the rows that follow it. */
+/* Returns the number of subcommands of `c`. They are the rows that follow `c` in the
+ * command table. */
 static uint32_t subs_count(const struct command *c)
 {
     uint32_t n = 0;

@@ -39,8 +39,8 @@ static bool system_sound(const struct effect *e)
            (e->flags & EFFECT_EXPIRED) == 0;
 }
 
-/* The encoder asserts these conditions, and the decoder rejects an effect that violates
- * them. */
+/* effect_encode() asserts that this function returns true, and effect_decode() rejects an
+ * effect for which it returns false. */
 bool effect_is_sound(const struct effect *e)
 {
     const bool typed = e->kind == EFFECT_PUT || e->kind == EFFECT_ADD;
@@ -169,7 +169,8 @@ enum effect_result effect_decode(struct cursor *in, struct effect *out)
     return EFFECT_OK;
 }
 
-/* This value in place of an effect kind introduces the entry's metadata. */
+/* If a log entry starts with this byte instead of an effect kind, metadata for the whole
+ * entry follows. */
 enum { ENTRY_META = 0 };
 
 void entry_put_meta(struct buf *out, struct bytes meta)

@@ -46,7 +46,9 @@
 
 enum {
     KEY_MAX = 64 * 1024,
-    ITEM_META_MAX = 16 * 1024, /* Enough for a thousand dots with their timestamps. */
+    /* Maximum size of a value's replication metadata. This is enough for the ids (dots)
+     * and timestamps of a thousand writes. */
+    ITEM_META_MAX = 16 * 1024,
 };
 #define VALUE_MAX (UINT64_C(512) << 20)
 
@@ -121,17 +123,19 @@ struct effect {
     /* For CLEAR: the command removed the collection's last elements, as opposed to
      * deleting the key explicitly. Not encoded. */
     bool emptied;
-    /* For PUT and CLEAR: the effect comes from VSET or VDEL. Not encoded. */
+    /* For PUT and CLEAR: the effect comes from VSET or VDEL, which name the versions to
+     * replace in a context argument. Not encoded. */
     bool by_context;
-    /* With `by_context`: identifies the versions that the effect replaces. */
+    /* If `by_context` is set: the context argument of VSET or VDEL, which identifies the
+     * concurrent versions that the effect replaces. */
     struct bytes context;
     /* Replication metadata that is stored with the value. A DEADLINE effect with empty
      * metadata keeps the old metadata. */
     struct bytes meta;
     struct bytes value;
     /* The reference-counted block that contains `value`, or NULL if the value must be
-     * copied. When an effect with a block is emitted, the bytes before the value in that
-     * block may be overwritten. */
+     * copied. To log the value without a copy, the view's emit() may overwrite the bytes
+     * that precede the value in that block with the effect's header. */
     struct block *block;
 };
 

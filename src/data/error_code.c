@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Builds the table of error replies from error_code.def, and recognizes those errors in the replies
- * of other servers. */
+/* Builds the table of error replies from error_code.def, and recognizes those errors in
+ * the replies of other servers. */
 #include "data/error_code.h"
 
 #include <string.h>
@@ -72,8 +72,9 @@ const char *error_format(enum error_code o, const char *command,
     return out;
 }
 
-/* The texts that released versions use for PROTOCOL rows of error_code.def, where they differ from
- * the current texts.  Never edit an entry. */
+/* The texts that older sennit releases use for the errors marked PROTOCOL in
+ * error_code.def, where they differ from the current texts. Servers recognize these
+ * errors by their text during a rolling upgrade, so never edit an entry. */
 static const struct {
     enum error_code code;
     uint32_t feature; /* Feature level of the version that uses the text. */
@@ -122,7 +123,8 @@ bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out)
     if (feature >= ERROR_TEXTS_FEATURE) return false;
     for (size_t i = 0; i < N_RELEASED; i++) {
         const char *text = error_row(released[i].code)->text;
-        /* Level 1 servers compare no texts, so the level 3 text suits all older peers. */
+        /* Servers at feature level 1 never compare error texts, so the text of level 3
+         * works for every older server. */
         if (released[i].feature != 3 || !starts_with_error(reply, text)) continue;
         const size_t end = 1 + strlen(text);
         buf_putf(out, "-%s", released[i].text);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Error codes: one enum value for each error reply in error_code.def.  The server and the generated
- * documentation both use that table. */
+/* Error codes: one enum value for each error reply in error_code.def. The server and the
+ * generated documentation both use that table. */
 #pragma once
 
 #include "base/buf.h"
@@ -41,10 +41,15 @@ const char *error_format(enum error_code o, const char *command,
                          struct error_keyspace keyspace, char out[ERROR_FORMAT_MAX]);
 /* Returns the table row for `o`, which must not be ERROR_NONE. */
 const struct error_row *error_row(enum error_code o);
-/* Returns whether the RESP `reply` is the error `o`, in the current wording or in that of a released
- * version.  If another server produced the reply, `o` must be marked PROTOCOL in error_code.def. */
+/* Returns whether the RESP `reply` is the error `o`. Both the current text and the texts
+ * that older sennit releases use are recognized. If another server produced the reply,
+ * `o` must be marked PROTOCOL in error_code.def. */
 bool error_is_reply(enum error_code o, struct bytes reply);
-/* Translates a RESP `reply` for another server of a cluster at feature level `feature`.  If an older
- * server would not recognize the error in `reply`, appends the reply in the released wording to `out`
- * and returns true.  Otherwise returns false, and `reply` can be sent unchanged. */
+/* Prepares a RESP `reply` for sending to another server, which may run an older sennit
+ * release. Servers recognize some errors by their text, and those texts have changed
+ * between releases. `feature` is the cluster's feature level.
+ *
+ * If an older server would not recognize the error in `reply`, appends the same error
+ * with the older release's text to `out` and returns true. Otherwise returns false, and
+ * the caller can send `reply` unchanged. */
 bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out);

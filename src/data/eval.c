@@ -128,8 +128,8 @@ static bool may_be_far(const struct command_call *call, const struct item *item)
 }
 
 /* Adds a large value to the reply by reference instead of copying it. The value must be
- * in a block, or the view must be able to load it into one. Returns false if the caller
- * has to copy the value. */
+ * in a reference-counted block, or the view must be able to load it into such a block.
+ * Returns false if the caller has to copy the value. */
 static bool reply_far(const struct command_call *call, struct bytes key,
                       const struct item *item)
 {

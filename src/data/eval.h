@@ -67,7 +67,8 @@ unsigned eval_expire_condition(struct bytes word);
  * `now_ms` is the present expiry time (0 for no TTL), not the current time. */
 bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms);
 
-/* Replies with the error `o`, filling in the command and keyspace if the text names them. */
+/* Replies with the error `o`, filling in the command and keyspace if the text names
+ * them. */
 void eval_refuse(const struct command_call *call, enum error_code o);
 /* Replies with the error `o` and returns false, for use in a return statement. */
 static inline bool eval_refused(const struct command_call *call, enum error_code o)
@@ -127,8 +128,8 @@ static inline void eval_spend(const struct command_call *call, uint64_t bytes)
     if (call->written != NULL) *call->written += bytes;
 }
 
-/* Sets the rule by which the values that this command writes merge with concurrent writes
- * in MODE multi. Does nothing in other modes. */
+/* Chooses how MODE multi combines the values that this command writes with concurrent
+ * writes on other replicas, for example bit by bit. Does nothing in other modes. */
 static inline void eval_merge_by(const struct command_call *call, enum merge_rule rule,
                                  const struct bit_range *bits)
 {

@@ -16,10 +16,12 @@ struct change {
     bool is_gone;           /* The last effect deleted the key. */
     bool has_deadline;      /* The last effect carried an expiry time. */
     bool has_shrunk;        /* The last effect removed elements. */
-    /* Stream entries were trimmed; a stream consumer was created. */
+    /* `is_cut`: stream entries were trimmed. `has_new_consumer`: a stream consumer was
+     * created. */
     bool is_cut, has_new_consumer;
     bool is_source; /* The key is the command's first argument. */
-    /* MSET or MSETNX set the key, so a further effect on it starts a new change. */
+    /* MSET or MSETNX has set the key. If the command sets the same key again, that write
+     * gets its own struct change and so its own event. */
     bool is_whole;
 };
 
@@ -87,8 +89,9 @@ static struct bytes key_of(const struct events *all, const struct change *c)
     return (struct bytes){all->keys.at + c->key_at, c->key_len};
 }
 
-/* Returns the change record for a key, creating one if needed. The key is copied, because
- * logging a large value in place overwrites the arguments before that value. */
+/* Returns the summary of this command's changes to `key`, creating the summary if needed.
+ * The key's name is copied, because logging a large value without a copy overwrites the
+ * arguments that precede the value in the request buffer. */
 static struct change *change_of(struct events *all, struct bytes key, bool is_new)
 {
     const size_t n = n_changes(all);
@@ -199,7 +202,8 @@ static void stored(struct events *all, const struct row *row, const struct chang
         edited(all, row, c);
 }
 
-/* Works like stored(), but produces "new" even if the key existed. */
+/* Rule for commands that overwrite a key. Works like stored(), but produces the event
+ * "new" even if the key existed before. */
 static void replaced(struct events *all, const struct row *row, const struct change *c)
 {
     struct change anew = *c;
@@ -263,8 +267,9 @@ static void renamed(struct events *all, const struct row *row, const struct chan
     put(all, row->class, row->name, key_of(all, target));
 }
 
-/* Produces the events for one half of a cross-shard command, which is executed as a
- * RESTORE of the target key or as a DEL. */
+/* Produces the events for one shard's half of a cross-shard command such as RENAME or
+ * MOVE. The target's shard executes the command as a RESTORE, and the source's shard as a
+ * DEL. */
 static void carried(struct events *all, const struct row *row, const struct change *c)
 {
     const bool moves = row->rule == carried;

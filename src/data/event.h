@@ -47,7 +47,8 @@ struct events {
      * but must produce the events of the client's original command. */
     /* The original name of each command in the request, as blobs. */
     struct cursor origins;
-    /* The original of the current command, or NULL if the client sent the current command
+    /* If the current command was generated for a cross-shard command, the command that
+     * the client sent (such as RENAME). NULL if the client sent the current command
      * itself. */
     const struct command *origin;
 

@@ -60,8 +60,8 @@ bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t 
            load_u64be(key + 12) == number;
 }
 
-/* The pages of one collection get adjacent places, so that they can be found and deleted
- * together. */
+/* The pages of one collection are adjacent in the shard's iteration order, so that they
+ * can be found and deleted together. */
 struct key_place page_place_of(struct bytes key)
 {
     check(key.len == PAGE_KEY_BYTES);

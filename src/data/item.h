@@ -39,7 +39,7 @@ struct item {
 struct key_place {
     uint64_t v;
 };
-/* Returns the place of a user's key. */
+/* Returns the position (place) of a user's key in the shard's iteration order. */
 struct key_place key_place_of(struct bytes key);
 
 /* Identifies a collection (collection.h) permanently within its shard. `entry` is the
@@ -50,9 +50,9 @@ struct tree_id {
     uint32_t nth;
 };
 
-/* A SCAN cursor omits the low KEY_PLACE_CURSOR_CUT bits of a place. With 12 more bits for
- * the keyspace, a cursor has 53 bits, which is the most that fits in a double, as
- * JavaScript clients require. */
+/* A SCAN cursor is a position in the shard's iteration order (a place) without its low
+ * KEY_PLACE_CURSOR_CUT bits, plus 12 bits that identify the keyspace. That makes 53 bits,
+ * the most that JavaScript clients can hold exactly in a double. */
 enum { KEY_PLACE_BITS = 62, KEY_PLACE_CURSOR_CUT = 21 };
 
 /* System items hold a shard's internal state. They are logged, replicated, checkpointed
@@ -73,51 +73,57 @@ enum system_kind {
     /* The Paxos acceptor state of one hash slot (bucket); see
      * src/shard/paxos/acceptor.h. */
     SYSTEM_BUCKET = 6,
-    /* Like SYSTEM_REQUEST, for MODE paxos. The hash slot follows the kind in the key, and
-     * the item has metadata. */
+    /* Like SYSTEM_REQUEST, for MODE paxos. The item's key has the hash slot after the
+     * kind byte, and the item carries replication metadata. */
     SYSTEM_AGREED = 7,
     SYSTEM_DEAD = 8, /* A deleted collection whose pages are not all freed yet. */
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
-/* Returns the place of a system item, whose key must not be empty. */
+/* Returns the position in the shard's iteration order of the system item (internal
+ * record) with this key. `key` must not be empty. */
 struct key_place system_place_of(struct bytes key);
-/* Returns the first place for system items of this kind. */
+/* Returns the position in the shard's iteration order at which the system items of this
+ * kind begin. */
 struct key_place system_kind_place(uint8_t kind);
-/* Returns the first place for the SYSTEM_AGREED items of this hash slot. */
+/* Returns the position in the shard's iteration order at which the deduplication records
+ * (SYSTEM_AGREED) of this hash slot begin. */
 struct key_place system_agreed_place(uint32_t bucket);
 
 /* The pages of collections are items too, with places after the system items. Key walks
  * and key counts exclude them, and a flush deletes them. The key of a page consists of
  * the tree_id and the page number. */
 enum { PAGE_KEY_BYTES = 8 + 4 + 8 };
-/* Writes the key of a collection's page to `out`. */
+/* Writes to `out` the key under which page `number` of collection `id` is stored. */
 void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
 enum { PAGE_NUMBER_BITS = 28 };
 /* Returns whether `key` is the key of this page. */
 bool page_key_is(const uint8_t key[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
-/* Returns the place of the page with this key. */
+/* Returns the position in the shard's iteration order of the collection page with this
+ * key. */
 struct key_place page_place_of(struct bytes key);
-/* Returns the place of page `number`, given the place `first` of the same collection's
- * page 0. */
+/* Returns the position in the shard's iteration order of a collection's page `number`.
+ * `first` is the position of the same collection's page 0. */
 static inline uint64_t page_place_at(uint64_t first, uint64_t number)
 {
     return first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
 }
-/* Returns whether two page places differ only in the page number. The pages then belong
- * to the same collection, except in a rare hash collision. */
+/* Returns whether the positions (places) of two collection pages differ only in the page
+ * number. The pages then belong to the same collection, except in a rare hash
+ * collision. */
 static inline bool page_place_is_same(uint64_t a, uint64_t b)
 {
     return a >> PAGE_NUMBER_BITS == b >> PAGE_NUMBER_BITS;
 }
 
 enum place_kind { PLACE_KEY = 0, PLACE_SYSTEM, PLACE_PAGE };
-/* Returns whether a place belongs to a user's key, a system item or a page. */
+/* Returns whether a position in the shard's iteration order belongs to a user's key, a
+ * system item or a collection page. */
 static inline enum place_kind key_place_kind(struct key_place place)
 {
     return (enum place_kind)(place.v >> KEY_PLACE_BITS);
 }
-/* Returns whether a place belongs to a system item. */
+/* Returns whether a position in the shard's iteration order belongs to a system item. */
 static inline bool key_place_is_system(struct key_place place)
 {
     return key_place_kind(place) == PLACE_SYSTEM;
@@ -136,11 +142,11 @@ enum { MANY_REMOVED_MAX = 50000 };
 
 /* The additional view operations of a MODE multi shard (src/shard/multi/site.h). */
 struct view_many {
-    /* Writes the reply to VGET: a context and all siblings (concurrently written
-     * values). */
+    /* Writes the reply to VGET: all concurrently written values (siblings) of the key,
+     * and a context that identifies them in a later VSET or VDEL. */
     void (*versions)(void *ctx, struct bytes key, struct reply *reply);
-    /* Returns whether VSET (`adds`) or VDEL with this context has anything to write. If
-     * not, the function has written the reply. */
+    /* Returns whether VSET (if `adds`) or VDEL has anything to write, given the client's
+     * `context` argument. A callback that returns false has already written the reply. */
     bool (*may_replace)(void *ctx, struct bytes key, struct bytes context, bool adds,
                         struct reply *reply);
     /* Writes this shard's part of the reply to CONFLICTS: its newest `count`
@@ -169,10 +175,11 @@ struct view {
     bool (*find)(void *ctx, struct bytes key, struct item *out);
     /* Records an effect and makes it visible to later calls on the view. */
     void (*emit)(void *ctx, const struct effect *effect);
-    /* Iterates over the keys in order of place. Finds the first place at or after `from`
-     * that has keys, and skips `skip` keys from there. To visit all keys, increase `skip`
-     * until *place changes, then continue from the new place. Returns false at the
-     * end. */
+    /* Iterates over the keys in the order of their places (struct key_place). Several
+     * keys can share a place, so the iterator's state is a place and a count. Finds the
+     * first place at or after `from` that has keys, and skips `skip` keys from there. To
+     * visit all keys, increase `skip` until *place changes, then continue from the new
+     * place. Returns false at the end. */
     bool (*walk)(void *ctx, struct key_place from, uint32_t skip, struct key_place *place,
                  struct bytes *key, struct item *out);
     /* Returns the number of keys, including expired keys that are still stored. */
@@ -185,19 +192,22 @@ struct view {
      * is stored outside the tree (tree/tree.h) may be left unloaded, as in find(). NULL
      * if the shard does not support collections. */
     struct bytes (*page)(void *ctx, struct tree_id id, uint64_t number);
-    /* Works like page() for a chunked string. This is separate because a server must read
-     * such strings even before it knows that the feature level allows collections. */
+    /* Works like page(), for a long string that is stored in chunks. page() is NULL until
+     * the server knows that the cluster's feature level allows collections, but the
+     * server must be able to read such strings before then. */
     struct bytes (*chunk)(void *ctx, struct tree_id id, uint64_t number);
     /* Appends a large element value that page() did not load. */
     void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
-    /* Provide `finger` and `peek` of struct tree_pages for all trees. Both may be
-     * NULL. */
+    /* Optional callbacks that speed up searches in collections; both may be NULL.
+     * finger() returns the search hints that all trees share. peek_page() returns a page
+     * only if the page is already in memory. See struct tree_pages. */
     struct tree_finger *(*finger)(void *ctx);
     struct bytes (*peek_page)(void *ctx, struct tree_id id, uint64_t number);
     /* Returns a reference to a block that will hold the current bytes of a value that
      * find() did not load. Returns NULL if the caller has to use read() instead. */
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);
-    /* Returns the number of the shard's database. NULL means database 0. */
+    /* Returns the number of the shard's database. If this callback is NULL, the database
+     * is 0. */
     uint8_t (*database)(void *ctx);
     /* Returns the name and mode of the shard's keyspace, for error texts. May be NULL. */
     struct error_keyspace (*keyspace)(void *ctx);
@@ -207,13 +217,15 @@ struct view {
      * arguments. Returns ERROR_NONE, or the reason why the command must stop. */
     enum error_code (*touch)(void *ctx, struct bytes key, bool writes);
     /* Called before a script lists the keys that match a glob pattern, or any keys if
-     * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. All matches are in
-     * [*begin, *end). If this function is NULL, listing is always allowed. */
+     * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. Sets [*begin, *end)
+     * to the range of the shard's iteration order that holds all matching keys. If this
+     * callback is NULL, listing is always allowed. */
     enum error_code (*may_list)(void *ctx, const struct bytes *glob,
                                 struct key_place *begin, struct key_place *end);
     /* Returns the size of the effects emitted so far. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);
-    bool strings_only;  /* `page` is NULL because the shard is in MODE paxos. */
+    /* The shard is in MODE paxos, which stores only strings. `page` is then NULL. */
+    bool strings_only;
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;
 };

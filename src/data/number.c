@@ -24,7 +24,7 @@ static bool mantissa_nonzero(const char *text)
     return false;
 }
 
-/* Copies the bytes into a C string.  Returns false if they cannot be a number. */
+/* Copies the bytes into a C string. Returns false if they cannot be a number. */
 static bool copy_text(struct bytes b, char text[NUMBER_TEXT_MAX])
 {
     if (b.len == 0 || b.len >= NUMBER_TEXT_MAX) return false;
@@ -34,8 +34,8 @@ static bool copy_text(struct bytes b, char text[NUMBER_TEXT_MAX])
     return true;
 }
 
-/* Returns whether parsing the text overflowed to infinity or underflowed to zero.  The usual
- * test needs errno, which is global state and so not available here. */
+/* Returns whether parsing the text overflowed to infinity or underflowed to zero. The
+ * usual test needs errno, which is global state and so not available here. */
 static bool is_out_of_range(const char *text, int float_class)
 {
     const char first = text[0] == '-' || text[0] == '+' ? text[1] : text[0];

@@ -15,8 +15,8 @@ enum number_range {
     NUMBER_IN_RANGE, /* Overflow and underflow are errors. */
     NUMBER_ANY_SIZE, /* Overflow gives infinity, and underflow gives zero. */
 };
-/* Parses the whole text to the nearest double.  Casting the result of number_parse() instead
- * would round twice, which can give a neighbouring double. */
+/* Parses the whole text to the nearest double. Casting the result of number_parse()
+ * instead would round twice, which can give a neighbouring double. */
 MUST_USE bool number_parse_double(struct bytes b, enum number_range range, double *out);
 /* Returns the part of a text that Redis parses where it calls strtod() without further
  * checks. The text is cut at the first NUL, leading whitespace is dropped, and an empty

@@ -27,8 +27,10 @@ enum {
     FDS_PEERS = 1024, /* Descriptors for two connections with each of 512 servers. */
     CLIENTS_MIN = 16,
     READERS_MAX = 1 << 17,
-    /* How long a newly created cluster waits for an old cluster to contact this server.
-     * Peers reconnect at least once a second (peer/connection.c). */
+    /* How long a server that has created a new cluster waits before it serves keys. If
+     * the server only looks new because it lost its disk, its old cluster makes contact
+     * within this time, since peers reconnect at least once a second
+     * (peer/connection.c). */
     CLAIM_MS = 1300,
 };
 

@@ -99,7 +99,8 @@ static void arm_wake(struct loop *loop, struct instant wake)
     }
 }
 
-/* Logs the worst recent stall if stall_log.h says that a line is due, or if `flush` is set. */
+/* Logs the slowest recent event loop iteration (stall), if the rate limit in stall_log.h
+ * allows a line or if `flush` is set. */
 static void log_stall(struct loop *loop, uint64_t now_ns, bool flush)
 {
     struct stall stall;
@@ -271,9 +272,9 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
     }
 }
 
-/* Reports the results of the actions to the core. This must wait until all actions are
- * performed, because the next call into the core invalidates them. Most results cause no
- * new work and therefore no extra iteration. */
+/* Reports the results of this iteration's actions to the core. This must wait until all
+ * actions are performed, because any call into the core invalidates the list of actions.
+ * Most results cause no new work and therefore no extra iteration. */
 static void report_results(struct loop *loop)
 {
     bool soon = loop->more;
@@ -444,7 +445,8 @@ static void one_round(struct loop *loop)
     if (uv) (void)uv_run(&loop->uv, UV_RUN_NOWAIT);
     if (loop->soon) end_iteration(loop);
     if (loop->soon && loop->writes)
-        /* Replies may be waiting for the WAL write that the loop has just done. */
+        /* The event loop has just written to the WAL itself. Replies may be waiting for
+         * that write, so end another iteration now to send them. */
         end_iteration(loop);
 }
 
@@ -464,8 +466,9 @@ static void init_handles(struct loop *loop)
     loop->terminate.data = loop->interrupt.data = loop->hangup.data = loop;
 }
 
-/* Adds `fd` to the loop's epoll.  Returns false, with errno set, if that fails or if `fd` is
- * the -1 of a call that has just failed. */
+/* Adds `fd` to the loop's epoll set, with `what` as the event's data. Returns false with
+ * errno set on failure. `fd` may be the -1 that a failed call has just returned; the
+ * result is then false, and errno keeps that call's error. */
 static bool wait_for(struct loop *loop, int fd, void *what)
 {
     struct epoll_event want = {.events = EPOLLIN, .data.ptr = what};
@@ -487,7 +490,7 @@ static int check_spare_descriptors(void)
     return error;
 }
 
-/* Creates the descriptors that the loop sleeps on.  Returns 0 or an errno.  After an error
+/* Creates the descriptors that the loop sleeps on. Returns 0 or an errno. After an error
  * the process exits, so nothing is closed. */
 static int open_descriptors(struct loop *loop)
 {

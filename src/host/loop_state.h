@@ -2,8 +2,8 @@
 /* The private state of the event loop, shared by loop.c and by conn.c, dial.c and
  * listen.c in net/.
  *
- *  L1  A connection is in `conns` from its creation until conn_close(). The core knows the
- *      connection exactly while its state is CONN_DIALING or CONN_OPEN.
+ *  L1  A connection is in `conns` from its creation until conn_close(). The core knows
+ *      the connection exactly while its state is CONN_DIALING or CONN_OPEN.
  *  L2  `soon` is set whenever the core has received an event since the end of its last
  *      iteration. The exception is a server_sent() call that causes no new work. */
 #pragma once
@@ -39,11 +39,12 @@ struct host_conn {
 
     uv_write_t write; /* The libuv write of `out`, in progress while `out` is not NULL. */
     uint8_t *out;
-    /* The last bytes before the close are being written in a separate write (struct
-     * tail). */
+    /* The connection's last output is being written by a separate libuv write (struct
+     * tail), after which the connection closes. */
     bool has_tail;
     bool owes_writable; /* The core is waiting for server_writable(). */
-    /* The part of this iteration's SERVER_SEND that was neither written nor copied. */
+    /* The bytes of this iteration's SERVER_SEND that the socket did not accept and that
+     * the host did not copy. They point into the core's buffer. */
     struct bytes unsent;
 
     uv_getaddrinfo_t resolve;
@@ -53,7 +54,8 @@ struct host_conn {
     bool again; /* Once the handle has closed, dial `next_address` with a new socket. */
     int error;  /* libuv error code of the last failed connect or write. */
 
-    /* Timeout for dialing or lingering, valid while the connection is in loop->timed. */
+    /* Time at which connecting, or writing the last output before a close, times out.
+     * Valid while the connection is in loop->timed. */
     uint64_t deadline_ns;
     /* Links of the list loop->timed. `timed_link` is NULL if the connection is not in the
      * list. */
@@ -131,7 +133,9 @@ struct loop {
     /* Maximum number of epoll events for the next iteration. The limit is lower when each
      * connection delivers much data. */
     uint32_t events_max;
-    bool soon; /* The iteration must be ended without sleeping first. */
+    /* The core has work pending, so the loop must end the iteration without sleeping
+     * first. */
+    bool soon;
     bool stopping, exiting, ended;
     uint64_t stop_ns;
     int exit_code;
@@ -189,7 +193,8 @@ void conn_close(struct host_conn *c);
 void conn_on_handle_closed(uv_handle_t *handle);
 /* Frees a connection if libuv no longer uses the handle. */
 void conn_free_if_done(struct host_conn *c);
-/* Sets a timeout of `ms` for a connection that is dialing or lingering. */
+/* Sets a timeout of `ms` for a connection that is connecting, or that is writing its last
+ * output before it closes. */
 void conn_set_deadline(struct host_conn *c, uint64_t ms);
 /* Cancels any timeout of the connection. */
 void conn_clear_deadline(struct host_conn *c);

@@ -196,8 +196,9 @@ struct policy policy_default(enum policy_mode mode)
     return p;
 }
 
-/* A paused or partitioned leader can have stale data without knowing. MAXLAG must limit
- * the staleness of the leader's replies too, so the leader needs a lease. */
+/* READ any normally needs no lease. But a paused or partitioned leader can have stale
+ * data without knowing, and MAXLAG must limit the staleness of its replies too. So with
+ * MAXLAG, the leader needs a lease. */
 enum policy_read policy_read_at_leader(const struct policy *p)
 {
     return p->read == READ_ANY && p->maxlag_ms > 0 ? READ_LEASE : p->read;
@@ -431,8 +432,9 @@ static bool sort_out(const struct bytes *args, uint32_t n_args,
     return true;
 }
 
-/* Returns how many followers ACK can count when all replicas exist: the other voters, or
- * the learners if there is a single voter. */
+/* Returns the largest number of followers whose acknowledgements the ACK option can wait
+ * for when all replicas exist. These are the other voters, or the learners if there is a
+ * single voter. */
 static uint32_t followers_of(const struct policy *p)
 {
     const uint32_t voters = p->failover == FAILOVER_MANUAL
@@ -485,9 +487,10 @@ static bool fit_together(const struct policy *p, struct buf *why)
     return ack_fits(p, why) && script_fits(p, why);
 }
 
-/* Returns whether CONFLICT can be altered from `from` to `to`. The stored data is not
- * converted, and replicas learn of the change at different times, so both settings must
- * keep the same data. */
+/* Returns whether the CONFLICT option can be altered from `from` to `to`. If not, writes
+ * the error to `why`. The stored data is not converted, and replicas learn of the change
+ * at different times. So both settings must store the same data, which rules out a change
+ * to or from `lww`. */
 static bool conflict_may_become(enum policy_conflict from, enum policy_conflict to,
                                 struct buf *why)
 {

@@ -4,7 +4,7 @@
  * docs/reference/keyspace-options.md explains the options.
  *
  *      struct policy p = policy_default(MODE_RAFT);
- *      if (!policy_parse(&p, true, args, n_args, &why)) ...      `why` holds the error text */
+ *      if (!policy_parse(&p, true, args, n_args, &why)) ... `why` holds the error text */
 #pragma once
 
 #include "base/buf.h"
@@ -40,9 +40,10 @@ struct policy {
      * keyspace `default` (meta_database_of()). */
     bool numbered;
     uint8_t database;
-    /* The Lua source for CONFLICT merge, otherwise empty. The bytes belong to the input
-     * that the policy was read from. In struct meta they belong to the metadata and are
-     * valid until the next meta_apply(). */
+    /* The Lua source of the merge function for `CONFLICT merge`; empty for other
+     * settings. The policy does not own these bytes: they point into the input that the
+     * policy was parsed or decoded from. For a policy inside struct meta, they belong to
+     * the cluster metadata and are valid until the next meta_apply(). */
     struct bytes script;
 };
 

@@ -88,7 +88,7 @@ uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
     return n;
 }
 
-/* ---- Demand and supply ---- */
+/* ---- Checking whether a waiting call can be served ---- */
 
 struct demand blocking_demand(const struct blocking *b, uint32_t nth_key)
 {
@@ -230,10 +230,10 @@ static bool next_word(struct cursor *in, struct bytes *word)
     return true;
 }
 
-/* In reverse order, the values in a reply are the arguments that LPUSH, RPUSH or ZADD
- * needs: the element popped last comes first, and each score precedes its member. ZADD
- * gets NX, so that a member that was added again in the meantime keeps its newer
- * score. */
+/* Puts popped elements back by passing the values of the pop's reply to LPUSH, RPUSH or
+ * ZADD in reverse order. The element that was popped last is then put back first, and
+ * each score precedes its member, as ZADD requires. ZADD gets NX, so that a member that
+ * was added again in the meantime keeps its newer score. */
 void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
                    blocking_undo_fn *give, void *ctx)
 {

@@ -38,7 +38,8 @@ struct blocking {
  * does not block or is invalid; evaluating the call then produces the reply. */
 MUST_USE bool blocking_read(struct blocking *b, struct wall now, struct mem *mem);
 
-/* What a call waits for on one key. Calls with equal demands wait for the same data. */
+/* Describes the data that a blocked command waits for on one key. Commands with equal
+ * demands wait for the same data. */
 struct demand {
     enum item_type type;
     /* The call consumes the data, so other waiting calls do not get the same elements. */
@@ -47,7 +48,8 @@ struct demand {
     /* For a stream: the consumer group, or the last ID that XREAD has seen. */
     struct bytes detail;
 };
-/* Returns the demand of a call for its nth key. */
+/* Returns a description of the data that the blocking call `b` waits for on its key
+ * number `nth_key`. */
 struct demand blocking_demand(const struct blocking *b, uint32_t nth_key);
 
 /* The context for checking whether a waiting call can be served. */
@@ -59,8 +61,11 @@ struct blocking_look {
      * instead of causing an error. */
     bool waited;
 };
-#define SUPPLY_ALL UINT64_MAX /* Every waiting call can get a reply, possibly an error. */
-/* Returns the maximum number of calls with this demand that can be served now. */
+/* Result of blocking_supply() if every waiting call can get a reply, possibly an
+ * error. */
+#define SUPPLY_ALL UINT64_MAX
+/* Returns the maximum number of blocked calls that can be served now, among those that
+ * wait for the data described by `d`. */
 uint64_t blocking_supply(const struct blocking_look *look, const struct demand *d);
 
 /* For XREAD, replaces each "$" in `args` with the stream's current last ID. `args` are
@@ -72,8 +77,8 @@ void blocking_pin(const struct blocking_look *look, const struct blocking *b,
 
 /* Maximum number of arguments that blocking_narrow() produces. */
 enum { BLOCKING_NARROW_ARGS = 7 };
-/* Writes the arguments of the same call, restricted to its nth key, to `out`. Returns
- * their number. */
+/* Writes to `out` the arguments of a call that is like `b` but names only key number
+ * `nth_key`. Returns the number of arguments. */
 uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
                          struct bytes out[BLOCKING_NARROW_ARGS]);
 

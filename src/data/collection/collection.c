@@ -17,9 +17,9 @@ static inline bool has_head(uint8_t flags)
     return flags == HAS_HEAD || flags == HAS_HEAD_AND_TIMED;
 }
 
-/* Decodes the record up to the tree, and returns where the tree begins. Unlike
- * head_decode(), this function skips validation for speed, because each command opens a
- * collection at least twice. */
+/* Decodes the fields that precede the tree in a collection's stored value, and returns
+ * where the tree begins. Unlike head_decode(), this function skips validation for speed,
+ * because each command opens a collection at least twice. */
 static inline const uint8_t *head_load(const uint8_t *at, struct collection *c)
 {
     c->id.entry = load_varint(&at);
@@ -256,8 +256,9 @@ bool collection_takes(const struct effect *e)
 
 /* ---- Sorted sets ---- */
 
-/* Appends a member's tree key in SCORES to `key`, given its tree key in FIELDS. Returns
- * false if the member is not in the set. */
+/* Looks up a sorted set member by `field`, its tree key in the index by name (FIELDS).
+ * Appends the member's tree key in the index by score (SCORES) to `key`. Returns false if
+ * the member is not in the set. */
 static bool find_score(const struct collection *c, struct bytes field, struct buf *key)
 {
     const struct bytes member = part_member(field);
@@ -291,8 +292,8 @@ bool collection_score(const struct collection *c, struct bytes field, double *sc
     return found;
 }
 
-/* Builds the FIELDS part when the tree outgrows its root page. From then on, members are
- * found by hash instead of by linear search. */
+/* Builds a sorted set's index by name (FIELDS) when the set outgrows a single page. From
+ * then on, members are found by hash instead of by linear search. */
 static void put_fields(struct collection *c)
 {
     struct buf all = buf_new(c->tree.own.mem), field = buf_new(c->tree.own.mem);
@@ -331,7 +332,8 @@ static void put_member(struct collection *c, struct bytes field, struct bytes sc
     struct buf key = buf_new(c->tree.own.mem);
 
     const bool found = find_score(c, field, &key);
-    /* Update FIELDS first, while the tree's search hint (finger) still points there. */
+    /* Update the index by name (FIELDS) first. find_score() has just searched that index,
+     * so the tree's cached search position is still there. */
     if (c->both) tree_put(&c->tree, field, score);
     if (found) tree_remove(&c->tree, buf_bytes(&key));
     key.len = 0;
@@ -343,7 +345,8 @@ static void put_member(struct collection *c, struct bytes field, struct bytes sc
     buf_free(&key);
 }
 
-/* Removes a range of SCORES, and removes the same members from FIELDS. */
+/* Removes a range from a sorted set's index by score (SCORES), and removes the same
+ * members from the index by name (FIELDS). */
 static void cut_members(struct collection *c, struct bytes from, struct bytes to)
 {
     struct buf all = buf_new(c->tree.own.mem), field = buf_new(c->tree.own.mem);

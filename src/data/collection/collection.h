@@ -58,10 +58,11 @@ enum part {
 };
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 
-/* The position of the first element added to a list, which leaves room on both sides. */
+/* The position number of the first element added to a list. Starting in the middle of the
+ * range leaves numbers for pushes at both ends. */
 #define PART_MIDDLE (UINT64_C(1) << 63)
 
-/* Returns whether streams use this part. */
+/* Returns whether tree keys that start with the byte `part` belong to a stream. */
 static inline bool part_is_of_stream(uint8_t part)
 {
     return part >= PART_HEAD && part <= PART_ENTRIES;
@@ -78,31 +79,35 @@ struct collection {
     struct tree_id id;
     struct tree tree;
     struct timed timed;
-    bool both;           /* The sorted set has both the SCORES and the FIELDS part. */
+    /* The sorted set is indexed by name (FIELDS) as well as by score (SCORES). */
+    bool both;
     struct bytes head;   /* A stream's counters, or the insertion order of a hash. */
     struct buf own_head; /* Storage for `head` after a change. */
 };
 
-/* Opens the collection in a valid record. An empty `value` opens a new collection, and
- * the caller must then set its `id`. */
+/* Opens the collection in `value`, which is the stored value of a key and must be
+ * well-formed. An empty `value` opens a new collection, and the caller must then set
+ * c->id. */
 void collection_open(struct collection *c, struct bytes value,
                      const struct tree_pages *pages, struct mem *mem);
-/* Reads the ID from a record, and whether the tree has pages besides its root. Returns
- * false if the record is malformed. */
+/* Reads from a collection's stored value the ID of its tree, and whether the tree has
+ * pages besides its root. Returns false if the value is malformed. */
 MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pages);
-/* Reads the summary of field TTLs from a record. Returns false if no field has a TTL. */
+/* Reads the summary of field TTLs from a hash's stored value. Returns false if no field
+ * has a TTL. */
 bool collection_timed(struct bytes value, struct timed *out);
 /* Applies a PUT, REMOVE or CUT effect. `type` is the key's type, which REMOVE and CUT
  * effects do not carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
-/* Finds the score of a sorted set member, given its tree key in FIELDS. Returns false if
- * there is no such member. */
+/* Finds the score of a sorted set member. `field` is the member's name as encoded by
+ * part_put_field(). Returns false if there is no such member. */
 bool collection_score(const struct collection *c, struct bytes field, double *score);
-/* Appends the collection's record to `out`. */
+/* Appends to `out` the value to store under the collection's key. */
 void collection_encode(const struct collection *c, struct buf *out);
 /* Frees the memory of an open collection. */
 void collection_close(struct collection *c);
-/* Returns whether a record is well-formed and therefore safe to open. */
+/* Returns whether a collection's stored value is well-formed and therefore safe to
+ * open. */
 MUST_USE bool collection_is_sound(struct bytes value);
 /* Returns the number of elements, including hash fields that have expired but are still
  * stored. */
@@ -116,18 +121,21 @@ bool collection_page_is_of_queue(struct bytes page);
 MUST_USE bool collection_takes(const struct effect *e);
 
 /* ---- Tree keys ---- */
-/* Appends the tree key in FIELDS for a field or member name. */
+/* Appends the tree key under which a hash field or set member is found by name:
+ * PART_FIELDS, the hash of the name, and the name. */
 void part_put_field(struct buf *out, struct bytes name);
-/* Writes at most the first `len` bytes of a name's tree key in FIELDS to `out`, and
- * returns them. `len` must be at least PART_NAME_AT. */
+/* Computes the same tree key as part_put_field(), but writes at most its first `len`
+ * bytes to `out`. Returns the bytes written. `len` must be at least PART_NAME_AT. */
 struct bytes part_field_begin(uint8_t *out, size_t len, struct bytes name);
-/* Appends the start of a tree key in SCORES, without the member. */
+/* Appends PART_SCORES and the encoded score. The caller appends a member's name to
+ * complete that member's tree key in the index by score. */
 void part_put_score(struct buf *out, double score);
 /* Appends the tree key for a list position. A new list starts at PART_MIDDLE. */
 void part_put_place(struct buf *out, uint64_t number);
-/* Returns the score in a tree key in SCORES. */
+/* Returns the score encoded in `key`, a tree key of a sorted set's index by score. */
 double part_score(struct bytes key);
-/* Returns the member or field name in a tree key in SCORES or FIELDS. */
+/* Returns the member or field name in `key`, a tree key of the index by score (SCORES) or
+ * by name (FIELDS). */
 struct bytes part_member(struct bytes key);
 /* Encodes a score as bytes that sort in numeric order. */
 void score_store(uint8_t out[SCORE_BYTES], double score);

@@ -11,7 +11,8 @@
 #include "data/collection/hash_order.h"
 #include "data/stream/stream.h"
 
-/* The work that one effect charges to a script through eval_spend(). */
+/* The cost of emitting one effect. eval_spend() counts this cost against a script's
+ * limit. */
 enum { CHANGE_COST = 4 * EVAL_ELEMENT_BYTES };
 
 static struct bytes find_page(void *ctx, uint64_t number)
@@ -59,8 +60,10 @@ static void remove_expired(struct elements *e)
     } while (e->past > 0 && hash_is_ordered(&e->c));
 }
 
-/* Checks the argument count and sizes of a write command. Names are limited because they
- * are part of tree keys, and values because each element must fit in a DUMP. */
+/* Checks the argument count and sizes of a write command, and returns an error code.
+ * Field and member names are limited because they are part of the keys in the
+ * collection's tree. Values are limited because each element must fit in a DUMP
+ * payload. */
 static enum error_code too_long(const struct command_call *call, struct bytes key,
                                 enum item_type type)
 {
@@ -74,7 +77,8 @@ static enum error_code too_long(const struct command_call *call, struct bytes ke
         return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
-        /* HSETEX checks field names separately, because options shift their positions. */
+        /* Names are recognized here by their argument index. The options of HSETEX shift
+         * those indexes, so HSETEX checks its field names itself. */
         if (is_name && call->args[i].len > NAME_MAX &&
             call->command->id != COMMAND_HSETEX)
             return ERROR_NAME_LONG;
@@ -281,8 +285,8 @@ bool elements_remove(struct elements *e, struct bytes name)
     return true;
 }
 
-/* Appends the tree key of the element at `rank`. If `rank` is just past the last element,
- * appends a key that sorts after the whole part. */
+/* Appends the tree key of the element at index `rank`. If `rank` is just past the last
+ * element, appends a tree key that sorts after all elements. */
 static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
 {
     struct tree_walk w;
@@ -372,7 +376,8 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
         if (element.key.at[0] == PART_SCORES) {
             part_put_field(out, part_member(element.key));
             element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
-            /* Renumber the list, because MODE multi must never use a position twice. */
+            /* Give the copied list elements new positions. In MODE multi, a position
+             * identifies one write and must never be reused. */
         } else if (type == ITEM_LIST) {
             part_put_place(out, PART_MIDDLE - n);
         } else {

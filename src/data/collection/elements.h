@@ -34,7 +34,8 @@ struct elements {
     /* Number of hash fields that have expired but are still stored. Lookups and counts
      * exclude them. */
     uint64_t past;
-    /* The command sets this before its last change, to skip reopening the collection. */
+    /* Each change normally reopens the collection, so that later reads see the change. A
+     * command sets this flag before its last change to skip that work. */
     bool is_last;
     struct tree_pages pages;
     struct buf field; /* Buffer for the tree key of the current element. */
@@ -51,8 +52,8 @@ void elements_close(struct elements *e);
 uint64_t elements_count(const struct elements *e);
 
 /* Maximum number of elements that one command may change one by one without naming them,
- * as SPOP does. A leader that is busy for a second would lose both leadership and the
- * write. */
+ * as SPOP does. A longer command could block the leader for a second, which would cost
+ * the leader its leadership and the client its write. */
 enum { ELEMENTS_WRITE_MAX = 1 << 17 };
 /* Returns whether a command may write `n` elements of `key`. If not, replies with an
  * error. */
@@ -74,9 +75,10 @@ bool elements_find(struct elements *e, struct bytes name, struct element *out);
 bool elements_score(struct elements *e, struct bytes name, double *score);
 /* Sets a field or member, and creates the key if needed. Removes the field's TTL. */
 void elements_put(struct elements *e, struct bytes name, struct bytes value);
-/* Sets a field or score to the result `sum` of an increment, and keeps the field's TTL.
- * MODE multi replicates the increment itself: `delta` for an integer, `part` for a
- * floating-point number or score. */
+/* Sets a hash field or a score to `sum`, the result of an increment, and keeps the
+ * field's TTL. The caller also passes the amount added, because MODE multi replicates
+ * that amount: in `delta` for an integer, or in `part` for a floating-point number or
+ * score. */
 void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
                   double part);
 /* Removes a field or member, and returns whether it existed. Removing the last element
@@ -87,8 +89,9 @@ bool elements_remove(struct elements *e, struct bytes name);
 int64_t elements_deadline_ms(struct elements *e, struct bytes name);
 /* Sets the expiry time of an existing hash field, or removes its TTL if the time is 0. */
 void elements_put_deadline(struct elements *e, struct bytes name, int64_t deadline_ms);
-/* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".  Returns false
- * after replying with an error, which is `too_few` if numfields is not a positive integer. */
+/* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".
+ * Returns false after replying with an error, which is `too_few` if numfields is not a
+ * positive integer. */
 bool elements_check_fields(const struct command_call *call, uint32_t at,
                            enum error_code too_few);
 /* Returns whether the hash field with this tree key has expired. Code that walks the tree
@@ -106,15 +109,15 @@ void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
 /* Removes the element with the tree key `key`. It must not be the only element of a hash,
  * set, sorted set or list. */
 void elements_remove_key(struct elements *e, struct bytes key);
-/* Returns whether `n` elements may be removed in one step; only MODE multi limits this.
- * If not, replies with an error and closes `e`. */
+/* Returns whether one command may remove `n` elements; only MODE multi limits this. If
+ * not, replies with an error and closes `e`. */
 bool elements_may_cut(struct elements *e, uint64_t n);
 /* Removes the elements with ranks in [from, to). Removing all elements deletes the key,
  * unless it is a stream. */
 void elements_cut(struct elements *e, uint64_t from, uint64_t to);
 
-/* Creates a collection at `key`, which must not exist. `all` holds the tree key and the
- * value of each element as blobs. */
+/* Creates a collection at the Redis key `key`, which must not exist. For each element,
+ * `all` holds the element's key in the tree and then its value, both length-prefixed. */
 void elements_put_all(const struct command_call *call, struct bytes key,
                       enum item_type type, struct bytes all);
 /* Copies the collection at `from`, which has this type, to the key `to`, which must not
@@ -133,21 +136,22 @@ void elements_read(const struct elements *e, const struct element *element,
  * `start` with an error. */
 bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
 
-/* Adds a member to a union. Appends the member to `all` as a blob unless the hash index
- * `index` shows that it is already there, and sets *known accordingly. Returns the offset
- * in `all` just after the member. */
+/* Adds a member to a set union that is being built. `all` holds the members so far, each
+ * length-prefixed, and `index` is a hash table over `all`. Sets *known to whether the
+ * member was already there, and appends the member if not. Returns the offset in `all`
+ * just after the member. */
 size_t elements_unite(const struct command_call *call, struct hmap *index,
                       struct buf *all, struct bytes member, bool *known);
 
 /* Writes an element to a reply, for example as a name and a value. */
 typedef void elements_give(struct elements *e, struct reply *reply,
                            const struct element *element);
-/* Implements HSCAN, SSCAN and ZSCAN. `give` writes each element as `each` reply
- * values. */
+/* Implements HSCAN, SSCAN and ZSCAN. The callback `give` writes one element to the reply,
+ * and `each` is the number of reply values that the callback writes per element. */
 void elements_scan(const struct command_call *call, enum item_type type,
                    elements_give *give, uint32_t each);
-/* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. Replies with names only, unless the
- * call has the option named by `with` (which may be NULL); `give` then writes each
- * element. */
+/* Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `with` is the name of the option
+ * that asks for values or scores (such as WITHVALUES), or NULL. If the call has that
+ * option, `give` writes each element. Otherwise the reply has only names. */
 void elements_random(const struct command_call *call, enum item_type type,
                      const char *with, elements_give *give);

@@ -112,7 +112,8 @@ bool field_ttl_takes(const struct effect *e)
            load_u64be(e->value.at) <= FIELD_TTL_MS_MAX;
 }
 
-/* Sets a field's expiry time in both TIMES and DUE. If `ms` is 0, removes the TTL. */
+/* Sets a hash field's expiry time in both TTL indexes: by field name (TIMES) and by
+ * expiry time (DUE). If `ms` is 0, removes the TTL. */
 static void set_deadline(struct collection *c, struct bytes field, int64_t ms)
 {
     const int64_t was_ms = field_ttl_deadline_ms(c, field);
@@ -162,7 +163,8 @@ static void cut_due(struct collection *c, struct bytes to)
     buf_free(&key);
 }
 
-/* Returns the expiry time in the tree key at `rank`, which must be in the DUE part. */
+/* Returns the expiry time of the tree element at index `rank`, which must belong to the
+ * index of fields by expiry time (DUE). */
 static int64_t deadline_at(const struct collection *c, uint64_t rank)
 {
     struct tree_walk w;

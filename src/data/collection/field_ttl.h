@@ -22,12 +22,13 @@
 
 #include "data/collection/collection.h"
 
-/* FIELD_TTL_CUT_MAX is part of the log format, so it must not change. */
+/* FIELD_TTL_CUT_MAX is the most expired fields that one logged CUT effect deletes. All
+ * replicas must delete the same fields, so the number must never change. */
 enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 };
 /* The latest allowed expiry time, as in Redis. */
 #define FIELD_TTL_MS_MAX ((INT64_C(1) << 46) - 1)
 
-/* Returns whether this part of a tree holds field TTLs. */
+/* Returns whether tree keys that start with the byte `part` hold field TTLs. */
 static inline bool part_is_timed(uint8_t part)
 {
     return part == PART_TIMES || part == PART_DUE;
@@ -38,23 +39,26 @@ static inline bool part_is_timed(uint8_t part)
 MUST_USE enum error_code field_ttl_parse(struct bytes text, int64_t unit_ms,
                                          int64_t from_ms, int64_t *expiry_ms);
 
-/* Appends a field's tree key in TIMES, given its tree key in FIELDS. */
+/* Appends the tree key under which a hash field's expiry time is stored. `field` is the
+ * tree key of the field itself. */
 void field_ttl_put_key(struct buf *out, struct bytes field);
-/* Returns the expiry time of a field, given its tree key in FIELDS, or 0 if the field has
- * no TTL. */
+/* Returns the expiry time of the hash field with the tree key `field`, or 0 if the field
+ * has no TTL. */
 int64_t field_ttl_deadline_ms(const struct collection *c, struct bytes field);
 /* Returns the number of fields that have expired but are still stored. */
 uint64_t field_ttl_count_past(const struct collection *c, struct wall now);
 /* Emits an effect that deletes up to FIELD_TTL_CUT_MAX expired fields of `key`. */
 void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now);
 
-/* Returns whether an effect on TIMES or DUE is valid. Used by collection_takes(). */
+/* Returns whether an effect on a hash's TTL indexes (TIMES or DUE) is valid. Used by
+ * collection_takes(). */
 MUST_USE bool field_ttl_takes(const struct effect *e);
 /* Applies an effect to a hash that has or gets field TTLs. Used by collection_apply(). */
 void field_ttl_apply(struct collection *c, const struct effect *e);
 
-/* Returns the time at which the key or its first field expires, or 0 for never. `value`
- * is the hash's record, and `deadline_ms` is the key's own expiry time. */
+/* Returns the earliest time at which the key or any of its hash fields expires, or 0 for
+ * never. `value` is the hash's stored value, and `deadline_ms` is the key's own expiry
+ * time. */
 int64_t field_ttl_due_ms(struct bytes value, int64_t deadline_ms);
 /* Works like field_ttl_due_ms(), but returns the time at which the key or its last
  * remaining field expires. */

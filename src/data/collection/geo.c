@@ -100,7 +100,8 @@ void eval_geoadd(const struct command_call *call)
     struct bytes *args = mem_alloc(scores.mem, call->n_args * sizeof *args);
     uint32_t at = first;
 
-    /* Reserve all space now, because `args` points into this buffer. */
+    /* Reserve all space now. `args` will point into this buffer, so the buffer must not
+     * be reallocated later. */
     buf_reserve(&scores, (size_t)call->n_args / 3 * I64_TEXT_MAX);
     memcpy(args, call->args, first * sizeof *args);
     zadd.args = args;

@@ -211,7 +211,8 @@ static enum error_code look_at(struct search *s, struct bytes key)
     hit.distance /= s->unit;
     buf_put(&s->hits, &hit, sizeof hit);
     buf_put(&s->names, name.at, name.len);
-    /* Sorting breaks ties by `name_at`, so even an empty name must advance the offset. */
+    /* Sorting breaks ties by `name_at`, the offset of a name in this buffer. The extra
+     * byte keeps the offsets distinct even if a name is empty. */
     buf_put_u8(&s->names, 0);
     s->n++;
     return eval_reply_room(s->call, s->names.len + s->hits.len * (1 + details(s)));

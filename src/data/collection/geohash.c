@@ -115,14 +115,16 @@ bool geohash_is_within(const struct area *a, struct point p, double *distance)
     return a->is_box || *distance <= a->width / 2;
 }
 
-/* A bounding box in steps, with inclusive ends. Longitudes may wrap around the earth. */
+/* A bounding box with inclusive ends, in grid steps (2^26 per axis). Longitudes may wrap
+ * around the earth. */
 struct bounds {
     uint32_t west, east, south, north;
 };
 
-/* Returns the bounding box of an area. The width is converted to degrees at the latitude
- * nearest to a pole, where it spans the most degrees. Rounding errors are harmless,
- * because a member's position is the middle of its step. */
+/* Returns the bounding box of an area on the geohash grid. The width is converted to
+ * degrees at the latitude nearest to a pole, where it spans the most degrees. Rounding
+ * errors are harmless, because a stored position is always in the middle of a grid step
+ * and never on its edge. */
 static struct bounds bounds_of(const struct area *a)
 {
     const double up = a->height / 2 / EARTH_RADIUS / DEGREE;

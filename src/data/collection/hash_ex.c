@@ -79,7 +79,8 @@ static enum error_code parse_options(const struct command_call *call, struct opt
         }
         if (error != ERROR_NONE) return error;
     }
-    /* The command's arity ensures that a call that gets here has FIELDS. */
+    /* No check for a missing FIELDS is needed. The command's minimum number of arguments
+     * is more than the other options can supply. */
     return ERROR_NONE;
 }
 
@@ -91,7 +92,7 @@ enum field_ttl hash_ex_ttl_option(const struct command_call *call)
     return o.ttl;
 }
 
-/* Parses the options and checks that the keyspace supports them.  Returns false after
+/* Parses the options and checks that the keyspace supports them. Returns false after
  * replying with an error. */
 static bool read_options(const struct command_call *call, struct options *o)
 {
@@ -115,7 +116,8 @@ static bool read_options(const struct command_call *call, struct options *o)
 
 /* ---- Commands ---- */
 
-/* Applies the TTL option to a field that exists.  An expiry time that has passed deletes it. */
+/* Applies the TTL option to a field that exists. An expiry time that has passed deletes
+ * it. */
 static void apply_ttl(struct elements *e, struct bytes name, const struct options *o)
 {
     if (o->ttl == FIELD_TTL_SET && o->expiry_ms <= e->call->now.ms)
@@ -126,8 +128,9 @@ static void apply_ttl(struct elements *e, struct bytes name, const struct option
         elements_put_deadline(e, name, 0);
 }
 
-/* Replies with the value of each field, then applies the TTL option to that field.  The size of
- * the reply is checked first, because a command that fails must not change anything. */
+/* Replies with the value of each field, then applies the TTL option to that field. The
+ * size of the reply is checked first, because a command that fails must not change
+ * anything. */
 static void get_fields(struct elements *e, const struct options *o)
 {
     const struct command_call *call = e->call;

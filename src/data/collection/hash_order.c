@@ -7,8 +7,9 @@
 
 enum { NARROW_MAX = 256 }; /* Up to this many fields, a position takes one byte. */
 
-/* Returns the size of one position in bytes. The argument can be the number of fields or
- * the length of the order array in bytes; both give the same result. */
+/* Returns how many bytes each entry of the insertion-order array takes. The argument can
+ * be the number of fields or the length of the array in bytes; both give the same
+ * result. */
 static inline size_t width_for(size_t fields)
 {
     return fields > NARROW_MAX ? 2 : 1;
@@ -47,7 +48,8 @@ static inline void replace_order(struct collection *hash, struct buf order)
     hash->head = buf_bytes(&order);
 }
 
-/* Copies `n` positions from one order to another, whose positions may have another width. */
+/* Copies `n` entries from one insertion-order array to another. The two arrays may use
+ * different numbers of bytes per entry. */
 static inline void copy_positions(struct buf *to, size_t to_rank, struct bytes from,
                                   size_t from_rank, size_t n)
 {
@@ -61,7 +63,8 @@ static inline void copy_positions(struct buf *to, size_t to_rank, struct bytes f
     }
 }
 
-/* Gives the last position to a new field with this rank. */
+/* Records that the new field at index `rank` of the tree comes last in insertion
+ * order. */
 static void add_rank(struct collection *hash, size_t rank)
 {
     const uint32_t n = count_of(hash->head);
@@ -74,7 +77,8 @@ static void add_rank(struct collection *hash, size_t rank)
     replace_order(hash, order);
 }
 
-/* Decrements every position that is greater than the one that was removed. */
+/* Closes the gap that a removed field leaves in the insertion order, by decrementing
+ * every position greater than `removed`. */
 static void close_gap(struct buf *order, uint32_t removed)
 {
     uint8_t *at = order->at, *const end = at + order->len;

@@ -15,7 +15,9 @@
 
 #include "data/collection/collection.h"
 
-/* These are Redis' defaults.  They are part of the log format, because replicas apply them. */
+/* A hash that exceeds one of these limits loses its insertion order. The values are
+ * Redis' defaults. They must never change, because every replica has to drop the order at
+ * the same log entry. */
 enum {
     HASH_ORDER_FIELDS_MAX = 512,
     HASH_ORDER_BYTES_MAX = 64, /* Maximum length of a field's name and of its value. */
@@ -27,12 +29,15 @@ static inline bool hash_is_ordered(const struct collection *hash)
     return hash->head.len > 0;
 }
 
-/* Applies a PUT of a field to the tree.  A new field comes last in the order. */
+/* Applies a PUT of a field to the tree. A new field comes last in the order. */
 void hash_order_put(struct collection *hash, const struct effect *put);
-/* Removes a field from the tree and from the order.  `key` is the field's key in the tree. */
+/* Removes a field from the tree and from the order. `key` is the field's key in the
+ * tree. */
 void hash_order_remove(struct collection *hash, struct bytes key);
-/* Returns the position of the field with this rank in an ordered hash. */
+/* Returns the index in insertion order of the field that is at index `rank` in the tree.
+ * The hash must store its insertion order. */
 uint32_t hash_order_position(const struct collection *hash, uint32_t rank);
-/* Returns whether the record of a hash has no order, or a distinct position for every field.
- * The record must have passed collection_is_sound(). */
+/* Validates the insertion order in a hash's stored value, `record`. Returns true if no
+ * order is stored, or if every field has a distinct position. The record must have passed
+ * collection_is_sound(). */
 MUST_USE bool hash_order_is_sound(struct bytes record);

@@ -12,15 +12,17 @@
 
 enum {
     NUMBER_BYTES = 8,
-    /* If repeated inserts make a place longer than PLACE_MAX bytes, the elements around
-     * it are renumbered. Each doubling of the renumbered range must make the places
-     * PLACE_STEP bytes shorter, so that large ranges are rarely renumbered. */
+    /* A place is the sort key of a list element, and repeated inserts at one spot make
+     * places longer. If a place exceeds PLACE_MAX bytes, the surrounding elements get
+     * new, shorter places. Each time that range of elements is doubled, the new places
+     * must be another PLACE_STEP bytes shorter, so that large ranges are rarely
+     * renumbered. */
     PLACE_MAX = 256,
     PLACE_STEP = 8,
     STRETCH_LEAST = 16, /* The smallest range to renumber, in elements on each side. */
 };
 
-/* ---- Places ---- */
+/* ---- Places: the sort keys of list elements ---- */
 
 static uint64_t number_of(struct bytes key)
 {
@@ -28,7 +30,8 @@ static uint64_t number_of(struct bytes key)
     return load_u64be(key.at + 1);
 }
 
-/* Appends a place before the first element (`left`) or after the last element. */
+/* Appends the sort key (place) for a new element before the first element (if `left`) or
+ * after the last element. */
 static void put_end(const struct elements *e, bool left, struct buf *out)
 {
     struct tree_walk w;
@@ -42,10 +45,11 @@ static void put_end(const struct elements *e, bool left, struct buf *out)
     part_put_place(out, number);
 }
 
-/* Writes a place that sorts between `low` and `high`. The place is their common prefix
- * plus a byte midway between their next bytes. Where no byte fits between them, the byte
- * of `low` is copied and the search continues at the next byte. Every key that starts
- * with the result is also between `low` and `high`. */
+/* Writes a list element's sort key (place) that lies between the sort keys `low` and
+ * `high`. The result is their common prefix plus a byte midway between their next bytes.
+ * Where no byte fits between them, the byte of `low` is copied and the search continues
+ * at the next byte. Every sort key that starts with the result is also between `low` and
+ * `high`. */
 static void put_between(struct bytes low, struct bytes high, struct buf *out)
 {
     size_t at = 0;
@@ -63,7 +67,8 @@ static void put_between(struct bytes low, struct bytes high, struct buf *out)
         buf_put_u8(out, (uint8_t)from);
         if (to != from) bounded = false;
     }
-    /* Pad the place to a full number, because the element may become first or last. */
+    /* Pad the sort key to a full 8-byte number. If this element becomes the first or
+     * last, a push computes the next sort key from that number. */
     while (out->len < 1 + NUMBER_BYTES)
         buf_put_u8(out, 0x80);
 }
@@ -415,8 +420,8 @@ void eval_lrem(const struct command_call *call)
     if (may) reply_int(call->reply, (int64_t)n);
 }
 
-/* Writes a place that sorts after the element at rank `from` - 1 and before the element
- * at rank `to`. */
+/* Writes a sort key (place) that lies after the element at index `from` - 1 and before
+ * the element at index `to`. */
 static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
                          struct buf *out)
 {
@@ -438,8 +443,8 @@ static void put_place_in(const struct elements *e, uint64_t from, uint64_t to,
     buf_free(&low);
 }
 
-/* Renumbers the elements at ranks [from, to): removes them and inserts them again at
- * places that start with `place`. */
+/* Renumbers the list elements at indexes [from, to): removes them and inserts them again
+ * with sort keys that consist of the prefix `place` and a counter. */
 static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct buf *place)
 {
     const struct command_call *call = e->call;
@@ -468,8 +473,10 @@ static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct bu
     buf_free(&values);
 }
 
-/* Renumbers the smallest range around `rank` that allows short enough places. The range
- * has about as many elements as were inserted there, regardless of the list's length. */
+/* Shortens the sort keys (places) around index `rank` after repeated inserts have made
+ * them too long. Renumbers the smallest range of elements that allows short enough sort
+ * keys. That range has about as many elements as were inserted there, regardless of the
+ * list's length. */
 static void make_room(struct elements *e, uint64_t rank, struct buf *place)
 {
     const uint64_t count = elements_count(e);
@@ -621,7 +628,9 @@ void eval_lmpop(const struct command_call *call)
             reply_bulk(call->reply, call->args[i]);
             struct buf *out = call->reply->out;
             const size_t at = out->len;
-            if (!list_pop(&e, m.low, m.count)) { /* Make the error the whole reply. */
+            /* If list_pop() replies with an error, remove the array header and the key
+             * that precede the error, so that the error is the whole reply. */
+            if (!list_pop(&e, m.low, m.count)) {
                 memmove(out->at + start, out->at + at, out->len - at);
                 out->len -= at - start;
             }

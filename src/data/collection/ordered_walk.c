@@ -35,7 +35,7 @@ bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEM
     return true;
 }
 
-/* Reads the next element of the tree into this slot, and returns its name. */
+/* Reads the next element of the tree into `slot`, and returns the element's name. */
 static struct bytes read_element(struct ordered_walk *w, struct walked_element *slot)
 {
     struct element element;

@@ -21,16 +21,18 @@
 enum { INTSET_MEMBERS_MAX = 512 };
 
 struct ordered_walk {
-    /* The walk over the tree. After the sorted fields of a hash, it yields the hash's
-     * field TTLs. */
+    /* The iterator over the tree. If the fields of a hash were sorted in advance, this
+     * iterator continues after them with the hash's field TTLs. */
     struct tree_walk tree;
     struct walked_element *sorted;
-    uint32_t n_sorted, next; /* n_sorted is 0 if the order is that of the tree. */
+    /* Number of elements that were sorted in advance, and the index of the next one to
+     * return. `n_sorted` is 0 if the elements are returned in tree order. */
+    uint32_t n_sorted, next;
     struct buf keys;
 };
 
-/* Begins a walk after the first `skip` elements.  With ITEM_NONE as the type, the order is that
- * of the tree. */
+/* Starts iterating over a collection, skipping the first `skip` elements. If `type` is
+ * ITEM_NONE, the elements come in tree order instead of Redis' order. */
 void ordered_walk_begin(struct ordered_walk *w, const struct collection *c,
                         enum item_type type, uint64_t skip);
 /* Reads the next element. Returns false at the end of the tree. */
@@ -38,7 +40,7 @@ bool ordered_walk_next(struct ordered_walk *w, struct element *out);
 /* Frees the memory of a walk. */
 void ordered_walk_end(struct ordered_walk *w);
 
-/* Sorts `n` set members, given as blobs, numerically.  Returns false and leaves `out` undefined
- * if there are too many or if one is not an integer. */
+/* Sorts `n` set members, given as blobs, numerically. Returns false and leaves `out`
+ * undefined if there are too many or if one is not an integer. */
 bool sort_integer_members(struct bytes blobs, uint64_t n,
                           int64_t out[INTSET_MEMBERS_MAX]);

@@ -75,7 +75,8 @@ static bool takes_too_long(const struct elements *e, int64_t n)
     return draws > 0 && e->past / elements_count(e) > IN_VAIN_MAX / draws;
 }
 
-/* In RESP3, a name and its value or score form an array. */
+/* Returns whether the reply nests each name with its value or score in an array, as RESP3
+ * does. */
 static bool has_pairs(const struct elements *e, elements_give *give)
 {
     return give != reply_name && e->call->reply->version > 2;
@@ -90,7 +91,8 @@ static size_t begin_reply(const struct elements *e, elements_give *give, uint64_
     return start;
 }
 
-/* Returns false after replacing the reply with an error if the element does not fit. */
+/* Appends an element to the reply. If the reply would become too large, replaces the
+ * reply from offset `start` with an error and returns false. */
 static bool add_to_reply(struct elements *e, elements_give *give, size_t start,
                          const struct element *element)
 {

@@ -197,8 +197,9 @@ static bool sets_open(struct sets *s, const struct command_call *call, uint32_t 
     return false;
 }
 
-/* Returns whether a member of set number `of` is in all the other sets (if `all` is set)
- * or in none of them. */
+/* Checks the member with tree key `key`, taken from input set number `of`, against the
+ * other input sets. If `all` is set, returns whether all of them contain the member.
+ * Otherwise returns whether none does. */
 static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all)
 {
     struct element found;

@@ -129,8 +129,9 @@ static bool text_of_element(struct sort *s, const struct elements *e,
 
 /* ---- BY and GET patterns ---- */
 
-/* Returns whether SORT may read a key that a pattern names. If a transaction has locked
- * the key, the whole request is rolled back and evaluated again later. */
+/* Returns whether SORT may read a key that a BY or GET pattern names, and replies with an
+ * error if not. If a cross-shard transaction has locked the key, the whole request is
+ * rolled back and evaluated again later. */
 static bool may_read(const struct command_call *call, struct bytes key)
 {
     const enum error_code o = call->view->touch(call->view->ctx, key, false);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the commands on a single sorted set. Every range is first converted to spans
- * of ranks (struct span), which are then read or removed. Only a BYLEX range over unequal
- * scores has more than one span. */
+/* Implements the commands on a single sorted set. A member's rank is its index in score
+ * order, and a span (struct span) is a range of consecutive ranks. Every range argument
+ * is first converted to spans, which are then read or removed. Only a BYLEX range over
+ * unequal scores has more than one span. */
 #include "data/collection/zset.h"
 
 #include <math.h>
@@ -244,7 +245,12 @@ void eval_zrandmember(const struct command_call *call)
 
 /* ---- Ranges ---- */
 
-/* Parses a bound of a score range, and appends the key of the first element after that bound. */
+/* Parses one bound of a score range, such as "1.5" or "(1.5", and returns false if the
+ * text is invalid. `is_last` is true for the upper bound and false for the lower bound.
+ *
+ * Appends to `key` a search key for the sorted set's tree (not a Redis key). The members
+ * in the range are those that sort at or after the search key of the lower bound, and
+ * before that of the upper bound. */
 static bool score_end_read(struct bytes text, bool is_last, struct buf *key)
 {
     const bool open = text.len > 0 && text.at[0] == '(';
@@ -325,7 +331,7 @@ static struct span span_by_score(const struct elements *e, struct bytes low,
     return span;
 }
 
-struct spans { /* An array of spans in ascending order. */
+struct spans { /* An array of rank ranges (spans) in ascending order. */
     struct span *at;
     size_t n;
 };
@@ -356,7 +362,7 @@ void zset_add_span(struct buf *spans, struct span span)
         memcpy(buf_extend(spans, sizeof span), &span, sizeof span);
 }
 
-/* A sorted set, and the spans of a range in that set. */
+/* An open sorted set, and the rank ranges (spans) that a command selects in it. */
 struct selection {
     struct elements set;
     struct buf spans;
@@ -403,9 +409,9 @@ void eval_zcount(const struct command_call *call)
     selection_close(&s);
 }
 
-/* Returns whether `n` members may be removed, and replies with an error if not. The limit
- * exists because members are removed one by one from the index by name (FIELDS). Deleting
- * the whole set is always allowed. */
+/* Returns whether one command may remove `n` members, and replies with an error if not.
+ * Removing a range is slow, because each member must be removed separately from the index
+ * by name (FIELDS). Deleting the whole set is always allowed. */
 static bool may_cut(const struct elements *e, uint64_t n)
 {
     return n >= elements_count(e) || elements_may_write(e->call, e->key, n);
@@ -423,7 +429,8 @@ void eval_zremrange(const struct command_call *call)
     if (!selection_open(&s, call, 1, by, false)) return;
     const struct spans spans = spans_in(&s.spans);
     const uint64_t n = count_members(spans);
-    if (!elements_may_cut(&s.set, n)) { /* On failure, the set is closed. */
+    /* On failure, elements_may_cut() has already closed the set. */
+    if (!elements_may_cut(&s.set, n)) {
         buf_free(&s.spans);
         return;
     }
@@ -473,7 +480,8 @@ static enum error_code range_options(const struct command_call *call, uint32_t a
     return r->scores && r->by == BY_MEMBER ? ERROR_SCORES_WITH : ERROR_NONE;
 }
 
-/* Shrinks the spans to the members that LIMIT selects.  Spans may become empty. */
+/* Shrinks the rank ranges in `spans` to the members that the LIMIT option selects. A
+ * range may become empty. */
 static void limit(const struct range *r, struct spans spans)
 {
     uint64_t skip = r->offset < 0 ? UINT64_MAX : (uint64_t)r->offset;
@@ -492,7 +500,9 @@ static void limit(const struct range *r, struct spans spans)
     }
 }
 
-/* Replies with the members of the spans.  With `pairs` each member and its score form an array. */
+/* Replies with the members in the rank ranges `spans`, in descending order if `reverse`
+ * is set. With `scores`, each member is followed by its score. With `pairs`, each member
+ * and its score form a nested array. */
 static void reply_spans(struct elements *e, struct spans spans, bool reverse, bool scores,
                         bool pairs)
 {
@@ -524,7 +534,8 @@ static void reply_spans(struct elements *e, struct spans spans, bool reverse, bo
     }
 }
 
-/* Stores the members of the spans under the key that the command names first. */
+/* Stores the members in the rank ranges `spans` as a sorted set at the destination key,
+ * args[1]. */
 static void store_spans(const struct elements *e, struct spans spans)
 {
     const struct command_call *call = e->call;

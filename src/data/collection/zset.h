@@ -23,13 +23,14 @@ void zset_give(struct elements *e, struct reply *reply, const struct element *el
  * replying with an error; nothing is popped then. */
 bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
 
-/* Appends a span to an array of ascending spans.  Empty spans are dropped and adjacent ones
- * are merged. */
+/* Appends a range of ranks to `spans`, an ascending array of struct span. An empty range
+ * is dropped, and adjacent ranges are merged. */
 void zset_add_span(struct buf *spans, struct span span);
 /* Returns whether the text is a valid bound of a BYLEX range. */
 bool zset_lex_is_bound(struct bytes text);
-/* Appends the spans of all members between two valid BYLEX bounds.  Returns false after
- * replying with an error if that takes too many reads. */
+/* Finds the members between two valid BYLEX bounds, and appends their ranks to `spans` as
+ * struct span ranges. Returns false after replying with an error if the search takes too
+ * many reads. */
 MUST_USE bool zset_lex_spans(const struct elements *set, struct bytes low,
                              struct bytes high, struct buf *spans);
 

@@ -176,8 +176,8 @@ static bool unite(struct join *j, uint32_t of, struct bytes member, double score
     return !known;
 }
 
-/* Processes a member of input number `of`, and returns whether that adds a new member to
- * the result. */
+/* Adds a member of input set number `of` to the result if the union, intersection or
+ * difference includes it. Returns whether the result gained a new member. */
 static bool joins(struct join *j, uint32_t of, struct bytes member, double score,
                   struct buf *out)
 {

@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds the members of a sorted set that lie in a lexicographic range (BYLEX).
  *
- * A sorted set is ordered by score, then by member.  If all scores are equal, the range is one
- * span of ranks, and two searches find its ends.  Otherwise each score can contribute a span.
- * Redis leaves the result undefined in that case.  Here the result is exactly the members in
- * the range, in the order of the set, because ZREMRANGEBYLEX must not delete any other. */
+ * A sorted set is ordered by score, then by member. If all scores are equal, the range is
+ * one span of ranks, and two searches find its ends. Otherwise each score can contribute
+ * a span. Redis leaves the result undefined in that case. Here the result is exactly the
+ * members in the range, in the order of the set, because ZREMRANGEBYLEX must not delete
+ * any other. */
 #include "base/check.h"
 #include "data/collection/zset.h"
 
-/* After this many members with one score, searching is cheaper than walking on. */
+/* After this many consecutive members with the same score, a tree search is cheaper than
+ * comparing the remaining ones individually. */
 enum { WALK_MAX = 32 };
 
 struct bound {
@@ -62,7 +64,8 @@ static uint64_t score_at(const struct elements *set, uint64_t rank)
     return score;
 }
 
-/* Returns the rank of the bound among the members that have this score. */
+/* Returns the rank in the whole set at which the BYLEX bound `b` falls among the members
+ * that have this score. */
 static uint64_t rank_of(struct lex_search *s, uint64_t score, const struct bound *b)
 {
     s->key.len = 0;
@@ -75,7 +78,8 @@ static uint64_t rank_of(struct lex_search *s, uint64_t score, const struct bound
     return tree_rank(&s->set->c.tree, buf_bytes(&s->key));
 }
 
-/* Adds the members in the range from a run of members that all have this score. */
+/* Adds to the result those members of `run` that are within the BYLEX range. `run` is a
+ * range of ranks whose members all have this score. */
 static void search_run(struct lex_search *s, uint64_t score, struct span run)
 {
     const uint64_t low = s->low.infinite < 0 ? run.from : rank_of(s, score, &s->low);
@@ -84,7 +88,9 @@ static void search_run(struct lex_search *s, uint64_t score, struct span run)
     zset_add_span(s->spans, (struct span){low > run.from ? low : run.from, high});
 }
 
-/* Compares the members one by one, and searches within long runs of one score. */
+/* Finds the members within the BYLEX range when the scores differ. Compares the members
+ * one by one, but uses a tree search where many members share a score. Returns false
+ * after replying with an error if the read limit is exceeded. */
 static bool search_mixed_scores(struct lex_search *s)
 {
     const uint64_t count = elements_count(s->set);

@@ -56,8 +56,10 @@ bool destination_here(const struct command_call *call, struct destination *out)
     return o == ERROR_NONE;
 }
 
-/* On a single shard, MOVE always fails: the target is either the source key itself or in
- * another database. */
+/* Replies with an error to a MOVE that a single shard has to evaluate, as in a script. A
+ * shard holds the keys of only one database, so it cannot write the key to another
+ * database. A MOVE to the key's own database is an error too, as in Redis. A client's
+ * valid MOVE runs as a cross-shard transaction instead (src/txn). */
 void eval_move(const struct command_call *call)
 {
     struct destination to;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Parses the database numbers in SELECT, MOVE and COPY.
  *
- * A shard holds the keys of only one database. A command that names another database is
- * therefore planned as a cross-shard transaction by the client's server (src/txn). A
- * shard refuses such a command if a script calls it. */
+ * A shard holds the keys of only one database. The server that the client is connected to
+ * therefore runs a command that names another database as a cross-shard transaction
+ * (src/txn). A script runs on one shard, so such a command fails in a script. */
 #pragma once
 
 #include "data/command.h"

@@ -185,8 +185,8 @@ void eval_persist(const struct command_call *call)
 
 /* ---- RENAME and COPY ---- */
 
-/* Copies or renames the collection in args[1] to `key`. A rename is a single effect,
- * except in MODE multi. Otherwise the elements are copied one by one. */
+/* Copies or renames the collection in args[1] to `key`. A rename is logged as a single
+ * effect. A copy, and a rename in MODE multi, write the elements one by one. */
 static void put_elements_under(const struct command_call *call, struct bytes key,
                                const struct item *item, bool clear_source)
 {
@@ -291,12 +291,14 @@ void eval_dbsize(const struct command_call *call)
     reply_int(call->reply, (int64_t)call->view->count(call->view->ctx));
 }
 
-/* Deletes one batch of keys for a flush in MODE multi, starting at `place`. A single WIPE
- * effect cannot be used, because other replicas may have different keys. Replies OK when
- * done, or with the place at which to continue. */
+/* Deletes one batch of keys for a flush in MODE multi, starting at position `place` of
+ * the shard's iteration order. Logging a single "delete everything" effect (WIPE) would
+ * not work, because other replicas may have different keys. Replies OK when done, or else
+ * with the position at which to continue. */
 static void flush_some(const struct command_call *call, struct key_place place)
 {
-    /* Limits per batch and per effect. A larger collection is visited again. */
+    /* A batch has at most KEYS_MAX deletes, and each delete removes at most ELEMENTS_MAX
+     * elements. The loop finds a larger collection again until it is empty. */
     enum { KEYS_MAX = 500, ELEMENTS_MAX = 8 };
     const struct view *view = call->view;
     struct buf copy = scratch_new(call);
@@ -306,7 +308,8 @@ static void flush_some(const struct command_call *call, struct key_place place)
 
     while (n < KEYS_MAX && view->walk(view->ctx, place, 0, &place, &key, &item)) {
         copy.len = 0;
-        buf_put(&copy, key.at, key.len); /* The effect invalidates the key from walk(). */
+        /* Copy the key, because emit() invalidates the result of walk(). */
+        buf_put(&copy, key.at, key.len);
         view->emit(view->ctx, &(struct effect){.kind = EFFECT_CLEAR,
                                                .key = buf_bytes(&copy),
                                                .delta = ELEMENTS_MAX});

@@ -21,8 +21,9 @@ static const char *string_encoding(const struct item *item)
     return parse_i64(eval_text(item), &v) ? "int" : "embstr";
 }
 
-/* Returns Redis' name for a small collection, or NULL for a large one.  A collection is small if
- * it has the order of a listpack or an intset, or if it fits into its key's record. */
+/* Returns the OBJECT ENCODING name of a small collection ("intset" or "listpack"), or
+ * NULL for a large collection. A collection counts as small if sennit returns its
+ * elements in the order of those Redis encodings, or if its tree has only one page. */
 static const char *small_encoding(const struct elements *e)
 {
     struct ordered_walk w;
@@ -109,7 +110,8 @@ static uint64_t tree_bytes(const struct tree *t, uint64_t samples)
  * and on disk after that. */
 void eval_usage(const struct command_call *call)
 {
-    /* Overhead of a key: place, type, expiry time and index of the last change. */
+    /* Bytes stored with each key besides its name and value: the position in the
+     * iteration order, type, expiry time and log index of the last change. */
     enum { BESIDE_BYTES = 64 };
     struct elements e;
     struct item item;

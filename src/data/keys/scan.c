@@ -13,15 +13,16 @@ enum {
     SCAN_COUNT = 10, /* Default for COUNT: keys examined per call. */
     /* A call stops once the matching keys take this many bytes. */
     FOUND_BYTES_MAX = 1 << 20,
-    KEYS_SCANS = 4,    /* KEYS examines as many keys as this many SCAN calls. */
-    RANDOM_STEPS = 16, /* RANDOMKEY skips up to this many keys after a random place. */
+    KEYS_SCANS = 4, /* KEYS examines as many keys as this many SCAN calls. */
+    /* RANDOMKEY starts at a random position, and then skips up to this many keys. */
+    RANDOM_STEPS = 16,
 };
 
 static_assert(SCAN_COUNT > 0, "each call must make progress");
 
 struct walk {
     const struct command_call *call;
-    /* `place` is the place of the key that was returned last. */
+    /* `place` is the position in the shard's iteration order of the key returned last. */
     struct key_place from, place;
     uint32_t skip;
 };
@@ -66,9 +67,9 @@ static bool scan_wants(const struct scan *s, struct bytes key, const struct item
     return !s->matching || glob_match(s->pattern, key);
 }
 
-/* Replies with [next place, [key ...]]. A cursor has fewer bits than a place, so the call
- * ends only between keys with different cursors. Otherwise a key could be returned twice
- * or missed. */
+/* Replies to SCAN with [next position, [key ...]]. The client's cursor keeps only the
+ * high bits of a position, so several keys can have the same cursor. The call never stops
+ * between two such keys, because a key could then be returned twice or missed. */
 static void scan_reply(const struct command_call *call, const struct scan *s)
 {
     struct walk w = walk_from(call, s->from);
@@ -143,8 +144,9 @@ static bool scan_options_read(const struct command_call *call, struct scan *s)
     return true;
 }
 
-/* Implements "SCAN place [MATCH pattern] [COUNT count] [TYPE type]". The server has
- * already converted the client's cursor to a place. */
+/* Implements "SCAN place [MATCH pattern] [COUNT count] [TYPE type]" for one shard. The
+ * server has already converted the client's cursor to `place`, a position in the shard's
+ * iteration order. */
 void eval_scan(const struct command_call *call)
 {
     struct scan s = {.count = SCAN_COUNT};
@@ -155,8 +157,9 @@ void eval_scan(const struct command_call *call)
     scan_reply(call, &s);
 }
 
-/* Replies to KEYS inside an EXEC.  If the shard is too large for one event loop iteration, the
- * whole EXEC is undone, and the client's server executes KEYS in parts instead. */
+/* Replies to KEYS inside an EXEC. If the shard has too many keys to list in one event
+ * loop iteration, the whole EXEC is rolled back. The server that the client is connected
+ * to then executes KEYS in several steps instead. */
 void eval_keys(const struct command_call *call)
 {
     struct walk w = walk_from(call, 0);
@@ -185,9 +188,10 @@ void eval_keys(const struct command_call *call)
     buf_free(&found);
 }
 
-/* Returns a random place between the first key and the last key. The last key's place is
- * unknown, so each random place that is past the last key becomes the upper limit for the
- * next attempt. A few attempts suffice for any range of hash slots. */
+/* Returns a random position in the shard's iteration order between the first key (at
+ * `first`) and the last key. The position of the last key is unknown, so each random
+ * position that turns out to be past the last key becomes the upper limit for the next
+ * attempt. A few attempts suffice for any range of hash slots. */
 static uint64_t random_place(const struct command_call *call, uint64_t first)
 {
     uint64_t end = UINT64_C(1) << KEY_PLACE_BITS;
@@ -205,9 +209,9 @@ static uint64_t random_place(const struct command_call *call, uint64_t first)
     return first;
 }
 
-/* Implements RANDOMKEY. Taking the first key after a random place would favor keys that
- * follow a wide gap, and would almost never pick the first key. Skipping a random number
- * of further keys reduces that bias. */
+/* Implements RANDOMKEY. Taking the first key after a random position in the iteration
+ * order would favor keys that follow a wide gap, and would almost never pick the first
+ * key. Skipping a random number of further keys reduces that bias. */
 void eval_randomkey(const struct command_call *call)
 {
     struct walk w = walk_from(call, 0);

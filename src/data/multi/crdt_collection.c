@@ -52,7 +52,8 @@ static struct stored stored_of(struct bytes value)
 
     if (value.len == 0) return s;
     struct cursor in = cursor_of(value);
-    /* The value is always built locally and never received, so it is well-formed. */
+    /* This server encoded the value itself, since such values are never received from
+     * other servers. So decoding cannot fail. */
     check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value));
     for (struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++)
         check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
@@ -146,7 +147,9 @@ bool crdt_collection_is_key(const struct crdt_collection *b)
     return b->string == STRING_VALUE;
 }
 
-/* Returns the tree key of a cell, or of its B3 listing if `due_ms` is not 0. */
+/* Returns the tree key under which a cell (the CRDT state of one element) is stored. If
+ * `due_ms` is not 0, returns the tree key of the cell's entry in the index by cleanup
+ * time (B3) instead. */
 static struct bytes key_of(struct crdt_collection *b, struct cell_name name,
                            int64_t due_ms)
 {
@@ -165,8 +168,9 @@ static struct cell_name name_of(const uint8_t *at, size_t len)
     return (struct cell_name){at[0], {at + 1, len - 1}};
 }
 
-/* Copies a stored cell into `room` and points *out at it. Returns the time at which its
- * cleanup is due, or 0. */
+/* Copies a stored cell (the CRDT state of one element) into the buffer `room`, and points
+ * *out at the copy. Returns the time at which the cell needs cleanup, such as tombstone
+ * removal, or 0 for never. */
 static int64_t read_cell(const struct crdt_collection *b, const struct element *e,
                          struct buf *room, struct cell_bytes *out)
 {
@@ -265,7 +269,7 @@ struct crdt_collection_head crdt_collection_head_of(const struct version *v)
         ms == 0 ? INT64_MAX : ms};
 }
 
-/* ---- Hidden elements ---- */
+/* ---- Hidden elements: expired with their collection, but still restorable ---- */
 
 static void put_hidden_key(struct buf *out, struct cell_name name, int64_t until_ms)
 {
@@ -318,7 +322,9 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
     return out->until_ms < INT64_MAX;
 }
 
-/* Adds or removes the listings (B4) of a cell's hidden parts. */
+/* Adds (if `adds`) or removes an element's entries in the index of hidden elements (B4).
+ * An element is hidden if it expired with its collection but a concurrent TTL extension
+ * may still restore it. The index has one entry per expiry time in the cell `c`. */
 static void list_hidden(struct crdt_collection *b, struct cell_name name,
                         const struct cell *c, bool adds)
 {
@@ -348,8 +354,8 @@ static void unlist_hidden(struct crdt_collection *b, struct cell_name name,
 
 /* ---- Writing ---- */
 
-/* Reads the stored cell into *old and removes its B3 listing. Returns whether the cell
- * was listed. */
+/* Reads the stored cell into *old, and removes the cell from the index by cleanup time
+ * (B3). Returns whether the cell was in that index. */
 static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct buf *room,
                        struct cell_bytes *old)
 {
@@ -361,9 +367,12 @@ static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct 
     return was_ms != 0;
 }
 
-/* Stores a cell that has no listing, and lists it under `due_ms` unless that is 0 (B3).
- * The due time is never earlier than now, because causal stability (struct settled)
- * covers a cell only from the time it arrived here. */
+/* Stores a cell, and adds it to the index by cleanup time (B3) unless `due_ms` is 0. The
+ * cell must not already be in that index.
+ *
+ * A `due_ms` in the past is raised to the current time. Cleanup has to wait until the
+ * cell is causally stable (struct settled), and stability covers a cell only from the
+ * time at which the cell reached this replica. */
 static void put_cell(struct crdt_collection *b, struct cell_name name,
                      struct cell_bytes cell, int64_t due_ms)
 {
@@ -403,8 +412,10 @@ static int64_t head_due_ms(const struct crdt_collection_tree *t)
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
 }
 
-/* Updates the element in the ordinary collection to match its cell (B1). Also updates the
- * head's listing (B3) when the collection becomes empty or non-empty. */
+/* Copies an element's current value from its CRDT state `c` to the ordinary collection
+ * that commands read, or removes the element there (B1). If the collection becomes empty
+ * or non-empty, also updates the cleanup time (B3) of the cell that holds the
+ * collection's TTL (the head). */
 static void show_element(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c)
 {
@@ -434,8 +445,9 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
     struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
     struct cell_bytes old;
 
-    /* A cell with hidden parts always has a B3 listing, so other cells have no B4
-     * listings to remove. */
+    /* Remove the old cell from both indexes. A cell in the index of hidden elements (B4)
+     * is always in the index by cleanup time (B3) too, so B4 is searched only if B3 had
+     * the cell. */
     if (unlist_due(b, name, &room, &old) && name.field.len > 0)
         unlist_hidden(b, name, old, c->reg.lww, w);
     const struct bytes value = cell_encode(&meta, &room, c, w);
@@ -464,7 +476,7 @@ void crdt_collection_adopt(struct crdt_collection *b, const struct item *item)
              item->deadline_ms);
 }
 
-/* ---- Validating data from other sites ---- */
+/* ---- Validating data from other replicas (sites) ---- */
 
 static bool takes_name(struct cell_name name)
 {

@@ -48,11 +48,12 @@
 #include "crdt/cell.h"
 #include "data/collection/collection.h"
 
-/* Maximum size of an element in bytes. One version from every site must fit in a cell. */
+/* Maximum size of an element in bytes. Every replica may write the element concurrently,
+ * and all those versions must fit in one stored value (a cell). */
 enum { CRDT_COLLECTION_ELEMENT_MAX = 8 << 20 };
 
-/* The metadata that marks an item as a CRDT collection. The metadata of a plain cell is
- * always longer. */
+/* The metadata that marks an item as a CRDT collection. An ordinary MODE multi string
+ * cannot be mistaken for one, because its metadata is always longer. */
 #define CRDT_COLLECTION_META BYTES_OF("B")
 /* Returns whether an item with this metadata is a CRDT collection. */
 static inline bool meta_is_crdt_collection(struct bytes meta)
@@ -60,13 +61,14 @@ static inline bool meta_is_crdt_collection(struct bytes meta)
     return meta.len == 1;
 }
 
-/* Elements are read as of this time, so every version with an expiry time counts as
- * expired (B1). */
+/* The time at which elements are read for the collection that commands see. The time is
+ * infinitely late, so every version with an expiry time counts as expired, whatever the
+ * clock says (B1). */
 #define CRDT_COLLECTION_NOW_MS INT64_MAX
 
 enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
-/* Size of a list element's tree key: part, number, and the dot (writer and sequence
- * number) of the write. */
+/* Size of a list element's tree key in MODE multi: the byte PART_LIST, the position
+ * number, and the id of the write (its dot: writer and sequence number). */
 enum { CRDT_COLLECTION_PLACE_BYTES = 1 + 8 + 16 };
 
 /* Returns whether a CRDT collection can hold this type. */
@@ -82,7 +84,7 @@ struct cell_name {
 #define CELL_STRING ((struct cell_name){.type = ITEM_STRING})
 #define CELL_CLEARED ((struct cell_name){.type = ITEM_MARK})
 
-/* Returns whether the cell is a head, which holds a collection's TTL. */
+/* Returns whether `name` refers to the cell that holds a collection's TTL (the head). */
 static inline bool cell_name_is_head(struct cell_name name)
 {
     return crdt_collection_has_type(name.type) && name.field.len == 0;
@@ -117,7 +119,8 @@ struct crdt_collection_tree {
     struct tree_pages pages;
     const struct crdt_collection_pages *all;
     int64_t begun; /* Creation time, in microseconds like the timestamps of versions. */
-    /* Expiry time. INT64_MAX means no TTL, and 0 means no TTL and no head. */
+    /* Expiry time of the collection. INT64_MAX means no TTL. 0 also means no TTL, and
+     * that the cell for the TTL (the head) does not exist. */
     int64_t until_ms;
 };
 
@@ -131,8 +134,8 @@ struct crdt_collection {
     enum crdt_collection_string string;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
     struct buf key;
-    /* The time and log index of the current change, for the B3 listing. The caller sets
-     * them before writing. */
+    /* The time and log index of the current change, which are recorded in the index by
+     * cleanup time (B3). The caller sets both before writing. */
     struct wall now;
     struct log_index index;
 };
@@ -140,29 +143,33 @@ struct crdt_collection {
 /* Opens the CRDT collection in an item's value. An empty value opens a new collection. */
 void crdt_collection_open(struct crdt_collection *b, struct bytes value,
                           const struct crdt_collection_pages *pages, struct mem *mem);
-/* Appends the item's value to `out`. Appends nothing if no cell is left. */
+/* Appends the encoded CRDT collection to `out`. Appends nothing if no CRDT state (no
+ * cell) is left, not even a tombstone. */
 void crdt_collection_encode(const struct crdt_collection *b, struct buf *out);
 /* Frees the memory of an open CRDT collection. */
 void crdt_collection_close(struct crdt_collection *b);
 
 /* ---- Reading ---- */
 
-/* Replaces the type, value and expiry time in `item` with those of the collection that
- * clients see (B2). Returns false if no collection is visible. */
+/* Replaces the type, value and expiry time in `item`, which holds a CRDT collection, with
+ * those of the hash, set, sorted set or list that clients see (B2). Returns false if no
+ * collection is visible. */
 bool crdt_collection_show(struct item *item, int64_t now_ms);
 /* Returns whether the key has any element or a string value, ignoring expiry. This is the
  * equivalent of cell_is_key(). */
 bool crdt_collection_is_key(const struct crdt_collection *b);
 /* Returns the number of elements in the collection of this type. */
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
-/* Returns the ordinary collection of this type. */
+/* Returns the ordinary collection of this type, which holds the elements' current values
+ * for commands to read. */
 static inline const struct crdt_collection_tree *crdt_collection_tree(
     const struct crdt_collection *b, enum item_type type)
 {
     return &b->types[type - ITEM_HASH];
 }
 
-/* Reads the cell with this name. If there is none, sets *out to an empty cell and returns
+/* Reads the cell (the CRDT state of one element or string) with this name into the buffer
+ * `room`, and points *out at it. If there is none, sets *out to an empty cell and returns
  * false. */
 bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
                          struct buf *room, struct cell_bytes *out);
@@ -173,9 +180,9 @@ bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct b
 /* Returns the number of cells that sort before this name, whether or not its cell
  * exists. */
 uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name);
-/* Finds the first element in the range [from, to) of an EFFECT_CUT, and writes its cell's
- * field to `field`. An empty `to` means no upper limit. Returns false if the range is
- * empty. */
+/* Finds the first element whose tree key is in the range [from, to), and writes that tree
+ * key to `field`. An empty `to` means no upper limit. Returns false if the range has no
+ * element. Used to execute an EFFECT_CUT. */
 bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
                            struct bytes from, struct bytes to, struct buf *field);
 
@@ -184,47 +191,56 @@ struct crdt_collection_due {
     int64_t ms;
     struct log_index index;
 };
-/* Finds the cell whose cleanup is due first (B3). Returns false if no cell is listed. */
+/* Finds the cell that is the first to need cleanup, such as tombstone removal (B3).
+ * Returns false if no cell needs cleanup. */
 bool crdt_collection_due(const struct crdt_collection *b, struct buf *room,
                          struct crdt_collection_due *first);
 
-/* The decoded value of one version of a head. */
+/* One version of a collection's creation time and TTL, decoded from the cell that holds
+ * them (the head). */
 struct crdt_collection_head {
     int64_t begun;    /* Creation time of the collection in microseconds. */
     int64_t until_ms; /* Expiry time; INT64_MAX means no TTL. */
 };
-/* Decodes a version of a head. */
+/* Returns the creation time and expiry time in one version of a collection's TTL cell
+ * (the head). */
 struct crdt_collection_head crdt_collection_head_of(const struct version *v);
 
-/* The hidden parts of one element that have the same expiry time. */
+/* Describes a hidden element: one that expired with its collection, but that a concurrent
+ * TTL extension may still restore. `until_ms` is the expiry time, and `hidden_ms` is the
+ * time at which the element was hidden. An element has one such record per expiry
+ * time. */
 struct crdt_collection_hidden {
     struct cell_name name;
     int64_t until_ms, hidden_ms;
 };
-/* Finds the hidden element of this type with the earliest expiry time at or after
- * `from_ms` (B4). Returns false if there is none. */
+/* Searches the hidden (expired but still restorable) elements of this type for the
+ * earliest expiry time at or after `from_ms` (B4). Returns false if there is none. */
 bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
                                   int64_t from_ms, struct buf *room,
                                   struct crdt_collection_hidden *out);
-/* Sets the times in `out` to the cell's earliest expiry time at or after `from_ms`.  Returns
- * false if the cell has none. */
+/* Finds the earliest expiry time at or after `from_ms` in the cell `c` of a hidden
+ * (expired but still restorable) element. Sets out->until_ms to that time, and
+ * out->hidden_ms to the time at which the element was hidden. Returns false if there is
+ * no such expiry time. */
 bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
                                  struct crdt_collection_hidden *out);
 
 /* ---- Writing ---- */
 
-/* Stores a cell and updates the ordinary collection and the listings. All values in `c`
- * must be loaded, and none may point into `b`. */
+/* Stores `c`, the CRDT state of one element or string. Also updates the ordinary
+ * collection that commands read (B1) and the indexes (B3, B4). All values in `c` must be
+ * loaded, and none may point into `b`. */
 void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c, struct writers *w);
 /* Stores the key's former string item as the string cell of a new CRDT collection. The
  * item's value must be fully loaded. */
 void crdt_collection_adopt(struct crdt_collection *b, const struct item *item);
 
-/* Returns whether a write from another site has a form that commands produce. Not for use
- * on the string cell. */
+/* Returns whether a write to a collection, received from another replica, is well-formed.
+ * `name` must not be the cell that holds the key's string value. */
 MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w,
                                           bool lww);
-/* Returns whether a cell from another site has a form that commands produce. Not for use
- * on the string cell. */
+/* Returns whether a collection's cell (CRDT state), received from another replica, is
+ * well-formed. `name` must not be the cell that holds the key's string value. */
 MUST_USE bool crdt_collection_takes_cell(struct cell_name name, const struct cell *c);

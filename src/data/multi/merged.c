@@ -22,8 +22,8 @@ static void free_versions(const struct reg *r, struct edited alive)
     mem_free(r->mem, alive.at, r->n * sizeof *alive.at);
 }
 
-/* Returns whether the value is a HyperLogLog. A value that the store did not load is far
- * too long to be one. */
+/* Returns whether the value is a HyperLogLog. The store leaves only very large values
+ * unloaded (`value.at` is NULL), and those are too long to be a HyperLogLog. */
 static bool is_sketch(struct bytes value)
 {
     return value.at != NULL && hll_is_sketch(value);
@@ -83,7 +83,9 @@ struct bytes merged_value(const struct cell *c, const struct shown *shown,
     room->len = 0;
     if (shown->value != NULL)
         base = merge_versions(&c->reg, shown->value, type, now_ms, room);
-    /* If `room` holds a merged bitmap or HyperLogLog, there is no number to add to. */
+    /* Return the value unchanged if there are no increments to add. A merged bitmap or
+     * HyperLogLog, which `room` would now hold, is not a number and cannot be
+     * incremented. */
     if (!shown->counts || room->len > 0) return base;
 
     const struct bytes result = cell_result(c, now_ms);

@@ -23,8 +23,8 @@
 enum {
     DUMP_VERSION_MAX = 12,
     DUMP_TAIL = 2 + 8,
-    /* Maximum number of elements in a payload. They form one log entry, and the event
-     * loop is blocked while it is processed. */
+    /* Maximum number of elements in a RESTORE payload. All the elements go into one log
+     * entry, and the event loop is blocked while that entry is processed. */
     UNDUMP_ELEMENTS_MAX = 1 << 18,
 };
 
@@ -55,7 +55,8 @@ enum dump_kind {
 /* Returns `crc` updated with the bytes `b`, using Redis' CRC64. */
 uint64_t crc64(uint64_t crc, struct bytes b);
 
-/* Appends the plain kind byte for a type. */
+/* Appends the first byte of a payload: the RDB type for the plain (not compact) encoding
+ * of `type`. */
 void dump_put_type(struct buf *out, enum item_type type);
 /* Appends the start of a payload for a collection of `count` elements. Not for
  * streams. */
@@ -69,8 +70,9 @@ void dump_put_score(struct buf *out, double score);
  * version is the oldest one that supports `kind`. */
 void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
 
-/* Begins a walk over the elements in the order of a payload.  That is insertion order for an
- * ordered hash.  The order of a set follows from its members, so a payload need not keep it. */
+/* Starts iterating over the elements in the order in which DUMP writes them. That is
+ * insertion order for a hash that stores it. A set is written in tree order, because
+ * RESTORE can derive the order of a set from its members. */
 void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
                      enum item_type type);
 

@@ -12,8 +12,9 @@ enum {
     END = 0xFF,
 };
 
-/* Returns the size of the trailing length of an item of `len` bytes. Except for the
- * first, Redis' thresholds are one lower than necessary, and these must match them. */
+/* Returns the size of the length field that follows a listpack item of `len` bytes. All
+ * thresholds but the first are one less than a power of two. That is lower than
+ * necessary, but must match Redis. */
 static uint32_t tail_bytes(size_t len)
 {
     return len < 128 ? 1 : len < 16383 ? 2 : len < 2097151 ? 3 : len < 268435455 ? 4 : 5;

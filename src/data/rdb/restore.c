@@ -194,10 +194,11 @@ static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
     return bytes_equal(buf_bytes(&e->field), value);
 }
 
-/* Returns whether `part` directly follows the elements that the collection already has.
- * Normally the element count must equal `at`. With field TTLs the count may have dropped,
- * so the part's first field must instead sort after all existing fields; parts arrive in
- * tree order. */
+/* Returns whether `part` is the next part of a collection that is being restored in
+ * parts. `at` is the number of elements in the earlier parts, so the collection must
+ * normally have exactly that many. In a hash with field TTLs, some of those fields may
+ * have expired. Parts arrive in tree order, so the first field of `part` must then sort
+ * after all existing fields. */
 static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));

@@ -141,9 +141,10 @@ static void put_entries(struct stream_dump *d, struct buf *out)
 
 /* ---- Consumer groups ---- */
 
-/* Advances `outer` to the next group or consumer, and opens `inner` over its consumers or
- * pending entries. Does nothing if the current one is unfinished (*inside). Returns false
- * at the end. */
+/* Advances the iterator `outer` to the next consumer group or consumer, and opens `inner`
+ * over that group's consumers or that consumer's pending entries. Does nothing if *inside
+ * is set, which means that `inner` is still open from the previous part of the dump.
+ * Returns false when `outer` is at its end. */
 static bool enter(struct stream_dump *d, struct stream_walk *outer,
                   struct stream_walk *inner, bool *inside)
 {
@@ -186,7 +187,9 @@ static void put_consumer(struct stream_dump *d, struct counted *pending, struct 
     for (; has_room(d) && stream_next(&d->owned); ids.n++) {
         put_raw_id(d, &ids.all, d->owned.at.id);
         put_pending(d, d->owned.at, &pending->all);
-        d->done += 2; /* One element in PENDING and one in OWNED. */
+        /* The tree stores a pending entry twice: by ID (PENDING) and by consumer
+         * (OWNED). */
+        d->done += 2;
     }
     if (has_room(d)) leave(&d->owned, &d->in_consumer);
     pending->n += ids.n;

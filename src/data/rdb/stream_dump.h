@@ -36,9 +36,10 @@ struct stream_dump {
     enum dump_kind kind;
     uint64_t done; /* Number of tree elements covered by the parts so far. */
     struct stream_walk entries, groups, consumers, owned;
-    /* The walks `consumers` and `owned`, respectively, are open. */
+    /* Whether the iterator `consumers` is open, and whether `owned` is open. */
     bool in_group, in_consumer;
-    /* The current part's size, and its limits for `bytes` and `done`. */
+    /* `bytes` is the size of the part being written. The part ends when `bytes` reaches
+     * `bytes_max` or `done` reaches `done_max`. */
     uint64_t bytes, bytes_max, done_max;
 };
 

@@ -70,8 +70,9 @@ static bool get_fields(struct reader *s, struct node *node, bool same_names, boo
         struct listpack_reader ahead = node->items;
         if (!get_shape(&ahead, n, true, shape)) return false;
     }
-    /* Deleted entries count toward no limit, so avoid copying long field names for each
-     * of them. */
+    /* Do not copy the field names for a deleted entry. Deleted entries count toward no
+     * size limit, so a payload with many of them and long names could cause excessive
+     * copying. */
     stream_fields_begin(&s->value, lives ? buf_bytes(shape) : BYTES_OF(""));
     for (int64_t i = 1; i <= n; i++) {
         if (!same_names && !listpack_get(&node->items, &item)) return false;

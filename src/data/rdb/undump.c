@@ -27,9 +27,9 @@ static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
 
 /* ---- Elements ---- */
 
-/* Returns whether the tree key r->key has not occurred before. Only 64-bit hashes are
- * compared, so about one in 30 million payloads of the maximum size is wrongly
- * rejected. */
+/* Returns whether the element with the tree key r->key has not occurred earlier in the
+ * payload. Only 64-bit hashes are compared, so about one in 30 million payloads of the
+ * maximum size is wrongly rejected as having a duplicate. */
 static bool is_new(struct reading *r)
 {
     if (r->key.at[0] == PART_LIST || r->key.at[0] == PART_ENTRIES) return true;
@@ -345,7 +345,8 @@ static bool take_timed_pack(struct reading *r, struct buf *room)
     while (cursor_left(&items.in) > 0) {
         if (!listpack_get(&items, &s) || !take(r, s) || !listpack_get(&items, &s))
             return false;
-        /* Read on with a copy of the reader, because `s` may point into `items`. */
+        /* Read the expiry time through a copy of the reader. `s` may point into the
+         * number buffer of `items`, which the next read would overwrite. */
         struct listpack_reader next = items;
         if (!listpack_get_number(&next, &ms) || !put_timed(r, s, (uint64_t)ms))
             return false;

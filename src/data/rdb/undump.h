@@ -30,8 +30,8 @@ MUST_USE bool undump_count(struct cursor *in, uint64_t *n);
 /* Reads the next string. A compressed or integer-encoded string is decoded into
  * `room`. */
 MUST_USE bool undump_next(struct reading *r, struct buf *room, struct bytes *out);
-/* Outputs an element with the tree key r->key. Fails for a duplicate or if a limit is
- * exceeded. */
+/* Appends an element with the tree key r->key and this value to the result. Returns false
+ * if the element is a duplicate or exceeds a limit. */
 MUST_USE bool undump_put(struct reading *r, struct bytes value);
 /* Returns whether `size` is at most `most`. If not, sets r->refusal to `otherwise`. */
 MUST_USE bool undump_fits(struct reading *r, uint64_t size, uint64_t most,

@@ -81,8 +81,9 @@ static void reply_library(struct reply *r, const struct library *l, bool with_co
     reply_bulk(r, l->code);
 }
 
-/* Returns whether all libraries fit in the reply, and replies with an error if not. One
- * transaction could otherwise request all the code many times. */
+/* Returns whether all libraries fit in the reply, and replies with an error if not.
+ * Without this check, one MULTI could build a huge reply by requesting all the code many
+ * times. */
 static bool has_room(const struct command_call *call)
 {
     const enum error_code o = eval_reply_room(call, call->scripts->functions.bytes);

@@ -9,16 +9,17 @@
 
 enum {
     LOAD_STEPS_MAX = 100 * 1000,
-    /* The instruction limit for a library that is already stored. The limit is higher
-     * because an older version, which counted fewer steps, may have accepted the
-     * library. */
+    /* The instruction limit for loading a library that the cluster has already accepted.
+     * The limit is higher than for a new library, because an older sennit version that
+     * counted fewer steps for the same code may have accepted it. */
     STORED_STEPS_MAX = 100 * LOAD_STEPS_MAX,
     LOAD_BYTES_MAX = 1 << 20,
 };
 
-/* Registry key of the table that maps name hashes to functions. */
+/* Key in the Lua registry of the table that maps name hashes to functions. */
 #define CALLBACKS "callbacks"
-#define LOADING "loading" /* Registry key of struct loading, set while the code runs. */
+/* Key in the Lua registry of struct loading, which is set while a library's code runs. */
+#define LOADING "loading"
 #define BAD_NAME                                                                         \
     "Library names can only contain letters, numbers, or underscores(_) and must be at " \
     "least one character long"
@@ -213,8 +214,9 @@ static int run_code(lua_State *L)
     lua_pushnil(L);
     lua_setfield(L, LUA_REGISTRYINDEX, LOADING);
 
-    /* The registered functions keep the reduced environment of the loading code. Copy the
-     * real globals into that environment, so that the functions get the full API. */
+    /* While a library loads, its code sees only a reduced set of globals, and the
+     * functions that it registers keep that environment. Copy the real globals into that
+     * environment, so that the functions get the full API when they are called. */
     for (lua_pushnil(L); lua_next(L, LUA_GLOBALSINDEX) != 0;) {
         lua_pushvalue(L, -2);
         lua_insert(L, -2);

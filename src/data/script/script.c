@@ -173,9 +173,9 @@ static bool take_keys(const struct command_call *call, struct script_run *r)
     return true;
 }
 
-/* Applies the flags that a script declares. If the call is read-only or the server is
- * full, a script that is declared to write is refused up front instead of failing
- * halfway. Returns false after replying with that error. */
+/* Applies the flags that a script declares, such as no-writes. A script that may write is
+ * refused if the call is read-only or if the server is out of memory or disk space, so
+ * that the script does not fail halfway. Returns false after replying with that error. */
 static bool take_flags(struct script_run *r, uint8_t flags)
 {
     r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;

@@ -19,9 +19,11 @@
 #include "script/cache.h"
 
 enum {
-    /* Converts the time limit to instructions if there is no clock. */
+    /* Assumed duration of one Lua instruction. If there is no clock, this converts a
+     * script's time limit to a number of instructions. */
     SCRIPT_NS_PER_STEP = 40,
-    /* Limit on a script's writes plus pub/sub messages, and separately on its reply. */
+    /* Maximum total size of a script's writes and pub/sub messages. The same limit
+     * applies separately to the script's reply. */
     SCRIPT_OUTPUT_MAX = 128 << 20,
     SCRIPT_BYTES_MAX = 64 << 20, /* Limit on a script's memory, including garbage. */
     SCRIPT_BYTES_PER_STEP = 8,   /* Copying this many bytes counts as one instruction. */
@@ -48,12 +50,13 @@ struct script_run {
 /* Installs the `redis` API and the other libraries in a Lua state. Passed to
  * scripts_new(). */
 int script_open(lua_State *L);
-/* Returns the run that script_begin() attached to this Lua state. */
+/* Returns the state of the script that is running in `L`, as set by script_begin(). */
 struct script_run *script_run_of(lua_State *L);
-/* Attaches `r` to the Lua state as its current run. */
+/* Attaches `r`, the state of the script that is about to run, to the Lua state. */
 void script_begin(lua_State *L, struct script_run *r);
 
-/* Returns the size of the writes and pub/sub messages that the request has produced so far. */
+/* Returns the size of the writes and pub/sub messages that the request has produced so
+ * far. */
 uint64_t script_output_bytes(const struct command_call *call);
 
 /* Returns whether the command is KEYS, SCAN, DBSIZE or RANDOMKEY. */

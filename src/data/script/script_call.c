@@ -20,7 +20,7 @@ enum {
     WARNING = 3,
 };
 
-#define RUN "run" /* Registry key of the current struct script_run. */
+#define RUN "run" /* Key in the Lua registry of the current struct script_run. */
 
 void script_begin(lua_State *L, struct script_run *r)
 {
@@ -115,7 +115,8 @@ static enum error_code refusal(const struct script_run *r, const struct command 
 
 static bool is_named(lua_State *L, struct script_run *r, struct bytes key)
 {
-    /* Start at the key used last, because scripts usually access their keys in order. */
+    /* Start the search at the entry of KEYS that matched last, because scripts usually
+     * access their keys in order. */
     uint32_t i = 0, at = r->last_key;
 
     while (i < r->n_keys && !bytes_equal(r->keys[at], key))
@@ -157,8 +158,9 @@ static size_t run(lua_State *L, struct script_run *r, const struct command *c,
     call.far = NULL;
     if (call.outbox != NULL && call.outbox->said == NULL) call.outbox = NULL;
     call.written = &written;
-    /* Lower the reply limit to SCRIPT_BYTES_MAX, because the script could not hold a
-     * longer reply. */
+    /* Lower the reply limit from REPLY_BYTES_MAX to SCRIPT_BYTES_MAX, because the script
+     * could not hold a longer reply. The reply's size is measured from `reply_from`, so a
+     * negative (wrapped) start uses up the difference. */
     call.reply_from = SCRIPT_BYTES_MAX - REPLY_BYTES_MAX;
     if (script_lists_keys(c))
         script_list_keys(L, r, &call);

@@ -13,17 +13,18 @@ enum {
     STEPS_PER_KEY = 4, /* Instructions charged for each key that a scan examines. */
 };
 
-/* A cursor is the upper part of a key's place (struct key_place). The cursor of a
- * client's SCAN also has the keyspace above these bits. */
+/* Selects the bits of a SCAN cursor that give a position in the shard's iteration order
+ * (the upper bits of struct key_place). A client's cursor also identifies the keyspace in
+ * the bits above this mask. */
 #define CURSOR_MASK ((UINT64_C(1) << (KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT)) - 1)
 
 struct listing {
     struct bytes glob;
     const struct bytes *type; /* The TYPE filter, or NULL for any type. */
     uint64_t count;           /* Number of keys still to be examined. */
-    uint64_t from;            /* The place at which to continue. */
-    struct key_place end;     /* All matches are before this place. */
-    uint64_t n_found;         /* Number of keys in script_run.found. */
+    uint64_t from; /* The position in the shard's iteration order at which to continue. */
+    struct key_place end; /* All matching keys are before this position. */
+    uint64_t n_found;     /* Number of keys in script_run.found. */
 };
 
 /* Reads the arguments of SCAN.  Returns the error if one is invalid. */
@@ -77,14 +78,16 @@ static void scan_once(struct script_run *r, const struct command_call *call,
     struct cursor in = cursor_of(buf_bytes(&r->heard));
     check(reply_read_head(&in, '*', &n) && reply_read_bulk(&in, &place) &&
           reply_read_head(&in, '*', &n));
-    /* At the end of the shard, the place is the word "end" instead of a number. */
+    /* The reply gives the position at which to continue, or the word "end" after the
+     * shard's last key. */
     l->from = parse_i64(place, &from) ? (uint64_t)from : l->end.v;
     l->n_found += (uint64_t)n;
     buf_put(&r->found, in.at, cursor_left(&in));
     r->heard.len = 0;
 }
 
-/* Replies to KEYS or SCAN.  The limits of the script are checked after each part of the scan. */
+/* Replies to KEYS or SCAN. The limits of the script are checked after each part of the
+ * scan. */
 static void list_keys(lua_State *L, struct script_run *r, const struct command_call *call,
                       struct listing *l)
 {

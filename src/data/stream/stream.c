@@ -68,8 +68,9 @@ void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at)
     reply_int(call->reply, gone);
 }
 
-/* Converts a stored element to the value of the PUT effect that would create it. In an
- * effect, an entry carries its own field names. */
+/* Converts a stored stream element to the value of the PUT effect that would create it. A
+ * stored entry may refer to a shared list of field names, whereas an effect must include
+ * the names. */
 static struct bytes effect_value(struct elements *e, enum part part,
                                  const struct element *element, struct buf *room)
 {

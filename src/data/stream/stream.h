@@ -18,8 +18,8 @@
 #include "data/collection/elements.h"
 #include "data/stream/stream_tree.h"
 
-/* Maximum number of entries that one command delivers or claims per stream. Each is a
- * write, and the event loop is blocked until all are done. */
+/* Maximum number of entries that one command delivers or claims per stream. Each delivery
+ * writes a pending entry, and the event loop is blocked until all are done. */
 enum { STREAM_DELIVERIES_MAX = 10000 };
 
 #define STREAM_ENTRIES ((struct stream_key){.part = PART_ENTRIES})
@@ -49,8 +49,9 @@ void stream_put(struct stream *s, const struct stream_key *key, struct bytes val
 bool stream_remove(struct stream *s, const struct stream_key *key);
 /* Emits the effect that stores the IDs and the entries-added counter in s->head. */
 void stream_head_put(struct stream *s);
-/* Implements XDEL and XACK: removes from `scope` the IDs that start at argument `at`, and
- * replies with the number removed. */
+/* Implements XDEL and XACK. Removes the IDs in the arguments from index `at` on, and
+ * replies with the number removed. `scope` selects what to remove: the stream's entries,
+ * or a consumer group's pending entries. */
 void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
 /* Returns whether the stream already contains what a PUT effect with this field and value
  * would store. */
@@ -125,9 +126,11 @@ bool stream_group_find(struct stream *s, struct bytes name);
 bool stream_group_need(struct stream *s, struct bytes name, enum error_code o);
 /* Emits the effect that stores s->group. */
 void stream_group_put(struct stream *s);
-/* Returns the key of a pending entry of the current group. */
+/* Returns the key in the stream's tree of the current consumer group's pending entry
+ * `id`. */
 struct stream_key stream_pending_key(const struct stream *s, struct stream_id id);
-/* Returns the key of a pending entry in the index by consumer. */
+/* Returns the key in the stream's tree under which a pending entry is indexed by its
+ * consumer. */
 struct stream_key stream_owned_key(const struct stream *s, struct bytes consumer,
                                    struct stream_id id);
 /* Finds a pending entry of the current group. If there is none, zeroes *out and returns

@@ -19,7 +19,8 @@ struct read {
 
 uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
-    /* Limited because the options are scanned again for each key. */
+    /* Maximum number of arguments before STREAMS. This function scans those arguments
+     * again for each key, so an unlimited number would take quadratic time. */
     enum { OPTIONS_MAX = 64 };
     uint32_t at = 1;
 
@@ -156,8 +157,8 @@ static void advance(struct stream *s, struct stream_id first, struct stream_id i
     g->last = id;
 }
 
-/* Advances `key` to the next element of the same kind (its scope; see stream_tree.h).
- * Returns false if there is none. */
+/* Advances `key` to the next stream element of the same kind, such as the next entry or
+ * the same consumer's next pending entry. Returns false if there is none. */
 static bool step(const struct stream *s, struct stream_key *key, struct element *out)
 {
     struct stream_walk w;
@@ -265,7 +266,8 @@ void eval_xread(const struct command_call *call)
     uint64_t found = 0;
 
     if (!options_read(&r)) return;
-    /* Validate all streams first, so that an error cannot follow a delivery. */
+    /* Validate all streams first, so that the command cannot fail after it has marked
+     * entries as delivered. */
     for (uint32_t i = 0; i < r.n_keys; i++) {
         struct stream_id after;
         struct stream s;

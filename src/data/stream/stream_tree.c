@@ -5,7 +5,8 @@
 
 enum {
     NUMBER_SHORT_MAX = 247,
-    /* Limit on the list of shapes, because every change rewrites the head. */
+    /* Maximum total size of the field name lists (shapes) that a stream's entries share.
+     * The lists are stored in the stream's head, which every change rewrites. */
     SHAPES_BYTES_MAX = 512,
     FIELDS_BARE = 1,
 };
@@ -22,7 +23,7 @@ static uint64_t varint_or_zero(struct cursor *in)
     return get_varint(in, &v) ? v : 0;
 }
 
-/* ---- Keys ---- */
+/* ---- Tree keys ---- */
 
 static void put_number(struct buf *out, uint64_t v)
 {
@@ -78,8 +79,8 @@ static struct bytes scope_encode(struct buf *out, const struct stream_key *key)
     return buf_bytes(out);
 }
 
-/* Turns a prefix into the smallest key that is greater than all keys with that prefix.
- * The loop ends because the first byte, the part, is never 255. */
+/* Turns a prefix into the smallest tree key that is greater than all tree keys with that
+ * prefix. The loop ends because the first byte of a tree key (enum part) is never 255. */
 static struct bytes prefix_end(struct buf *prefix)
 {
     while (prefix->at[prefix->len - 1] == UINT8_MAX)
@@ -125,9 +126,9 @@ static bool key_decode(struct bytes bytes, struct stream_key *key)
 
 /* ---- Values ---- */
 
-/* Returns a cursor over a stored value, or an empty cursor if the value is not loaded. In
- * a valid stream, only entries are large enough for that, and they are not read through
- * this function. */
+/* Returns a cursor over a value in the stream's tree, or an empty cursor if the value is
+ * so large that the tree did not load it. In a valid stream only entries can be that
+ * large, and entries are not read through this function. */
 static struct cursor short_value(struct bytes value)
 {
     return cursor_of(value.at != NULL ? value : BYTES_OF(""));
@@ -371,8 +372,8 @@ bool stream_has_gap(const struct stream_head *head, struct stream_id first,
            !stream_id_less(head->deleted, from);
 }
 
-/* Ranks in the tree could give an answer in more cases, but clients expect the same
- * results as from Redis. */
+/* Counting the elements in the tree would give a result in more cases. This function
+ * returns STREAM_UNKNOWN wherever Redis does, because clients expect the same replies. */
 int64_t stream_added_upto(const struct stream_head *head, struct stream_id first,
                           struct stream_id id)
 {
@@ -412,8 +413,9 @@ struct change {
     struct buf room;
 };
 
-/* Returns the number of a shape (a list of field names), and schedules a new shape for
- * adding to the head. Returns 0 if the head has no space for it. */
+/* Returns the number by which entries refer to a shape (a list of field names). A shape
+ * that the stream's head does not list yet is saved in c->new_shape, to be added later.
+ * Returns 0 if the head has no space for another shape. */
 static uint64_t shape_number(struct change *c, struct bytes shape)
 {
     struct cursor listed = cursor_of(c->head.shapes);

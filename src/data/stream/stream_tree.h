@@ -156,14 +156,15 @@ struct stream_walk {
     struct element element;
 };
 
-/* Starts a walk over the scope of `key`, positioned just before `key`. */
+/* Starts an iterator just before `key`. The iterator covers only elements of the same
+ * kind as `key` (its scope), such as all entries or one group's consumers. */
 void stream_seek(struct stream_walk *w, const struct tree *t,
                  const struct stream_key *key);
-/* Starts a walk over the scope of `key`, positioned just after `key`. */
+/* Works like stream_seek(), but starts the iterator just after `key`. */
 void stream_seek_behind(struct stream_walk *w, const struct tree *t,
                         const struct stream_key *key);
-/* Reads the next element into w->at and w->element. Returns false at the end of the
- * scope. */
+/* Reads the next element into w->at and w->element. Returns false after the last element
+ * of the kind that the iterator covers. */
 bool stream_next(struct stream_walk *w);
 /* Works like stream_next(), but moves backwards. */
 bool stream_before(struct stream_walk *w);
@@ -172,15 +173,19 @@ void stream_walk_end(struct stream_walk *w);
 
 /* Finds the element with this key, and returns whether it exists. */
 bool stream_find(const struct tree *t, const struct stream_key *key, struct element *out);
-/* Returns the number of elements in a scope. */
+/* Returns the number of elements of the kind that `scope` selects, such as all entries or
+ * one consumer's pending entries. */
 uint64_t stream_count(const struct tree *t, const struct stream_key *scope);
-/* Returns the lowest ID in a scope, or 0-0 if the scope is empty. */
+/* Returns the lowest ID among the entries or pending entries that `scope` selects, or 0-0
+ * if there are none. */
 struct stream_id stream_first(const struct tree *t, struct stream_key scope);
-/* Returns the highest ID in a scope, or 0-0 if the scope is empty. */
+/* Returns the highest ID among the entries or pending entries that `scope` selects, or
+ * 0-0 if there are none. */
 struct stream_id stream_last(const struct tree *t, struct stream_key scope);
 
-/* Returns the number of entries ever added up to `id`, if that follows from the head and
- * the first entry's ID. Otherwise returns STREAM_UNKNOWN. */
+/* Returns the number of entries ever added up to `id`, if that can be computed from the
+ * stream's counters (`head`) and the ID of its first entry. Otherwise returns
+ * STREAM_UNKNOWN. */
 int64_t stream_added_upto(const struct stream_head *head, struct stream_id first,
                           struct stream_id id);
 /* Returns whether XDEL may have left a gap among the entries at or after the ID

@@ -7,8 +7,8 @@
 
 __extension__ typedef __int128 wide; /* Holds the sum of any field and any increment. */
 
-/* Maximum number of writing steps per command, because each may copy a chunk of the
- * string. */
+/* Maximum number of SET and INCRBY operations per command, because each may copy a chunk
+ * of the string. */
 enum { WRITES_MAX = 16384 };
 
 enum verb { VERB_GET = 0, VERB_SET, VERB_INCRBY, VERB_OVERFLOW, VERB_END };
@@ -52,8 +52,8 @@ static bool offset_read(struct bytes text, bool counts, struct step *s)
     return (uint64_t)n / 8 < VALUE_MAX && s->offset / 8 < VALUE_MAX;
 }
 
-/* Parses the step at argument *at and advances *at past it. The OVERFLOW mode in `s`
- * carries over to later steps. */
+/* Parses the operation (GET, SET, INCRBY or OVERFLOW) at argument *at, and advances *at
+ * past it. The OVERFLOW mode stays in `s` and applies to later operations. */
 static enum error_code step_read(const struct command_call *call, uint32_t *at,
                                  struct step *s)
 {
@@ -102,8 +102,8 @@ static void field_store(const struct step *s, uint8_t *at, uint64_t v)
     }
 }
 
-/* Executes a step on the bytes at `at` and writes its reply. Returns whether the bytes
- * changed. */
+/* Executes one BITFIELD operation on the bytes at `at` and writes its reply. Returns
+ * whether the bytes changed. */
 static bool step_run(const struct step *s, uint8_t *at, struct reply *reply)
 {
     const wide max = ((wide)1 << (s->width - s->is_signed)) - 1;
@@ -130,7 +130,7 @@ static bool step_run(const struct step *s, uint8_t *at, struct reply *reply)
 struct run {
     const struct command_call *call;
     uint64_t end;    /* Byte offset just past the last field that is written. */
-    uint64_t writes; /* Number of SET and INCRBY steps. */
+    uint64_t writes; /* Number of SET and INCRBY operations. */
     size_t start;    /* Offset of this command's reply in the output buffer. */
     struct item item;
     struct edit edit;
@@ -148,8 +148,8 @@ static void run_plan(struct run *r, const struct step *s)
     if (r->end < end) r->end = end;
 }
 
-/* Begins editing the string. On failure, the error replaces the replies to the earlier
- * steps. */
+/* Begins editing the string. On failure, the error replaces the replies to the command's
+ * earlier operations. */
 static bool run_edit(struct run *r)
 {
     struct buf *out = r->call->reply->out;
@@ -168,8 +168,9 @@ static bool run_begin(struct run *r)
     eval_key_find(r->call, r->call->args[1], &r->item);
     if (!eval_is_string(r->call, &r->item)) return false;
     if (r->end <= eval_value_len(r->call, &r->item)) return true;
-    /* The string must grow even if no bit changes. In MODE multi, an empty bit range lets
-     * that write merge with any concurrent edit. */
+    /* The string must grow even if no bit changes. MODE multi merges concurrent edits by
+     * the bits that each edit changed, so report an empty range. The write then
+     * overwrites no concurrent edit. */
     eval_merge_by(r->call, MERGE_BITS, &(struct bit_range){0, 0, true});
     return run_edit(r);
 }

@@ -212,8 +212,9 @@ void eval_bitop(const struct command_call *call)
         if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
         return;
     }
-    /* NOT is computed as XOR with ones. The result of AND is zero past the end of the
-     * shortest source. */
+    /* Initialize the first `ones` bytes of the result to 0xff and the rest to zero. NOT
+     * is then an XOR of the source into the result. AND needs ones only up to the length
+     * of the shortest source, because its result is zero after that. */
     const uint64_t ones = op == OP_AND || op == OP_NOT ? len.min : 0;
     struct buf value = eval_value_new(call, key, len.max, &begin);
     uint8_t *target = buf_extend(&value, len.max);

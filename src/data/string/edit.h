@@ -18,11 +18,11 @@
 #include "data/eval.h"
 
 enum {
-    /* Strings up to this length are not split. The limit is above the length of any
-     * number and below that of a dense HyperLogLog. */
+    /* Strings up to this length are never split into chunks. The limit is above the
+     * length of any number, and below the length of a dense HyperLogLog. */
     EDIT_WHOLE_MAX = 8 * 1024,
-    /* Maximum size to split, because each replica does the work in one event loop
-     * iteration. */
+    /* Maximum size of a string that is split into chunks. Each replica splits the whole
+     * string in one event loop iteration, so a larger string would stall the server. */
     EDIT_CUT_MAX = 16 << 20,
 };
 

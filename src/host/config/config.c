@@ -189,8 +189,8 @@ static bool lacks_unit(struct bytes v)
            v.at[0] != '0';
 }
 
-/* Returns whether a flag reads a number without a unit as seconds.  These are the time flags
- * of version 0.1.0, whose command lines must keep their meaning. */
+/* Returns whether a flag reads a number without a unit as seconds. These are the time
+ * flags of version 0.1.0, whose command lines must keep their meaning. */
 static bool defaults_to_seconds(const struct setting *at)
 {
     return at == &settings[SETTING_REQUEST_TIMEOUT] ||
@@ -198,10 +198,13 @@ static bool defaults_to_seconds(const struct setting *at)
            at == &settings[SETTING_MAX_CLOCK_SKEW];
 }
 
-/* Reads a value like setting_read(), but prefers seconds for the flags of version 0.1.0.
- * Some builds after 0.1.0 read every number as milliseconds.  That reading remains for a
- * number that is too large for seconds, and for one with a leading zero, which those builds
- * accepted without a warning. */
+/* Parses a value like setting_read(), except that the time flags of version 0.1.0 read a
+ * number without a unit as seconds.
+ *
+ * Some builds after 0.1.0 read such a number as milliseconds. To keep their
+ * configurations working, two kinds of number still mean milliseconds: one that is out of
+ * range as seconds, and one with a leading zero, which those builds accepted without a
+ * warning. */
 static bool read_number(const struct setting *at, struct bytes v, uint64_t *out)
 {
     const bool valid = setting_read(at, v, out);
@@ -222,7 +225,8 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
 
     if (!read_number(at, v, &number)) {
         setting_wanted(at, wanted);
-        /* The part after the semicolon names the unit that CONFIG SET assumes. */
+        /* After a semicolon, the text names the default unit of CONFIG SET. This flag
+         * defaults to seconds instead, so cut that part off. */
         if (defaults_to_seconds(at)) wanted[strcspn(wanted, ";")] = 0;
         return refuse(why, "%s: %s must be %s, not '%.*s'", p->where, at->name, wanted,
                       (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
@@ -322,7 +326,8 @@ static size_t distance(const char *a, const char *b)
 const char *config_nearest(const char *word, const char *const *names, size_t n)
 {
     const char *nearest = NULL;
-    /* A name at this distance or more would be a confusing hint. */
+    /* Suggest only names whose edit distance is below this limit. A less similar name
+     * would be a confusing hint. */
     size_t best = strlen(word) / 3 + 2;
 
     for (size_t i = 0; i < n; i++) {

@@ -26,8 +26,8 @@ enum {
     CONFIG_PEER_OFFSET = 10000,
 };
 #define CONFIG_MEMORY_LEAST (UINT64_C(64) << 20)
-#define CONFIG_MEMORY_HALF                                                               \
-    UINT64_MAX /* default of --memory: half of the machine's memory */
+/* The default of --memory, which stands for half of the machine's memory. */
+#define CONFIG_MEMORY_HALF UINT64_MAX
 
 struct endpoint {
     /* Host name or address, without brackets. Empty if not set. */

@@ -13,8 +13,8 @@
 
 enum { REST_AFTER_S = 2 };
 
-/* A FIFO queue. Removal shifts the array, which is cheap because each store has at most
- * one job. */
+/* A FIFO queue of jobs. Removal shifts the array. That is cheap, because each shard's
+ * store has at most one job, so the queue is short. */
 struct queue {
     struct job_done *at;
     size_t len, cap;

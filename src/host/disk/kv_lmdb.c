@@ -53,10 +53,10 @@ struct kv_lmdb {
     int witness;
     /* Number of EIO errors without a known cause since the last commit. */
     uint32_t unexplained;
-    struct kv_reader
-        /* Closed readers, kept for reuse. They are reset, so they pin no pages but keep
-         * their slot in LMDB's reader table. */
-        *pool;
+    /* Closed readers, kept for reuse. Their LMDB transactions are reset, so they do not
+     * keep old pages from being reused, but they keep their slots in LMDB's reader
+     * table. */
+    struct kv_reader *pool;
     uint32_t readers_open;
     /* Largest number of changes in one transaction since the last kv_lmdb_rest(). */
     uint64_t changes_most;
@@ -143,8 +143,8 @@ static void refresh(struct kv_reader *r)
 {
     const int rc = mdb_txn_renew(r->txn);
 
-    /* A job failed to write LMDB's root page, and the loop has not received that job's
-     * result yet. */
+    /* LMDB returns MDB_PANIC after the job thread has failed to write LMDB's root page.
+     * The event loop can get here before it has received that job's error. */
     if (rc == MDB_PANIC)
         fatal(file_error_text(ENOTRECOVERABLE), file_error_remedy(ENOTRECOVERABLE));
     if (rc != 0) unreadable(mdb_strerror(rc));

@@ -24,10 +24,9 @@ enum { KV_LMDB_DIR_MAX = 4200 };
 struct kv_lmdb_config {
     /* An existing directory whose path is at most KV_LMDB_DIR_MAX bytes long. */
     const char *dir;
-    uint64_t
-        /* Size of the memory map. 0 selects twice the disk size but at least 256 GB, or
-         * less if the system refuses that. */
-        map_bytes;
+    /* Size of the memory map. 0 selects twice the disk size but at least 256 GB, or less
+     * if the system refuses that. */
+    uint64_t map_bytes;
     uint32_t readers; /* Maximum number of readers that are open at the same time. */
     /* Log for messages about a page size conversion (lmdb_file.h). */
     const struct log *log;

@@ -15,8 +15,9 @@
 enum {
     PAGE_BYTES = 4096,
     META_PAGES = 2,
-    /* In a meta page, the page size follows the page header (a word and 8 bytes), the magic
-     * number, the version, and the address and the size of the map (a word each). */
+    /* In a meta page, the page size follows the page header (a word and 8 bytes), the
+     * magic number, the version, and the address and the size of the map (a word
+     * each). */
     PAGE_SIZE_OFFSET = 3 * sizeof(size_t) + 16,
     /* Bytes copied per transaction, which limits the memory of a conversion. */
     COPY_BATCH_BYTES = 16 << 20,
@@ -26,8 +27,8 @@ struct paths {
     char data[KV_LMDB_DIR_MAX + 16], temporary[KV_LMDB_DIR_MAX + 16];
 };
 
-/* Opens a file for use by this thread alone.  LMDB enlarges a map that is smaller than the
- * data.  The caller closes *env, also after an error. */
+/* Opens a file for use by this thread alone. LMDB enlarges a map that is smaller than the
+ * data. The caller closes *env, also after an error. */
 static int open_env(const char *path, size_t map_bytes, unsigned flags, MDB_env **env)
 {
     int rc = mdb_env_create(env);
@@ -83,7 +84,7 @@ static int create_empty(const char *path)
     return rc;
 }
 
-/* Appends the records that follow `from` to `to` in one transaction.  Sets *done after the
+/* Appends the records that follow `from` to `to` in one transaction. Sets *done after the
  * last record. */
 static int copy_batch(MDB_cursor *from, MDB_env *to, bool *done)
 {
@@ -117,7 +118,8 @@ static int copy_records(MDB_env *from, const char *path, size_t used_bytes)
     if (rc != 0) return rc;
     rc = mdb_dbi_open(txn, NULL, 0, &dbi);
     if (rc == 0) rc = mdb_cursor_open(txn, dbi, &cursor);
-    /* A value of just over half a page takes a whole page, so the copy can be larger. */
+    /* Make the new file's map much larger than the old file. With small pages, a value of
+     * just over half a page takes a whole page, so the copy can need more space. */
     if (rc == 0) rc = open_env(path, 4 * used_bytes + COPY_BATCH_BYTES, 0, &to);
     for (bool done = false; rc == 0 && !done;)
         rc = copy_batch(cursor, to, &done);
@@ -127,7 +129,8 @@ static int copy_records(MDB_env *from, const char *path, size_t used_bytes)
     return rc;
 }
 
-/* Replaces data.mdb with a new file that has the records of `from`, or none if that is NULL. */
+/* Replaces data.mdb with a new file that holds the records of `from`. If `from` is NULL,
+ * the new file is empty. Returns 0, an errno or an LMDB error code. */
 static int replace_file(const struct paths *p, MDB_env *from, size_t used_bytes)
 {
     int rc = create_empty(p->temporary);

@@ -15,8 +15,8 @@
 
 #include "host/os/log.h"
 
-/* Creates `dir`/data.mdb if it is missing, or converts it if its pages are too large.  If a
- * conversion fails, the function logs a warning and keeps the old file.  Returns 0, an errno
- * or an LMDB error code.  No process may have the file open.  The caller must sync `dir`
- * before it writes to the file. */
+/* Creates `dir`/data.mdb if it is missing, or converts it if its pages are too large. If
+ * a conversion fails, the function logs a warning and keeps the old file. Returns 0, an
+ * errno or an LMDB error code. No process may have the file open. The caller must sync
+ * `dir` before it writes to the file. */
 int lmdb_file_prepare(const char *dir, const struct log *log);

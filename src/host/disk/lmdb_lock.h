@@ -16,12 +16,12 @@
 #include "host/disk/kv_lmdb.h"
 
 struct lmdb_lock {
-    char dir[KV_LMDB_DIR_MAX + 32]; /* the directory to pass to mdb_env_open() */
+    char dir[KV_LMDB_DIR_MAX + 32]; /* The directory to pass to mdb_env_open(). */
     int memory_fd; /* The memfd, or -1 if lock.mdb is an ordinary file. */
 };
 
-/* Prepares a lock file with space for `readers` readers of the store in `store_dir`.  Returns
- * 0 or an errno. */
+/* Prepares a lock file with space for `readers` readers of the store in `store_dir`.
+ * Returns 0 or an errno. */
 int lmdb_lock_prepare(struct lmdb_lock *lock, const char *store_dir, uint32_t readers);
 /* Removes the temporary directory. Call this function after mdb_env_open(), whatever the
  * result. */

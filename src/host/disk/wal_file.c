@@ -167,9 +167,9 @@ static void write_in_place(int fd)
 /* Allocates a new file and fills it with zeros. Returns 0 or an errno.
  *
  * fallocate() comes first, so that a full disk fails immediately. Writing the zeros makes
- * later syncs faster, because overwriting a block commits no metadata. That is skipped
- * for a file that is used only once. The writes are small, because a kernel without
- * preemption does not yield the CPU during a write. */
+ * later syncs faster, because overwriting a block commits no file system metadata. No
+ * zeros are written to a file that will not be recycled (op->once). The writes are small,
+ * because a kernel without preemption does not yield the CPU during a write. */
 static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
 {
     int error = fallocate(fd, 0, 0, (off_t)op->length) == 0 ? 0 : errno;
@@ -209,9 +209,9 @@ static int reserve_make(struct wal_dir *d)
     return error;
 }
 
-/* Deletes the reserve file if `error` means a full disk or quota, and returns true if the
- * file was deleted. The space becomes free only after the file system has synced the
- * deletion. */
+/* Deletes the reserve file, which exists only to set disk space aside, if `error` means a
+ * full disk or quota. Returns true if the file was deleted. The space becomes free only
+ * after the file system has synced the deletion. */
 static bool reserve_used(const struct wal_dir *d, int error)
 {
     char name[NAME_MAX_BYTES];
@@ -238,7 +238,8 @@ static int create(struct wal_dir *d, const struct wal_op *op)
     int error = fill(d, fd, op);
     if (error == 0 && fsync(fd) != 0) error = errno;
     if (error == 0) error = sync_dir(d);
-    /* Close the descriptor, because another thread may write this segment. */
+    /* Remove the descriptor from this thread's cache and close it, because a different
+     * thread may be the one that writes to this segment. */
     forget_fd(d, op->file);
     if (error != 0) {
         char name[NAME_MAX_BYTES];
@@ -280,7 +281,8 @@ int wal_dir_perform(struct wal_dir *d, const struct wal_op *op, uint64_t *got)
     case WAL_OP_SYNC: {
         const int error = fdatasync(fd) == 0 ? 0 : errno;
         (void)reserve_used(d, error);
-        /* Close the descriptor, because another thread will delete this segment. */
+        /* Close this thread's descriptor. Another thread will delete the segment, and an
+         * open descriptor would keep its disk space in use. */
         if (op->beside) forget_fd(d, op->file);
         return error;
     }

@@ -16,8 +16,9 @@
  * microseconds. */
 enum { SHORT_BYTES = 16 << 10 };
 #define SLOW_NS (1 * MS_NS)
-/* After a slow write on the loop's thread, the loop leaves writes to the WAL thread for
- * this many times as long. Slow writes thus take at most 1% of the loop's time. */
+/* If a write by the event loop itself was slow, the loop passes all writes to the WAL
+ * thread for SLOW_REST_TIMES times the duration of that write. Slow writes thus take at
+ * most 1% of the loop's time. */
 enum { SLOW_REST_TIMES = 100 };
 
 struct ops {
@@ -198,8 +199,8 @@ bool wal_thread_is_short(struct wal_thread *t)
     return idle;
 }
 
-/* The caller may use the thread's own fields here, because the thread is asleep and only
- * the caller can wake the thread. */
+/* Runs on the event loop's thread, but uses fields that belong to the WAL thread. That is
+ * safe, because the WAL thread is asleep and only the event loop can wake it. */
 void wal_thread_perform(struct wal_thread *t)
 {
     for (size_t i = 0; i < t->pushed.len; i++) {

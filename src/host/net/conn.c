@@ -53,8 +53,8 @@ void conn_clear_deadline(struct host_conn *c)
     if (c->loop->timed == NULL) uv_timer_stop(&c->loop->sweep);
 }
 
-/* A linear scan is enough, because only dialing and lingering connections have a
- * timeout. */
+/* A linear scan is enough, because few connections have a timeout: only those that are
+ * connecting or are writing their last output before they close. */
 void conn_on_sweep(uv_timer_t *timer)
 {
     struct loop *loop = timer->data;
@@ -96,7 +96,8 @@ struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client)
     return c;
 }
 
-/* libuv uses the memory until the handle is closed and the name lookup has finished. */
+/* The connection cannot be freed earlier, because libuv uses its memory until the handle
+ * is closed and the name lookup has finished. */
 void conn_free_if_done(struct host_conn *c)
 {
     if (!c->handle_closed || c->resolving) return;
@@ -209,7 +210,7 @@ static void take_slice(struct host_conn *c, const struct socket_batch_part *part
         from += room;
         left -= room;
     }
-    /* The slice was full, so more data may be waiting. */
+    /* The read filled this connection's receive buffer, so more data may be waiting. */
     if (part->done == (ssize_t)part->len) read_on(c);
 }
 
@@ -288,8 +289,8 @@ void conns_free(struct loop *loop)
 
 /* ---- writing ---- */
 
-/* The failure is an event for the core, so it must wait until all actions are
- * performed. */
+/* Reporting the failure calls into the core, which would invalidate the list of actions.
+ * So the report must wait until all actions are performed. */
 void conn_fail_later(struct host_conn *c, int error)
 {
     struct loop *loop = c->loop;
@@ -343,8 +344,8 @@ static void write_copy(struct host_conn *c, struct bytes bytes)
     conn_fail_later(c, error);
 }
 
-/* Records how many bytes of a send were taken. server_sent() receives the number after
- * the last action of the iteration. */
+/* Records how many bytes of a SERVER_SEND the host has written or copied. The core
+ * receives the number through server_sent() after the last action of the iteration. */
 static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
 {
     if (loop->n_sent == loop->sent_cap) {
@@ -449,8 +450,9 @@ static void write_tail(struct host_conn *c, struct bytes bytes)
     if (!c->has_tail) free(tail);
 }
 
-/* A send in the same iteration may have left bytes unsent. The core frees them when it
- * closes the connection, so all of them are copied here. */
+/* A send in the same iteration may have left bytes unsent in the core's buffer. The core
+ * frees that buffer when it closes the connection, so this function copies all the unsent
+ * bytes. */
 void conn_give_up(struct host_conn *c)
 {
     if (c->state != CONN_OPEN || c->failed) {
@@ -518,8 +520,8 @@ void conn_opened(struct host_conn *c, bool dialed)
 static void log_accept_error(struct loop *loop, int status)
 {
     const uint64_t now_ns = clock_monotonic_ns();
-    /* A lack of descriptors has its own interval, so that other errors do not hide this
-     * error. */
+    /* Running out of descriptors has its own rate limit, so that other accept errors
+     * cannot suppress its log line. */
     const bool no_descriptors = status == UV_EMFILE || status == UV_ENFILE;
     uint64_t *logged_ns = &loop->accept_complained_ns[no_descriptors];
 

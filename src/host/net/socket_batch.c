@@ -61,7 +61,8 @@ static void by_ring(struct socket_batch *b, struct socket_batch_part *parts, uin
         struct io_uring_sqe *sqe = io_uring_get_sqe(&b->ring);
         const struct socket_batch_part *p = &parts[i];
 
-        check(sqe != NULL); /* the ring is empty between calls */
+        /* The submission queue has space, because it is empty between calls. */
+        check(sqe != NULL);
         if (receive)
             io_uring_prep_recv(sqe, p->fd, p->at, p->len, MSG_DONTWAIT);
         else

@@ -10,11 +10,13 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-/* Submits one transfer of one byte.  Returns whether it completed immediately with the
+/* Submits one transfer of one byte. Returns whether it completed immediately with the
  * result `expected`. */
 static bool transfer(struct io_uring *ring, int fd, bool receive, int expected)
 {
-    static char byte; /* static, because a receive that waits outlives this call */
+    /* The buffer is static, because a receive that does not complete immediately may
+     * write to it after this function has returned. */
+    static char byte;
     struct io_uring_sqe *sqe = io_uring_get_sqe(ring);
     struct io_uring_cqe *cqe;
 
@@ -51,11 +53,14 @@ static bool probe_in_child(void)
     int status = 0;
     pid_t ended;
 
-    signal(SIGCHLD, SIG_DFL); /* an inherited SIG_IGN would discard the exit status */
+    /* Reset SIGCHLD, because an inherited SIG_IGN would discard the child's exit
+     * status. */
+    signal(SIGCHLD, SIG_DFL);
     const pid_t child = fork();
     if (child < 0) return false;
     if (child == 0) {
-        (void)prctl(PR_SET_DUMPABLE, 0); /* no core dump if the filter kills the child */
+        /* Avoid a core dump if a seccomp filter kills this child process. */
+        (void)prctl(PR_SET_DUMPABLE, 0);
         _exit(probe_in_this_process() ? 0 : 1);
     }
     do

@@ -22,7 +22,8 @@ uint64_t clock_coarse_ns(void)
     return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
 }
 
-/* Reading the CPU clock is a system call, so the result is reused until the coarse clock advances. */
+/* Reading the CPU clock is a system call, so the result is reused until the coarse clock
+ * advances. */
 uint64_t clock_run_time_ns(void)
 {
     enum { GAP_MAX_MS = 200 };

@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* The registered trace. This must be a global, because check_failed() has no argument for
- * a trace. */
+/* The ring buffer of recent events that a failed check prints. This must be a global,
+ * because check_failed() has no argument for it. */
 static const struct trace *_Atomic lent;
 
 void fatal_lend_trace(const struct trace *trace)

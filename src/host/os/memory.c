@@ -67,8 +67,8 @@ static void *pages_prepare(void *arg)
     priority_lower();
     for (;;) {
         uint8_t *page = page_new();
-        /* The next page_take() that finds no page allocates one itself, and fails
-         * there. */
+        /* If memory has run out, just end this thread. Once no prepared page is left,
+         * page_take() allocates a page itself, and the failure is handled there. */
         if (page == NULL) return NULL;
         for (size_t at = 0; at < MEM_HUGE; at += SMALL_PAGE)
             page[at] = 0;

@@ -13,9 +13,9 @@
 
 struct stall {
     uint64_t took_ns;
-    const char *step; /* the slowest step of the iteration; a string literal */
+    const char *step; /* Name of the iteration's slowest step, as a string literal. */
     uint64_t step_ns;
-    uint32_t count; /* Number of stalls that the log line stands for. */
+    uint32_t count; /* Number of slow iterations that the log line summarizes. */
 };
 
 struct stall_log {
@@ -25,7 +25,8 @@ struct stall_log {
     struct stall worst;
 };
 
-/* Records an iteration.  An iteration shorter than 10 ms is ignored. */
+/* Records an iteration. An iteration shorter than 10 ms is ignored. */
 void stall_log_add(struct stall_log *l, struct stall iteration);
-/* Returns true and sets *out if a line is due.  With `flush`, any recorded stall is due. */
+/* Returns true and sets *out to the slow iteration to log, if a log line is due. With
+ * `flush`, the rate limit is ignored. */
 bool stall_log_take(struct stall_log *l, uint64_t now_ns, bool flush, struct stall *out);

@@ -36,10 +36,11 @@ enum {
     ITERATION_BYTES_MAX = 4 << 20,
     SEND_JOIN_BYTES = 64 * 1024, /* Replies are copied into one send up to this size. */
     FILLING_MAX = 1024, /* The maximum number of unfinished requests of one client. */
-    /* The limit for the total size of those requests. The last request may exceed it. */
+    /* Maximum total size of one client's unfinished requests. The last request may take
+     * the total above this limit. */
     ASKED_BYTES_MAX = 64 << 20,
     TLS_HANDSHAKE = 0x16,
-    /* An extra connection must send its first command within this time. */
+    /* A connection beyond maxclients must send its first command within this time. */
     EXTRA_SILENT_MS = 500,
 };
 
@@ -158,9 +159,9 @@ static void orphans_free(struct server *s)
     }
 }
 
-/* Empties a group's list of replies that wait for a reply condition. Their requests have
- * no timer at this point, so each gets one, because requests_free() finds requests by
- * their timers. */
+/* At shutdown, empties a group's list of replies that wait for a condition such as a
+ * commit. The requests of those replies have no timer at this point. Each gets a timer
+ * here, because requests_free() finds the requests to free through their timers. */
 static void awaiting_free(struct server *s, struct group_state *gs)
 {
     while (gs->route->awaiting != NULL) {
@@ -284,8 +285,9 @@ static void extra_begin(struct server *s, struct client *c)
     s->client->extra[s->client->n_extra++] = c;
 }
 
-/* Decides whether an extra connection may run a command. If not, this function queues the
- * final error and returns true. */
+/* Decides whether a connection beyond maxclients may run a command. Only administrative
+ * commands are allowed, unless another client has left. If the command is not allowed,
+ * queues a final error and returns true. */
 static bool extra_is_refused(struct server *s, struct client *c,
                              const struct command *command)
 {
@@ -469,9 +471,9 @@ static bool has_many_unsent(const struct server *s, const struct client *c,
            s->config.limits.client_output_pause_bytes / 2 * halves;
 }
 
-/* Returns whether the client's running requests or unsent replies exceed `halves` / 2 of
- * their limits. Parsing stops at the full limits (halves = 2) and resumes below half of
- * the limits (halves = 1). */
+/* Returns whether the client's running requests or unsent replies exceed their limits
+ * (`halves` = 2) or half of their limits (`halves` = 1). Parsing stops at the full limits
+ * and resumes below half of them. */
 static bool exceeds_limits(const struct server *s, const struct client *c,
                            uint32_t halves)
 {
@@ -518,8 +520,8 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs, u
     }
 }
 
-/* Returns whether the command cannot start yet. If so, the client is marked with the reason, and
- * the command is parsed again later. */
+/* Returns whether the command cannot start yet. If so, sets the client's flag for the
+ * reason, and the command is parsed again later. */
 static inline bool must_wait(struct server *s, struct client *c,
                              const struct command *command, uint32_t n_args)
 {
@@ -580,10 +582,10 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
     return at;
 }
 
-/* Returns whether the input buffer should become a shared block, so that a large value
- * can be stored without a copy. A stored value keeps the whole block alive, and the bytes
- * after the value must be copied out. For a long pipeline that is too expensive, so its
- * values are copied instead. */
+/* Returns whether the input buffer should become a reference-counted block, so that the
+ * store can keep a large value in place instead of copying it. The stored value then
+ * keeps the whole block alive, and the input after the value must be copied to a new
+ * buffer. For a long pipeline that is too expensive, so its values are copied instead. */
 static bool may_lend(const struct client *c)
 {
     return unread(c) >= BLOCK_BYTES_MIN &&
@@ -732,7 +734,7 @@ void client_flush(struct server *s, struct client *c)
     send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
-    a->in_flight = true; /* See invariant C3. */
+    a->in_flight = true;
     c->send_busy = true;
 }
 
@@ -839,8 +841,8 @@ static void client_end_iteration(struct server *s, struct client *c)
     const struct server_limits *limits = &s->config.limits;
 
     if (UNLIKELY(c->client_ctx.deferred.len > 0)) publish_deferred(s, &c->client_ctx);
-    /* A transaction in steps always runs to its end, so the connection is not closed
-     * here. */
+    /* An EXEC that runs in several steps (exec_steps.c) must run to its end, so the
+     * connection is not closed here. */
     if (UNLIKELY(c->steps != NULL)) {
         if (exec_steps_may_continue(c)) client_ctx_resume(s, &c->client_ctx);
         if (c->disconnected) return;

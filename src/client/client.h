@@ -37,7 +37,9 @@ struct client {
     bool early;     /* The next command waits until this server starts to serve keys. */
     bool postponed; /* The next command waits for the end of CLIENT PAUSE. */
     bool dropped;   /* The connection closes at the end of this event loop iteration. */
-    bool extra; /* The connection exceeds maxclients and is listed in clients.extra. */
+    /* The connection exceeds maxclients, and is accepted only for administrative commands
+     * (see clients.extra). */
+    bool extra;
     const char *why; /* The reason for `dropped`, for the log. */
     size_t want;     /* The parser needs at least this many unparsed bytes to continue. */
     bool reply_skip_next;
@@ -51,7 +53,8 @@ struct client {
     enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
     enum error_code lookup_failure; /* The result of the lookup, valid in LOOKUP_DONE. */
 
-    /* The following fields hold the state of MULTI and WATCH. */
+    /* The client is between MULTI and EXEC. The fields up to `watch_group` hold the
+     * queued commands and the watched keys. */
     bool multi;
     struct buf queue;       /* The queued commands, encoded by forward_put_command(). */
     uint8_t queue_database; /* The current database after all queued SELECT commands. */
@@ -59,19 +62,24 @@ struct client {
     uint32_t n_unrouted; /* Number of queued commands that need no shard, such as INFO. */
     bool queue_writes;
     bool queue_has_effect; /* A queued command writes or publishes. */
-    /* The queue has commands that are not on keys, so EXEC uses exec_steps.c. */
+    /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
+     * several steps (exec_steps.c). */
     bool queue_has_steps;
     /* A queued command has keys. client_ctx.queue_group is their shard. */
     bool queue_keys;
     bool queue_apart; /* The queued commands use more than one shard. */
-    /* The version of the cluster metadata that was used to choose the shard. */
+    /* The version of the cluster metadata that was used to choose the shard of the queued
+     * and watched keys. */
     uint64_t queue_routed;
     struct buf watches;    /* The watched keys, encoded by forward_put_watch(). */
     struct buf watched_in; /* One byte for each watched key: its database number. */
-    /* The value of client_ctx.queue_group when MULTI was received. */
+    /* The shard of the watched keys (client_ctx.queue_group) at the time when MULTI was
+     * received. */
     struct group_id watch_group;
-    struct exec_steps *steps; /* The EXEC that is running in steps, or NULL. */
-    /* The peer has closed the connection. The client is removed after `steps` ends. */
+    /* The state of an EXEC that is running in several steps (exec_steps.c), or NULL. */
+    struct exec_steps *steps;
+    /* The client has closed the connection during an EXEC that runs in several steps. The
+     * struct is removed when that EXEC ends. */
     bool disconnected;
     bool dedup_fresh; /* The last command was CLIENT REQUEST. */
 
@@ -112,11 +120,11 @@ struct clients {
     struct client *extra[CLIENTS_EXTRA_MAX];
     uint32_t n_extra;
     uint64_t next_number;
-    /* When subscribers were last checked during a partition, or 0 if this server has a
-     * quorum. */
+    /* When this server last considered disconnecting its subscribers because it cannot
+     * reach a majority (cut_off.c). 0 while it can. */
     struct instant cut_off_at;
-    /* Reading from some client was paused for lack of memory. The next sweep checks
-     * again. */
+    /* Reading from some client was paused for lack of memory. clients_sweep() checks
+     * again periodically. */
     bool want_memory;
     /* The receive buffer that all clients without unparsed input share. */
     uint8_t *receive;
@@ -134,8 +142,9 @@ void client_drop(struct server *s, struct client *c, const char *why);
 void client_flush(struct server *s, struct client *c);
 /* Continues parsing for the clients that were resumed with client_ctx_resume(). */
 void clients_go_on(struct server *s);
-/* Continues the resumed clients, reports, tasks and backups, and then sends replies.
- * Returns true if more work is ready, so that the event loop must not sleep. */
+/* Continues parsing for resumed clients, advances cluster-wide queries, multi-step
+ * commands (tasks) and backups, and then sends replies. Returns true if more work is
+ * ready, so that the event loop must not sleep. */
 bool clients_end_iteration(struct server *s);
 /* Runs the periodic checks of client connections. */
 void clients_sweep(struct server *s);
@@ -150,8 +159,9 @@ bool client_writable(struct server *s, struct conn_id conn);
 
 /* ---- session.c ---- */
 /* Checks and starts one command. When this function returns, the command has a reply or a
- * pending reply, unless the command waits for a database lookup. `command` is NULL for an
- * unknown command. */
+ * pending reply. The exception is a command in a database for which this server knows no
+ * keyspace: that command is parsed again after a metadata lookup (database.c). `command`
+ * is NULL for an unknown command. */
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
 /* Executes a command that is not on keys. The caller has checked that it is allowed. */
@@ -200,11 +210,13 @@ void session_tracking_command(struct server *s, struct client_ctx *c,
                               uint32_t n_args);
 
 /* ---- observe.c ---- */
-/* Shows a command to the monitors and tracks the keys that the command reads. Call this
- * before executing a command. Commands queued by MULTI are observed at EXEC. */
+/* Shows a command to the MONITOR clients, and records the keys that the command reads for
+ * CLIENT TRACKING. Call this before executing a command. For commands queued by MULTI,
+ * both happen at EXEC. */
 void observe_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
-/* Tracks the keys that a command is about to read, if the client has a cache. */
+/* Records the keys that a command is about to read, if the client uses CLIENT
+ * TRACKING. */
 void observe_reads(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args);
 
@@ -230,7 +242,9 @@ static inline bool database_may_lack(const struct server *s, const struct client
  * server knows no keyspace. The caller must parse the command again after the lookup. */
 bool database_waits(struct server *s, struct client *c, const struct command *command,
                     const struct bytes *args, uint32_t n_args);
-/* Replies to the command and returns true if the lookup failed or found no keyspace. */
+/* Called after the metadata lookup that database_waits() started. If the lookup failed or
+ * the command's database still has no keyspace, replies to the command and returns
+ * true. */
 bool database_answers(struct server *s, struct client *c, const struct command *command,
                       const struct bytes *args, uint32_t n_args);
 

@@ -107,9 +107,11 @@ static enum error_code failure_of(const struct task_result *last)
                : ERROR_NOLEADER;
 }
 
-/* Runs the next step of a lookup. The lookup first requests the meta shard's log
- * position. Then, for each missing database, the lookup sends the meta command that
- * creates the keyspace and requests the position again. */
+/* Runs the next step of the lookup that brings this server's metadata up to date for a
+ * numbered database. The lookup first requests the meta shard's log position, and waits
+ * until this server has applied it. Then, for each database that needs a keyspace, the
+ * lookup sends the meta command that creates the keyspace and requests the position
+ * again. */
 static bool lookup_step(struct server *s, struct task *t)
 {
     struct lookup *l = (struct lookup *)(void *)t;
@@ -179,7 +181,8 @@ bool database_waits(struct server *s, struct client *c, const struct command *co
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
     uint8_t from = client_database(c);
     uint8_t to = database_written(command, args, n_args, from);
-    /* The commands that are queued after SWAPDB must find a keyspace under both numbers. */
+    /* SWAPDB inside MULTI needs a keyspace for both database numbers, because the
+     * commands queued after it may use either. */
     if (c->multi && command->id == COMMAND_SWAPDB &&
         (database_read(args[1], &from) != ERROR_NONE ||
          database_read(args[2], &to) != ERROR_NONE))
@@ -228,7 +231,9 @@ bool database_answers(struct server *s, struct client *c, const struct command *
     else if (c->multi || s->meta.databases[c->client_ctx.database] != NULL)
         return false;
     else if (needs_shard(c, command, args,
-                         n_args)) /* A SWAPDB has moved the new keyspace away. */
+                         /* The lookup created a keyspace, but a SWAPDB has since moved it
+                          * to another database. */
+                         n_args))
         client_ctx_error_code(s, &c->client_ctx, ERROR_CLOSED);
     else
         answer_empty(s, &c->client_ctx, command, args, n_args);

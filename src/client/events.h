@@ -15,8 +15,9 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
 void server_clients_most(struct server *s, uint32_t most);
 /* Counts a connection that the host had to close without registering it. */
 void server_client_refused(struct server *s);
-/* Prefetches the keys of the commands in `runs`, which are the received bytes that the
- * host will pass next. This is only a performance hint. */
+/* Prefetches into the CPU cache the keys of commands that are about to be parsed. `runs`
+ * holds the n pieces of received input that the host will pass next. This is only a
+ * performance hint. */
 void server_clients_prefetch(const struct server *s, const struct bytes *runs,
                              uint32_t n);
 /* Returns a buffer to receive into and stores its size, at least 1, in `room`. */

@@ -67,7 +67,8 @@ static struct group_id keyless_group(const struct server *s, const struct client
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
-/* Finds the shard of a command that is to be queued. Returns the error if there is none. */
+/* Finds the shard of a command that is to be queued. Returns the error if there is
+ * none. */
 static enum error_code queue_route(struct server *s, struct client *c,
                                    const struct command *command,
                                    const struct bytes *args, uint32_t n_args,

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This module implements MULTI, EXEC, DISCARD and WATCH.
  *
- * A queued command is routed immediately, so that a wrong key fails before EXEC. If all keys
- * are in one shard, EXEC is one request to that shard and one entry in its log. Otherwise EXEC
- * is a two-phase commit (txn/transact.h). A queue with commands that are not on keys is executed in
- * steps (exec_order.h). */
+ * A queued command is routed immediately, so that a wrong key fails before EXEC. If all
+ * keys are in one shard, EXEC is one request to that shard and one entry in its log.
+ * Otherwise EXEC is a two-phase commit (txn/transact.h). A queue with commands that are
+ * not on keys, such as INFO, is executed in several steps (exec_order.h). */
 #pragma once
 
 #include "client/client.h"
@@ -18,8 +18,8 @@ void multi_discard(struct server *s, struct client *c);
 /* Queues a command that was sent after MULTI, and replies QUEUED or with an error. */
 void multi_queue(struct server *s, struct client *c, const struct command *command,
                  const struct bytes *args, uint32_t n_args);
-/* Routes a command and appends it to the queue, without a reply. Returns the error if its keys
- * cannot be routed. */
+/* Finds the shard of a command and appends the command to the MULTI queue, without a
+ * reply. Returns the error if its keys cannot be routed. */
 MUST_USE enum error_code multi_append(struct server *s, struct client *c,
                                       const struct command *command,
                                       const struct bytes *args, uint32_t n_args);
@@ -38,24 +38,30 @@ void multi_reset(struct client *c);
 bool multi_may_span_shards(const struct server *s);
 /* Returns whether all keys that are queued or watched so far are in `group`. */
 bool multi_joins_group(const struct client *c, struct group_id group);
-/* Returns the error if the queue and the watched keys cannot grow by `args`, or NULL. `flags`
+/* Returns an error text if adding `args` to the MULTI queue or the watched keys would
+ * exceed the client's buffer limit or the free memory. Otherwise returns NULL. `flags`
  * are those of the command. */
 const char *multi_size_error(const struct server *s, const struct client *c,
                              const struct bytes *args, uint32_t n_args, uint32_t flags);
 
 /* ---- exec_steps.c ---- */
 
-/* Takes over the queue and sets c->steps. The first step runs when the client is resumed. */
+/* Starts an EXEC that runs in several steps, because its queue has commands that are not
+ * on keys. Moves the queue into c->steps. The first step runs when the client is
+ * resumed. */
 void exec_steps_begin(struct server *s, struct client *c);
-/* Returns whether the current step has replied, so that exec_steps_continue() has work. */
+/* Returns whether the current step of a multi-step EXEC has replied, so that
+ * exec_steps_continue() has work. */
 bool exec_steps_may_continue(const struct client *c);
-/* Runs some steps. After the last step it replies to EXEC and clears c->steps. */
+/* Runs the next steps of a multi-step EXEC. After the last step, replies to EXEC and
+ * clears c->steps. */
 void exec_steps_continue(struct server *s, struct client *c);
 /* Frees and clears c->steps, without a reply. */
 void exec_steps_free(struct server *s, struct client *c);
 
 /* ---- watch.c ---- */
 
-/* Executes WATCH. The client is held until all shards have replied. */
+/* Executes WATCH. No further command of the client is parsed until all shards have
+ * replied. */
 void watch_command(struct server *s, struct client *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args);

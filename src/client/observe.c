@@ -52,7 +52,9 @@ void observe_command(struct server *s, struct client *c, const struct command *c
 
     if (!command_arity_ok(command, n_args)) return;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return;
-    if (t != NULL) feeds_flush(s); /* Earlier writes need not invalidate this read. */
+    /* Send the invalidations of earlier writes first, so that they do not needlessly
+     * invalidate the value that this command reads. */
+    if (t != NULL) feeds_flush(s);
     if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.failed)
         observe_queue(s, c);
     observe(s, &c->client_ctx, command, args, n_args);

@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements CLIENT PAUSE and CLIENT UNPAUSE.
  *
- * A pause postpones commands from the clients of this server. A postponed command stays in the
- * input buffer and is parsed again when the pause ends. Nothing else stops: the server still
- * replicates, votes, expires keys and executes the requests that other servers forward. So a
- * pause never causes an election.
+ * A pause postpones commands from the clients of this server. A postponed command stays
+ * in the input buffer and is parsed again when the pause ends. Nothing else stops: the
+ * server still replicates, votes, expires keys and executes the requests that other
+ * servers forward. So a pause never causes an election.
  *
- * In Redis, no write completes after CLIENT PAUSE has replied. Here writes may be waiting for
- * their commit, so the reply waits for the commands that had already started. */
+ * In Redis, no write completes after CLIENT PAUSE has replied. In sennit, earlier writes
+ * may still be waiting for their commit, so the reply to CLIENT PAUSE waits for the
+ * commands that had already started. */
 #include "base/text.h"
 #include "client/client.h"
 
-/* 139 years. The limit keeps the time in nanoseconds within 64 bits. */
+/* The longest pause, 139 years. This limit keeps the time in nanoseconds within 64
+ * bits. */
 #define PAUSE_MS_MAX (INT64_C(1) << 42)
 
 /* ---- which commands wait ---- */
@@ -28,7 +30,8 @@ bool pause_postpones(const struct server *s, const struct client *c,
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
     if (s->client->pause == PAUSE_WRITE) return is_write(c, command);
-    /* An operator can always end a pause that was made too long by mistake. */
+    /* CLIENT UNPAUSE and AUTH are never postponed, so that an operator can end a pause
+     * that was made too long by mistake. */
     return command->id != COMMAND_CLIENT_UNPAUSE && command->id != COMMAND_AUTH;
 }
 
@@ -53,7 +56,8 @@ void pause_on_iteration(struct server *s)
 
 /* ---- the reply to CLIENT PAUSE ---- */
 
-/* Returns whether the client's last command may wait for as long as the client likes. */
+/* Returns whether the client's last command can block for an unlimited time, as BLPOP or
+ * WAIT can. CLIENT PAUSE does not wait for such a command. */
 static bool waits_on_purpose(const struct client *c)
 {
     const struct command *last = c->client_ctx.last_command;

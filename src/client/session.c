@@ -346,12 +346,13 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     if (c->multi) return c->queue_has_steps && command->id == COMMAND_EXEC;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING)
-        /* A blocking command cannot join a request queue, so it waits until the queues
-         * are empty. */
+        /* A client's commands that cannot be sent to their shard yet wait in per-shard
+         * request queues. A blocking command cannot wait there, so to keep the order it
+         * starts only when those queues are empty. */
         return c->client_ctx.request_queues != NULL;
     switch ((int)command->id) {
     case COMMAND_WATCH:
-    case COMMAND_MONITOR: /* No monitor line may be sent before the OK. */
+    case COMMAND_MONITOR: /* MONITOR output must not be sent before the OK reply. */
     case COMMAND_WAIT:
     case COMMAND_CLIENT_PAUSE:
     case COMMAND_SHUTDOWN:

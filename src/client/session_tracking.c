@@ -20,7 +20,8 @@ struct options {
     size_t new_at;
 };
 
-/* The next three functions return an error text, or NULL on success. */
+/* redirect_read(), options_read() and mode_refusal() return an error text, or NULL on
+ * success. */
 static const char *redirect_read(const struct server *s, struct bytes text,
                                  struct options *o)
 {

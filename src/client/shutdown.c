@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements the SHUTDOWN command.
  *
- * The command only records the request. server_end_iteration() then begins the same stop as for
- * SIGTERM. As in Redis, a successful SHUTDOWN has no reply: the connection closes when the
- * process exits.
+ * The command only records the request. server_end_iteration() then begins the same
+ * graceful shutdown as for SIGTERM. As in Redis, a successful SHUTDOWN has no reply: the
+ * connection closes when the process exits.
  *
- * SAVE, NOSAVE, NOW and FORCE have no effect. Acknowledged writes are already in the log, and
- * the leadership transfer has a time limit. */
+ * SAVE, NOSAVE, NOW and FORCE have no effect. There is nothing to save, because
+ * acknowledged writes are already in the log. There is no wait to skip, because the
+ * leadership transfer has a time limit. */
 #include "client/client.h"
 
 enum {
@@ -34,7 +35,8 @@ static bool options_are_valid(uint32_t options)
     return (options & OPTION_UNKNOWN) == 0;
 }
 
-/* Holds the client until the process exits or another client aborts the shutdown. */
+/* Keeps the client's SHUTDOWN waiting until the process exits or another client aborts
+ * the shutdown. */
 static bool shutdown_step(struct server *s, struct task *t)
 {
     if (s->client->stop != STOP_NONE) return false;

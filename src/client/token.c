@@ -38,11 +38,13 @@ static void settle(struct server *s, struct client_ctx_seen *p)
     struct group_state *gs = server_group_state_find(s, p->group);
 
     if (group_state_leads(gs) && shard_is_site(gs->shard)) {
-        /* In MODE multi, keep the position if the session comes from another site and
-         * this site still lacks writes that the session saw there. */
+        /* In MODE multi, the connection may have read from another server's replica. If
+         * this server's replica still lacks writes that the connection saw there, keep
+         * the old position. */
         if (shard_position(gs->shard, &p->seen) != POSITION_HERE) return;
         const struct shard_position here = shard_session(gs->shard);
-        /* Index 0 means that the site cannot log now. */
+        /* Index 0 means that this replica cannot write to its log now, and so has no new
+         * position to give. */
         if (here.index.v > 0) p->seen = here;
         group_state_touch(s, gs);
         return;

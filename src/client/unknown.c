@@ -14,7 +14,8 @@ static const struct absent {
 #undef ABSENT
 };
 
-/* Returns whether `name`, which is "COMMAND" or "COMMAND SUBCOMMAND", begins the call. */
+/* Returns whether the command in `args` starts with `name`, which is "COMMAND" or
+ * "COMMAND SUBCOMMAND". */
 static bool call_begins_with(const char *name, const struct bytes *args, uint32_t n_args)
 {
     char words[UNKNOWN_TEXT_MAX];
@@ -26,7 +27,8 @@ static bool call_begins_with(const char *name, const struct bytes *args, uint32_
     return bytes_equal_nocase(bytes_of_str(words), name);
 }
 
-/* Replies with the replacement and returns true if the call is one of the row's commands. */
+/* `row` lists Redis commands that sennit does not support. If `args` is one of them,
+ * replies with the reason and what to use instead, and returns true. */
 static bool reply_absent(struct server *s, struct client *c, const struct absent *row,
                          const struct bytes *args, uint32_t n_args)
 {

@@ -39,7 +39,8 @@ static bool is_late(const struct server *s, const struct wait *w)
     return w->until.ns != 0 && s->now.ns >= w->until.ns;
 }
 
-/* Ends the count with 0, because no replica is known to have the write to one shard. */
+/* Makes the result of WAIT or WAITAOF 0 and skips the remaining shards. Used when no
+ * replica of some shard is known to have the connection's write. */
 static void none(struct wait *w)
 {
     w->copies = 0;
@@ -116,7 +117,8 @@ static bool needs_poll(const struct server *s, const struct wait *w,
            (shard != NULL && meta_has_acceptors(&s->meta, shard));
 }
 
-/* Returns true when the poll of this shard has ended. */
+/* Polls the replicas of one shard for whether they have the connection's last write.
+ * Returns true when the poll has ended. */
 static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_seen *at)
 {
     if (w->poll == NULL) {
@@ -225,7 +227,8 @@ void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args
     task_start(s, &wait_new(s, c, wanted, ms)->task);
 }
 
-/* Parses numlocal, numreplicas and timeout.  Returns the error that Redis gives, or NULL. */
+/* Parses numlocal, numreplicas and timeout. Returns the error that Redis gives, or
+ * NULL. */
 static const char *waitaof_parse(const struct bytes *args, int64_t *local,
                                  int64_t *wanted, int64_t *ms)
 {

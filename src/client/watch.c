@@ -5,7 +5,8 @@
 
 static bool is_error(struct bytes reply)
 {
-    /* A successful reply ends with the top byte of a log index. That byte cannot be a
+    /* A RESP error ends with a newline. A successful reply to WATCH is a list of binary
+     * log indexes, so it ends with the top byte of an index. That byte cannot be a
      * newline before entry 2^59. */
     return reply.len > 0 && reply.at[reply.len - 1] == '\n';
 }

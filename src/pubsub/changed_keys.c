@@ -12,9 +12,9 @@
 
 enum { MESSAGE_BYTES = 64 << 10, SILENT_MS = 1000 };
 
-/* Returns whether the server `o` learns of this change without the feed. In MODE multi, a
- * server with its own replica serves its clients from that replica, and invalidates a key
- * when the write arrives there. */
+/* Returns whether server `o` learns of this key change by itself, so that the key need
+ * not be sent. In MODE multi, a server with its own replica serves its clients from that
+ * replica, and invalidates a key when the write arrives there. */
 static bool notes_itself(const struct server *s, const struct other *o,
                          const struct notifications_change *c)
 {
@@ -89,9 +89,10 @@ void feeds_expect(struct server *s)
             channel_other(s, s->meta.servers[i]->id)->fed = s->now;
 }
 
-/* An unreachable server invalidates the caches only once, because that server cannot
- * serve new reads either. A reachable server that sends no feed, such as release 0.1.0,
- * invalidates the caches every second. */
+/* If another server stops sending its changed keys, all client caches are invalidated.
+ * For an unreachable server that happens only once, because no new values can be read
+ * from that server and cached. For a reachable server that sends no changed keys, such as
+ * release 0.1.0, it happens every second. */
 void feeds_sweep(struct server *s)
 {
     notifications_sweep(&s->notifications, s->wall);

@@ -174,7 +174,8 @@ static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
 static void leave(struct server *s, struct reply *r, struct listener *l)
 {
     const struct client_ctx *c = l->client_ctx;
-    /* The channel outlives the listener (CH3). */
+    /* listener_free() does not free the channel, so its name can still be used for the
+     * reply (CH3). */
     const struct channel *channel = l->channel;
 
     listener_free(s, l);

@@ -10,9 +10,9 @@
 enum {
     /* A longer command is truncated, and the line reports how much is missing. */
     LINE_BYTES = 256 << 10,
-    SCRIPT_LINES_BYTES =
-        /* The limit per event loop iteration. Further commands are only counted. */
-    8 << 20,
+    /* Maximum bytes of MONITOR output for script commands per event loop iteration.
+     * Further commands are only counted. */
+    SCRIPT_LINES_BYTES = 8 << 20,
 };
 
 static void put_escaped(struct buf *line, uint8_t byte)
@@ -54,7 +54,8 @@ static void put_head(struct buf *line, const struct server *s, uint8_t database,
              (long long)(s->wall.ms % 1000), (unsigned)database, source);
 }
 
-/* Appends the arguments and the end of the line.  `command` is NULL if none of them can be secret. */
+/* Appends a command's arguments and CRLF to a line of MONITOR output. `command` is NULL
+ * if no argument can be a password. */
 static void put_args(struct buf *line, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
@@ -99,7 +100,8 @@ void monitor_show(struct server *s, const struct client_ctx *c,
     buf_free(&line);
 }
 
-/* The line is only buffered, because the script's own reply is being written at this moment. */
+/* The MONITOR output is only buffered here and sent later, because the script's own reply
+ * is being written at this moment. */
 void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args,
                             uint32_t n_args)
 {
@@ -133,7 +135,8 @@ void monitor_flush(struct server *s)
     buf_free(&all->script_lines);
 }
 
-/* The OK waits until the other servers know of the monitor, so that it misses no later script. */
+/* The OK reply waits until the other servers know that this server has a MONITOR client.
+ * That client then misses no script that runs on those servers after the OK. */
 void monitor_begin(struct server *s, struct client_ctx *c)
 {
     hmap_put(&s->channel->new_monitors, c->conn.v, c);

@@ -22,7 +22,8 @@ void notify_follow(struct server *s)
                                         ? all.events
                                         : 0;
     s->notifications.tracked = all.tracks;
-    /* Local monitors also work below META_FEATURE_MONITOR. */
+    /* Below feature level META_FEATURE_MONITOR, `interests.monitors` stays false. This
+     * server's own MONITOR clients must still see the scripts that run here. */
     all.monitors |= monitor_exists(s);
     s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
 }

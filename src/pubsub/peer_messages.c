@@ -26,7 +26,8 @@ enum {
     CHANNEL_FEATURE = 3, /* The first feature level that has pub/sub messages. */
     LISTEN_BYTES = 64 << 10,
     LISTENS_PER_ITERATION = 16,
-    /* Parts up to this size keep their order among other peer messages (see peer.h). */
+    /* A published message is split into parts of at most this size. A larger peer message
+     * could be overtaken by later ones (P1 in peer.h). */
     PART_BYTES = 128 << 10,
     CLEARED_PER_SWEEP = 4096,
     HEARD_WITHIN_MS = 300,
@@ -97,7 +98,8 @@ void pubsub_update_interests(struct server *s)
     notify_follow(s);
 }
 
-/* Returns the channel with the oldest change that has not been sent to the server `o`. */
+/* Returns the channel with the oldest subscription change that has not been sent to the
+ * server `o`. */
 static const struct channel *first_unsent(const struct channels *all,
                                           const struct other *o)
 {
@@ -109,8 +111,8 @@ static const struct channel *first_unsent(const struct channels *all,
     return c != NULL ? c->newer : all->oldest;
 }
 
-/* Sends the unsent changes to one server. Returns false if some changes must wait for a
- * later event loop iteration. */
+/* Sends this server's unsent subscription changes to one server. Returns false if some
+ * changes must wait for a later event loop iteration. */
 static bool send_changes(struct server *s, struct other *o)
 {
     const struct channels *all = s->channel;
@@ -141,8 +143,9 @@ static bool send_changes(struct server *s, struct other *o)
     return false;
 }
 
-/* Frees the channels that have no subscribers. The caller has sent all changes to all
- * connected servers. */
+/* Frees the channels that have no subscribers. The caller must first have sent all
+ * subscription changes to all connected servers, so that they know that these channels
+ * are unused. */
 static void free_empty_channels(struct channels *all)
 {
     for (struct channel *older, *c = all->newest; c != NULL && c->change > all->cleaned;
@@ -177,8 +180,8 @@ void pubsub_end_iteration(struct server *s)
     all->has_unsent = !whole;
 }
 
-/* Disconnected servers are awaited too, because their connection may return in a
- * moment. */
+/* This function waits for the acknowledgements of disconnected servers too, because their
+ * connection may return in a moment. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up)
 {
     if (s->meta.cluster.feature < CHANNEL_FEATURE ||
@@ -201,7 +204,8 @@ static void forget_subscriptions(struct server *s, struct other *o)
 {
     struct channels *all = s->channel;
 
-    /* The sweep has usually emptied this set already. */
+    /* `going` holds old subscriptions that pubsub_sweep() frees gradually, so it is
+     * usually empty by now. */
     (void)subscriptions_clear(&all->going, UINT32_MAX);
     subscriptions_move(&all->going, &o->subscriptions);
     o->theirs = 0;
@@ -226,8 +230,9 @@ void pubsub_up(struct server *s)
     }
 }
 
-/* Returns whether a server is reachable but has not acknowledged our changes in time.
- * That happens because a server drops pub/sub messages while it starts. */
+/* Returns whether a server is reachable but has not acknowledged this server's
+ * subscription changes in time. That can happen because a server drops pub/sub messages
+ * while it starts. */
 static bool has_missed(const struct server *s, const struct other *o)
 {
     return o->heard < o->said &&

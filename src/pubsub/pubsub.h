@@ -38,7 +38,8 @@ struct listener {
 };
 
 /* The notifications that a server requests from all shard leaders. A change of this
- * struct is numbered and sent like a change of the server's subscriptions. */
+ * struct gets a sequence number and is sent to the other servers in a LISTEN message,
+ * like a change of the server's subscriptions. */
 struct interests {
     uint32_t events; /* The server's notify-keyspace-events setting. */
     /* The server has clients with CLIENT TRACKING and needs the changed keys. */
@@ -49,24 +50,31 @@ struct interests {
 /* The pub/sub state that this server keeps for one other server. */
 struct other {
     struct server_id id;
-    struct conn_id way; /* The connection on which our changes were sent. */
-    /* The last of our changes that was sent, and the last that was acknowledged. */
+    /* The connection on which this server's subscription changes were sent. */
+    struct conn_id way;
+    /* Sequence numbers of this server's last subscription change that was sent to the
+     * other server, and of the last that it acknowledged. */
     uint64_t said, heard;
-    struct instant said_at; /* When a change was last sent. */
-    /* The incarnation of the other server that `subscriptions` describes. */
+    /* When a subscription change was last sent to the other server. */
+    struct instant said_at;
+    /* The process run (incarnation) of the other server that `subscriptions`
+     * describes. */
     struct incarnation incarnation;
-    uint64_t theirs; /* The last change of the other server that was received. */
+    /* Sequence number of the last subscription change received from the other server. */
+    uint64_t theirs;
     struct subscriptions subscriptions;
-    uint64_t sent, got; /* The numbers of the last SAY message sent and received. */
-    struct buf part;    /* The parts received so far of a message that was split. */
-    /* An acknowledgement timed out. SUBSCRIBE does not wait for this server again until
-     * the next acknowledgement arrives. */
+    /* Sequence numbers of the last published message (SAY) sent and received. */
+    uint64_t sent, got;
+    struct buf part; /* The parts received so far of a message that was split. */
+    /* The other server did not acknowledge a subscription change in time. SUBSCRIBE does
+     * not wait for that server again until its next acknowledgement arrives. */
     bool late;
     struct interests interests;
-    /* The numbers of the last CHANGED message sent and received. */
+    /* Sequence numbers of the last list of changed keys (CHANGED message, for CLIENT
+     * TRACKING) sent and received. */
     uint64_t feed_sent, feed_got;
-    /* When the last CHANGED message arrived, or when its absence last invalidated the
-     * caches. */
+    /* When the last list of changed keys (CHANGED message) arrived from the other server,
+     * or when the clients' caches were last invalidated because no such list arrived. */
     struct instant fed;
 };
 
@@ -74,7 +82,8 @@ struct other {
 struct channels {
     struct subscriptions own;
     uint64_t changes;
-    /* Channels without subscribers have been removed up to this change number. */
+    /* Sequence number of the last subscription change at the time when channels without
+     * subscribers were last freed. */
     uint64_t cleaned;
     /* The channels of `own`, ordered by their last change. */
     struct channel *oldest, *newest;
@@ -83,14 +92,16 @@ struct channels {
     struct subscriptions going;
     bool has_unsent;
     struct interests interests;
-    /* The change number at which the requested notifications last changed. */
+    /* The sequence number of the last change to `interests`, which shares its numbering
+     * with the subscription changes. */
     uint64_t interests_change;
     struct tracking tracking;
     /* Maps a connection id to the client_ctx of a MONITOR client. */
     struct hmap monitors;
-    /* The same map for clients whose MONITOR command has not replied yet. */
+    /* Like `monitors`, for clients whose MONITOR command has not replied yet. */
     struct hmap new_monitors;
-    /* The commands of scripts, buffered until monitor_flush(). */
+    /* MONITOR output for the commands that scripts executed, buffered until
+     * monitor_flush(). */
     struct buf script_lines;
     uint64_t n_script_lines_omitted;
 };
@@ -103,34 +114,37 @@ void channel_command(struct server *s, struct client_ctx *c,
 /* Returns whether a RESP2 client may run the command while subscribed. A client library
  * would mistake the reply to any other command for a message. */
 bool channel_allows(const struct command *command);
-/* Replies OK after the other servers know which notifications this server now
- * requests. */
+/* Replies OK to the client once the other servers know which notifications (keyspace
+ * events, changed keys, script commands) this server now requests. */
 void channel_confirm(struct server *s, struct client_ctx *c);
 
 /* ---- notify.c ---- */
 /* Configures this server's shards to produce every notification that any server
  * requests. */
 void notify_follow(struct server *s);
-/* Publishes the keyspace events that a shard has released since the last call. */
+/* Publishes the keyspace events that a shard has made ready for publication since the
+ * last call. */
 void notify_shard(struct server *s, struct shard *shard);
 
 /* ---- monitor.c ---- */
 /* Executes MONITOR. */
 void monitor_begin(struct server *s, struct client_ctx *c);
-/* Starts sending lines to this connection, if it has sent MONITOR. */
+/* Starts sending MONITOR output to this connection, if it has sent MONITOR. */
 void monitor_confirmed(struct server *s, struct conn_id conn);
 /* Returns whether this server has a MONITOR client. */
 bool monitor_exists(const struct server *s);
-/* Sends a command of the client `c` to this server's other monitors. */
+/* Sends a command of the client `c` to this server's MONITOR clients, other than `c`. */
 void monitor_show(struct server *s, const struct client_ctx *c,
                   const struct command *command, const struct bytes *args,
                   uint32_t n_args);
-/* Records a command that a script executes; this is `monitor` of struct scripts. */
+/* Records, for MONITOR clients, a command that a script executes. This function is the
+ * `monitor` callback of struct scripts, and `ctx` is the server. */
 void monitor_script_command(void *ctx, uint8_t database, const struct bytes *args,
                             uint32_t n_args);
 /* Sends the recorded commands of scripts to the monitors of all servers. */
 void monitor_flush(struct server *s);
-/* Sends complete lines to this server's monitors, except to the client `except`. */
+/* Sends complete lines of MONITOR output to this server's MONITOR clients, except to the
+ * client `except`. */
 void monitor_deliver(struct server *s, struct bytes lines,
                      const struct client_ctx *except);
 
@@ -160,7 +174,9 @@ void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name
 enum channel_what { CHANNEL_LISTEN = 1, CHANNEL_HEARD, CHANNEL_SAY, CHANNEL_CHANGED };
 /* Returns the state for another server, and creates the state if necessary. */
 struct other *channel_other(struct server *s, struct server_id id);
-/* Starts a pub/sub message to another server. The result is that of peer_say(). */
+/* Starts a pub/sub message to another server. Returns the buffer for the message body, or
+ * NULL if the message cannot be sent. The caller finishes the message with
+ * peer_said(). */
 struct buf *channel_say(struct server *s, struct server_id to, enum channel_what what,
                         size_t *start);
 /* Recomputes which notifications this server requests, from the settings and the
@@ -177,8 +193,9 @@ uint64_t channel_others(const struct server *s, enum channel_kind kind,
                         struct bytes name);
 /* Records that the number of local subscribers of a channel has changed. */
 void channel_changed(struct server *s, struct channel *c);
-/* Returns whether all other servers have acknowledged a change. With `give_up`, the
- * servers that have not are marked as late, and the result is true. */
+/* Returns whether all other servers have acknowledged this server's subscription change
+ * number `change`. With `give_up`, the result is always true, and later calls do not wait
+ * for the servers that have not acknowledged. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up);
 /* Handles a new connection to another server, which may have restarted. */
 void pubsub_up(struct server *s);

@@ -18,8 +18,10 @@ struct channel {
     /* Maps a connection id to its struct listener. Empty for the channels of other
      * servers. */
     struct hmap here;
-    uint64_t since; /* The change number at which the channel got its first subscriber. */
-    uint64_t change;               /* The number of the last change of `n`. */
+    /* Sequence number of the subscription change that gave the channel its first
+     * subscriber. A server numbers all changes to its subscriptions. */
+    uint64_t since;
+    uint64_t change;               /* Sequence number of the last change of `n`. */
     struct channel *older, *newer; /* The list of channels, ordered by `change`. */
     uint32_t len;
     uint8_t name[];

@@ -6,10 +6,11 @@
 #include "pubsub/pubsub.h"
 
 enum {
-    /* Beyond this many bytes of invalidations to repeat, all keys are invalidated
-     * instead. */
+    /* If a client's invalidations that must be sent again (TR2) exceed this many bytes,
+     * all its keys are invalidated instead. */
     AGAIN_BYTES_MAX = 256 << 10,
-    /* Keys removed per event loop iteration when no client tracks or memory is short. */
+    /* Number of keys evicted from the table of tracked keys per event loop iteration,
+     * when no client uses tracking or memory is short. */
     FORGOTTEN_PER_ITERATION = 1024,
 };
 
@@ -66,9 +67,10 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
     pending_reply_pushed(s, a);
 }
 
-/* Sends an invalidation now and, if the command `read` has not replied yet, again after
- * that reply (TR2). Delaying the invalidation would not do, because the read may be
- * queued after a command that blocks for a long time. */
+/* Sends an invalidation now. If the client's command number `read` has not replied yet,
+ * its reply may carry the old value, so the invalidation is sent again after that reply
+ * (TR2). Only delaying the invalidation would not do, because the read may be queued
+ * after a command that blocks for a long time. */
 static void invalidate(struct server *s, struct tracker *t, const struct bytes *key,
                        uint64_t read)
 {
@@ -86,7 +88,8 @@ static void invalidate(struct server *s, struct tracker *t, const struct bytes *
     }
 }
 
-/* Repeats the invalidations whose reads have replied. Returns true if none is left. */
+/* Sends again each invalidation that had overtaken the reply to a read, if that read has
+ * now replied (TR2). Returns true if none is left to send again. */
 static bool repeat(struct server *s, struct tracker *t)
 {
     const uint64_t open = pending_replies_first_open(t->client_ctx);
@@ -165,7 +168,8 @@ static void tracked_free(struct server *s, struct tracked *k)
     mem_free(s->mem, k, sizeof *k + k->len);
 }
 
-/* Makes space for another reader, first by removing trackers that no longer exist. */
+/* Makes space in the list of clients that have read key `k`. First removes the clients
+ * that no longer use tracking, and grows the list only if it is still full. */
 static void readers_grow(struct server *s, struct tracked *k)
 {
     struct tracking *all = &s->channel->tracking;
@@ -202,8 +206,9 @@ static bool is_own(const struct tracker *t, uint64_t writer)
     return (t->flags & TRACKING_NOLOOP) != 0 && t->client_ctx->number == writer;
 }
 
-/* Invalidates a key for its readers and removes the key (TR4). A writer with NOLOOP gets
- * no invalidation, so that client remains a reader. */
+/* Sends an invalidation to each client that has read key `k`, and removes the key from
+ * the table (TR4). If the client that wrote the key uses NOLOOP, it gets no invalidation,
+ * so the key stays in the table for that client. */
 static void tracked_end(struct server *s, struct tracked *k, uint64_t writer)
 {
     const struct bytes key = key_of(k);
@@ -249,8 +254,9 @@ void tracking_changed(struct server *s, struct bytes key, uint64_t writer)
     }
 }
 
-/* The table is not cleared, because freeing a million keys would block the event loop.
- * Each stale key costs at most one unnecessary invalidation. */
+/* The table of tracked keys is not cleared, because freeing a million keys would block
+ * the event loop. Each key left in the table costs at most one unnecessary
+ * invalidation. */
 void tracking_all_changed(struct server *s)
 {
     uint64_t at = 0, id;
@@ -318,7 +324,8 @@ void tracking_off(struct server *s, struct client_ctx *c)
     hmap_remove(&all->trackers, t->id);
     hmap_remove(&all->broadcast, t->id);
     hmap_remove(&all->repeating, t->id);
-    /* Every changed key scans this map, so release its capacity. */
+    /* This map of BCAST clients is scanned for every changed key, so free its slots when
+     * it is empty. */
     if (all->broadcast.count == 0) hmap_free(&all->broadcast);
     buf_free(&t->prefixes);
     buf_free(&t->again);

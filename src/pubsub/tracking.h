@@ -40,7 +40,8 @@ enum tracking_flag {
  * client's commands_total at the time of the command. */
 struct tracker {
     struct client_ctx *client_ctx;
-    /* The table refers to the tracker by this id, which may outlive the tracker. */
+    /* The table of tracked keys refers to the tracker by this id instead of a pointer,
+     * because a table entry may outlive the tracker. */
     uint64_t id;
     uint32_t flags;
     /* The CLIENT ID given with REDIRECT, or 0 if there is no redirection. */
@@ -52,25 +53,28 @@ struct tracker {
     bool caching;        /* CLIENT CACHING applies to the next command. */
     bool begun;          /* CLIENT TRACKING has replied. */
     uint64_t last_read;  /* The number of the last command that read a tracked key. */
-    /* The invalidations to repeat (TR2). Each is a u64 command number and the key as a
-     * blob. */
+    /* Invalidations that were sent before the reply to the read that they affect, and
+     * must be sent again after that reply (TR2). Each is a u64 command number and the key
+     * as a blob. */
     struct buf again;
-    /* Invalidate all keys again after this command has replied. 0 means never. */
+    /* Number of the command after whose reply all keys must be invalidated again, or 0 if
+     * none. */
     uint64_t all_again;
-    /* The first command without a reply when `again` was last examined. */
+    /* Number of the client's oldest command without a reply, at the time when `again` was
+     * last examined. */
     uint64_t repeated;
 };
 
 struct tracking {
-    struct hmap trackers, broadcast,
-        /* These map a tracker id to all trackers, those with BCAST, and those with
-         * invalidations to repeat. */
-        repeating;
+    /* These map a tracker id to its struct tracker. They hold all trackers, those with
+     * BCAST, and those with invalidations to send again. */
+    struct hmap trackers, broadcast, repeating;
     uint64_t last_id;
     struct hmap table; /* Maps the hash of a key to its struct tracked. */
     struct tracked *oldest, *newest;
     uint64_t bytes;
-    /* The version of the cluster metadata that was last seen (TR3). */
+    /* The version of the cluster metadata that was last seen. A new version invalidates
+     * all keys (TR3). */
     uint64_t map_version;
 };
 
@@ -89,30 +93,36 @@ void tracking_on(struct server *s, struct client_ctx *c, uint32_t flags,
                  struct client_ctx *target);
 /* Disables tracking for a client. */
 void tracking_off(struct server *s, struct client_ctx *c);
-/* Disables tracking. If the client has disconnected, this function also marks the
- * redirections to that client as broken. */
+/* Disables tracking for a client. If the client has disconnected, also marks the tracking
+ * of all clients that REDIRECT their invalidations to that client as broken. */
 void tracking_leave(struct server *s, struct client_ctx *c);
-/* Records that the command `t->last_read` reads `key` (TR1). */
+/* Records that the client's command number `t->last_read` reads `key`. Call this before
+ * the read is evaluated (TR1). */
 void tracking_read(struct server *s, const struct tracker *t, struct bytes key);
 /* Invalidates a changed key. `writer` is the CLIENT ID of the writer if the writer is a
  * client of this server, and otherwise 0. */
 void tracking_changed(struct server *s, struct bytes key, uint64_t writer);
 /* Invalidates all keys for all tracking clients. */
 void tracking_all_changed(struct server *s);
-/* Sends due invalidations and shrinks the table. Call this before sending to clients. */
+/* Sends the invalidations that are due, and evicts keys from the table of tracked keys if
+ * it is too large. Call this before sending output to clients. */
 void tracking_end_iteration(struct server *s);
 
 /* ---- changed_keys.c ---- */
 struct other;
-/* Passes the keys that the shards have changed to the local trackers and to the feeds. Do
+/* Takes the keys that the local shards have changed, invalidates them for this server's
+ * tracking clients, and sends them to the other servers that have tracking clients. Do
  * not call this while a reply is being written. */
 void feeds_flush(struct server *s);
-/* Starts the feed to a server that has just requested one. */
+/* Starts the stream of changed keys (the feed) to server `o`, which has just got its
+ * first tracking client. */
 void feed_begin(struct server *s, struct other *o);
-/* Starts the timeouts for the feeds from the other servers, which this server now
- * requests. */
+/* Starts the timeouts for the streams of changed keys (feeds) from the other servers.
+ * Called when this server gets its first tracking client. */
 void feeds_expect(struct server *s);
-/* Sends an empty message on each feed, and invalidates all keys if a feed has stopped. */
+/* Sends a heartbeat on each outgoing stream of changed keys (feed). Invalidates all keys
+ * if an incoming stream has stopped, because changes may have been missed. */
 void feeds_sweep(struct server *s);
-/* Processes a CHANGED message. Returns false if the message is malformed. */
+/* Processes a list of changed keys (CHANGED message) from server `o`. Returns false if
+ * the message is malformed. */
 MUST_USE bool feed_take(struct server *s, struct other *o, struct cursor *in);

@@ -5,7 +5,8 @@
  * BEGIN has three steps:
  *    1. Confirm with a majority that this server is still the leader.
  *    2. Wait until everything that was in the log at BEGIN is committed and checkpointed.
- *    3. Open an export (a reader) of that checkpoint. Each NEXT returns one piece of the export.
+ *    3. Open an export (a reader) of that checkpoint. Each NEXT returns one piece of the
+ *       export.
  *
  * Only the leader serves backups. The leader's log has every write that was acknowledged
  * before BEGIN, so the backup has them too, even with ACK async. An open export contains

@@ -20,13 +20,14 @@
 
 enum { HEALTH_TEXT_MAX = 400 };
 
-enum health_level { /* The values are also the exit codes of `sennit status`. */
-                    /* The keyspace is writable and tolerates a server failure. */
-                    HEALTH_WELL = 0,
-                    /* The keyspace is writable but tolerates no failure, or it is being
+/* The values are also the exit codes of `sennit status`. */
+enum health_level {
+    /* The keyspace is writable and tolerates a server failure. */
+    HEALTH_WELL = 0,
+    /* The keyspace is writable but tolerates no failure, or it is being
                      * created or dropped. */
-                    HEALTH_WEAK = 1,
-                    HEALTH_REFUSES = 3, /* The keyspace is not writable. */
+    HEALTH_WEAK = 1,
+    HEALTH_REFUSES = 3, /* The keyspace is not writable. */
 };
 
 struct health {

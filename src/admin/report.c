@@ -19,7 +19,7 @@ static void reply_pair_bytes(struct reply *r, const char *name, struct bytes v)
     reply_bulk(r, v);
 }
 
-/* Writes the "problem" field and its older name "trouble", which existing programs read. */
+/* Writes the "problem" field, and again as "trouble" for existing programs. */
 static void reply_problem(struct reply *r, struct bytes problem)
 {
     reply_pair_bytes(r, "trouble", problem);

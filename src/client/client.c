@@ -734,7 +734,7 @@ void client_flush(struct server *s, struct client *c)
     send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
-    a->in_flight = true;
+    a->in_flight = true; /* Only the oldest reply is ever being sent (invariant C3). */
     c->send_busy = true;
 }
 

@@ -23,7 +23,7 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
 MUST_USE enum error_code multi_append(struct server *s, struct client *c,
                                       const struct command *command,
                                       const struct bytes *args, uint32_t n_args);
-/* Returns the shard of all queued and watched keys, or 0 if they are in several shards. */
+/* Returns the shard of all queued and watched keys, or 0 if they span several. */
 struct group_id multi_sole_group(const struct client *c);
 /* Sends the queue to its shards as one atomic transaction, and calls multi_reset(). */
 void multi_submit(struct server *s, struct client *c);

@@ -5,7 +5,8 @@
  *
  * A token is the following bytes in hexadecimal. Integers are little-endian.
  *
- *   u8 format (1), u64 cluster id, varint n, n positions, u64 XXH3-64 of all earlier bytes
+ *   u8 format (1), u64 cluster id, varint n, n positions,
+ *   u64 XXH3-64 of all earlier bytes
  *   position: varint group, varint index, varint term, u8 settled
  *
  * The checksum rejects a corrupt token, and the cluster id rejects a token from another

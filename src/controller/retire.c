@@ -10,9 +10,10 @@
  * index. A reply older than the replica's own committed membership is ignored, because
  * the shard may have moved back.
  *
- *    STATUS body: u8 kind (1 ask, 2 out), u64 index (ask: the sender's last entry; out: the
- *                 membership entry). An "out" may continue with u64 index of the asking
- *                 replica's last entry, and u64 term of that index in the leader's log.
+ *    STATUS body: u8 kind (1 ask, 2 out), u64 index (ask: the sender's last entry; out:
+ *                 the membership entry). An "out" may continue with u64 index of the
+ *                 asking replica's last entry, and u64 term of that index in the leader's
+ *                 log.
  *
  * The optional fields show a replica that left under load whether its last entries were
  * committed. Committed entries need not be saved in rollback/.

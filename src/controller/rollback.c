@@ -13,7 +13,8 @@
  * server_rollback_done(). Until then the shard's log is not trimmed, the shard runs no
  * storage job (a snapshot could replace the log), and the replica is not removed.
  *
- *    SERVER_ROLLBACK bytes: u32 shard, then per entry u64 term, u64 index, u32 length, payload
+ *    SERVER_ROLLBACK bytes: u32 shard, then per entry u64 term, u64 index, u32 length,
+ *                           payload
  *
  * The file has one JSON line per change:
  *

@@ -7,9 +7,9 @@
  *
  *     - A new site creates its group and receives the data of the other sites, and serves
  *       no requests until it has that data.
- *     - A leaving site is in the record's `old` list and serves no requests. The site stays
- *       listed until the other sites have all its writes. Then the site is removed from
- *       the record, and its server deletes the replica (retire.c).
+ *     - A leaving site is in the record's `old` list and serves no requests. The site
+ *       stays listed until the other sites have all its writes. Then the site is removed
+ *       from the record, and its server deletes the replica (retire.c).
  *
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has

@@ -15,22 +15,22 @@
  *  C1  Once agreed, the cluster time moves toward the median wall clock by at most 1% of
  *      the elapsed time. Lock clients allow for that much drift, and half a second is
  *      corrected within a minute. So the time does not run backward.
- *  C2  A single clock that is off by more than --max-clock-skew is not followed, because it
- *      is not the median. If the median itself moves, the time follows a difference of up
- *      to a minute, which covers a leap second or the first NTP update after a boot. A
+ *  C2  A single clock that is off by more than --max-clock-skew is not followed, because
+ *      it is not the median. If the median itself moves, the time follows a difference of
+ *      up to a minute, which covers a leap second or the first NTP update after a boot. A
  *      larger difference needs an operator: after all servers are stopped and restarted,
  *      they take the time from their wall clocks.
  *  C3  The time jumps only to the cluster time of other servers: at startup, or after the
  *      monotonic clock stood still, as in a paused virtual machine.
- *  C4  The first agreement needs readings from a majority, counting this server. A cluster
- *      time that another server already has takes precedence over all wall clocks. If no
- *      majority of wall clocks agree, the earliest clock that is not before the last saved
- *      cluster time is used, because expiring a key late is harmless.
+ *  C4  The first agreement needs readings from a majority, counting this server. A
+ *      cluster time that another server already has takes precedence over all wall
+ *      clocks. If no majority of wall clocks agree, the earliest clock that is not before
+ *      the last saved cluster time is used, because expiring a key late is harmless.
  *  C5  Without a majority the time keeps running, and slowly follows the local wall clock
  *      if that is within --max-clock-skew.
- *  C6  The first messages may have been delayed, so the first agreed time may be too early.
- *      For ten seconds after that agreement the time jumps forward when faster messages
- *      show a later time.
+ *  C6  The first messages may have been delayed, so the first agreed time may be too
+ *      early. For ten seconds after that agreement the time jumps forward when faster
+ *      messages show a later time.
  *
  * Network delay makes a remote clock appear to be behind. So the least delayed reading of
  * roughly the last minute is used. Older readings are discarded when the difference

@@ -18,13 +18,13 @@
  *    WAKE (group)            ──►     removes the group and wakes the replica
  *                            ◄──     DENY: no matching BEAT for an election timeout; the
  *                                    follower has emptied its set and woken those groups
- *                            ◄──     DENY (group): the replica woke for another reason, so
- *                                    the leader must wake too; it then sends WAKE
+ *                            ◄──     DENY (group): the replica woke for another reason,
+ *                                    so the leader must wake too; it then sends WAKE
  *
  * When a connection closes, both sides discard its sets.
  *
- *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a BEAT,
- *                       1 in a DENY for one group, otherwise 0) */
+ *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a
+ *                       BEAT, 1 in a DENY for one group, otherwise 0) */
 #include "base/hash.h"
 #include "peer/peer_state.h"
 

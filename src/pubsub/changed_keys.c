@@ -3,7 +3,8 @@
  * with CLIENT TRACKING, and receives such feeds from the other servers.
  *
  *   CHANGED  u64 sequence number; u8 flag, 1 if any key may have changed; and for each
- *            key, varint CLIENT ID of the writer on the receiving server (or 0), blob key.
+ *            key, varint CLIENT ID of the writer on the receiving server (or 0),
+ *            blob key.
  *
  * A message that cannot be sent still uses a sequence number, so the receiver sees the
  * gap. Every periodic sweep sends a message, so the receiver also notices when a feed

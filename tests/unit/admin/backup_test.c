@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* backup.c alone, over a real store: the test plays the other files that it calls. */
+/* Tests the BACKUP command in admin/backup.c over a real store. All other modules are
+ * stubs. A "copy" in the test names is the backup of one shard. */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,15 +26,16 @@ struct rig {
     struct meta_server other;
     struct client_ctx clients[CLIENTS];
     struct pending_reply answers[CLIENTS];
-    uint32_t n_freed; /* orphans */
+    /* Number of pending replies that were freed after their client disconnected. */
+    uint32_t n_freed;
     bool leads;
     struct term term;
     struct log_index last, applied;
-    uint32_t n_wanted; /* checkpoints */
+    uint32_t n_wanted; /* Number of checkpoints requested. */
     struct request *asked;
     char error[TEXT_MAX];
     struct server_id leader;
-    bool fixed; /* the shard's copy, as FIX took it */
+    bool fixed; /* BACKUP FIX has opened an export of the shard. */
 };
 
 static struct rig *rig;
@@ -62,7 +64,8 @@ static struct rig *rig_new(void)
     const struct store_config config = {{5}, r->s.config.kv, &r->mem, NULL,
                                         0,   false,          {0}};
     r->store = store_open(&config, &found);
-    r->gs.shard = (struct shard *)(void *)r; /* there is one; never looked into */
+    /* A non-NULL placeholder, which is never dereferenced. */
+    r->gs.shard = (struct shard *)(void *)r;
     r->leads = true;
     r->term.v = 3;
     rig = r;
@@ -135,7 +138,8 @@ static void begin(struct rig *r, uint32_t i)
     command(r, i, COMMAND_BACKUP_BEGIN, "5");
 }
 
-/* The majority answers, or somebody says why not. */
+/* Completes the linearizable read by which BACKUP BEGIN confirms leadership. `o` is
+ * ERROR_NONE if a majority confirmed, or else the error. */
 static void confirm(struct rig *r, enum error_code o)
 {
     struct request *q = r->asked;
@@ -169,7 +173,8 @@ static void open(struct rig *r, uint32_t i)
     assert_true(answer_begins(r, i, "*18\r\n"));
 }
 
-/* How many bytes the next piece has; 0: null. */
+/* Sends BACKUP NEXT for client `i` and returns the length of the reply. Returns 0 for a
+ * null reply or an error. */
 static size_t next(struct rig *r, uint32_t i)
 {
     r->answers[i].bytes.len = 0;
@@ -178,7 +183,7 @@ static size_t next(struct rig *r, uint32_t i)
     return r->answers[i].bytes.len;
 }
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
@@ -285,7 +290,7 @@ const struct meta_server *meta_server(const struct meta *m, struct server_id id)
     return id.v == 2 ? &rig->other : NULL;
 }
 
-/* Of hold.c: nothing is held here. */
+/* Stubs for admin/hold.c. These tests never send BACKUP HOLD or BACKUP FIX. */
 void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
                  uint32_t n_args)
 {
@@ -439,9 +444,10 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
     (void)format;
 }
 
-/* ---- claims ---- */
+/* ---- tests ---- */
 
-/* All that the log held at BEGIN, and by a leader that was one at BEGIN. */
+/* A backup must contain every entry that was in the log at BACKUP BEGIN, and a majority
+ * must confirm that the server was the leader at that time. */
 static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **state)
 {
     (void)state;
@@ -450,7 +456,7 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     put(r, "a", 10);
     checkpoint(r);
     put(r, "b", 10);
-    r->last.v++; /* in the log, not committed yet */
+    r->last.v++; /* This entry is not committed yet. */
     begin(r, 0);
     assert_true(r->clients[0].held);
     pass(r, 1000);
@@ -458,11 +464,11 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     confirm(r, ERROR_NONE);
     pass(r, 0);
     assert_int_equal(r->n_wanted, 0);
-    checkpoint(r); /* of what is committed: too little */
+    checkpoint(r); /* This checkpoint lacks the uncommitted entry. */
     pass(r, 1000);
     assert_false(is_answered(r, 0));
     r->last.v--;
-    put(r, "c", 10); /* what was in the log commits */
+    put(r, "c", 10); /* The uncommitted entry now commits. */
     pass(r, 1000);
     assert_int_equal(r->n_wanted, 1);
     assert_false(is_answered(r, 0));
@@ -518,10 +524,11 @@ static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
     struct rig *r = rig_new();
 
     put(r, "a", 10);
-    begin(r, 0); /* nobody confirms it */
+    begin(r, 0); /* No majority confirms the leadership. */
     confirm(r, ERROR_NOQUORUM);
     assert_true(answer_begins(r, 0, "-NOQUORUM"));
-    begin(r, 0); /* led again, by election, and perhaps by another in between */
+    /* The server is re-elected, so there may have been another leader in between. */
+    begin(r, 0);
     r->term.v++;
     confirm(r, ERROR_NONE);
     assert_true(answer_begins(r, 0, "-NOLEADER"));
@@ -531,7 +538,7 @@ static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
     pass(r, 0);
     assert_true(answer_begins(r, 0, "-NOLEADER"));
     r->gs.withheld = false;
-    begin(r, 0); /* no checkpoint is made */
+    begin(r, 0); /* The requested checkpoint is never written. */
     confirm(r, ERROR_NONE);
     for (int i = 0; i < 59; i++)
         pass(r, 1000);
@@ -542,7 +549,8 @@ static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
     rig_free(r);
 }
 
-/* Its reader keeps the engine from using old pages again. */
+/* A stalled backup must be aborted, because its open reader prevents the storage engine
+ * from reusing old pages. */
 static void a_copy_that_stands_still_or_is_slow_is_ended(void **state)
 {
     (void)state;
@@ -560,10 +568,11 @@ static void a_copy_that_stands_still_or_is_slow_is_ended(void **state)
     open(r, 2);
     for (uint32_t i = 0; i < 59; i++) {
         pass(r, 1000);
-        assert_true(next(r, 0) > 0);                  /* about 1 MB a second */
-        if (i % 20 == 0) assert_true(next(r, 1) > 0); /* a little now and then */
+        assert_true(next(r, 0) > 0); /* Client 0 reads about 1 MB per second. */
+        /* Client 1 reads only every 20 seconds. */
+        if (i % 20 == 0) assert_true(next(r, 1) > 0);
     }
-    pass(r, 2000); /* a minute since 2 was opened */
+    pass(r, 2000); /* Client 2 has now been idle for over a minute. */
     assert_true(next(r, 0) > 0);
     assert_true(next(r, 1) > 0);
     assert_int_equal(next(r, 2), 0);
@@ -574,12 +583,13 @@ static void a_copy_that_stands_still_or_is_slow_is_ended(void **state)
     }
     assert_int_equal(next(r, 1), 0);
     assert_true(strstr(r->error, "backup aborted") != NULL);
-    open(r, 1); /* and may begin anew */
+    open(r, 1); /* After the abort, the client may start a new backup. */
     assert_true(next(r, 1) > 0);
     rig_free(r);
 }
 
-/* The client may be at another server's for long. */
+/* After BACKUP FIX, a client may spend a long time reading from other servers. The client
+ * keeps its export on this server open by repeating BACKUP FIX. */
 static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
 {
     (void)state;
@@ -595,7 +605,7 @@ static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
     }
     for (int i = 0; i < 5; i++) {
         pass(r, 50000);
-        r->clients[0].backup->used = r->s.now; /* FIX, said again */
+        r->clients[0].backup->used = r->s.now; /* Simulate a repeated BACKUP FIX. */
     }
     begin(r, 1);
     assert_true(strstr(r->error, "backup aborted") != NULL);
@@ -604,7 +614,7 @@ static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
     pass(r, 1000);
     assert_true(next(r, 0) > 0);
 
-    r->fixed = true; /* but its keyspace is gone */
+    r->fixed = true; /* The export is still open, but its keyspace has been dropped. */
     r->keyspace.id = 0;
     begin(r, 0);
     assert_true(strstr(r->error, "no such shard") != NULL);
@@ -624,13 +634,16 @@ static void copies_at_a_time_are_bounded(void **state)
     assert_true(memcmp(r->error, "FULL", 4) == 0);
     command(r, 3, COMMAND_BACKUP_END, "");
     open(r, 8);
-    begin(r, 8); /* the old one of the same connection makes room */
+    /* A new backup replaces the connection's previous one, so the limit is not
+     * exceeded. */
+    begin(r, 8);
     assert_string_equal(r->error, "");
     confirm(r, ERROR_NONE);
     rig_free(r);
 }
 
-/* In each state; the answer is an orphan then. */
+/* Disconnects a client at each stage of a backup. A pending reply that has lost its
+ * client must be freed exactly once. */
 static void a_client_that_leaves_takes_its_copy_with_it(void **state)
 {
     (void)state;
@@ -640,7 +653,8 @@ static void a_client_that_leaves_takes_its_copy_with_it(void **state)
     begin(r, 0);
     r->answers[0].client_ctx = NULL;
     backup_end(&r->s, &r->clients[0]);
-    assert_int_equal(r->n_freed, 0); /* the request has it */
+    /* The unfinished leadership check still owns the pending reply. */
+    assert_int_equal(r->n_freed, 0);
     confirm(r, ERROR_NONE);
     assert_int_equal(r->n_freed, 1);
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The health of a keyspace, by what each of its servers says: a line a case. */
+/* Tests how admin/health.c derives the health of a keyspace from the reports of its
+ * servers. Most cases are rows of the table `all`. */
 #include "admin/health.h"
 
 #include <stdlib.h>
@@ -20,9 +21,16 @@ struct rig {
     struct report_row rows[SERVERS_MAX][GROUPS_MAX];
 };
 
-/* A letter for each server's replica of every shard, the first for the server asked: L
- * leader, F follower, C candidate, D damaged follower, S site, X site with trouble, A acceptor, Y one with
- * trouble, n no replica; . silent. */
+/* Builds the servers' reports from `letters`, which has one letter per server. The first
+ * letter is for the server that the client queried. A letter gives the role of that
+ * server's replica in every shard:
+ *
+ *     L  leader         S  MODE multi replica     n  no replica
+ *     F  follower       A  MODE paxos replica     .  server is unreachable
+ *     C  candidate
+ *
+ * D, X and Y are like F, S and A, but these replicas report the text `problem`. A leader
+ * also reports `problem`. */
 static void hear(struct rig *r, const char *letters, const char *problem)
 {
     const uint32_t n = (uint32_t)strlen(letters);
@@ -102,12 +110,14 @@ static void rig_free(struct rig *r)
 }
 
 static const struct one {
-    const char *create; /* of keyspace k; NULL: default */
+    /* Command that creates keyspace k, or NULL to test keyspace `default`. */
+    const char *create;
     const char *letters, *problem;
     enum health_level level;
     bool readable, writable;
     int32_t left, most;
-    const char *why, *help; /* parts of it; "": nothing */
+    /* Expected substrings of the explanation and of the advice. "" matches any text. */
+    const char *why, *help;
 } all[] = {
 #define PRIMARY "KEYSPACE CREATE k MODE primary "
 #define MULTI "KEYSPACE CREATE k MODE multi"
@@ -147,12 +157,14 @@ static const struct one {
      true, false, 0, 0,
      "fewer followers answer than ACK asks for; 1 of 3 replicas is unreachable (n3)",
      "start the missing servers"},
-    /* The same of a leader of 0.1.0, which does not say it. */
+    /* Like the previous case, but the leader runs version 0.1.0, which does not report
+     * the missing followers itself. */
     {PRIMARY "ACK 2", "LF.", "", HEALTH_REFUSES, true, false, 0, 0, "fewer followers",
      "start the missing servers"},
     {PRIMARY "ACK 1", "LF.", "", HEALTH_WEAK, true, true, 0, 1, "(n3)", "start n3"},
     {PRIMARY "ACK async", "LF.", "", HEALTH_WEAK, true, true, 0, 1, "(n3)", "start n3"},
-    /* Commits need 2 copies of 5, elections 4 votes. */
+    /* With ACK 1 and 5 replicas, a commit needs 2 replicas and an election needs 4
+     * votes. */
     {PRIMARY "ACK 1 REPLICAS 5", "LFFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_WEAK, true, true, 0, 1, "3 of 5",
      ""},
@@ -164,7 +176,7 @@ static const struct one {
      false, 0, 1, "memory bound", "--memory"},
     {NULL, "D", "its log is damaged, and no other server can repair it", HEALTH_REFUSES,
      true, false, 0, 0, "its log is damaged", "sennit recover"},
-    /* Any one of the sites is enough. */
+    /* MODE multi accepts writes as long as any one replica does. */
     {MULTI, "SSS", "", HEALTH_WELL, true, true, 2, 2, "", ""},
     {MULTI, "SS.", "", HEALTH_WELL, true, true, 1, 2, "is unreachable (n3)", "start n3"},
     {MULTI, "S..", "", HEALTH_WEAK, true, true, 0, 2, "2 of 3 replicas", "start n2, n3"},
@@ -176,7 +188,7 @@ static const struct one {
      "alter k REPLICAS 3"},
     {MULTI, "SS", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {MULTI, "S", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
-    /* A majority of acceptors, whichever they are. */
+    /* MODE paxos needs any majority of the replicas. */
     {PAXOS, "AAA", "", HEALTH_WELL, true, true, 1, 1, "", ""},
     {PAXOS, "AA.", "", HEALTH_WEAK, true, true, 0, 1,
      "1 of 3 replicas is unreachable (n3)", "start n3"},
@@ -187,7 +199,7 @@ static const struct one {
      "3 of 5 replicas are unreachable (n3, n4, n5)", "as soon as 3 replicas"},
     {PAXOS, "AAY", "its disk has no room; writes are refused", HEALTH_WEAK, true, true, 0,
      1, "(n3): its disk has no room", "disk"},
-    /* They still agree on what they have. */
+    /* Replicas with full disks can still agree on existing values, so reads work. */
     {PAXOS, "AYY", "its disk has no room; writes are refused", HEALTH_REFUSES, true,
      false, 0, 1, "(n2, n3): its disk has no room", "disk"},
     {PAXOS, "AA", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
@@ -233,7 +245,9 @@ static void one_that_is_being_made_or_dropped_wakes_nobody(void **state)
     assert_non_null(strstr(h.why, "created"));
     assert_int_equal(health_of(r, "(meta)").level, HEALTH_WELL);
 
-    hear(r, "LF.", ""); /* that is worse, and comes first */
+    /* An unreachable replica is worse than a keyspace that is being created, so `default`
+     * is listed before k. */
+    hear(r, "LF.", "");
     struct health_list l = health_all(&r->s, &r->gather);
     assert_int_equal(l.n, 3);
     assert_string_equal(l.all[0].keyspace->name.at, "default");

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Clients show by their commands what they are, and are answered accordingly.  Real
- * libraries are in tests/system/test_present.py. */
+/* Tests admin/presentation.c, which infers from a connection's commands whether the
+ * client expects a standalone Redis server, a Redis Cluster or a Sentinel, and replies
+ * accordingly. tests/system/test_present.py tests real client libraries. */
 #include "server/lifecycle.h"
 #include "unit.h"
 
 struct talk {
     enum server_present present;
     const char *commands[4];
-    const char *refused; /* for each command 'x' if it is, else '.' */
-    const char *mode;    /* redis_mode after them */
-    bool cluster;        /* cluster_enabled */
+    /* One character per command: 'x' if the command must be refused, or else '.'. */
+    const char *refused;
+    const char *mode; /* Expected redis_mode in INFO after the commands. */
+    bool cluster;     /* Expected cluster_enabled in INFO. */
 };
 
 static const struct talk talks[] = {
@@ -41,7 +43,8 @@ static const struct talk talks[] = {
     {PRESENT_SENTINEL, {"INFO", "SENTINEL MASTERS"}, ".x", "standalone", false},
 };
 
-/* "SENTINEL MASTERS"; more arguments are none of its name. */
+/* Looks up a command by name. `text` is one word, or a command and a subcommand such as
+ * "SENTINEL MASTERS", without further arguments. */
 static const struct command *command_of(const char *text)
 {
     const struct command *container;
@@ -60,7 +63,7 @@ static const struct command *command_of(const char *text)
 
 static void a_connection_is_answered_as_what_its_client_takes_us_for(void **state)
 {
-    static struct server s; /* knows of no keyspace */
+    static struct server s; /* A server without keyspaces. */
 
     (void)state;
     for (size_t i = 0; i < sizeof talks / sizeof talks[0]; i++) {

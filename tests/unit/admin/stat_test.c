@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the table of INFO fields: names are unique, every field has a help text, and
+ * text fields have no unit. */
 #include "unit.h"
 
 #include <string.h>
@@ -36,7 +38,8 @@ static void no_two_figures_have_one_name(void **state)
             assert_string_not_equal(rows[i].name, rows[j].name);
 }
 
-/* Exporters show it on a line of its own, which `"` and `\` would need escaped. */
+/* Metrics exporters print a help text on one line, in which a newline, a double quote or
+ * a backslash would need escaping. */
 static void each_figure_has_help(void **state)
 {
     (void)state;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How long an answer is waited for.  The server is a process of this test: it answers PING at once,
- * unless it is frozen, and SLOW after a while. */
+/* Tests how long the CLI's client waits for a reply. The test forks a fake server that
+ * replies to PING immediately and to the command SLOW after SLOW_MS. One test suspends
+ * that server with SIGSTOP, so that nothing gets a reply. */
 #include "cli/client.h"
 
 #include <arpa/inet.h>

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the CLI's table output (cli/grid.h): column widths, colours, narrow terminals and
+ * word wrapping. */
 #include "cli/grid.h"
 
 #include <string.h>
@@ -47,7 +49,8 @@ static struct grid sample(void)
 static void columns_are_as_wide_as_their_widest_cell_and_empty_ones_left_out(void **state)
 {
     (void)state;
-    struct grid g = sample(); /* as in a pipe */
+    /* The sample has no width limit, as when the output goes to a pipe. */
+    struct grid g = sample();
     char text[TEXT_MAX];
 
     assert_string_equal(printed(&g, false, text), "  NAME       N  LAST\n"
@@ -87,7 +90,9 @@ static const struct grid_column wide[] = {{"NAME", GRID_TEXT},
                                           {"MORE", GRID_EXTRA},
                                           {"TROUBLE", GRID_TEXT}};
 
-/* Of a server with trouble and one without. */
+/* Prints a table of two servers, one of which has a problem, for a terminal of `width`
+ * columns. If `all` is true, optional columns are kept. Returns `text`, which receives
+ * the output. */
 static const char *on_a_terminal(uint32_t width, bool all, char text[TEXT_MAX])
 {
     static const char *const cells[] = {

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests how the CLI formats sizes, durations, counts and rates (cli/units.h). */
 #include "cli/units.h"
 
 #include "unit.h"

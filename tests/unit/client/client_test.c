@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests client connections (client/client.c): reading commands, sending replies,
+ * backpressure and the limit on the number of clients. The rest of the server is replaced
+ * by the stubs in half_server.h. */
 #include "server/half_server.h"
 #include "unit.h"
 
@@ -102,7 +105,8 @@ static void a_client_that_does_not_read_is_not_served_further(void **state)
     half_free(h);
 }
 
-/* It may be one that reads no answer before it has sent everything. */
+/* Some clients send a whole pipeline before they read any reply. The server must keep
+ * reading from such a client while memory allows, or both sides would wait forever. */
 static void what_a_client_sends_is_kept_while_there_is_memory(void **state)
 {
     (void)state;
@@ -217,8 +221,9 @@ static void too_many_clients_are_told_so(void **state)
     }
 }
 
-/* Connections that only ask about the server are taken past the bound; each more takes the place of
- * the one silent for longest. */
+/* Connections that only ask for server status, such as INFO, are accepted beyond the
+ * client limit. When these extra connections are also used up, a new one replaces the one
+ * that has been idle longest. */
 static void an_operator_gets_in(void **state)
 {
     (void)state;
@@ -240,7 +245,8 @@ static void an_operator_gets_in(void **state)
     assert_int_equal(h->s.client->n, 2 + CLIENTS_EXTRA_MAX);
     assert_null(hmap_find(&h->s.client->by_conn, 5));
 
-    /* Once somebody has left, the first of them to ask for more is a client like others. */
+    /* After a regular client has disconnected, the first extra connection that sends a
+     * data command becomes a regular client. The second is rejected. */
     server_client_closed(&h->s, (struct conn_id){1});
     out.len = 0;
     half_data(h, 7, BYTES_OF("GET a\r\n"));

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* SESSION TOKEN and RESUME: what is given is taken again, and nothing else is. */
+/* Tests SESSION TOKEN and SESSION RESUME (client/token.c). A session token lists the log
+ * position that a client has seen in each shard. RESUME must restore these positions, and
+ * must reject malformed tokens and tokens of other clusters. */
 #include "server/half_server.h"
 
 #include "base/hash.h"
@@ -8,7 +10,7 @@
 
 enum { SHARDS_MAX = 256, TEXT_MAX = 20000 };
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
 {
@@ -26,7 +28,8 @@ void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
     pending_reply_now_done(s, c);
 }
 
-/* A site of shard 7, up to `site_has`; else there are no replicas. */
+/* If not 0, this server has a MODE multi replica (site) of shard 7, with entries up to
+ * this index. If 0, the server has no replicas. */
 static uint64_t site_has;
 
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
@@ -65,11 +68,12 @@ void group_state_touch(struct server *s, struct group_state *gs)
     (void)gs;
 }
 
-/* ---- */
+/* ---- helpers and tests ---- */
 
 static uint64_t conns = 1;
 
-/* The client's answers, as text: errors, OK or a token; good until the next call. */
+/* Ends the event loop iteration and returns the reply that was sent: an error, OK or a
+ * token. The result is valid until the next call. */
 static struct bytes told(struct half *h)
 {
     static uint8_t text[TEXT_MAX];
@@ -79,7 +83,8 @@ static struct bytes told(struct half *h)
     assert_true(out.len < sizeof text);
     memcpy(text, out.at, out.len);
     struct bytes b = {text, out.len};
-    if (text[0] == '$') { /* a bulk string: its bytes */
+    /* For a bulk string, return only the content. */
+    if (text[0] == '$') {
         const uint8_t *end = memchr(text, '\n', out.len);
         assert_non_null(end);
         b = (struct bytes){end + 1, out.len - (size_t)(end + 1 - text) - 2};
@@ -129,28 +134,34 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     assert_int_equal(b->client_ctx.n_positions, 3);
     assert_int_equal(client_ctx_position(&b->client_ctx, (struct group_id){9}).index.v,
                      0);
-    assert_int_equal(b->client_ctx.positions[0].wrote.index.v,
-                     5); /* but WAIT is about it */
+    /* RESUME discards the read position in shard 9, but keeps the position of the
+     * connection's own write, which WAIT needs. */
+    assert_int_equal(b->client_ctx.positions[0].wrote.index.v, 5);
     const struct shard_position four = client_ctx_position(&b->client_ctx,
                                                            (struct group_id){4});
     assert_int_equal(four.index.v, 1000000);
     assert_int_equal(four.term.v, 3);
     assert_true(four.settled);
     assert_false(client_ctx_position(&b->client_ctx, (struct group_id){1}).settled);
-    assert_int_equal(b->client_ctx.positions[1].wrote.index.v,
-                     0); /* and not about these */
+    /* Positions from a token do not count as the connection's own writes. */
+    assert_int_equal(b->client_ctx.positions[1].wrote.index.v, 0);
 
     h->s.identity.cluster.v = 78;
     assert_false(resumes(h, b, token));
-    assert_int_equal(b->client_ctx.n_positions, 3); /* as before */
+    /* A rejected token changes nothing. */
+    assert_int_equal(b->client_ctx.n_positions, 3);
 
     h->s.identity.cluster.v = 77;
-    token_give(&h->s, b); /* of what was seen, not of what was only written */
+    /* The new token omits shard 9, which has only a write position and no read
+     * position. */
+    token_give(&h->s, b);
     assert_true(bytes_equal(told(h), (struct bytes){room, token.len}));
     half_free(h);
 }
 
-/* The next site has to wait for all that the connection may have seen: here, or before it came. */
+/* A client that moves to another MODE multi replica (site) must not see older data there.
+ * So the token must cover both the local replica's data and everything that the session
+ * saw before. */
 static void a_sites_token_says_no_less_than_the_session_saw(void **state)
 {
     struct half *h = half_new();
@@ -196,7 +207,7 @@ static uint8_t digit(uint32_t v)
     return (uint8_t) "0123456789abcdef"[v & 15];
 }
 
-/* The token of `body`, with the right checksum. */
+/* Returns a token made of `body` and a valid checksum, hex-encoded into `text`. */
 static struct bytes sealed(const uint8_t *body, size_t len, uint8_t *text)
 {
     uint8_t sum[8];
@@ -210,7 +221,8 @@ static struct bytes sealed(const uint8_t *body, size_t len, uint8_t *text)
     return (struct bytes){text, 2 * (len + 8)};
 }
 
-/* A body under a good checksum is refused whole or taken whole, whatever it says. */
+/* A token with a valid checksum and a randomly altered body must be either rejected or
+ * accepted completely. */
 static void a_body_that_lies_is_refused_or_believed(void **state)
 {
     struct half *h = half_new();

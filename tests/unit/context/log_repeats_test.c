@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lines of the log about states that hold, and about events that come again and again. */
+/* Tests the rate limiting of log lines (context/log_repeats.c), both for events that
+ * repeat and for states that persist, such as an unreachable server. */
 #include "context/log_repeats.h"
 
 #include <stdarg.h>
@@ -8,7 +9,7 @@
 #include "server/lifecycle.h"
 #include "unit.h"
 
-/* ---- what reactor.c would do ---- */
+/* ---- stub that records log lines in `said` ---- */
 
 static char said[1 << 16];
 static uint32_t n_said;
@@ -29,7 +30,7 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
     n_said++;
 }
 
-/* ---- */
+/* ---- helpers and tests ---- */
 
 static struct server *server_at(uint64_t seconds)
 {
@@ -57,7 +58,8 @@ static void an_event_is_said_at_once_and_then_once_a_minute(void **state)
     refuse(s, "10.0.0.1:1");
     assert_string_equal(said, "refused 10.0.0.1:1\n");
     for (uint32_t i = 0; i < 1000; i++)
-        refuse(s, "10.0.0.1:2"); /* another port is no other address */
+        /* The same host with a different port counts as the same event. */
+        refuse(s, "10.0.0.1:2");
     refuse(s, "10.0.0.2:1");
     assert_string_equal(said, "refused 10.0.0.1:1\nrefused 10.0.0.2:1\n");
     s = server_at(59);
@@ -85,7 +87,7 @@ static void a_state_is_said_with_its_end(void **state)
     struct server *s = server_at(0);
 
     (void)state;
-    find(s); /* which never was away */
+    find(s); /* Ending a state that never began logs nothing. */
     assert_int_equal(n_said, 0);
     lose(s, LOG_WARNING);
     s = server_at(300);
@@ -111,7 +113,8 @@ static void an_error_that_lasts_is_said_once_a_minute(void **state)
     assert_int_equal(n, 5);
 }
 
-/* It comes and goes each second: its beginnings are said once a minute, and no end alone. */
+/* The state begins or ends every second. Its beginning is logged at most once a minute,
+ * and its end is logged only if that beginning was logged. */
 static void a_state_that_flaps_is_not_noisy(void **state)
 {
     uint32_t n = 0;
@@ -126,7 +129,8 @@ static void a_state_that_flaps_is_not_noisy(void **state)
         n += n_said;
     }
     assert_int_equal(n, 4);
-    /* One that goes on past the minute is said then. */
+    /* If a suppressed state still holds when the minute is over, it is logged at that
+     * time. */
     struct server *s = server_at(100);
     lose(s, LOG_WARNING);
     assert_int_equal(n_said, 0);

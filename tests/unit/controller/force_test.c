@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Requests to the meta leader, and those who wait for them. */
+/* Tests how controller/force.c replies to a client whose forced failover or move was sent
+ * to the meta leader (the leader of the Raft group that stores cluster metadata). */
 #include "server/half_server.h"
 #include "unit.h"
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 static struct request *submitted;
 
@@ -36,7 +37,8 @@ bool reconcile_tell(struct server *s, const struct meta_command *order)
     return false;
 }
 
-static uint64_t known; /* the newest entry of the meta shard */
+/* Index of the last meta shard entry that this server has applied. */
+static uint64_t known;
 
 struct log_index reconcile_known(const struct server *s)
 {
@@ -107,7 +109,7 @@ void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *con
     (void)now;
 }
 
-/* ---- the tests ---- */
+/* ---- tests ---- */
 
 static void tell(struct half *h, struct bytes text)
 {
@@ -118,8 +120,8 @@ static void tell(struct half *h, struct bytes text)
     mem_free(&h->mem, submitted, sizeof *submitted);
 }
 
-/* A server that is stopped while someone waits: the answer is its client's to free, unless the
- * client has gone. */
+/* The server shuts down while a forced failover is waiting. The pending reply is freed
+ * with its client, or with the task if the client has already disconnected. */
 static void the_end_of_a_server_frees_an_answer_once(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
@@ -137,11 +139,12 @@ static void the_end_of_a_server_frees_an_answer_once(void **state)
             half_turn(h, &out, SIZE_MAX);
             buf_free(&out);
         }
-        half_free(h); /* which sees to it that nothing is left, and nothing freed twice */
+        half_free(h); /* half_free() fails on a leak or a double free. */
     }
 }
 
-/* The meta leader's view is what counts, and what it can't do is not waited for. */
+/* The meta leader's metadata decides whether a move is possible. If the meta leader
+ * refuses, the client gets that error immediately. */
 static void what_the_meta_leader_refuses_is_told(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
@@ -155,7 +158,8 @@ static void what_the_meta_leader_refuses_is_told(void **state)
     struct meta_change change = {&effects};
     struct reply reply = {&text, 2};
 
-    force_evaluate(&h->s, &order, &change, &reply); /* it knows no 7 */
+    /* The meta leader has no keyspace with id 7. */
+    force_evaluate(&h->s, &order, &change, &reply);
     assert_int_equal(effects.len, 0);
     force_move(&h->s, c, &keyspace, (struct server_id){2});
     tell(h, buf_bytes(&text));
@@ -169,7 +173,9 @@ static void what_the_meta_leader_refuses_is_told(void **state)
     half_free(h);
 }
 
-/* The meta leader that answered may be gone before this server hears what it began. */
+/* The meta leader may reply and then fail before this server has received the new
+ * metadata entry. The client's reply must wait for that entry, because the older metadata
+ * would wrongly show the failover as complete. */
 static void an_older_view_does_not_tell_the_end(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};

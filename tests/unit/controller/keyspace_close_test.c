@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The meta leader hears reports, and knows by them when a keyspace that is dropped is gone. */
+/* Tests how the meta leader decides that a dropped keyspace can be removed
+ * (controller/keyspace_close.c). Servers report when they have closed the keyspace's
+ * shards. A site is one server's replica of a MODE multi shard. */
 #include "meta/meta_world.h"
 #include "server/rooms.h"
 #include "unit.h"
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 static struct meta_world world;
-static uint32_t silent; /* bit per server id */
+static uint32_t silent; /* Unreachable servers, one bit per server id. */
 
 bool reconcile_alive(const struct server *s, struct server_id id)
 {
@@ -49,14 +51,15 @@ void request_submit(struct server *s, struct request *r)
     (void)r;
 }
 
-/* ---- the tests ---- */
+/* ---- tests ---- */
 
 struct rig {
     struct server s;
     struct rooms rooms;
 };
 
-/* Keyspace 2 has a shard on three servers, and is being dropped. */
+/* Sets up a cluster of three servers, creates keyspace "a" (id 2) with the command
+ * `create`, and starts to drop the keyspace. */
 static void open_rig(struct rig *r, const char *create)
 {
     silent = 0;
@@ -80,7 +83,8 @@ static void close_rig(struct rig *r)
     meta_world_free(&world);
 }
 
-/* The server says that it has closed the shard.  True: with that the keyspace is gone. */
+/* Delivers a report that `server` has closed the shard, or no report if `server` is 0.
+ * Returns true if the drop of the keyspace is now complete. */
 static bool reports(struct rig *r, uint32_t server)
 {
     const struct meta_command o = {.kind = META_COMMAND_CLOSED,
@@ -115,7 +119,8 @@ static void each_site_closes_itself(void **state)
     assert_false(reports(&r, 2));
     assert_false(reports(&r, 1));
     r.s.now.ns = 60 * SEC_NS;
-    assert_false(reports(&r, 0)); /* it is there, and takes writes */
+    /* Server 3 is reachable and may still accept writes, so the drop keeps waiting. */
+    assert_false(reports(&r, 0));
     assert_true(reports(&r, 3));
     close_rig(&r);
 }
@@ -128,7 +133,8 @@ static void a_site_that_is_cut_off_is_not_waited_for(void **state)
     open_rig(&r, "KEYSPACE CREATE a MODE multi");
     silent = 1u << 3;
     assert_false(reports(&r, 1));
-    assert_false(reports(&r, 2)); /* it may come back at once */
+    /* The drop waits briefly for the unreachable server 3, which may return soon. */
+    assert_false(reports(&r, 2));
     r.s.now.ns = 11 * SEC_NS;
     assert_true(reports(&r, 0));
     close_rig(&r);

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The answer to a client that waits for its KEYSPACE command. */
+/* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
+ * take effect. */
 #include "mem_test_alloc.h"
 #include "route/stats/report.h"
 #include "server/rooms.h"
 #include "unit.h"
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 static struct mem mem;
 static struct pending_reply answer;
 static struct request *submitted;
-static uint64_t known; /* the newest entry of the meta shard */
+/* Index of the last meta shard entry that this server has applied. */
+static uint64_t known;
 static bool answered;
 
 struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
@@ -70,7 +72,8 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
 
 static struct gather_part parts[2] = {{.state = PART_ANSWERED}, {.state = PART_ANSWERED}};
 static struct gather gather = {.parts = parts, .n_parts = 2};
-static struct report_row other; /* what the other server says of the meta shard */
+/* The other server's report on its replica of the meta shard. */
+static struct report_row other;
 
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace)
 {
@@ -112,7 +115,7 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
     (void)c;
 }
 
-/* ---- the tests ---- */
+/* ---- tests ---- */
 
 static const struct command alter = {.id = COMMAND_KEYSPACE_ALTER};
 
@@ -126,7 +129,8 @@ static void apply(struct server *s, struct buf *effects)
     buf_free(effects);
 }
 
-/* Its view has `default`, settled. */
+/* Returns a server whose cluster metadata has only keyspace `default`, with no change in
+ * progress. */
 static struct server *rig_new(void)
 {
     static const struct meta_server founder = {.name = {1, "a"}};
@@ -156,7 +160,8 @@ static void rig_free(struct server *s)
     assert_int_equal(mem.used, 0);
 }
 
-/* A change that entry 5 of the meta shard has begun. */
+/* Sends a KEYSPACE ALTER, and simulates the meta leader's reply that the change began
+ * with meta shard entry 5. */
 static void begin(struct server *s, struct client_ctx *c)
 {
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
@@ -167,8 +172,9 @@ static void begin(struct server *s, struct client_ctx *c)
     mem_free(s->mem, submitted, sizeof *submitted);
 }
 
-/* The meta leader that answered may be gone before this server hears what it began: the view
- * shows what was in force before, and that it is settled. */
+/* The meta leader may reply and then fail before this server has received the new
+ * metadata entry. The client's reply must wait for that entry, because the older metadata
+ * shows the previous options with no change in progress. */
 static void an_older_view_does_not_tell_the_end(void **state)
 {
     (void)state;
@@ -191,7 +197,9 @@ static void an_older_view_does_not_tell_the_end(void **state)
     }
 }
 
-/* Each server follows READ by its own view; one that stays behind is not waited for for ever. */
+/* Each server takes the READ option from its own replica of the cluster metadata. So
+ * ALTER waits until the other servers have applied the change, but for at most one
+ * second. */
 static void the_others_are_given_time_to_hear_of_an_alter(void **state)
 {
     (void)state;

@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica that has to go, and what of it is kept aside first. */
+/* Tests how a server removes a replica that no longer belongs there
+ * (controller/retire.c). Writes that may exist nowhere else must first be saved in the
+ * rollback/ directory.
+ *
+ * A "tail" is the uncommitted end of a replica's log. A site is one server's replica of a
+ * MODE multi shard. */
 #include "peer/idle_heartbeat.h"
 
 #include <stdlib.h>
@@ -9,7 +14,7 @@
 #include "server/rooms.h"
 #include "unit.h"
 
-/* The world that the other files would give, and the calls that reached it. */
+/* The values that the stubs return, and the calls that the stubs have recorded. */
 static struct {
     struct server s;
     struct rooms rooms;
@@ -23,10 +28,14 @@ static struct {
     struct kv_job drop;
     uint64_t read_from;
     uint32_t n_reads, n_rollbacks, n_forgets, n_exits;
-    uint64_t kept_from; /* the first entry of the last file of rollback/ */
+    uint64_t kept_from; /* Index of the first entry in the latest rollback/ file. */
     bool busy;
-    bool sites, may_have, regained; /* the shard is of MODE multi */
-    uint64_t told; /* another site has entries up to here; 0: nobody has any */
+    /* `sites`: the shard is MODE multi. `may_have`: the cluster metadata still lists this
+     * replica. `regained`: the metadata is at least as new as before the last restart. */
+    bool sites, may_have, regained;
+    /* Another MODE multi replica has the entries up to this index. 0 if no other replica
+     * has any. */
+    uint64_t told;
 } world;
 
 static struct group_state *open_world(void)
@@ -38,7 +47,8 @@ static struct group_state *open_world(void)
     world.s.group_state_timers = heap_new(&world.mem);
     world.s.due = heap_new(&world.mem);
     world.gs.group.v = 7;
-    world.gs.shard = (struct shard *)(void *)&world; /* there is one; never looked into */
+    /* A non-NULL placeholder, which is never dereferenced. */
+    world.gs.shard = (struct shard *)(void *)&world;
     world.info.config.rules.early = true;
     return &world.gs;
 }
@@ -58,7 +68,8 @@ struct server_action *server_act(struct server *s, enum server_action_kind kind)
     return &world.action;
 }
 
-/* The entries come first, then the name. */
+/* Records the index of the first entry in a rollback/ file. The function is also called
+ * with the file's name, which does not start with the group id and is ignored. */
 struct bytes server_keep(struct server *s, struct bytes b)
 {
     struct cursor in = cursor_of(b);
@@ -317,10 +328,11 @@ static void job_done(struct group_state *gs, int error)
     assert_true(retire_job_done(&world.s, gs, job, error));
 }
 
-/* ---- the tests ---- */
+/* ---- tests ---- */
 
-/* The only copy of what was answered early: the world tries for as long as rollback/ can't be
- * written, and all that time there is no tombstone, and nothing is forgotten. */
+/* Under ACK async, uncommitted entries may be the only record of acknowledged writes.
+ * Until the host has saved them in rollback/, which it retries indefinitely, the replica
+ * must neither write its tombstone nor discard its log. */
 static void a_tail_is_kept_before_its_log_goes(void **state)
 {
     struct group_state *gs = open_world();
@@ -337,9 +349,9 @@ static void a_tail_is_kept_before_its_log_goes(void **state)
     server_rollback_done(&world.s, gs->group);
     assert_true(gs->dirty);
     retire_step(&world.s, gs);
-    job_done(gs, 0); /* the tombstone */
+    job_done(gs, 0); /* This job writes the replica's tombstone. */
     assert_int_equal(world.n_forgets, 0);
-    job_done(gs, 0); /* the store */
+    job_done(gs, 0); /* This job deletes the replica's store. */
     assert_int_equal(world.n_forgets, 1);
     assert_null(gs->shard);
     close_world();
@@ -352,8 +364,9 @@ static bool hears(const struct group_state *gs, const struct buf *body)
     return retire_message(&world.s, &heard);
 }
 
-/* Its leader says that the tail is committed: there is nothing to keep.  Of another entry, or of
- * another term's, it says nothing. */
+/* If the leader reports that the replica's last entry is committed, nothing needs to be
+ * saved in rollback/. A report about a different index or term proves nothing, so the
+ * entries are saved. */
 static void a_tail_that_is_committed_is_not_kept(void **state)
 {
     static const struct {
@@ -368,7 +381,8 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
         world.info.commit.v = 10;
         world.info.last.v = 12;
         world.info.last_term.v = 3;
-        buf_put_u8(&body, 2); /* out */
+        /* STATUS kind 2 ("out"): this server is no longer a member. */
+        buf_put_u8(&body, 2);
         buf_put_u64(&body, 9);
         if (said[i].last > 0) buf_put_u64(&body, said[i].last);
         if (said[i].last > 0) buf_put_u64(&body, said[i].term);
@@ -382,13 +396,15 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
     }
 }
 
-/* Changes to which the log does not reach back may be missing in rollback/, and that is
- * counted. */
+/* If discarded writes are older than the start of the log, they cannot be saved in
+ * rollback/. The statistic `discarded_unknown` must count such a replica. */
 static void what_nobody_can_compare_is_counted(void **state)
 {
     static const struct {
         bool apart;
-        uint32_t epoch; /* that has begun without it */
+        /* The shard's epoch. If not 0, a forced failover happened without this
+         * replica. */
+        uint32_t epoch;
         uint64_t base, unknown;
         uint32_t counted;
     } cases[] = {{true, 0, 9, 0, 0},
@@ -411,7 +427,8 @@ static void what_nobody_can_compare_is_counted(void **state)
     }
 }
 
-/* Of each write that no other site is known to have. */
+/* A MODE multi replica saves in rollback/ every write that no other replica is known to
+ * have. */
 static void a_site_keeps_what_only_it_knows(void **state)
 {
     static const struct {
@@ -436,7 +453,8 @@ static void a_site_keeps_what_only_it_knows(void **state)
     }
 }
 
-/* While it is to go it serves nobody, and stays: nobody is asked, for its record tells. */
+/* A leaving MODE multi replica serves no requests, but stays until up-to-date cluster
+ * metadata no longer lists it. The replica does not need to ask other servers. */
 static void a_site_goes_once_its_record_has_it_nowhere(void **state)
 {
     struct group_state *gs = open_world();
@@ -484,8 +502,8 @@ static void a_replica_without_a_tail_waits_for_nothing(void **state)
     close_world();
 }
 
-/* Entries that are read back from the log are kept piece by piece, each before the next
- * is read. */
+/* Entries that are no longer in memory are read from the log in batches. Each batch is
+ * saved in rollback/ before the next is read. */
 static void what_is_read_back_is_kept_in_turn(void **state)
 {
     struct group_state *gs = open_world();
@@ -498,7 +516,7 @@ static void what_is_read_back_is_kept_in_turn(void **state)
     gs->controller->keep_from.v = 5;
     gs->controller->keep_upto.v = 6;
     retire_begin(&world.s, gs);
-    gs->loading = true; /* the shard's own, from before */
+    gs->loading = true; /* An earlier log read by the shard is still in progress. */
     retire_step(&world.s, gs);
     assert_int_equal(world.n_reads, 0);
     gs->loading = false;
@@ -522,7 +540,9 @@ static void what_is_read_back_is_kept_in_turn(void **state)
     close_world();
 }
 
-/* Its log and its store go with its data directory, which somebody removes then. */
+/* A server that was removed from the cluster saves its uncommitted entries and exits. It
+ * deletes neither its log nor its store, because the operator deletes the data
+ * directory. */
 static void a_removed_server_ends_when_its_tails_are_kept(void **state)
 {
     struct group_state *gs = open_world();

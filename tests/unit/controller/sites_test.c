@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A site of a multi-master shard: which list it is told, when it serves, and when a move is done. */
+/* Tests membership changes of MODE multi shards (controller/sites.c). A site is one
+ * server's replica of such a shard. The tests check which list of sites a site receives,
+ * when a site serves requests, and when a move is complete. */
 #include "controller/controller.h"
 #include "route/outage.h"
 #include "server/rooms.h"
 #include "unit.h"
 
-/* ---- what the other files would do: bit per server id ---- */
+/* ---- stubs for other modules (sets of servers have one bit per server id) ---- */
 
 static struct {
     struct server s;
@@ -13,9 +15,9 @@ static struct {
     struct group_state gs;
     struct meta_server leaving, *servers[1];
     uint32_t heard, ready, emptied;
-    uint64_t version; /* of the list that was told last */
+    uint64_t version; /* Version of the last list passed to shard_sites(). */
     uint32_t n_listed, listed, retries;
-    enum notice_kind noted; /* the last notice */
+    enum notice_kind noted; /* Kind of the last logged event. */
     uint64_t noted_of;
 } world;
 
@@ -24,7 +26,8 @@ static struct group_state *open_world(void)
     memset(&world, 0, sizeof world);
     rooms_give(&world.rooms, &world.s, &world.gs);
     world.s.identity.server.v = 1;
-    world.gs.shard = (struct shard *)(void *)&world; /* never looked into */
+    /* A non-NULL placeholder, which is never dereferenced. */
+    world.gs.shard = (struct shard *)(void *)&world;
     world.heard = world.ready = UINT32_MAX;
     return &world.gs;
 }
@@ -147,9 +150,10 @@ bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint3
     return true;
 }
 
-/* ---- the tests ---- */
+/* ---- tests ---- */
 
-/* Servers 1 and 2 are to be the sites, 3 is to go. */
+/* A shard that is moving: servers 1 and 2 will hold the replicas, and server 3 is
+ * leaving. */
 static const struct meta_shard moving = {
     .version = 5, .n_voters = 2, .voters = {{1}, {2}}, .n_old = 1, .old = {{3}}};
 
@@ -181,7 +185,7 @@ static void a_site_serves_once_it_is_ready(void **state)
     assert_null(group_state_replica(gs));
     sites_look(&world.s, gs, &moving);
     assert_int_equal(world.retries, 1);
-    world.ready = 1u << 1; /* whatever the others lack */
+    world.ready = 1u << 1; /* Only this server's replica has to be ready. */
     sites_look(&world.s, gs, &moving);
     assert_non_null(group_state_replica(gs));
     assert_int_equal(world.retries, 2);
@@ -199,11 +203,14 @@ static void one_that_is_to_go_serves_nobody_and_is_told_the_list(void **state)
     assert_int_equal(world.version, 10);
     done.settled = true;
     done.n_old = 0;
-    sites_follow(&world.s, gs, &done); /* it is not told that it is out */
+    /* A replica is never given a list that excludes it. */
+    sites_follow(&world.s, gs, &done);
     assert_int_equal(world.version, 10);
     gs->controller->retiring = RETIRE_WAIT;
     sites_look(&world.s, gs, &(struct meta_shard){.n_voters = 1, .voters = {{3}}});
-    assert_null(group_state_replica(gs)); /* placed here again: by a new replica */
+    /* Even if the shard moves back to this server, the retiring replica must not serve. A
+     * new replica will replace it. */
+    assert_null(group_state_replica(gs));
 }
 
 static void a_move_is_done_when_those_that_are_there_have_all(void **state)
@@ -216,11 +223,13 @@ static void a_move_is_done_when_those_that_are_there_have_all(void **state)
     assert_true(sites_have_settled(&world.s, gs, &moving));
     world.ready = 1u << 1;
     assert_false(sites_have_settled(&world.s, gs, &moving));
-    world.heard = 1u << 1; /* the other one may take long to come */
+    /* Server 2 is not ready, but it is unreachable and so does not block the move. */
+    world.heard = 1u << 1;
     assert_true(sites_have_settled(&world.s, gs, &moving));
 }
 
-/* Only an operator gives up the writes that a silent server has told nobody. */
+/* A leaving server that is unreachable may hold writes that no other replica has. The
+ * move waits for that server unless an operator has removed it. */
 static void who_is_to_go_and_silent_is_waited_for_unless_removed(void **state)
 {
     (void)state;

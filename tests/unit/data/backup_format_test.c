@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests writing and reading the backup stream of one shard (data/backup_format.h),
+ * including truncated, corrupt and invalid streams. */
 #include "data/backup_format.h"
 
 #include <stdlib.h>
@@ -31,7 +33,8 @@ static void put_whole(struct backup_writer *w, struct buf *out, struct bytes key
     }
 }
 
-/* A stream with what is special about values and keys. */
+/* Writes a backup stream with edge cases: empty and binary keys, values around the piece
+ * size, and a key with two siblings. */
 static void put_sample(struct buf *out)
 {
     struct backup_writer w = {0};
@@ -49,7 +52,8 @@ static void put_sample(struct buf *out)
     backup_put_end(&w, out);
 }
 
-/* Reads to the end; how it ended. */
+/* Reads records from `in` until no more can be read, and returns the reader's last
+ * result. */
 static enum backup_result read_all(struct bytes in, struct backup_reader *r)
 {
     struct backup_record record;
@@ -140,7 +144,7 @@ static void a_stream_cut_anywhere_wants_more(void **state)
     buf_free(&out);
 }
 
-/* No bit of it can change and the stream still be read to its end. */
+/* After one bit is flipped, the reader must never report a complete stream. */
 static void a_stream_changed_anywhere_is_not_read_to_its_end(void **state)
 {
     (void)state;
@@ -158,7 +162,8 @@ static void a_stream_changed_anywhere_is_not_read_to_its_end(void **state)
     buf_free(&out);
 }
 
-/* A body as somebody hostile may write it: with a checksum that fits. */
+/* Appends a record with an arbitrary `body` and a valid checksum. `chain` holds the
+ * previous record's checksum and receives the new one. */
 static void put_body(struct buf *out, uint64_t *chain, struct bytes body)
 {
     buf_put_u32(out, (uint32_t)body.len);
@@ -190,35 +195,42 @@ static void what_checks_but_makes_no_sense_is_refused(void **state)
     const struct bytes key = BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x01v");
 
     assert_int_equal(after_head(key, none), BACKUP_MORE);
-    assert_int_equal(after_head(BYTES_OF("\x06"), none),
-                     BACKUP_BROKEN); /* no such kind */
-    assert_int_equal(after_head(BYTES_OF("\x03x"), none),
-                     BACKUP_BROKEN); /* of no value */
+    /* An unknown record kind. */
+    assert_int_equal(after_head(BYTES_OF("\x06"), none), BACKUP_BROKEN);
+    /* A PIECE record that does not follow the KEY record of a large value. */
+    assert_int_equal(after_head(BYTES_OF("\x03x"), none), BACKUP_BROKEN);
     assert_int_equal(after_head(key, BYTES_OF("\x03x")), BACKUP_BROKEN);
+    /* An invalid item type. */
     assert_int_equal(after_head(BYTES_OF("\x02\x00\0\0\0\0\0\0\0\0\x01k\x01v"), none),
-                     BACKUP_BROKEN); /* no such type */
+                     BACKUP_BROKEN);
+    /* A value that is shorter than its declared length. */
     assert_int_equal(after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x02v"), none),
-                     BACKUP_BROKEN); /* shorter than it says */
+                     BACKUP_BROKEN);
+    /* A declared length of 8 GB. */
     assert_int_equal(
         after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x80\x80\x80\x80\x20"), none),
-        BACKUP_BROKEN); /* 8 GB */
+        BACKUP_BROKEN);
     const struct bytes large = BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x81\x80\x10");
     assert_int_equal(after_head(large, none), BACKUP_MORE);
-    assert_int_equal(after_head(large, key), BACKUP_BROKEN); /* its pieces are missing */
-    assert_int_equal(after_head(large, BYTES_OF("\x03x")),
-                     BACKUP_BROKEN); /* a short one */
+    /* The PIECE records of the large value are missing. */
+    assert_int_equal(after_head(large, key), BACKUP_BROKEN);
+    /* A PIECE record that is too short. */
+    assert_int_equal(after_head(large, BYTES_OF("\x03x")), BACKUP_BROKEN);
     const struct bytes end = BYTES_OF("\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0");
     assert_int_equal(after_head(end, none), BACKUP_DONE);
-    assert_int_equal(after_head(key, end), BACKUP_BROKEN); /* one key, and not none */
+    /* The trailer counts no keys, but the stream has one. */
+    assert_int_equal(after_head(key, end), BACKUP_BROKEN);
     assert_int_equal(after_head(large, end), BACKUP_BROKEN);
 
     const struct bytes two = BYTES_OF("\x05\x02");
     assert_int_equal(after_head(two, none), BACKUP_MORE);
     assert_int_equal(after_head(two, key), BACKUP_MORE);
-    assert_int_equal(after_head(BYTES_OF("\x05\x01"), none), BACKUP_BROKEN); /* of one */
+    /* A BESIDE record must announce at least two siblings. */
+    assert_int_equal(after_head(BYTES_OF("\x05\x01"), none), BACKUP_BROKEN);
     assert_int_equal(after_head(BYTES_OF("\x05\x02x"), none), BACKUP_BROKEN);
     assert_int_equal(after_head(two, two), BACKUP_BROKEN);
-    assert_int_equal(after_head(two, end), BACKUP_BROKEN); /* of no key */
+    /* The announced siblings are missing. */
+    assert_int_equal(after_head(two, end), BACKUP_BROKEN);
     assert_int_equal(after_head(large, two), BACKUP_BROKEN);
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Effects and limits of the commands on parts of strings, SORT and OBJECT.  Their replies are compared
- * with those of Redis in tests/system/test_bits.py. */
+/* Tests the effects (logged state changes) and limits of SORT, OBJECT and the commands
+ * that work on parts of strings, including bitmaps and HyperLogLog.
+ * tests/system/test_bits.py compares their replies with Redis. */
 #include "unit.h"
 
 #include <stdio.h>

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Effects and refusals of the commands on hashes, sets, sorted sets and lists.  Their replies are
- * compared with those of Redis in tests/system/test_collections.py. */
+/* Tests the effects (logged state changes), errors, sizes and costs of the commands on
+ * hashes, sets, sorted sets and lists. tests/system/test_collections.py compares their
+ * replies with Redis. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -68,7 +69,8 @@ static void renaming_moves_no_element(void **state)
     expect(n, "HGETALL f", "*2 $1 a $1 1", "");
 }
 
-/* Elements that stay are given once each, whatever comes and goes meanwhile. */
+/* SSCAN must return each element that exists throughout the scan exactly once, even while
+ * other elements are added and removed. */
 static void a_scan_gives_what_stays(void **state)
 {
     struct naive *n = *state;
@@ -128,7 +130,9 @@ static void expect_at(struct naive *n, int index, int number)
     expect(n, line, reply, "");
 }
 
-/* Each comes between the last two, so that places are made anew again and again; but not for the many behind them. */
+/* Each element is inserted between the two previously inserted ones, so the list
+ * repeatedly runs out of free positions there and must renumber elements. The renumbering
+ * must not rewrite the many elements that follow. */
 static void there_is_always_a_place_between(void **state)
 {
     enum { INSERTS = 6000, BEFORE = 100, BEHIND = 20000 };
@@ -170,7 +174,9 @@ static void a_short_list_gets_new_places_and_keeps_its_deadline(void **state)
     expect(n, "PEXPIRETIME l", ":9999999999999", "");
 }
 
-/* Between neighbours whose numbers are far apart a few bytes would do. */
+/* Between two distant list positions, LINSERT could choose a position shorter than 8
+ * bytes. But the element may later become the head of the list, and LPUSH computes the
+ * next position from the head's 8-byte number. */
 static void what_was_inserted_may_become_an_end(void **state)
 {
     struct naive *n = *state;
@@ -204,7 +210,7 @@ static void damaged_dumps_change_nothing(void **state)
 
     const struct bytes args[] = {
         BYTES_OF("RESTORE"), BYTES_OF("k"), BYTES_OF("0"), {payload, len}};
-    naive_run_args(n, args, 4); /* one member of two */
+    naive_run_args(n, args, 4); /* The payload declares two members but has only one. */
     assert_string_equal(n->reply, "-ERR Bad data format");
     payload[0]++;
     naive_run_args(n, args, 4);
@@ -216,11 +222,13 @@ static void damaged_dumps_change_nothing(void **state)
 
 enum { SMALL = 5, FEW = 300, MANY = 30000, PROBES = 200, COMMANDS = 3 };
 
-/* In commands `#` stands for a name of 16 bytes, and `@` for a number. */
+/* One collection type under test. In `commands`, `#` stands for a 16-byte name and `@`
+ * for a number. */
 static const struct type {
-    const char *commands[COMMANDS]; /* the first adds an element, the others read */
-    const char *small, *large;      /* its encodings */
-    uint32_t element_bytes;         /* stored for each, at most */
+    /* The first command adds an element, and the others read. */
+    const char *commands[COMMANDS];
+    const char *small, *large; /* OBJECT ENCODING of a small and of a large collection. */
+    uint32_t element_bytes;    /* Limit on the bytes stored per element. */
 } types[] = {
     {{"HSET k # #", "HGET k #"}, "listpack", "hashtable", 42},
     {{"SADD k #", "SISMEMBER k #"}, "listpack", "hashtable", 25},
@@ -230,7 +238,8 @@ static const struct type {
 };
 enum { TYPES = sizeof types / sizeof *types };
 
-/* The command for the i-th element.  Names have little in common, and numbers come in no order. */
+/* Runs `command` for element number `i`. The names are pseudo-random, so they share no
+ * long prefixes. The numbers are pseudo-random and less than `size`. */
 static void run_for(struct naive *n, const char *command, uint32_t i, uint32_t size)
 {
     const uint64_t name = (i + 1) * UINT64_C(0x9e3779b97f4a7c15);
@@ -300,7 +309,8 @@ static void raise_to(uint64_t *most, uint64_t v)
     if (v > *most) *most = v;
 }
 
-/* The most that the command takes, for elements from `first` on. */
+/* Runs `command` for PROBES elements, starting with number `first`, and returns the
+ * maximum of each cost. */
 static struct naive_cost cost_of(struct naive *n, const char *command, uint32_t first,
                                  uint32_t size)
 {
@@ -324,8 +334,9 @@ static void measure(struct naive *n, const struct type *t, uint32_t size,
         out[i] = cost_of(n, t->commands[i], i == 0 ? size : 0, size);
 }
 
-/* A hundred times the elements add two levels of pages at most.  A command descends four times at most: ZADD
- * looks for the member and for its place, and changes both parts. */
+/* A collection with 100 times as many elements has at most two more tree levels. A
+ * command descends the tree at most four times: ZADD searches both the member index and
+ * the score index, and then changes both. */
 static void costs_grow_with_the_logarithm(void **state)
 {
     enum { LEVELS_MORE = 2, READS_MORE = 4 * LEVELS_MORE, WRITES_MORE = 2 * LEVELS_MORE };

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the command table (data/command.h): lookup by name, consistency of the rows, key
+ * positions and the replies of COMMAND. */
 #include "data/command.h"
 
 #include <stdio.h>
@@ -11,7 +13,8 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-/* The command of up to two words; *container as command_find() sets it. */
+/* Looks up the command `word` with the subcommand `sub`, which may be NULL. Sets
+ * `*container` as command_find() does. */
 static const struct command *find(const char *word, const char *sub,
                                   const struct command **container)
 {
@@ -114,7 +117,8 @@ static void the_table_is_sound(void **state)
     }
 }
 
-/* Both parted by spaces: the call, and the places of its keys. */
+/* Asserts that the keys of the command line `call` are at the argument indexes in
+ * `places`. Both strings are separated by spaces. */
 static void expect_keys(const struct command *c, const char *call, const char *places)
 {
     struct bytes args[8];
@@ -152,7 +156,8 @@ static void arity_and_keys_are_as_redis_counts_them(void **state)
     expect_keys(command_row(COMMAND_PING), "ping a", "");
 }
 
-/* Of a call as EVAL's: script numkeys [key ...] [arg ...]. */
+/* Returns the index of the first key after argument `after`, or 0 if there is none. The
+ * syntax is that of EVAL: script numkeys [key ...] [arg ...]. */
 static uint32_t counted_next_key(uint32_t after, const struct bytes *args,
                                  uint32_t n_args)
 {

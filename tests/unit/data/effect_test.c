@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the encoding of effects, which are the state changes stored in log entries
+ * (data/effect.h). Also checks the sort order of keys and the table of error codes. */
 #include "data/effect.h"
 
 #include <stdlib.h>
@@ -102,7 +104,8 @@ static void the_format_is_as_written(void **state)
 static void a_clear_says_whether_there_was_a_key(void **state)
 {
     (void)state;
-    struct cursor in = cursor_of(BYTES_OF("\5\0\1k\5\10\1k")); /* the first as 0.1.0 */
+    /* Two CLEAR effects. The first has no flags, as version 0.1.0 wrote it. */
+    struct cursor in = cursor_of(BYTES_OF("\5\0\1k\5\10\1k"));
     struct effect e;
 
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
@@ -144,24 +147,24 @@ static void malformed(const void *at, size_t len)
 static void what_cannot_be_is_refused(void **state)
 {
     (void)state;
-    malformed("\0\0\0", 3);                          /* no kind */
-    malformed("\77\0\0", 3);                         /* a kind to come */
-    malformed("\5\1\0", 3);                          /* CLEAR, created */
-    malformed("\5\200\0", 3);                        /* a flag to come */
-    malformed("\5\40\0", 3);                         /* CLEAR that leaves a mark */
-    malformed("\5\12\0", 3);                         /* absent, expired */
-    malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* a deadline of nothing */
-    malformed("\5\4\0", 3);                          /* a system item without a kind */
-    malformed("\5\6\1k", 4);                         /* a system item, expired */
-    malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);        /* a system item's deadline */
-    malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);   /* PUT, expired */
-    malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);   /* no type */
-    malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14);  /* a type to come */
-    malformed("\1\0\0\1\0\0\0\0\0\0\0\200\0\0", 14); /* a deadline below 0 */
-    malformed("\5\20\1k\0", 5);                      /* meta that is empty */
-    malformed("\5\24\2\1k\1m", 7);                   /* a system item's meta */
-    malformed("\6\0\1k", 4);                         /* WIPE of one key */
-    malformed("\5\0\200\0", 4);                      /* a length in too many bytes */
+    malformed("\0\0\0", 3);                          /* Kind 0. */
+    malformed("\77\0\0", 3);                         /* Unknown kind. */
+    malformed("\5\1\0", 3);                          /* CLEAR with EFFECT_CREATED. */
+    malformed("\5\200\0", 3);                        /* CLEAR with EFFECT_ORDERED. */
+    malformed("\5\40\0", 3);                         /* CLEAR with EFFECT_ENDED. */
+    malformed("\5\12\0", 3);                         /* Both ABSENT and EXPIRED. */
+    malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* DEADLINE with EFFECT_ABSENT. */
+    malformed("\5\4\0", 3);                          /* System item with an empty key. */
+    malformed("\5\6\1k", 4);                         /* Expired system item. */
+    malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);        /* TTL on a system item. */
+    malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);   /* PUT with EFFECT_EXPIRED. */
+    malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);   /* Item type 0. */
+    malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14);  /* Unknown item type. */
+    malformed("\1\0\0\1\0\0\0\0\0\0\0\200\0\0", 14); /* Negative expiry time. */
+    malformed("\5\20\1k\0", 5);                      /* Empty metadata. */
+    malformed("\5\24\2\1k\1m", 7);                   /* Metadata on a system item. */
+    malformed("\6\0\1k", 4);                         /* WIPE with a key. */
+    malformed("\5\0\200\0", 4);                      /* Overlong encoding of a length. */
     malformed("\5\0\377\377\377\377\377\377\377\377\377\1", 12);
 }
 

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the table of keyspace notification events, and the printing and parsing of the
+ * notification flags (data/event.h). */
 #include "data/event.h"
 
 #include "unit.h"
@@ -9,7 +11,7 @@ static void each_command_that_writes_keys_has_a_row(void **state)
 #define EVENT(id, ...) [COMMAND_##id] = true,
 #include "data/event.def"
 #undef EVENT
-        [COMMAND_XACK] = true, /* it has no event in Redis */
+        [COMMAND_XACK] = true, /* Redis sends no notification for XACK. */
     };
 
     (void)state;

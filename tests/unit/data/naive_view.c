@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the in-memory test database that naive_view.h declares. */
 #include "data/naive_view.h"
 
 #include <stdio.h>
@@ -92,7 +93,7 @@ static bool on_find(void *ctx, struct bytes key, struct item *out)
     return true;
 }
 
-/* A block of its own, as what is read bit by bit would come to be. */
+/* Returns a large value as a newly allocated block. */
 static struct block *on_share(void *ctx, struct bytes key, const struct item *item)
 {
     struct naive *n = ctx;
@@ -107,7 +108,8 @@ static uint64_t place_of(const struct naive *n, struct bytes key)
     return n->crowded ? UINT64_C(77) << 20 : key_place_of(key).v;
 }
 
-/* The k-th key from `from` on, in order of place and then of bytes. */
+/* Returns entry number `k` (from 0) among the keys at or after scan position `from`, or
+ * NULL. Keys are ordered by scan position, then by their bytes. */
 static const struct naive_entry *nth(const struct naive *n, uint64_t from, uint32_t k)
 {
     for (size_t i = 0; i < n->n; i++) {
@@ -189,7 +191,8 @@ static void put(struct naive *n, const struct effect *e)
 
 static struct naive_page *page_find(struct naive *n, struct tree_id id, uint64_t number)
 {
-    /* The pages of a single collection that has only grown lie about in the order of their numbers. */
+    /* Start searching at index number - 1. If there is one collection and it has only
+     * grown, the page is at or near that index. */
     for (size_t i = 0; i < n->n_pages; i++) {
         struct naive_page *p = &n->pages[(number - 1 + i) % n->n_pages];
         if (p->id.entry == id.entry && p->id.nth == id.nth && p->number == number)
@@ -227,7 +230,8 @@ static struct bytes shelf_find(void *ctx, uint64_t number)
     return on_page(s->n, s->id, number);
 }
 
-/* It may still be looked at until the change is done. */
+/* Defers freeing a replaced page until the current effect has been applied, because the
+ * tree code may still read the page. */
 static void retire(struct naive *n, struct bytes value)
 {
     check(n->n_old < sizeof n->old / sizeof n->old[0]);
@@ -276,7 +280,8 @@ static void drop_pages(struct naive *n, struct tree_id id)
 static void tell(struct naive *n, const char *word, struct bytes key);
 static void tell_more(struct naive *n, const char *word, struct bytes more);
 
-/* Told as "put k f = v new", "remove k f", "cut k". */
+/* Applies an effect on collection elements, and records it in n->effects as "put k f = v
+ * new", "remove k f" or "cut k". */
 static void apply_element(struct naive *n, const struct effect *e)
 {
     struct naive_entry *entry = entry_find(n, e->key);
@@ -296,7 +301,8 @@ static void apply_element(struct naive *n, const struct effect *e)
     shelf.id = c.id;
     collection_apply(&c, entry->type, e);
     collection_encode(&c, &value);
-    check(c.tree.count > 0 || entry->type == ITEM_STREAM); /* else the key is cleared */
+    /* Removing the last element must be logged as a CLEAR. Only a stream may be empty. */
+    check(c.tree.count > 0 || entry->type == ITEM_STREAM);
     collection_close(&c);
     while (n->n_old > 0)
         free(n->old[--n->n_old]);

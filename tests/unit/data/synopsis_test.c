@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the conversion of a command's syntax line, such as "key [key ...]", into the
+ * argument list of COMMAND DOCS (data/synopsis.h). */
 #include "data/synopsis.h"
 
 #include <stdlib.h>
@@ -7,8 +9,8 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-/* The reply without its counts and lengths, which another test looks at: the
- * strings and numbers, joined by spaces. */
+/* Appends the strings and integers of a RESP reply to `out`, separated by spaces. Array
+ * counts and string lengths are omitted, because another test checks them. */
 static void words_of(struct bytes reply, struct buf *out)
 {
     for (size_t i = 0; i < reply.len;) {
@@ -88,7 +90,8 @@ static void repeats_fold_into_what_is_repeated(void **state)
                               "arguments " ARG("a", "string") " " ARG("b", "string"));
 }
 
-/* Skips one value; false if what is there is no RESP2 value. */
+/* Skips one RESP2 value, including nested values. Returns false if the input is
+ * malformed. */
 static bool value_skip(struct cursor *in)
 {
     uint64_t left = 1;
@@ -113,7 +116,8 @@ static bool value_skip(struct cursor *in)
     return true;
 }
 
-/* Counts before what they count: a wrong one would shift everything after it. */
+/* Each reply of COMMAND must parse as exactly one RESP value. An array's count is written
+ * before its elements, so a wrong count would misalign the rest of the reply. */
 static void every_command_is_told_in_one_whole_value(void **state)
 {
     (void)state;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Servers with clocks that the test sets, and words between them that take their time.  C numbers
- * are those of peer/clock.h. */
+/* Tests how servers agree on the cluster time (peer/clock.h). The test controls each
+ * server's clocks and the delay of the clock readings ("words") that the servers
+ * exchange. C1 to C5 are the invariants in peer/clock.h. */
 #include "unit.h"
 
 #include <string.h>
@@ -13,9 +14,10 @@ struct one {
     struct clock clock;
     struct clock_heard heard[MEMBERS];
     bool up;
-    int64_t wall_ms;      /* how far its wall clock is off */
-    int64_t behind_ms;    /* how far its monotonic clock is behind the world */
-    int64_t under_way_ms; /* words from it */
+    int64_t wall_ms; /* Error of this server's wall clock. */
+    /* How far this server's monotonic clock lags behind the true time. */
+    int64_t behind_ms;
+    int64_t under_way_ms; /* Network delay of the readings that this server sends. */
 };
 
 static struct one all[MEMBERS];
@@ -33,7 +35,7 @@ static struct wall wall_of(const struct one *o)
     return (struct wall){unix_ms + world_ms + o->wall_ms};
 }
 
-/* How far the time that it tells is ahead of the world's. */
+/* Returns how many ms the server's cluster time is ahead of the true time. */
 static int64_t error_of(struct one *o)
 {
     return clock_time(&o->clock, now_of(o), wall_of(o)).ms - unix_ms - world_ms;
@@ -121,7 +123,8 @@ static void one_clock_that_jumps_moves_no_time(void **state)
     }
 }
 
-/* C4 */
+/* C4 in peer/clock.h: a starting server prefers the existing cluster time to its own wall
+ * clock. */
 static void one_that_starts_with_a_wrong_clock_brings_no_time(void **state)
 {
     (void)state;
@@ -147,9 +150,11 @@ static void all_that_start_take_the_time_of_most(void **state)
         all[0].wall_ms = hours[h];
         start(0);
         start(1);
-        pass(1); /* a majority of two that differ: one of them is wrong */
+        /* The two running servers are a majority, but their wall clocks disagree. */
+        pass(1);
         assert_true(clock_waits(&all[0].clock, now_of(&all[0])));
-        assert_true(error_of(&all[0]) <= 0); /* nothing is gone too early meanwhile */
+        /* Until the servers agree, the time is not ahead, so no key expires early. */
+        assert_true(error_of(&all[0]) <= 0);
         start(2);
         pass(1);
         assert_false(clock_waits(&all[0].clock, now_of(&all[0])));
@@ -174,7 +179,8 @@ static void nobody_waits_for_ever(void **state)
     assert_true(all[0].clock.agreed && all[1].clock.agreed);
 }
 
-/* C1, C5 */
+/* C1 and C5 in peer/clock.h: the cluster time follows the wall clocks by at most 1% of
+ * the elapsed time, also on a single server. */
 static void a_small_difference_is_made_good_slowly(void **state)
 {
     (void)state;
@@ -196,7 +202,7 @@ static void a_small_difference_is_made_good_slowly(void **state)
     }
 }
 
-/* C2 */
+/* C2 in peer/clock.h: the cluster time follows a small jump of the median wall clock. */
 static void many_clocks_that_jump_by_seconds_are_followed_slowly(void **state)
 {
     (void)state;
@@ -206,7 +212,7 @@ static void many_clocks_that_jump_by_seconds_are_followed_slowly(void **state)
             start(i);
         pass(5);
         for (uint32_t i = 0; i < n; i++)
-            all[i].wall_ms = -1000; /* a leap second */
+            all[i].wall_ms = -1000; /* A leap second. */
         pass(50);
         assert_in_range(-error_of(&all[0]), 490, 510);
         assert_int_equal(all[0].clock.state, CLOCK_GOOD);
@@ -238,7 +244,8 @@ static void all_clocks_that_jump_are_not_followed_but_by_a_new_start(void **stat
     }
 }
 
-/* C3 */
+/* C3 in peer/clock.h: a server whose monotonic clock stood still jumps to the cluster
+ * time of the other servers. */
 static void one_that_stood_still_leaps_to_the_time(void **state)
 {
     (void)state;

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One whole server over a disk and an engine in memory; the test plays the other servers, and
- * lies.  R numbers are those of the scenarios for ordered shards. */
+/* Tests the protocol between servers: the handshake, feature levels, forwarded requests
+ * and relays. One complete server runs on an in-memory disk and storage engine. The test
+ * plays the other servers, and often sends invalid messages. R and P numbers are
+ * scenarios in docs/internals/scenarios.md. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -19,7 +21,9 @@
 enum { FILES_MAX = 16, CONNS_MAX = 256 };
 
 struct lone {
-    struct mem mem, outside; /* of the server; of its engine, which outlives it */
+    /* Allocators for the server, and for the storage engine and test buffers, which
+     * outlive a server restart. */
+    struct mem mem, outside;
     struct kv_memory *kv;
     struct server *server;
     struct instant now;
@@ -28,12 +32,12 @@ struct lone {
         uint64_t length;
     } files[FILES_MAX];
     bool ready;
-    bool may_end;               /* an EXIT is what the test waits for ... */
-    char end[300];              /* ... and what it said */
-    struct buf sent[CONNS_MAX]; /* by connection */
+    bool may_end;               /* The test expects the server to exit. */
+    char end[300];              /* The server's exit message. */
+    struct buf sent[CONNS_MAX]; /* Bytes that the server has sent, by connection id. */
     bool closed[CONNS_MAX];
-    struct conn_id dialed; /* the last one */
-    char log[400];         /* the last warning */
+    struct conn_id dialed; /* The connection that the server dialed most recently. */
+    char log[400];         /* The last warning or error that the server logged. */
 };
 
 static void mac_for_test(struct bytes secret, struct bytes message, uint8_t out[32])
@@ -103,8 +107,8 @@ static void obey(struct lone *l, const struct server_action *a)
     }
 }
 
-/* One turn.  Performed actions ask for another one, which the test takes when it
- * likes. */
+/* Ends one event loop iteration and performs the server's actions. Their results are
+ * processed only when the test calls this function again. */
 static void turn(struct lone *l)
 {
     struct server_actions actions;
@@ -128,7 +132,8 @@ static void run(struct lone *l, uint32_t ms)
     }
 }
 
-/* A life over what there is on disk, of a version that speaks this level; 0: of ours. */
+/* Starts the server on the existing disk contents. `feature` is the highest feature level
+ * that the server supports, or 0 for the level of this build. */
 static void lone_start(struct lone *l, const char *secret, uint32_t feature)
 {
     struct wal_file files[FILES_MAX];
@@ -197,7 +202,7 @@ static void lone_free(struct lone *l)
     free(l);
 }
 
-/* ---- another server, played ---- */
+/* ---- helpers that play another server ---- */
 
 static void give(struct lone *l, uint64_t conn, struct bytes bytes)
 {
@@ -257,7 +262,9 @@ static void give_hello(struct lone *l, uint64_t conn, const struct frame *head,
     give_hello_of(l, conn, head, secret, META_FEATURE);
 }
 
-/* The n-th frame of this kind that we were sent; bytes stay where they are. */
+/* Finds frame number `nth` (from 0) of this kind among the frames that the server has
+ * sent on `conn`. Returns false if there is none. `out` points into the test's buffer,
+ * and the frame is not consumed. */
 static bool got_frame(const struct lone *l, uint64_t conn, enum frame_kind kind,
                       uint32_t nth, struct frame *out)
 {
@@ -283,7 +290,8 @@ static void expect_refused(struct lone *l, uint64_t conn, const char *why)
     memcpy(text, f.body.at + 1, f.body.len - 1);
     assert_non_null(strstr(text, why));
     assert_true(l->closed[conn]);
-    assert_non_null(strstr(l->log, why)); /* and the operator can see it */
+    /* The reason must also be logged for the operator. */
+    assert_non_null(strstr(l->log, why));
 }
 
 static void connect_as_peer(struct lone *l, uint64_t conn)
@@ -314,7 +322,7 @@ static struct group_id data_group(const struct lone *l)
     return shard_group(data_shard(l));
 }
 
-/* ---- R44 ---- */
+/* ---- R44: messages from the wrong cluster, server or incarnation ---- */
 
 static void R44_a_server_of_another_cluster_is_refused(void **state)
 {
@@ -338,7 +346,9 @@ static void R44_who_looks_for_another_server_is_told_so(void **state)
     give_hello(l, 1, &head, false);
     expect_refused(l, 1, "a different server at this address");
     head = head_of(l, FRAME_HELLO);
-    head.from = server_self(l->server); /* a copy of our own directory, started twice */
+    /* The sender has this server's own id, as if a copy of the data directory had been
+     * started. */
+    head.from = server_self(l->server);
     give_hello(l, 3, &head, false);
     expect_refused(l, 3, "the same id");
     lone_free(l);
@@ -370,7 +380,8 @@ static void R44_a_frame_of_another_life_cluster_or_sender_is_refused(void **stat
 
     const struct term term = shard_term(data_shard(l)), high = {term.v + 100};
     connect_as_peer(l, 1);
-    give_append(l, 1, &head, 98, high); /* an earlier life at the same address */
+    /* The frame is from an earlier incarnation (process run) of the sender. */
+    give_append(l, 1, &head, 98, high);
     expect_refused(l, 1, "a different sender, cluster or incarnation");
     connect_as_peer(l, 3);
     other = head;
@@ -383,17 +394,21 @@ static void R44_a_frame_of_another_life_cluster_or_sender_is_refused(void **stat
     give_append(l, 5, &other, 99, high);
     expect_refused(l, 5, "a different sender, cluster or incarnation");
     run(l, 20);
-    assert_int_equal(shard_term(data_shard(l)).v, term.v); /* nothing of it was heard */
+    /* None of the refused messages changed the term. */
+    assert_int_equal(shard_term(data_shard(l)).v, term.v);
 
     connect_as_peer(l, 7);
-    give_append(l, 7, &head, 99, high); /* as it should be: it is */
+    /* The same message with a correct header is accepted. */
+    give_append(l, 7, &head, 99, high);
     turn(l);
     assert_true(shard_term(data_shard(l)).v >= high.v);
     lone_free(l);
 }
 
-/* While the old one is heard the new one may be a copy of its data directory.  Once it is
- * silent, its server has begun another life before we heard of the end of the one before. */
+/* A server connects with a known id but a new incarnation (process run). While the old
+ * incarnation still sends messages, the new one may be running on a copy of the data
+ * directory, and is refused. Once the old one is silent, the server has probably
+ * restarted, so the new connection replaces the old. */
 static void R44_a_new_life_ends_the_connections_of_the_old_one(void **state)
 {
     struct lone *l = lone_new("");
@@ -454,7 +469,8 @@ static void a_server_proves_that_it_knows_the_secret(void **state)
         message[0] = conn == 7 ? 'a' : 'd';
         mac_for_test(conn == 3 ? BYTES_OF("another secret") : BYTES_OF("cluster secret"),
                      (struct bytes){message, sizeof message}, mac);
-        if (conn == 5) { /* its own proof, sent back */
+        /* Send the server's own proof back to it. */
+        if (conn == 5) {
             assert_true(got_frame(l, conn, FRAME_PROOF, 0, &f));
             memcpy(mac, f.body.at, sizeof mac);
         }
@@ -470,7 +486,7 @@ static void a_server_proves_that_it_knows_the_secret(void **state)
     lone_free(l);
 }
 
-/* ---- feature levels (P32): this server is of a version that speaks 1, 2 or 3 ---- */
+/* ---- feature levels (P32): each test sets the level that the server supports ---- */
 
 static void who_does_not_speak_the_clusters_level_is_refused(void **state)
 {
@@ -494,7 +510,8 @@ static void who_does_not_speak_the_clusters_level_is_refused(void **state)
     lone_free(l);
 }
 
-/* The answer to a server of that feature level that asks to join, and its text. */
+/* Asks to join the cluster as a server with this feature level. Returns whether the
+ * request was accepted, and copies the reply's message to `text`. */
 static bool joins(struct lone *l, uint64_t conn, uint32_t feature, char text[300])
 {
     struct buf body = buf_new(&l->outside);
@@ -535,7 +552,8 @@ static void open_conn(struct lone *l, uint64_t conn)
     server_peer_open(l->server, (struct conn_id){conn}, BYTES_OF("127.0.0.1:9"), false);
 }
 
-/* 64 who have not said who they are, and the oldest of them goes; members stay. */
+/* At most 64 connections may be waiting for their handshake. A further connection closes
+ * the oldest of those, but never a connection to a cluster member. */
 static void strangers_do_not_use_up_the_descriptors(void **state)
 {
     struct lone *l = lone_new("");
@@ -564,7 +582,8 @@ static void strangers_do_not_use_up_the_descriptors(void **state)
     lone_free(l);
 }
 
-/* It greets as one that wants to join, and never asks. */
+/* Connections that make no progress time out. Connection 1 sends nothing. Connection 3
+ * sends the HELLO of a joining server, but never asks to join. */
 static void a_stranger_is_not_waited_for_long(void **state)
 {
     struct lone *l = lone_new("");
@@ -629,12 +648,14 @@ static void a_newer_version_raises_the_level_and_an_older_one_does_not_start(voi
     lone_stop(l);
     lone_start(l, "", 2);
     run(l, 3);
-    give_hello_of(l, 1, &head, false, 1); /* it is not raised yet: let in ... */
+    /* The cluster's feature level is still 1, so a level 1 server is accepted. */
+    give_hello_of(l, 1, &head, false, 1);
     run(l, 3);
     assert_false(got_frame(l, 1, FRAME_REFUSED, 0, &f));
     run(l, 3000);
     assert_int_equal(level_of(l), 2);
-    assert_true(got_frame(l, 1, FRAME_REFUSED, 0, &f)); /* ... and out */
+    /* After the level has risen to 2, the level 1 server is disconnected. */
+    assert_true(got_frame(l, 1, FRAME_REFUSED, 0, &f));
     assert_int_equal(f.body.at[0], REFUSED_OLD);
     lone_stop(l);
 
@@ -646,14 +667,16 @@ static void a_newer_version_raises_the_level_and_an_older_one_does_not_start(voi
     assert_false(l->ready);
     lone_stop(l);
     l->may_end = false;
-    lone_start(l, "", 2); /* nothing was harmed */
+    /* The failed start of the older version has not damaged the data. */
+    lone_start(l, "", 2);
     run(l, 3000);
     assert_true(l->ready);
     assert_int_equal(level_of(l), 2);
     lone_free(l);
 }
 
-/* Started again as what it was, by an operator who thought better of it. */
+/* An operator has rolled this server back to an older version, which the cluster no
+ * longer accepts. */
 static void an_older_version_ends_when_a_member_says_that_it_is_too_old(void **state)
 {
     struct lone *l = lone_of("", META_FEATURE - 1);
@@ -667,7 +690,9 @@ static void an_older_version_ends_when_a_member_says_that_it_is_too_old(void **s
     connect_as_peer(l, 3);
     give_frame(l, 3, &head, body);
     run(l, 3);
-    assert_true(l->closed[3]); /* whoever dials us may say what he likes */
+    /* The refusal came on an incoming connection, which anyone can open. So the server
+     * only closes that connection and does not exit. */
+    assert_true(l->closed[3]);
     assert_true(l->dialed.v != 0);
     server_peer_open(l->server, l->dialed, BYTES_OF("127.0.0.1:8002"), true);
     head.kind = FRAME_HELLO;
@@ -715,7 +740,8 @@ static bool got_reply(const struct lone *l, uint64_t conn, uint64_t id,
     return false;
 }
 
-/* R40: a write that was meant for another term than ours runs in none. */
+/* R40: a forwarded write that names a term other than the leader's current term is not
+ * executed. */
 static void R40_a_request_for_another_term_is_refused(void **state)
 {
     struct lone *l = lone_new("");
@@ -724,7 +750,8 @@ static void R40_a_request_for_another_term_is_refused(void **state)
 
     const struct frame head = head_of(l, FRAME_HELLO);
     connect_as_peer(l, 1);
-    give_append(l, 1, &head, 99, (struct term){50}); /* so that there are earlier terms */
+    /* Raise the term, so that earlier terms exist. */
+    give_append(l, 1, &head, 99, (struct term){50});
     run(l, 3000);
     const struct term term = shard_term(data_shard(l));
     assert_true(shard_leads(data_shard(l)) && term.v > 50);
@@ -741,7 +768,8 @@ static void R40_a_request_for_another_term_is_refused(void **state)
     run(l, 20);
     assert_true(got_reply(l, 1, 43, &reply));
     assert_int_equal(reply.status, FORWARD_DONE);
-    assert_true(bytes_equal(reply.bytes, BYTES_OF(":1\r\n"))); /* and the first of them */
+    /* The result is 1, so the two refused INCRs were not executed. */
+    assert_true(bytes_equal(reply.bytes, BYTES_OF(":1\r\n")));
     lone_free(l);
 }
 
@@ -753,8 +781,8 @@ static bool heard(struct lone *l, uint64_t conn, const char *text)
     return b->len >= len && memcmp(b->at, text, len) == 0;
 }
 
-/* R40, R66: forwarded, and then the target is lost: nobody can tell.  A write that was never
- * sent is done later, or surely not. */
+/* R40, R66: if the connection to the leader is lost after a write was forwarded, the
+ * outcome is unknown and the client gets UNCERTAIN. The write must not be retried. */
 static void R40_a_forward_whose_target_is_lost_is_uncertain(void **state)
 {
     struct lone *l = lone_new("");
@@ -770,25 +798,29 @@ static void R40_a_forward_whose_target_is_lost_is_uncertain(void **state)
 
     connect_as_peer(l, 1);
     const struct term high = {shard_term(data_shard(l)).v + 100};
-    give_append(l, 1, &head, 99, high); /* another one leads, it says */
+    give_append(l, 1, &head, 99, high); /* Server 2 claims to be the leader. */
     turn(l);
     l->sent[1].len = 0;
     client_says(l, 21, "INCR n\r\n");
     turn(l);
-    assert_true(got_frame(l, 1, FRAME_BATCH, 0, &f)); /* it has been sent there */
+    /* The INCR has been forwarded to server 2. */
+    assert_true(got_frame(l, 1, FRAME_BATCH, 0, &f));
     assert_int_equal(l->sent[21].len, 0);
     server_peer_closed(l->server, (struct conn_id){1}, "gone");
     run(l, 2);
     assert_true(heard(l, 21, "-UNCERTAIN "));
     l->sent[21].len = 0;
-    run(l, 3000); /* it is alone in its shard, so it leads again */
+    run(l, 3000); /* The server is its shard's only voter, so it becomes leader again. */
     client_says(l, 21, "GET n\r\n");
     run(l, 20);
-    assert_true(heard(l, 21, "$1\r\n1\r\n")); /* and did not do it on its own */
+    /* The server has not executed the forwarded INCR itself. */
+    assert_true(heard(l, 21, "$1\r\n1\r\n"));
     lone_free(l);
 }
 
-/* The nth request that we were sent for keys: its id, and the last argument of its command. */
+/* Finds forwarded request number `nth` (from 0) among those that the server has sent on
+ * `conn`. Stores the request in `out` and the last argument of its command in `last`.
+ * Returns false if there is none. */
 static bool got_forward(const struct lone *l, uint64_t conn, uint32_t nth,
                         struct forward *out, struct bytes *last)
 {
@@ -833,8 +865,8 @@ static void expect_forward(const struct lone *l, uint64_t conn, uint32_t nth,
     assert_true(bytes_equal(got, bytes_of_str(last)));
 }
 
-/* Three are refused by a leader whose term is over, while a fourth waits for the next one: they
- * wait before it, in the order in which they were asked. */
+/* A leader whose term has ended refuses three forwarded requests, while a fourth request
+ * waits for the next leader. All four must then be sent in their original order. */
 static void what_is_refused_goes_before_what_came_after_it(void **state)
 {
     static const char *const text[] = {"a", "b", "c", "d"};
@@ -848,7 +880,8 @@ static void what_is_refused_goes_before_what_came_after_it(void **state)
     connect_as_peer(l, 1);
     run(l, 20);
     l->sent[1].len = 0;
-    /* Alone in its shard it would lead again, but for who says before each turn that he does. */
+    /* The server is its shard's only voter and would become leader again. To prevent
+     * that, server 2 claims leadership in a higher term before each iteration. */
     struct term term = {shard_term(data_shard(l)).v + 100};
     give_append(l, 1, &head, 99, term);
     client_says(l, 21, "APPEND n a\r\nAPPEND n b\r\nAPPEND n c\r\n");
@@ -859,7 +892,8 @@ static void what_is_refused_goes_before_what_came_after_it(void **state)
     give_append(l, 1, &head, 99, term);
     client_says(l, 21, "APPEND n d\r\n");
     turn(l);
-    assert_false(got_forward(l, 1, 3, &f[3], &last)); /* it waits for the three */
+    /* The fourth request waits for the first three. */
+    assert_false(got_forward(l, 1, 3, &f[3], &last));
 
     l->sent[1].len = 0;
     term.v += 100;
@@ -877,7 +911,9 @@ static void what_is_refused_goes_before_what_came_after_it(void **state)
     lone_free(l);
 }
 
-/* s2 has been started again: it has dialed us, and our own dial comes through later. */
+/* Returns a server that server 2 has connected to, as after a restart of server 2. The
+ * server's own connection to server 2 stays pending until dial_comes_through(). Sets
+ * `*term` to a term higher than the server's. */
 static struct lone *lone_with_dialer(struct term *term)
 {
     struct lone *l = lone_new("");
@@ -899,7 +935,9 @@ static void dial_comes_through(struct lone *l)
     answer_hello(l, l->dialed.v, &head, false, META_FEATURE);
 }
 
-/* Requests on one connection may be read after those that come on another. */
+/* The leader may read from a new connection before it has read everything from the old
+ * one. So a client's next request may use the new connection only after the earlier
+ * request has finished. */
 static void requests_of_a_client_do_not_overtake_on_a_new_connection(void **state)
 {
     struct term term;
@@ -947,7 +985,8 @@ static uint64_t bytes_in_pieces(const struct lone *l, uint64_t conn)
     return bytes;
 }
 
-/* The receiver puts a stream together by connection. */
+/* The receiver reassembles a large message per connection, so all pieces must use the
+ * same connection. */
 static void a_large_request_goes_on_as_it_began(void **state)
 {
     enum { LARGE = 9 << 20 };
@@ -981,7 +1020,8 @@ static void a_large_request_goes_on_as_it_began(void **state)
     lone_free(l);
 }
 
-/* It takes what it sent there for lost; none of it is to come late. */
+/* A server that connects again treats the messages on its old connection as lost. The old
+ * connection must be closed, so that those messages cannot arrive late. */
 static void who_dials_again_has_given_up_the_connection_before(void **state)
 {
     struct term term;
@@ -1000,7 +1040,8 @@ static void who_dials_again_has_given_up_the_connection_before(void **state)
     lone_free(l);
 }
 
-/* From now on it is one of three, and leads no more when it hears of nobody. */
+/* Appends a configuration with three voters to the server's log, so that the server can
+ * no longer elect itself. */
 static void give_members(struct lone *l, uint64_t conn, struct term term)
 {
     const struct frame head = head_of(l, FRAME_BATCH);
@@ -1033,8 +1074,8 @@ static void give_members(struct lone *l, uint64_t conn, struct term term)
     buf_free(&batch);
 }
 
-/* A leader whose answer is lost while large values go on and on: their moving is a reason to be
- * patient, but not for ever. */
+/* The leader never replies to a forwarded request, while a large value is still being
+ * transferred. The transfer extends the request's timeout, but only up to a limit. */
 static void what_moves_puts_an_end_off_and_not_away(void **state)
 {
     enum { GIVEN_UP_MS = 100000 };
@@ -1073,8 +1114,8 @@ static void what_moves_puts_an_end_off_and_not_away(void **state)
     lone_free(l);
 }
 
-/* Bits that there are not, numbers out of bounds, too little, too much: the sender is not one of
- * us, and is told so.  The largest that may be said does no harm. */
+/* A clock message with unknown flags, an out-of-range time or a wrong length is refused
+ * as malformed. The largest valid values are accepted. */
 static void words_about_clocks_are_checked(void **state)
 {
     static const struct {
@@ -1116,7 +1157,7 @@ static void words_about_clocks_are_checked(void **state)
     }
 }
 
-/* ---- relaying: the test plays server 2 on connection 1, and server 3 on connection 3 ---- */
+/* ---- relaying: connection 1 is from server 2, connection 3 from server 3 ---- */
 
 enum { RELAY_OPEN = 1, RELAY_ACCEPT, RELAY_DATA, RELAY_ACK, RELAY_CLOSE, TUNNEL = 77 };
 
@@ -1228,7 +1269,8 @@ static void a_tunnel_replaces_direct_connections_and_ends_at_a_gap(void **state)
     lone_free(l);
 }
 
-/* RL3 in relay.h */
+/* RL3 in peer/relay.h: a server that has closed a tunnel reports that to the other end
+ * before it sends anything else. */
 static void a_closed_tunnel_is_reported_on_the_next_connection(void **state)
 {
     struct lone *l = lone_new("");
@@ -1263,8 +1305,10 @@ static void malformed_relay_messages_are_refused(void **state)
         {.kind = RELAY_DATA, .from = 2, .to = 3},
         {.kind = RELAY_OPEN, .from = 2, .to = 3, .data = BYTES_OF("x")},
         {.kind = RELAY_OPEN, .from = 2, .to = 2},
-        {.kind = RELAY_OPEN, .from = 2, .to = 1}, /* no relay */
-        {.kind = RELAY_OPEN, .from = 4, .to = 3}, /* two relays */
+        /* Sent directly to its destination, without a relay. */
+        {.kind = RELAY_OPEN, .from = 2, .to = 1},
+        /* Would need two relays, servers 2 and 1. */
+        {.kind = RELAY_OPEN, .from = 4, .to = 3},
     };
     (void)state;
 

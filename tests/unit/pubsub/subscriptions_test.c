@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the table of subscribed channels and patterns (pubsub/subscriptions.h). */
 #include "unit.h"
 
 #include <stdio.h>

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Pins the texts that servers compare in each other's messages.  If a test here fails because a text
- * was edited, rolling upgrades would break: see the header of data/error_code.def. */
+/* Pins the error texts that servers compare in each other's messages. Do not update a
+ * test here to match an edited text, because the edit would break rolling upgrades. See
+ * the header of data/error_code.def. */
 #include "data/error_code.h"
 #include "mem_test_alloc.h"
 #include "route/stats/report.h"
@@ -13,7 +14,8 @@ struct pinned {
     const char *reply;
 };
 
-/* As sent by release 0e4bdef, where they differ from level 3. */
+/* The error texts of release 0e4bdef (feature level 1) that differ from those of level
+ * 3. */
 static const struct pinned level_1[] = {
     {ERROR_UNCERTAIN, "-UNCERTAIN the outcome is not known: the shard's leader was lost; "
                       "the command may have been applied\r\n"},
@@ -21,7 +23,7 @@ static const struct pinned level_1[] = {
                    "dropped; nothing was applied, try again\r\n"},
 };
 
-/* As sent and compared by release 4e1c9e5. */
+/* The error texts that release 4e1c9e5 (feature level 3) sends and compares. */
 static const struct pinned level_3[] = {
     {ERROR_NOLEADER,
      "-NOLEADER no leader is known for this shard; nothing was applied, try again\r\n"},

@@ -1,4 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests pending replies (route/pending_reply.h): replies that are held back until their
+ * reply condition is met, for example until a write has committed. In the test names, an
+ * "answer" is a pending reply and a "gate" is a reply condition. */
 #include "server/half_server.h"
 #include <stdio.h>
 
@@ -9,7 +12,8 @@ static struct shard_reply_condition condition_at(uint64_t index, bool wrote)
     return (struct shard_reply_condition){.term = {1}, .index = {index}, .wrote = wrote};
 }
 
-/* One reply of a client's command, as request_client.c writes it. */
+/* Queues the reply `text` for client `c`, to be sent when `condition` is met.
+ * request_client.c queues replies in the same way. */
 static void reply_behind(struct client *c, const char *text,
                          const struct shard_reply_condition *condition)
 {
@@ -128,7 +132,8 @@ static void what_is_ready_leaves_without_what_came_after_it(void **state)
     half_free(h);
 }
 
-/* A connection has seen what it was told: an answer that is lost shows nothing. */
+/* A connection's session position advances only when a reply may be sent. If the reply is
+ * lost with the leadership, the client has seen nothing and the position stays. */
 static void a_position_is_noted_when_its_answer_may_leave(void **state)
 {
     (void)state;
@@ -151,7 +156,7 @@ static void a_position_is_noted_when_its_answer_may_leave(void **state)
     pending_replies_check(&h->s, &h->gs);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).index.v, 5);
 
-    /* A later term is a later place in the log, whatever the index. */
+    /* A position in a later term is newer, even if its index is lower. */
     const struct shard_reply_condition read = {.term = {2}, .saw = {4}};
     reply_behind(c, "three", &read);
     assert_int_equal(client_ctx_position(&c->client_ctx, h->gs.group).index.v, 4);
@@ -160,7 +165,7 @@ static void a_position_is_noted_when_its_answer_may_leave(void **state)
     half_free(h);
 }
 
-/* A1 */
+/* Invariant A1 in route/pending_reply.h. */
 static void answers_leave_in_the_order_of_the_requests(void **state)
 {
     (void)state;
@@ -211,10 +216,12 @@ static void the_answer_of_a_client_that_went_is_freed_with_its_gate(void **state
     h->applied.v = 1;
     pending_replies_check(&h->s, &h->gs);
     pending_reply_error(&h->s, filling, ERROR_NOLEADER);
-    half_free(h); /* looks that nothing is left */
+    half_free(h); /* half_free() fails if a reply has leaked. */
 }
 
-/* B3.  Other replies are no part of it, and one that has left is the client's. */
+/* B3 in route/blocking/blocked.h: an element that was popped for a disconnected client is
+ * pushed back. This does not apply to the client's other replies, or to a pop whose reply
+ * was already sent. */
 static void a_pop_for_a_client_that_went_is_put_back(void **state)
 {
     (void)state;

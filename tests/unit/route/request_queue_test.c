@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* L1 to L3 of route/request_queue.h. */
+/* Tests the queues that keep one client's requests to a shard in order (invariants L1 to
+ * L3 in route/request_queue.h). Also tests "lines", which list the queues that wait for
+ * the same resource, such as a lock. */
 #include "route/request_queue.h"
 
 #include "mem_test_alloc.h"
@@ -18,14 +20,18 @@ static struct {
     struct pending_reply answers[MANY];
     struct request requests[MANY];
     uint64_t next_serial;
-    uint32_t tried[MANY], n_tried; /* by request_go(), as places in requests */
+    /* Indexes into `requests`, in the order in which request_go() was called. */
+    uint32_t tried[MANY], n_tried;
     bool stuck[MANY];
-    uint64_t wants[MANY]; /* what it is parked for, unless that is free; 0: nothing */
+    /* The resource that each request needs, or 0. The request waits unless that resource
+     * equals `free`. */
+    uint64_t wants[MANY];
     uint64_t free;
-    uint32_t finished, gone; /* requests; and a server that can't be reached */
+    /* The number of finished requests, and the id of an unreachable server. */
+    uint32_t finished, gone;
 } w;
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 struct group_state *server_group_state(struct server *s, struct group_id group)
 {
@@ -94,7 +100,7 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     return true;
 }
 
-/* ---- the rig ---- */
+/* ---- helpers ---- */
 
 static void begin(void)
 {
@@ -148,7 +154,7 @@ static bool may_go(uint32_t i, uint32_t target, uint64_t term, uint64_t conn)
                                 &w.requests[i], (struct way){{target}, {term}, {conn}});
 }
 
-/* ---- claims ---- */
+/* ---- tests ---- */
 
 static void beside_what_is_out_only_the_same_way_is_open(void **state)
 {
@@ -159,12 +165,12 @@ static void beside_what_is_out_only_the_same_way_is_open(void **state)
     assert_true(may_go(0, 2, 1, 9));
     send(0, 1);
     assert_true(may_go(1, 2, 1, 9));
-    assert_false(may_go(1, 3, 1, 9)); /* another leader */
-    assert_false(may_go(1, 2, 2, 9)); /* another term */
-    assert_false(may_go(1, 2, 1, 8)); /* another connection */
-    assert_false(may_go(1, 2, 0, 9)); /* to whoever leads */
+    assert_false(may_go(1, 3, 1, 9)); /* Different leader. */
+    assert_false(may_go(1, 2, 2, 9)); /* Different term. */
+    assert_false(may_go(1, 2, 1, 8)); /* Different connection. */
+    assert_false(may_go(1, 2, 0, 9)); /* No specific term. */
     request_queue_comes_back(&w.s, &w.requests[0], false);
-    assert_true(may_go(1, 3, 0, 8)); /* nothing is out any more */
+    assert_true(may_go(1, 3, 0, 8)); /* No request is in flight any more. */
     end();
 }
 
@@ -188,7 +194,8 @@ static void what_comes_back_waits_in_front_and_is_given_up_once_passed(void **st
     assert_false(request_queue_has_passed(&w.requests[2]));
     request_queue_comes_back(&w.s, &w.requests[1], false);
     assert_false(w.gs.retry);
-    request_queue_comes_back(&w.s, &w.requests[2], false); /* the last that was out */
+    /* This was the last request in flight. */
+    request_queue_comes_back(&w.s, &w.requests[2], false);
     assert_true(w.gs.retry);
     end();
 }
@@ -200,7 +207,7 @@ static void one_that_waits_holds_up_its_client_alone(void **state)
     ask_as_peer(0, 2, 7);
     ask_as_peer(1, 2, 8);
     ask_as_peer(2, 2, 7);
-    ask_as_peer(3, 3, 7); /* another server's number 7 */
+    ask_as_peer(3, 3, 7); /* The same client number, but from another server. */
     assert_false(request_queue_waits(&w.s, &w.requests[0]));
     wait_here(0);
     assert_false(request_queue_waits(&w.s, &w.requests[1]));
@@ -222,7 +229,8 @@ static void one_that_waits_holds_up_its_client_alone(void **state)
     end();
 }
 
-/* Requests 0 to n - 1, of a client each, that wait for 5. */
+/* Creates requests 0 to n - 1, each from a different client, and makes all of them wait
+ * for resource 5. */
 static void line_up(uint32_t n)
 {
     begin();
@@ -234,7 +242,8 @@ static void line_up(uint32_t n)
     request_queues_try(&w.s, &w.gs);
     assert_int_equal(w.n_tried, n);
     assert_null(w.gs.route->request_queues);
-    request_queues_try(&w.s, &w.gs); /* costs nothing */
+    /* Requests that wait for a resource are not tried again. */
+    request_queues_try(&w.s, &w.gs);
     assert_int_equal(w.n_tried, n);
     w.n_tried = 0;
 }
@@ -266,7 +275,9 @@ static void one_that_is_refused_for_something_else_holds_up_nobody(void **state)
 {
     (void)state;
     line_up(3);
-    w.stuck[0] = true; /* waits in the slot's list from here on */
+    /* Request 0 now fails for another reason, so it returns to the group's list of
+     * queues. */
+    w.stuck[0] = true;
     w.wants[1] = 6;
     w.free = 5;
     request_queues_freed(&w.s, &w.gs, 5);
@@ -288,7 +299,7 @@ static void a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost(void *
     assert_true(w.gs.retry);
     assert_ptr_equal(w.gs.route->request_queues, w.requests[1].queue);
     assert_int_equal(line()->n, 4);
-    w.gone = 2; /* 0, 2 and 4 came from there */
+    w.gone = 2; /* Requests 0, 2 and 4 came from server 2. */
     w.free = 5;
     request_queues_freed(&w.s, &w.gs, 5);
     assert_int_equal(w.finished, 3);
@@ -323,7 +334,8 @@ static void one_that_waits_for_claimed_keys_outlives_its_client(void **state)
     wait_here(0);
     request_queues_try(&w.s, &w.gs);
     assert_null(w.gs.route->request_queues);
-    assert_int_equal(w.rooms.route.n_parked, 0); /* these wait for locks */
+    /* n_parked counts only queues that wait for a LOCK, not for a transaction. */
+    assert_int_equal(w.rooms.route.n_parked, 0);
     request_queues_client_gone(&w.client_ctx);
     assert_int_equal(w.finished, 0);
     w.free = ticket;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* T1 to T3 of route/task.h. */
+/* Tests tasks, which run a client's command as a sequence of requests to shards
+ * (invariants T1 to T3 in route/task.h). A "call" is one such request. */
 #include "route/task.h"
 
 #include "mem_test_alloc.h"
@@ -16,11 +17,11 @@ static struct {
     struct pending_reply answers[MANY];
     struct request requests[MANY];
     uint32_t n_requests, n_ready, n_failed, n_ended;
-    bool at_once; /* a request is answered as it is submitted */
+    bool at_once; /* If true, request_submit() delivers the reply before it returns. */
     uint32_t depth;
 } w;
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 struct pending_reply *pending_reply_open(struct client_ctx *c)
 {
@@ -76,19 +77,19 @@ void request_submit(struct server *s, struct request *r)
     if (w.at_once) tell(r);
 }
 
-/* ---- the rig ---- */
+/* ---- helpers ---- */
 
 struct count {
     struct task task;
-    uint32_t calls; /* to be made */
-    bool waits;     /* then for its deadline */
+    uint32_t calls; /* Number of requests that the task must make. */
+    bool waits;     /* After its requests, the task waits until its deadline. */
 };
 
 static bool count_step(struct server *s, struct task *t)
 {
     struct count *c = (struct count *)(void *)t;
 
-    assert_int_equal(w.depth++, 0); /* T3 */
+    assert_int_equal(w.depth++, 0); /* T3: a step never runs inside another step. */
     if (t->n_calls > 0) assert_true(bytes_equal(t->last.bytes, BYTES_OF(":1\r\n")));
     if (t->n_calls < c->calls) {
         struct request *r = &w.requests[w.n_requests++ % MANY];
@@ -149,7 +150,7 @@ static struct count *start(uint32_t client, const struct task_kind *kind, uint32
     return c;
 }
 
-/* ---- claims ---- */
+/* ---- tests ---- */
 
 static void replies_that_come_at_once_are_used_at_once(void **state)
 {
@@ -171,7 +172,9 @@ static void a_task_ends_once_at_its_deadline(void **state)
     c->waits = true;
     c->task.deadline.ns = 2 * SEC_NS;
     task_start(&w.s, &c->task);
-    w.s.now.ns = 3 * SEC_NS; /* while a call is out it has that call's time */
+    /* While a request is in flight, that request's timeout applies instead of the task's
+     * deadline. */
+    w.s.now.ns = 3 * SEC_NS;
     tasks_on_iteration(&w.s);
     assert_int_equal(w.n_ended, 0);
     w.s.now.ns = SEC_NS;
@@ -195,7 +198,7 @@ static void a_client_that_goes_ends_its_task_but_not_a_flush(void **state)
     task_start(&w.s, &start(1, &stubborn, 3)->task);
     w.answers[0].client_ctx = w.answers[1].client_ctx = NULL;
     tasks_on_iteration(&w.s);
-    assert_int_equal(w.n_ended, 0); /* their calls are out */
+    assert_int_equal(w.n_ended, 0); /* Both tasks still have a request in flight. */
     for (uint32_t i = 0; i < 4; i++) {
         for (uint32_t k = i == 0 ? 0 : w.n_requests - 1; k < w.n_requests; k++)
             tell(&w.requests[k]);
@@ -205,7 +208,8 @@ static void a_client_that_goes_ends_its_task_but_not_a_flush(void **state)
     }
     assert_int_equal(w.n_ended, 2);
     assert_int_equal(w.n_failed, 1);
-    assert_int_equal(w.n_requests, 4); /* one of the first, three of the other */
+    /* The first task stopped after one request, and the second made all three. */
+    assert_int_equal(w.n_requests, 4);
     end();
 }
 

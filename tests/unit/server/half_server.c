@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the partial server that half_server.h declares. */
 #include "server/half_server.h"
 
 #include <stdlib.h>
@@ -29,7 +30,8 @@ struct half *half_new(void)
     rooms_give(&h->rooms, &h->s, &h->gs);
     clients_prepare(&h->s);
     h->s.route->timers = heap_new(&h->mem);
-    h->gs.shard = (struct shard *)(void *)h; /* there is one; never looked into */
+    /* A non-NULL placeholder, which is never dereferenced. */
+    h->gs.shard = (struct shard *)(void *)h;
     h->s.all_groups = mem_alloc(&h->mem, sizeof *h->s.all_groups);
     h->s.all_groups[0] = &h->gs;
     h->s.n_slots = 1;
@@ -92,7 +94,7 @@ uint32_t half_count(const struct half *h, enum server_action_kind kind)
     return n;
 }
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 struct server_action *server_act(struct server *s, enum server_action_kind kind)
 {
@@ -116,7 +118,8 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
     (void)format;
 }
 
-/* Finds no slot.  A test that has slots defines its own version. */
+/* Always returns NULL. The symbol is weak, so a test that needs group states can define
+ * its own version. */
 __attribute__((weak)) struct group_state *server_group_state_find(const struct server *s,
                                                                   struct group_id group)
 {
@@ -211,7 +214,8 @@ bool clocks_wait(struct server *s)
     return false;
 }
 
-/* Answers its first argument. */
+/* Replies with the command's name. If half->hold is set, opens a pending reply instead,
+ * which the test completes. */
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
@@ -229,7 +233,7 @@ void session_command(struct server *s, struct client *c, const struct command *c
     pending_reply_now_done(s, &c->client_ctx);
 }
 
-/* Weak: a test of what is a task has the real ones. */
+/* The task stubs are weak symbols, so a test can link the real route/task.c instead. */
 __attribute__((weak)) bool tasks_on_iteration(struct server *s)
 {
     (void)s;
@@ -322,7 +326,7 @@ void exec_steps_free(struct server *s, struct client *c)
     abort();
 }
 
-/* Nobody listens to anything. */
+/* These tests have no pub/sub subscribers and no client-side caching. */
 void pubsub_leave(struct server *s, struct client_ctx *c)
 {
     (void)s;

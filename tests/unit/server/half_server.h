@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* half_server - what client.c and answer.c call of the other files of a server, played
- * by the test: commands are noted and answered as the test says, actions are kept in a
- * list, gates open when the test says so. */
+/* A partial server for tests. It runs the real client connections (client/client.c) and
+ * pending replies (route/pending_reply.c), and replaces the other modules with stubs. The
+ * stubs echo commands and record the server's actions. The test decides when a reply
+ * condition is met, by setting `term` and `applied`. */
 #pragma once
 
 #include "peer/clocks.h"
@@ -20,27 +21,37 @@ struct half {
     struct group_state gs;
     struct server_action actions[HALF_ACTIONS_MAX];
     uint32_t n_actions;
-    /* Gates: what is committed, in which term. */
+    /* The simulated shard's term and applied index. A reply condition is lost if its term
+     * differs, and met if its index has been applied. */
     struct term term;
     struct log_index applied;
-    /* The last result that a request was given. */
+    /* The number of calls of request_condition_result(), and the request and error code
+     * of the last call. */
     uint32_t n_results;
     struct request *result_of;
     enum error_code result;
-    size_t put_back; /* bytes of replies whose elements were */
+    /* Total size of the replies whose popped elements were pushed back. */
+    size_t put_back;
     uint32_t n_commands;
-    bool hold; /* the next command holds its client, and is answered by nobody */
+    /* The next command gets no reply. Its pending reply is stored in `held` for the test
+     * to complete. */
+    bool hold;
     struct pending_reply *held;
 };
 
-extern struct half *half; /* of the test that runs */
+extern struct half *half; /* The server of the running test, for use by the stubs. */
 
+/* Returns a new partial server without clients, and sets `half` to it. */
 struct half *half_new(void);
+/* Frees the server and asserts that no memory has leaked. */
 void half_free(struct half *h);
-/* A turn's end, and the world obeying: takes at most `most` bytes of each SEND; what was
- * taken is appended to `out`. */
+/* Ends an event loop iteration and performs the server's SEND actions. At most `most`
+ * bytes of each SEND are accepted and appended to `out`. Returns the result of
+ * clients_end_iteration(). */
 bool half_turn(struct half *h, struct buf *out, size_t most);
+/* Opens a client connection with id `conn` and returns the client. */
 struct client *half_client(struct half *h, uint64_t conn);
+/* Delivers `data` as input on connection `conn`. */
 void half_data(struct half *h, uint64_t conn, struct bytes data);
-uint32_t half_count(const struct half *h,
-                    enum server_action_kind kind); /* of the last turn */
+/* Returns the number of actions of this kind since the start of the last half_turn(). */
+uint32_t half_count(const struct half *h, enum server_action_kind kind);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rooms - the rooms of a server with nothing in them, and the parts of one slot, for tests that make a
- * struct server of their own. */
+/* Provides empty per-module state ("rooms") for a server and for one Raft group, for
+ * tests that build their own struct server. */
 #pragma once
 
 #include "peer/peer_state.h"
@@ -16,7 +16,8 @@ struct rooms {
     struct controller_group controller_group;
 };
 
-/* `slot` may be NULL. */
+/* Resets `r` and makes the module pointers of `s` and `gs` point into `r`. `gs` may be
+ * NULL. */
 static inline void rooms_give(struct rooms *r, struct server *s, struct group_state *gs)
 {
     *r = (struct rooms){0};

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A shard that closes itself to a prefix: from the evaluation of that entry on, wherever the
- * entry gets to, and through everything that a state goes through. */
+/* Tests closed prefixes (shard/close.c): key prefixes that a shard refuses to serve
+ * because they are moving to another keyspace. A closing takes effect as soon as the
+ * leader stages it, and must survive restarts, leader changes and snapshots. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>
@@ -33,7 +34,8 @@ static void writes_are_refused_from_the_staging_on(void **state)
     (void)state;
 
     shards_expect(w, id, "SET cart:1 old", "+OK\r\n");
-    shards_isolate(w, id, true); /* it is not committed */
+    /* Isolate the leader, so that the closing cannot commit. */
+    shards_isolate(w, id, true);
     close_to(w, id, CART, CLOSING_WRITES);
     assert_level(w, id, CLOSING_WRITES);
     assert_int_equal(shards_ask(w, id, "SET cart:2 1"), SHARD_CLOSED);
@@ -48,7 +50,8 @@ static void writes_are_refused_from_the_staging_on(void **state)
     assert_int_equal(shards_ask(w, id, "GET cart:1"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "$3\r\nold\r\n");
     assert_int_equal(shards_info(w, id).last.v, last);
-    assert_int_equal(shards_ask(w, id, "SET cart 1"), SHARD_TAKEN); /* not of it */
+    /* Only keys that start with "cart:" are closed. */
+    assert_int_equal(shards_ask(w, id, "SET cart 1"), SHARD_TAKEN);
     assert_int_equal(shards_ask(w, id, "SET carts:1 1"), SHARD_TAKEN);
     assert_int_equal(shards_exec(w, id, reads, 2, NULL, 0), SHARD_TAKEN);
     shards_free(w);
@@ -198,7 +201,7 @@ static void a_count_is_of_the_prefix_and_goes_on_where_it_was(void **state)
     while (!c.done) {
         shard_count_prefix(w->at[id].shard, CART, later, 7, &c);
         turns++;
-        /* a key that goes meanwhile makes it skip no other */
+        /* Deleting a key during the count must not make the count skip another key. */
         snprintf(line, sizeof line, "DEL cat:%u", turns);
         (void)shards_ask(w, id, line);
     }

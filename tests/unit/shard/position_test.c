@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Where a client has been in a shard's log, asked of another replica or a later leader: it has
- * that, or not yet, or never will. */
+/* Tests client positions (shard/position.c). A position is the index and term of the last
+ * log entry that a client has written or read. Another replica or a later leader must
+ * report whether it has that entry (POSITION_HERE), does not have it yet
+ * (POSITION_AHEAD), or never will (POSITION_LOST). */
 #include "shard/shard_world.h"
 
 static enum shard_position_state at(const struct shards *w, uint32_t id,
@@ -38,8 +40,8 @@ static void a_replica_that_is_behind_says_so_until_it_has_it(void **state)
     shards_free(w);
 }
 
-/* A read tells the position of what it saw: a key's last change, or, for an absent key,
- * all that was applied. */
+/* A read returns the log position that it depends on: the key's last change, or the last
+ * applied entry if the key does not exist. */
 static void a_read_tells_what_it_saw(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -57,7 +59,8 @@ static void a_read_tells_what_it_saw(void **state)
     shards_free(w);
 }
 
-/* P24: the deposed leader answered before a majority had it (ACK async does that). */
+/* P24: a leader acknowledges a write before a majority has it, as under ACK async, and is
+ * then deposed. */
 static void P24_what_a_failover_discarded_is_lost_and_not_older_data(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -77,14 +80,17 @@ static void P24_what_a_failover_discarded_is_lost_and_not_older_data(void **stat
                                                       ? shards_follower(w, next, 1)
                                                       : shards_follower(w, next, 0);
     assert_int_equal(at(w, next, before), POSITION_HERE);
-    assert_int_equal(at(w, next, p), POSITION_LOST); /* its log is shorter */
+    /* The new leader's log ends before that index. */
+    assert_int_equal(at(w, next, p), POSITION_LOST);
     assert_int_equal(at(w, other, p), POSITION_AHEAD);
-    assert_int_equal(at(w, old, p), POSITION_AHEAD); /* it does not know yet */
+    /* The isolated old leader cannot know yet that the entry is lost. */
+    assert_int_equal(at(w, old, p), POSITION_AHEAD);
     for (int i = 0; i < 5; i++)
         shards_expect(w, next, "SET a 3", "+OK\r\n");
     const struct shard_position later = noted(w, next);
     shards_run(w, 300);
-    assert_int_equal(at(w, next, p), POSITION_LOST); /* something else is there */
+    /* The index now holds a different entry. */
+    assert_int_equal(at(w, next, p), POSITION_LOST);
     assert_int_equal(at(w, other, p), POSITION_LOST);
     assert_int_equal(at(w, old, later), POSITION_AHEAD);
     shards_isolate(w, old, false);
@@ -97,8 +103,8 @@ static void P24_what_a_failover_discarded_is_lost_and_not_older_data(void **stat
     shards_free(w);
 }
 
-/* A key is watched at a primary whose last writes a failover discards.  The next one changes the
- * key by an entry of the same index. */
+/* A key is watched at a leader whose last writes are discarded by a failover. The next
+ * leader then changes the key in an entry with the same index. EXEC must still fail. */
 static void watches_of_a_discarded_change_do_not_hold(void **state)
 {
     static const char *const lines[] = {"SET a 3"};
@@ -122,17 +128,17 @@ static void watches_of_a_discarded_change_do_not_hold(void **state)
     assert_int_equal(shards_watch(w, next, key, &other), SHARD_TAKEN);
     assert_int_equal(other.v, change.v);
 
-    /* By its index alone it seems to be as it was. */
+    /* Judged by the index alone, the key would seem unchanged. */
     const struct shard_watch watch = {key, change};
     w->position = p;
     assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     assert_false(w->condition.wrote);
-    assert_int_equal(w->condition.saw.v,
-                     0); /* to a session this is no sight of newer data */
-    /* Without watches it is an error that says so. */
+    /* The failed EXEC must not advance the session's position. */
+    assert_int_equal(w->condition.saw.v, 0);
+    /* Without WATCH, a request with the lost position gets a LOST error. */
     assert_int_equal(shards_ask(w, next, "SET a 3"), SHARD_LOST);
-    /* A later WATCH does not help the earlier one. */
+    /* Another WATCH with the lost position must also make EXEC fail. */
     assert_int_equal(shards_watch(w, next, key, &other), SHARD_TAKEN);
     assert_true(other.v == SHARD_CHANGE_NEVER);
     assert_int_equal(w->condition.saw.v, 0);
@@ -186,18 +192,21 @@ static void what_the_log_no_longer_reaches_was_committed(void **state)
     shards_run(w, 200);
     assert_true(shards_info(w, id).base.v > p.index.v);
     assert_int_equal(at(w, id, p), POSITION_HERE);
-    /* Nobody noted that it was committed, and nothing here tells. */
+    /* If the position was not recorded as committed, the truncated log cannot confirm it,
+     * so it counts as lost. */
     assert_int_equal(at(w, id, open), POSITION_LOST);
-    /* The position of an entry that old is told as that of a later one. */
+    /* For an entry that has been truncated, the position of a later entry is returned. */
     assert_true(shard_position_at(w->at[id].shard, p.index).index.v > p.index.v);
-    /* A new epoch may have been begun with less. */
+    /* A position from another epoch counts as lost, because a forced failover may discard
+     * committed entries. */
     struct shard_position other = p;
     other.term.v -= UINT64_C(1) << TERM_EPOCH_SHIFT;
     assert_int_equal(at(w, id, other), POSITION_LOST);
     shards_free(w);
 }
 
-/* A key ends by the clock of a leader, and the next one's is behind.  The key stays as the first one said. */
+/* WATCH finds a key expired by the leader's clock. The expiry must be logged, so that the
+ * key does not reappear when a later leader's clock is behind. */
 static void the_end_that_a_watch_tells_is_logged(void **state)
 {
     const struct bytes key = BYTES_OF("a");
@@ -215,7 +224,8 @@ static void the_end_that_a_watch_tells_is_logged(void **state)
     shards_free(w);
 }
 
-/* A watch ends the entry, or EXEC would find the key's change as it was. */
+/* Writes of one event loop iteration share a log entry, but WATCH must start a new entry.
+ * Otherwise a later write would have the same index, and EXEC would miss the change. */
 static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
 {
     static const char *const lines[] = {"SET a 3"};
@@ -230,7 +240,8 @@ static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
     assert_int_equal(shards_ask(w, id, "HSET h f v"), SHARD_TAKEN);
     assert_int_equal(w->condition.index.v, first);
     assert_int_equal(shards_ask(w, id, "GET a"), SHARD_TAKEN);
-    assert_int_equal(w->condition.index.v, first); /* it waits for what it saw */
+    /* The GET waits for the entry that it has read from. */
+    assert_int_equal(w->condition.index.v, first);
     assert_int_equal(shards_watch(w, id, watch.key, &watch.change), SHARD_TAKEN);
     assert_int_equal(shards_ask(w, id, "INCR a"), SHARD_TAKEN);
     assert_int_equal(w->condition.index.v, first + 1);

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower shows what its leader has sent, where answers wait for nobody, and takes it back with that
- * leader. */
+/* Tests follower reads of uncommitted entries (shard/received.c). Under ACK async, a
+ * follower serves READ any from entries that it has received but that are not committed
+ * yet. The follower must discard that state when the leader changes. */
 #include "shard/shard_world.h"
 
 enum { LEARNER = 4 };
 
-/* Three voters and a learner, which have "a" 1; a leader that answers at once, or when `ack` followers
- * have it.  Its id. */
+/* Creates a shard with three voters and a learner, sets key a to 1, and returns the
+ * leader's id. The leader acknowledges a write once `ack` followers have it, or
+ * immediately if `ack` is 0. */
 static uint32_t begin(struct shards **world, uint8_t ack)
 {
     struct shards *w = *world = shards_new(4, 3);
@@ -26,7 +28,8 @@ static uint32_t begin(struct shards **world, uint8_t ack)
     return leader;
 }
 
-/* The leader, and the learner with it, from the other voters. */
+/* Partitions the leader and the learner from the other voters, or heals that partition if
+ * `cut` is false. */
 static void cut_off(struct shards *w, uint32_t leader, bool cut)
 {
     for (uint32_t id = 1; id < LEARNER; id++)
@@ -72,7 +75,7 @@ static void what_has_arrived_is_shown_with_its_position(void **state)
     assert_false(saw.settled);
     assert_true(shard_applied(s).v < saw.index.v);
 
-    /* Other reads see what is committed, and no more. */
+    /* Reads other than READ any see only committed entries. */
     assert_string_equal(get(w, LEARNER, "a", READ_LINEARIZABLE), "$1\r\n1\r\n");
     assert_int_equal(shard_position(s, &wrote), POSITION_AHEAD);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
@@ -94,7 +97,7 @@ static void another_leader_takes_it_back(void **state)
     shards_run(w, 20);
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     shards_run(w, 3000);
-    /* Nobody else was heard yet. */
+    /* The learner has not yet received a message from a new leader. */
     assert_string_equal(get(w, LEARNER, "a", READ_ANY), "$1\r\n2\r\n");
     const uint32_t next = shards_lead(w);
     assert_int_not_equal(next, old);
@@ -107,7 +110,8 @@ static void another_leader_takes_it_back(void **state)
     shards_free(w);
 }
 
-/* It has shown a write that its leader alone had besides, and leads with it then. */
+/* A follower serves an uncommitted write that only it and the leader have. That follower
+ * then becomes leader and commits the write. */
 static void who_shows_it_may_come_to_lead(void **state)
 {
     struct shards *w;
@@ -147,7 +151,8 @@ static void an_answer_that_waits_for_followers_is_shown_when_committed(void **st
     shards_free(w);
 }
 
-/* A name is closed by what is committed: so is all behind it. */
+/* An entry that closes a key prefix takes effect only when committed. So a follower shows
+ * neither that entry nor any later one before the commit. */
 static void what_the_shard_knows_of_itself_is_waited_for(void **state)
 {
     struct shards *w;
@@ -167,7 +172,8 @@ static void what_the_shard_knows_of_itself_is_waited_for(void **state)
     shards_free(w);
 }
 
-/* Memory is bounded: what does not fit is shown as the first of it is applied. */
+/* Memory for uncommitted entries is limited. Entries beyond the limit become visible only
+ * as earlier ones are applied. */
 static void much_of_it_is_shown_in_parts(void **state)
 {
     struct shards *w;

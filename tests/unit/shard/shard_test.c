@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One to four replicas of a shard: gates, what is staged, restarts, snapshots, repair.  R
- * numbers are those of the scenarios for ordered shards. */
+/* Tests a Raft shard with one to four replicas: reply conditions, staged writes,
+ * restarts, snapshots, membership and repair. R and P numbers are scenarios in
+ * docs/internals/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>
 #include <string.h>
 
-/* ---- answers and gates ---- */
+/* ---- replies and reply conditions ---- */
 
 static void an_answer_waits_until_its_write_is_durable(void **state)
 {
@@ -29,8 +30,9 @@ static void an_answer_waits_until_its_write_is_durable(void **state)
     shards_free(w);
 }
 
-/* A round of the leader's reads is answered at once, and once more when the disk has what was
- * acknowledged with it: of those there is one, however long the disk stands still. */
+/* A follower replies to each of the leader's read confirmation rounds immediately, and
+ * again once its entries are on disk. While the disk is stalled, the delayed replies must
+ * be combined instead of piling up with each round. */
 static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -49,13 +51,14 @@ static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **stat
         shards_pump(w);
         assert_int_equal(shards_condition(w, leader), CONDITION_MET);
     }
-    assert_in_range(s->n_held, 1, 3); /* one for each write on its way */
+    assert_in_range(s->n_held, 1, 3); /* At most one delayed reply per unsynced write. */
     shard_verify(s);
     assert_true(
         raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
     assert_true(peer.match.v < shards_info(w, leader).last.v);
     w->at[slow].disk_held = false;
-    shards_pump(w); /* no time passes, so it is what was held */
+    /* No time passes, so only the delayed replies can update the leader. */
+    shards_pump(w);
     assert_int_equal(s->n_held, 0);
     assert_true(
         raft_peer_of(shard_raft(w->at[leader].shard), (struct server_id){slow}, &peer));
@@ -63,8 +66,8 @@ static void a_disk_that_stands_still_holds_one_answer_for_all_rounds(void **stat
     shards_free(w);
 }
 
-/* ... but not for those that the disk has reached: there is always a later one behind a disk
- * that is slow. */
+/* A follower must acknowledge entries as soon as they are on disk, even if later entries
+ * are not. A slow disk always has later entries pending. */
 static void what_a_slow_disk_has_is_acknowledged_while_more_comes(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -108,8 +111,9 @@ static void a_read_waits_for_the_write_that_it_saw(void **state)
     assert_false(w->condition.wrote);
     shards_run(w, 100);
     assert_int_equal(shards_condition(w, id), CONDITION_PENDING);
-    assert_int_equal(shards_ask(w, id, "GET other"),
-                     SHARD_TAKEN); /* may be a staged delete */
+    /* A read of a missing key also waits, because a staged write may have deleted the
+     * key. */
+    assert_int_equal(shards_ask(w, id, "GET other"), SHARD_TAKEN);
     assert_int_equal(w->condition.index.v, index);
     shards_isolate(w, id, false);
     shards_run(w, 300);
@@ -134,7 +138,8 @@ static void exec_is_one_entry_or_nothing(void **state)
     assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*3\r\n+OK\r\n:6\r\n+OK\r\n");
     assert_int_equal(shards_info(w, id).last.v, before + 1);
-    /* the same watch once more: a has changed since, if only on the newest state */
+    /* The same WATCH now fails, because the first EXEC has changed the key, although that
+     * change is not committed yet. */
     assert_int_equal(shards_exec(w, id, lines, 3, &watch, 1), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     assert_false(w->condition.wrote);
@@ -145,8 +150,9 @@ static void exec_is_one_entry_or_nothing(void **state)
     shards_free(w);
 }
 
-/* A connection that is told of watched keys reads at a replica afterwards (READ any): the answer
- * says how far that replica must have come, whether the keys are there or not. */
+/* After WATCH or a failed EXEC, a client may read from a follower (READ any). The reply
+ * must therefore carry the log index that the follower has to reach, even if the watched
+ * keys do not exist. */
 static void what_watch_and_a_refused_exec_tell_is_as_of_the_last_entry(void **state)
 {
     static const char *const lines[] = {"SET a 5"};
@@ -169,8 +175,9 @@ static void what_watch_and_a_refused_exec_tell_is_as_of_the_last_entry(void **st
     shards_free(w);
 }
 
-/* R66, R69: done, not done and not known are told apart, and what a deposed leader staged and
- * nobody committed is forgotten, and was never shown. */
+/* R66, R69: a client can distinguish applied, not applied and unknown outcomes. Writes
+ * that a deposed leader staged but never committed are discarded, and no client has seen
+ * them. */
 static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -182,8 +189,8 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_TAKEN);
     const struct shard_reply_condition write = w->condition;
     assert_int_equal(shards_ask(w, old, "GET a"), SHARD_TAKEN);
-    assert_string_equal((const char *)w->reply.at,
-                        "$1\r\n2\r\n"); /* written, not to be sent */
+    /* The reply is prepared from the staged write, but must not be sent yet. */
+    assert_string_equal((const char *)w->reply.at, "$1\r\n2\r\n");
     const struct shard_reply_condition read = w->condition;
     for (uint32_t i = 0; i < 400 && shards_info(w, old).role == RAFT_LEADER; i++) {
         assert_int_equal(shard_reply_condition(w->at[old].shard, &write),
@@ -194,12 +201,13 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     }
     assert_int_equal(shard_reply_condition(w->at[old].shard, &write), CONDITION_LOST);
     assert_int_equal(shard_reply_condition(w->at[old].shard, &read), CONDITION_LOST);
-    assert_true(write.wrote); /* not known */
-    assert_false(read.wrote); /* surely not done */
+    assert_true(write.wrote); /* The write's outcome is unknown. */
+    assert_false(read.wrote); /* The read has certainly changed nothing. */
     assert_false(store_has_staged(shard_store(w->at[old].shard)));
     assert_string_equal(shards_committed(w, old, "a"), "$1\r\n1\r\n");
     const uint64_t last = shards_info(w, old).last.v;
-    assert_int_equal(shards_ask(w, old, "SET a 3"), SHARD_NOT_LEADER); /* not done */
+    /* This write is certainly not applied. */
+    assert_int_equal(shards_ask(w, old, "SET a 3"), SHARD_NOT_LEADER);
     assert_int_equal(shards_info(w, old).last.v, last);
     assert_string_equal((const char *)w->reply.at, "");
 
@@ -211,7 +219,8 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     shards_run(w, 300);
     assert_string_equal(shards_committed(w, old, "a"), "$1\r\n1\r\n");
     assert_string_equal(shards_committed(w, other, "b"), "$1\r\n1\r\n");
-    /* the gate of another term stays lost, also once it leads again */
+    /* A reply condition from an earlier term stays lost, even if the server becomes
+     * leader again. */
     shard_transfer(w->at[next].shard, (struct server_id){old}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), old);
@@ -220,8 +229,8 @@ static void R69_what_a_deposed_leader_staged_is_dropped(void **state)
     shards_free(w);
 }
 
-/* R113: a leader that stood still wakes and expires a key.  That is an entry like any other:
- * it goes with the leadership. */
+/* R113: a leader that was suspended resumes and expires a key. The expiry is an ordinary
+ * log entry, so it is discarded because the server has been deposed. */
 static void R113_an_expiry_is_an_entry_and_is_lost_with_its_term(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -232,12 +241,14 @@ static void R113_an_expiry_is_an_entry_and_is_lost_with_its_term(void **state)
     shards_expect(w, old, "SET b 1 PX 1000", "+OK\r\n");
     shards_isolate(w, old, true);
     for (uint32_t r = 1; r <= 3; r++)
-        if (r != old) w->at[r].wall_ms = -60000; /* for the others it is not due yet */
+        /* By the other replicas' clocks, the keys have not expired. */
+        if (r != old) w->at[r].wall_ms = -60000;
     struct shard *const stuck = w->at[old].shard;
-    w->at[old].shard = NULL; /* it stands still */
+    w->at[old].shard = NULL; /* Suspend the leader. */
     const uint32_t next = shards_lead(w);
     shards_expect(w, next, "PERSIST a", ":1\r\n");
-    w->at[old].shard = stuck; /* it wakes, and has heard nothing yet */
+    /* The old leader resumes, and does not know that it was deposed. */
+    w->at[old].shard = stuck;
     assert_true(shard_leads(stuck));
     const uint64_t last = shards_info(w, old).last.v;
     assert_true(shard_expire(stuck, w->wall, w->now));
@@ -251,7 +262,7 @@ static void R113_an_expiry_is_an_entry_and_is_lost_with_its_term(void **state)
     assert_int_equal(shard_reply_condition(stuck, &condition), CONDITION_LOST);
     for (uint32_t r = 1; r <= 3; r++)
         assert_string_equal(shards_committed(w, r, "a"), "$1\r\n1\r\n");
-    /* who leads expires what is still due, for all */
+    /* The new leader expires key b, which still has a TTL, on all replicas. */
     w->at[next].wall_ms = 0;
     assert_true(shard_expire(w->at[next].shard, w->wall, w->now));
     shards_run(w, 300);
@@ -263,7 +274,7 @@ static void R113_an_expiry_is_an_entry_and_is_lost_with_its_term(void **state)
     shards_free(w);
 }
 
-/* R67: replicas that draw other numbers and have other clocks hold the same. */
+/* R67: replicas hold the same data although their random numbers and clocks differ. */
 static void R67_replicas_are_equal_whatever_they_would_have_drawn(void **state)
 {
     static const char *const lines[] = {
@@ -283,8 +294,8 @@ static void R67_replicas_are_equal_whatever_they_would_have_drawn(void **state)
             assert_int_equal(shards_ask(w, id, lines[i]), SHARD_TAKEN);
             shards_run(w, 20);
         }
-        if (round == 1)
-            shard_want_checkpoint(w->at[id].shard); /* of one, not of the others */
+        if (round == 1) /* Only this replica writes a checkpoint. */
+            shard_want_checkpoint(w->at[id].shard);
         while (shard_expire(w->at[id].shard,
                             (struct wall){w->wall.ms + w->at[id].wall_ms}, w->now))
             shards_run(w, 20);
@@ -298,8 +309,8 @@ static void R67_replicas_are_equal_whatever_they_would_have_drawn(void **state)
 
 /* ---- restarts ---- */
 
-/* R41: applied entries are committed, and a restart between the two neither skips an
- * entry nor applies one twice. */
+/* R41: only committed entries are applied, and a restart neither skips an entry nor
+ * applies one twice. */
 static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -324,7 +335,8 @@ static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
     assert_true(base > 1 && base < commit);
     shards_crash(w, follower);
     shards_start(w, follower, false);
-    /* the log is there, and how far it was committed: that is applied without a leader */
+    /* The log records the commit index, so the follower applies the committed entries
+     * without contacting a leader. */
     assert_true(shards_info(w, follower).last.v >= commit);
     assert_int_equal(shard_applied(r->shard).v, base);
     shards_isolate(w, follower, true);
@@ -339,7 +351,7 @@ static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
     assert_string_equal(shards_committed(w, follower, "n"), "$2\r\n20\r\n");
 
     for (uint32_t id = 1; id <= 3; id++)
-        shards_crash(w, id); /* and all at once */
+        shards_crash(w, id); /* Now crash all replicas together. */
     for (uint32_t id = 1; id <= 3; id++)
         shards_start(w, id, false);
     const uint32_t next = shards_lead(w);
@@ -348,8 +360,8 @@ static void R41_a_restart_goes_on_behind_its_checkpoint(void **state)
     shards_free(w);
 }
 
-/* One bound for all groups limits what waits for the disk, whatever room each of them
- * has. */
+/* One limit for all Raft groups applies to the data that waits for the disk, even if a
+ * group is below its own limit. */
 static void writes_are_refused_when_too_much_waits_for_the_disk(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -367,11 +379,13 @@ static void writes_are_refused_when_too_much_waits_for_the_disk(void **state)
         shards_run(w, 5);
         assert_in_range(++taken, 1, 200);
     }
-    assert_in_range(taken, 10, 100); /* the group itself would take some hundreds */
+    /* The group's own limit would allow several hundred writes. */
+    assert_in_range(taken, 10, 100);
     assert_int_equal(shards_ask(w, 1, "SET a 1"), SHARD_FULL);
     assert_int_equal(shards_ask(w, 1, "GET a"), SHARD_TAKEN);
     assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','a') 0"), SHARD_TAKEN);
-    /* Reads of a key past its deadline would have to log that. */
+    /* A read of an expired key is refused, because the read would have to log the
+     * expiry. */
     assert_int_equal(shards_ask(w, 1, "GET due"), SHARD_FULL);
     assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','due') 0"), SHARD_FULL);
     assert_string_equal((const char *)w->reply.at, "");
@@ -410,14 +424,16 @@ static void a_checkpoint_that_fails_is_made_later(void **state)
 
 static uint32_t keys_written;
 
-/* For so long that the leader keeps nothing of the log for it. */
+/* Isolates replica `id` for so long that the leader stops retaining log entries for
+ * it. */
 static void leave_behind(struct shards *w, uint32_t id)
 {
     shards_isolate(w, id, true);
     shards_run(w, 1200);
 }
 
-/* Enough for a stream of many pieces, behind a checkpoint that the log does not pass. */
+/* Writes `n` keys, enough for a snapshot of many pieces. Then takes a checkpoint at the
+ * leader, which truncates the leader's log. */
 static void fill(struct shards *w, uint32_t leader, uint32_t n)
 {
     char line[400];
@@ -432,7 +448,9 @@ static void fill(struct shards *w, uint32_t leader, uint32_t n)
     shards_run(w, 50);
 }
 
-/* R84: every third piece lost, every fourth doubled, and one that is waited for spoiled. */
+/* R84: bad_weather() drops every third snapshot piece, duplicates every fourth, and
+ * corrupts one piece that the receiver is waiting for. `has_spoiled` records that the
+ * corruption has happened. */
 static bool has_spoiled;
 
 static uint32_t bad_weather(struct shards *w, uint32_t from, struct raft_msg *m)
@@ -471,15 +489,16 @@ static void R84_pieces_are_lost_doubled_and_spoiled(void **state)
     shards_run(w, 60000);
     assert_true(w->passed > 40 && has_spoiled);
     assert_int_equal(w->at[away].counts.snapshots_installed, 1);
-    assert_true(w->at[leader].counts.snapshots_sent >=
-                2); /* the spoiled one was refused whole */
+    /* The snapshot with the corrupt piece was rejected and sent again. */
+    assert_true(w->at[leader].counts.snapshots_sent >= 2);
     assert_int_equal(w->at[away].n_resets, 1);
     shards_assert_equal(w);
     shards_free(w);
 }
 
-/* P19: cut off and back again, it goes on where it was as long as what it lacks is within the
- * bound of the log, however many checkpoints there were; beyond that it gets a snapshot. */
+/* P19: a follower that returns from a partition catches up from the log if the missing
+ * entries fit within log_keep_bytes, regardless of checkpoints. Otherwise the follower
+ * receives a snapshot. */
 static void P19_a_follower_a_little_behind_gets_the_log(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -488,11 +507,11 @@ static void P19_a_follower_a_little_behind_gets_the_log(void **state)
 
     for (uint32_t id = 1; id <= 3; id++)
         w->at[id].shard->config.log_keep_bytes = 30 * 400;
-    fill(w, leader, 40); /* about 400 bytes each */
+    fill(w, leader, 40); /* About 400 bytes per entry. */
     leave_behind(w, away);
     for (uint32_t i = 0; i < 2; i++)
         fill(w, leader, 10);
-    assert_true(shards_info(w, leader).base.v > 20); /* the log was cut */
+    assert_true(shards_info(w, leader).base.v > 20); /* The log was truncated. */
     shards_isolate(w, away, false);
     shards_run(w, 3000);
     assert_int_equal(w->at[away].counts.snapshots_installed, 0);
@@ -508,7 +527,7 @@ static void P19_a_follower_a_little_behind_gets_the_log(void **state)
     shards_free(w);
 }
 
-/* Keeps the first pieces of a snapshot back, and gives them out again later. */
+/* Copies of the first pieces of a snapshot, which mix_in() delivers again later. */
 static struct {
     struct raft_msg m[4];
     uint8_t bytes[4][1024];
@@ -528,7 +547,8 @@ static uint32_t keep_some_back(struct shards *w, uint32_t from, struct raft_msg 
     return 1;
 }
 
-/* Just before a piece that is waited for, one of the older snapshot with the same offset. */
+/* Message filter that delivers a piece of the older snapshot just before the expected
+ * piece with the same offset. */
 static uint32_t mix_in(struct shards *w, uint32_t from, struct raft_msg *m)
 {
     struct shard *const s = w->at[m->to.v].shard;
@@ -539,7 +559,8 @@ static uint32_t mix_in(struct shards *w, uint32_t from, struct raft_msg *m)
     for (uint32_t i = 1; i < kept_back.n; i++) {
         struct raft_msg stale = kept_back.m[i];
         if (stale.offset != m->offset || stale.index.v == m->index.v) continue;
-        stale.term = m->term; /* as if it had been on its way all the time */
+        /* Use the current term, so that the term check does not reject the piece. */
+        stale.term = m->term;
         w->passed++;
         shard_receive(s, &stale, w->now);
         break;
@@ -547,7 +568,7 @@ static uint32_t mix_in(struct shards *w, uint32_t from, struct raft_msg *m)
     return 1;
 }
 
-/* R84, R78: pieces of an older snapshot between those of a newer one. */
+/* R84, R78: pieces of an older snapshot arrive between the pieces of a newer one. */
 static void R84_pieces_of_another_snapshot_are_not_mixed_in(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -559,25 +580,27 @@ static void R84_pieces_of_another_snapshot_are_not_mixed_in(void **state)
     leave_behind(w, away);
     fill(w, leader, 40);
     w->passes = keep_some_back;
-    r->jobs_held = true; /* the first one gets no further than its beginning */
+    /* Stall the receiver's storage engine, so that the first snapshot cannot complete. */
+    r->jobs_held = true;
     shards_isolate(w, away, false);
     shards_run(w, 300);
     assert_int_equal(kept_back.n, 4);
     shards_isolate(w, away, true);
-    shards_run(w, 22000); /* given up */
+    shards_run(w, 22000); /* The leader abandons the first snapshot. */
     fill(w, leader, 40);
     w->passes = mix_in;
     w->passed = 0;
     shards_isolate(w, away, false);
     r->jobs_held = false;
     shards_run(w, 10000);
-    assert_in_range(w->passed, 2, 3); /* it happened */
+    assert_in_range(w->passed, 2, 3); /* Check that old pieces were really delivered. */
     assert_true(r->counts.snapshots_installed >= 1);
     shards_assert_equal(w);
     shards_free(w);
 }
 
-/* A little more than its receiver takes in before it writes. */
+/* Writes slightly more data than a snapshot's receiver buffers before it writes a batch
+ * to disk. */
 static void fill_more_than_a_batch(struct shards *w, uint32_t leader)
 {
     char line[1 << 15];
@@ -592,8 +615,9 @@ static void fill_more_than_a_batch(struct shards *w, uint32_t leader)
     shards_run(w, 50);
 }
 
-/* The receiver's disk has so much to do, for other groups, that a batch waits longer for its turn
- * than a silent receiver is waited for. */
+/* The receiver's disk is so busy with other groups that a batch of the snapshot waits
+ * longer than the timeout for an unreachable receiver. The receiver still replies, so the
+ * leader must not restart the snapshot. */
 static void a_snapshot_is_not_begun_anew_while_its_receiver_answers(void **state)
 {
     (void)state;
@@ -608,7 +632,9 @@ static void a_snapshot_is_not_begun_anew_while_its_receiver_answers(void **state
         else
             fill(w, leader, 40);
         r->jobs_held = true;
-        if (what == 2) { /* its own checkpoint waits, too, before the first piece comes */
+        /* In this case the receiver's own checkpoint is already waiting before the first
+         * piece arrives. */
+        if (what == 2) {
             shard_want_checkpoint(r->shard);
             shards_run(w, 100);
             assert_true(shard_busy(r->shard));
@@ -627,7 +653,8 @@ static void a_snapshot_is_not_begun_anew_while_its_receiver_answers(void **state
     }
 }
 
-/* R81: for its sake the log is kept from the snapshot on, so it is not waited for without end. */
+/* R81: the leader cannot truncate its log past a snapshot that is being sent. So the
+ * leader eventually abandons a receiver that replies but makes no progress. */
 static void R81_who_answers_and_does_not_get_on_is_given_up(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -653,7 +680,8 @@ static void R81_who_answers_and_does_not_get_on_is_given_up(void **state)
     shards_free(w);
 }
 
-/* R81: given up for its silence and begun again, of the same checkpoint, it goes on where it was. */
+/* R81: the leader abandons a snapshot because the receiver is unreachable, and later
+ * sends the same checkpoint again. The transfer resumes where it stopped. */
 static void R81_a_snapshot_goes_on_after_it_was_given_up(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -663,7 +691,8 @@ static void R81_a_snapshot_goes_on_after_it_was_given_up(void **state)
 
     leave_behind(w, away);
     fill_more_than_a_batch(w, leader);
-    r->jobs_held = true; /* the first batch, and the rest is not there yet */
+    /* The first batch stalls in the storage engine before the rest has arrived. */
+    r->jobs_held = true;
     shards_isolate(w, away, false);
     shards_run(w, 1000);
     shards_isolate(w, away, true);
@@ -677,7 +706,8 @@ static void R81_a_snapshot_goes_on_after_it_was_given_up(void **state)
     shards_free(w);
 }
 
-/* Runs the jobs of a replica by hand until one has brought a snapshot in; its turn is not yet. */
+/* Runs the replica's storage jobs directly until a snapshot is installed. Returns before
+ * the replica's next event loop iteration. */
 static void install_by_hand(struct shards *w, struct replica *r)
 {
     for (uint32_t i = 0; i < 1000 && !r->shard->log_base_wanted; i++) {
@@ -691,9 +721,10 @@ static void install_by_hand(struct shards *w, struct replica *r)
     assert_true(r->shard->log_base_wanted);
 }
 
-/* A snapshot takes the place of another history that reaches beyond it, and the first entry behind
- * it comes in the same turn: the log on disk must say that the other one is over, or a restart
- * takes what follows for a part of it. */
+/* A snapshot replaces a conflicting log that extends past the snapshot, and the first
+ * entry after the snapshot arrives in the same iteration. The write-ahead log must record
+ * that the old log has ended. Otherwise a restart would treat the new entry as part of
+ * the old log. */
 static void what_follows_a_snapshot_at_once_outlives_a_restart(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -749,8 +780,9 @@ static uint32_t half_a_snapshot(struct shards *w, uint32_t from, struct raft_msg
     return w->passed++ < 5 ? 1 : 0;
 }
 
-/* R77: the leader is lost in the middle of it, and the next one needs no snapshot to bring us
- * up to date: the half is given up, and what is committed is applied. */
+/* R77: the leader fails while sending a snapshot, and the next leader can update the
+ * follower from its log. The follower must discard the partial snapshot and apply the
+ * committed entries. */
 static void R77_half_a_snapshot_of_a_lost_leader_holds_nothing_up(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -758,7 +790,8 @@ static void R77_half_a_snapshot_of_a_lost_leader_holds_nothing_up(void **state)
     const uint32_t third = shards_follower(w, first, 1);
     (void)state;
 
-    w->at[third].jobs_held = true; /* no checkpoint there: its log stays whole */
+    /* This replica writes no checkpoint, so it keeps its whole log. */
+    w->at[third].jobs_held = true;
     leave_behind(w, away);
     fill(w, first, 60);
     w->passes = half_a_snapshot;
@@ -804,8 +837,9 @@ static void a_snapshot_takes_no_more_of_the_link_than_it_may(void **state)
     shards_run(w, 2000);
     assert_in_range(piece_bytes, 4000, 2 * 4000 + 1000);
     assert_int_equal(w->at[4].counts.snapshots_installed, 0);
-    shards_expect(w, leader, "SET a 1", "+OK\r\n"); /* nothing else is held up */
-    w->rate.bytes_per_s = 0;                        /* no bound */
+    /* The rate limit does not delay writes. */
+    shards_expect(w, leader, "SET a 1", "+OK\r\n");
+    w->rate.bytes_per_s = 0; /* Unlimited. */
     shards_run(w, 2000);
     assert_int_equal(w->at[4].counts.snapshots_installed, 1);
     shards_assert_equal(w);
@@ -814,9 +848,9 @@ static void a_snapshot_takes_no_more_of_the_link_than_it_may(void **state)
 
 /* ---- membership ---- */
 
-/* R91, R92: a fourth replica, while one of three is down.  As a learner it costs no
- * availability; the snapshot that it gets is from before it was added, and it does not take
- * that for its removal. */
+/* R91, R92: a fourth replica is added while one of three is down. As a learner, the new
+ * replica does not reduce availability. Its snapshot has a membership from before it was
+ * added, which the replica must not mistake for its removal. */
 static void R91_R92_a_fourth_is_added_while_one_is_down(void **state)
 {
     struct shards *w = shards_new(4, 3);
@@ -830,7 +864,8 @@ static void R91_R92_a_fourth_is_added_while_one_is_down(void **state)
     assert_true(shards_info(w, leader).base.v > 1);
     shards_crash(w, down);
     shards_config(w, leader, 3, 4);
-    w->at[4].disk_held = true; /* it takes its time, and nobody waits for it */
+    /* The learner's disk stalls, which must not delay commits. */
+    w->at[4].disk_held = true;
     shards_expect(w, leader, "SET a 1", "+OK\r\n");
     assert_true(shards_info(w, leader).config_committed);
     w->at[4].disk_held = false;
@@ -840,11 +875,11 @@ static void R91_R92_a_fourth_is_added_while_one_is_down(void **state)
     const struct bytes extra = store_base(shard_store(w->at[4].shard)).extra;
     assert_true(raft_config_decode(extra, &then));
     const struct raft_members members = raft_config_members(&then);
-    assert_false(
-        raft_members_has(&members, (struct server_id){4})); /* from before it was added */
+    /* The snapshot's membership does not include the new replica. */
+    assert_false(raft_members_has(&members, (struct server_id){4}));
     assert_int_equal(shards_info(w, 4).leader.v, leader);
     assert_string_equal(shards_committed(w, 4, "a"), "$1\r\n1\r\n");
-    /* caught up: as a voter it counts, and with it there is a majority of four */
+    /* Promote the learner. With its vote, three of four voters form a majority. */
     shards_config(w, leader, 4, 0);
     shards_expect(w, leader, "SET a 2", "+OK\r\n");
     shards_run(w, 500);
@@ -857,7 +892,7 @@ static void R91_R92_a_fourth_is_added_while_one_is_down(void **state)
     shards_free(w);
 }
 
-/* ---- doubt ---- */
+/* ---- replicas that need repair ---- */
 
 static void a_doubtful_replica_is_repaired_by_the_others(void **state)
 {
@@ -872,7 +907,8 @@ static void a_doubtful_replica_is_repaired_by_the_others(void **state)
     shards_run(w, 200);
     assert_true(shards_info(w, victim).needs_repair);
     assert_non_null(shard_problem(w->at[victim].shard));
-    /* with the third away it does not count: nothing is committed */
+    /* A replica that needs repair does not count toward a majority. With the third
+     * replica partitioned, nothing commits. */
     assert_int_equal(shards_ask(w, leader, "SET a 2"), SHARD_TAKEN);
     shards_run(w, 300);
     assert_int_equal(shards_condition(w, leader), CONDITION_PENDING);
@@ -898,12 +934,14 @@ static void alone_and_doubtful_it_serves_nothing_as_a_leader(void **state)
     shards_run(w, 5000);
     assert_false(shard_leads(w->at[1].shard));
     assert_int_equal(shards_ask(w, 1, "SET a 2"), SHARD_DAMAGED);
-    assert_string_equal(shards_committed(w, 1, "a"), "$1\r\n1\r\n"); /* reads go on */
+    /* READ any still works. */
+    assert_string_equal(shards_committed(w, 1, "a"), "$1\r\n1\r\n");
     shards_free(w);
 }
 
-/* R97: the disk of a follower comes back as it was a while ago.  It does not know; its leader
- * does, by what it had acknowledged.  Until it is repaired it counts for nothing. */
+/* R97: a follower's disk is replaced by an older copy. The follower cannot detect that,
+ * but the leader can, because acknowledged entries are missing. The follower does not
+ * count toward a majority until it is repaired. */
 static void R97_an_old_copy_of_a_disk_is_found_out_and_repaired(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -923,7 +961,8 @@ static void R97_an_old_copy_of_a_disk_is_found_out_and_repaired(void **state)
     r->log->disk = copy;
     shards_isolate(w, third, true);
     shards_start(w, victim, false);
-    assert_false(shards_info(w, victim).needs_repair); /* nothing in it is wrong */
+    /* The old copy is consistent in itself. */
+    assert_false(shards_info(w, victim).needs_repair);
     shards_run(w, 150);
     assert_int_equal(w->at[leader].accused.v, victim);
     assert_true(shards_info(w, victim).needs_repair);
@@ -932,7 +971,7 @@ static void R97_an_old_copy_of_a_disk_is_found_out_and_repaired(void **state)
     shards_run(w, 300);
     assert_int_equal(shard_reply_condition(w->at[leader].shard, &condition),
                      CONDITION_PENDING);
-    /* what it has been told survives a crash of its own */
+    /* The follower still knows after a crash that it needs repair. */
     shards_crash(w, victim);
     shards_start(w, victim, false);
     assert_true(shards_info(w, victim).needs_repair);
@@ -956,7 +995,9 @@ static void an_age_allows_for_a_clock_that_is_slow(void **state)
     shards_run(w, 500);
     struct instant at = {shards_info(w, follower).fresh_ns};
     assert_true(at.ns > 0);
-    at.ns += 950 * MS_NS; /* 50 ms of a second: the drift of these clocks */
+    /* These clocks may drift by 50 ms per second, so only 950 ms of a 1 s lag limit can
+     * be used. */
+    at.ns += 950 * MS_NS;
     assert_true(shard_is_fresh(s, at, SEC_NS));
     at.ns++;
     assert_false(shard_is_fresh(s, at, SEC_NS));

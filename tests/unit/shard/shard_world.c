@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the test cluster for one shard that shard_world.h declares. */
 #include "shard/shard_world.h"
 
 #include "shard/shard_internal.h"
@@ -48,7 +49,7 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
                 .inflight_bytes_max = 1 << 18,
                 .uncommitted_bytes_max = 1 << 16,
                 .log_bytes_max = 1 << 20,
-                .seed = 100 + r->id, /* so what they draw differs */
+                .seed = 100 + r->id, /* Each replica draws different random numbers. */
                 .mem = &r->mem,
             },
         .kv = kv_memory_kv(r->kv),
@@ -84,7 +85,8 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
     };
 }
 
-/* A site or an acceptor is founded alone, and hears of the others. */
+/* Sets up a MODE multi or MODE paxos replica: creates its single-voter Raft group if
+ * needed, and gives it the list of all replicas. */
 static void meet(struct shards *w, struct replica *r)
 {
     struct raft_config alone = {.n_voters = 1};
@@ -227,7 +229,7 @@ static void turn(struct shards *w, struct replica *r)
     shard_verify(r->shard);
 }
 
-/* ---- all of them ---- */
+/* ---- all replicas ---- */
 
 static void deliver(struct shards *w, struct packet *p)
 {
@@ -304,7 +306,8 @@ uint32_t shards_lead(struct shards *w)
             term = shards_info(w, id).term.v;
             leader = id;
         }
-        /* One that was cut off may not know yet that it leads no more. */
+        /* Run at least once before returning, because a partitioned leader may not know
+         * yet that it was deposed. */
         if (leader != 0 && tries > 0) return leader;
         shards_run(w, 50);
     }
@@ -375,7 +378,7 @@ struct shards *shards_new_sites(uint32_t n, const struct policy *policy)
 {
     struct shards *w = world_of(n, 0, policy);
 
-    shards_run(w, 3000); /* each leads its own group */
+    shards_run(w, 3000); /* Wait until each replica leads its own single-voter group. */
     return w;
 }
 
@@ -505,7 +508,7 @@ const char *shards_committed(struct shards *w, uint32_t id, const char *key)
         .args = &all_args,
         .n_args = &n_args,
         .n_commands = 1,
-        .now = {0}, /* before any deadline */
+        .now = {0}, /* Time 0, so that no key counts as expired. */
         .read = READ_ANY,
     };
     w->reply.len = 0;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* shard_world - replicas of one shard, each over a log on a disk that forgets (wal_disk.h)
- * and an engine in memory, with messages between them that a test can hold, drop, double
- * and spoil. */
+/* A test cluster for one shard. Each replica has an in-memory storage engine and a
+ * write-ahead log on a simulated disk that loses unsynced data in a crash (wal_disk.h). A
+ * test can drop, duplicate or corrupt the messages between replicas. */
 #pragma once
 
 #include "unit.h"
@@ -17,7 +17,8 @@ enum { REPLICAS_MAX = 4, PACKETS_MAX = 4096, EFFECTS_MAX = 4096 };
 struct packet {
     uint32_t from, to;
     struct buf bytes;
-    bool letter; /* between sites; else a message of Raft */
+    /* True for a MODE multi or MODE paxos message, false for a Raft message. */
+    bool letter;
 };
 
 struct replica {
@@ -25,23 +26,23 @@ struct replica {
     struct mem mem;
     struct world *log;
     struct kv_memory *kv;
-    struct shard *shard; /* NULL: down */
+    struct shard *shard; /* NULL while the replica is down. */
     struct shard_counts counts;
     struct kv_job *job;
     struct instant wake;
-    int64_t wall_ms; /* added to what the others think the time is */
-    bool disk_held;  /* ops wait */
+    int64_t wall_ms; /* Offset of this replica's wall clock from shards.wall. */
+    bool disk_held;  /* While true, the replica's log operations do not complete. */
     bool jobs_held;
-    int job_error; /* of each job, until it is 0 again */
+    int job_error; /* If not 0, every storage engine job fails with this errno. */
     struct server_id accused;
     uint32_t loads;
-    /* The applied effects: the numbers that INCR left, in order. */
+    /* The result of each INCR that was applied since the replica started, in order. */
     int64_t effects[EFFECTS_MAX];
     uint32_t n_effects, n_resets;
 };
 
 struct shards {
-    struct replica at[REPLICAS_MAX + 1]; /* by id */
+    struct replica at[REPLICAS_MAX + 1]; /* Indexed by replica id, from 1. */
     uint32_t n;
     struct mem mem;
     struct instant now;
@@ -49,58 +50,92 @@ struct shards {
     bool cut[REPLICAS_MAX + 1][REPLICAS_MAX + 1];
     struct packet wire[PACKETS_MAX];
     uint32_t n_wire;
-    /* How many times a message is delivered; it may be spoiled, too.  NULL: once. */
+    /* Filter for Raft messages. Returns how many times to deliver `m`, and may modify
+     * `m`. If NULL, each message is delivered once. */
     uint32_t (*passes)(struct shards *w, uint32_t from, struct raft_msg *m);
-    uint64_t passed; /* the test's own */
+    uint64_t passed; /* A counter for use by the `passes` filter. */
     uint64_t log_keep_bytes;
     struct prng starts;
-    uint32_t part_keys;           /* of a checkpoint, in one transaction; 0: all */
-    const struct policy *of_many; /* NULL: the replicas are one group */
-    struct shard_rate rate;       /* of what each leader's snapshots may take */
+    uint32_t part_keys; /* Keys per transaction of a checkpoint. 0 means unlimited. */
+    /* Options of a MODE multi or MODE paxos shard. NULL for a Raft shard. */
+    const struct policy *of_many;
+    struct shard_rate rate; /* Rate limit for sending snapshots. */
     struct scripts *scripts;
     uint32_t dedup_max;
     uint64_t dedup_keep_ns;
-    const char *dedup;     /* the id of what is asked next, and until it is NULL again */
-    const struct txn *txn; /* likewise, what it is to be prepared for */
-    struct bytes expects;  /* ... and the replies that must come of it */
+    /* The fields from `dedup` to `lines` are passed with every request until the test
+     * resets them. `dedup` is the CLIENT REQUEST id, or NULL. */
+    const char *dedup;
+    /* If not NULL, requests are prepared as part of this cross-shard transaction. */
+    const struct txn *txn;
+    struct bytes expects; /* The replies that the prepared commands must produce. */
     enum txn_vote vote;
-    struct shard_position position; /* likewise, what it must see; index 0: nothing */
-    struct instant since;           /* when it came; 0: now */
-    uint64_t ticket;                /* of one that comes again */
-    const struct hmap *lines;       /* who waits already */
-    bool
-        one_turn; /* asks are of one turn, and may share an entry; at sites they always are */
-    /* Of the last ask. */
+    /* The log position that a request must see. Index 0 means no requirement. */
+    struct shard_position position;
+    struct instant since;     /* Arrival time of the request, or 0 for now. */
+    uint64_t ticket;          /* Identifies a waiting request across its retries. */
+    const struct hmap *lines; /* The requests that already wait for each lock. */
+    /* If true, consecutive requests are in the same event loop iteration and may share a
+     * log entry. That is always so in MODE multi and MODE paxos. */
+    bool one_turn;
+    /* The reply and the reply condition of the last request. */
     struct buf reply;
     struct shard_reply_condition condition;
 };
 
-/* `n` replicas, the first `founders` of them founded as the voters; the others are empty. */
+/* Returns a Raft shard with `n` replicas. The first `founders` replicas are the voters,
+ * and the others start empty. */
 struct shards *shards_new(uint32_t n, uint32_t founders);
-/* Each of the `n` is a site, and takes writes alone; with MODE paxos an acceptor. */
+/* Returns a MODE multi or MODE paxos shard, according to `policy`, with `n` replicas. */
 struct shards *shards_new_sites(uint32_t n, const struct policy *policy);
+/* Frees the cluster and asserts that no memory has leaked. */
 void shards_free(struct shards *w);
+/* Advances time by `ms` while running the replicas and delivering messages. */
 void shards_run(struct shards *w, uint64_t ms);
-void shards_pump(struct shards *w);     /* turns and messages, while time stands still */
-uint32_t shards_lead(struct shards *w); /* runs until one leads; its id */
+/* Runs the replicas and delivers messages until nothing is left to do, without advancing
+ * time. */
+void shards_pump(struct shards *w);
+/* Runs until a replica is leader, and returns the id of the leader with the highest
+ * term. */
+uint32_t shards_lead(struct shards *w);
+/* Returns the id of replica number `nth` (from 0) among those other than `leader`. */
 uint32_t shards_follower(const struct shards *w, uint32_t leader, uint32_t nth);
-void shards_isolate(struct shards *w, uint32_t id, bool cut); /* both ways */
-void shards_crash(struct shards *w, uint32_t id); /* what is not durable is lost */
+/* Partitions replica `id` from all others in both directions, or reconnects it if `cut`
+ * is false. */
+void shards_isolate(struct shards *w, uint32_t id, bool cut);
+/* Crashes replica `id`, which loses all data that is not synced. */
+void shards_crash(struct shards *w, uint32_t id);
+/* Starts replica `id` from its disk. If `doubt` is true, the replica starts as needing
+ * repair. */
 void shards_start(struct shards *w, uint32_t id, bool doubt);
 
-/* Words of `line`; several lines are one EXEC. */
+/* Submits the space-separated command `line` to replica `id`, and returns SHARD_TAKEN or
+ * the reason for the refusal. The results are in w->reply and w->condition. */
 enum shard_refusal shards_ask(struct shards *w, uint32_t id, const char *line);
+/* Like shards_ask(), but submits `n` commands. Several commands, or any with `watches`,
+ * run as one EXEC. */
 enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const *lines,
                                uint32_t n, const struct shard_watch *watches,
                                uint32_t n_watches);
+/* Runs WATCH on `key`, and sets `*change` to the index of the key's last change. Returns
+ * SHARD_TAKEN or the reason for the refusal. */
 enum shard_refusal shards_watch(struct shards *w, uint32_t id, struct bytes key,
                                 struct log_index *change);
-/* The same as an ask, and it has to be taken and answered so (NULL: somehow). */
+/* Submits the command `line`, runs for 50 ms, and asserts that the reply may then be
+ * sent. Also asserts that the reply equals `reply`, unless `reply` is NULL. */
 void shards_expect(struct shards *w, uint32_t id, const char *line, const char *reply);
+/* Returns the state of the last request's reply condition at replica `id`. */
 enum shard_condition_state shards_condition(const struct shards *w, uint32_t id);
-/* The committed value at this replica, as GET answers it: "$1\r\nv\r\n", or "closed". */
+/* Reads `key` locally at replica `id`, as READ any does. Returns the reply of GET, such
+ * as "$1\r\nv\r\n", or "closed" if the replica refuses the read. */
 const char *shards_committed(struct shards *w, uint32_t id, const char *key);
+/* Returns the Raft status of replica `id`. */
 struct raft_info shards_info(const struct shards *w, uint32_t id);
+/* Runs until replica `id` has computed a hash of its data, and returns that hash. */
 uint64_t shards_digest(struct shards *w, uint32_t id);
-void shards_assert_equal(struct shards *w); /* all that are up hold the same */
+/* Runs for 400 ms, then asserts that all running replicas have the same applied index and
+ * the same data. */
+void shards_assert_equal(struct shards *w);
+/* Starts a membership change at `leader`: replicas 1 to `voters` become the voters, and
+ * `learner` becomes a learner unless it is 0. */
 void shards_config(struct shards *w, uint32_t leader, uint32_t voters, uint32_t learner);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Commands that each shard gets, and what a plan makes of their replies.  A key's first letter is its
- * shard. */
+/* Tests the planning of cross-shard transactions (txn/plan.h): which commands each shard
+ * receives, and how the shards' replies are combined. In these tests the first letter of
+ * a key selects its shard. */
 #include "txn/plan.h"
 
 #include <string.h>
@@ -11,7 +12,7 @@
 #include "txn/move.h"
 #include "unit.h"
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 static const struct meta_shard shards[] = {
     {.group = {1}}, {.group = {2}}, {.group = {3}}};
@@ -71,7 +72,7 @@ struct shard_position client_ctx_must_see(const struct client_ctx *c,
     return (struct shard_position){0};
 }
 
-/* ---- plans as text ---- */
+/* ---- helpers that build and compare plans as text ---- */
 
 struct rig {
     struct mem mem;
@@ -150,7 +151,7 @@ static void expect_joined(struct rig *r, const char *a, const char *b, const cha
     assert_string_equal((const char *)r->text.at, whole);
 }
 
-/* ---- */
+/* ---- tests ---- */
 
 #define DUMP_A "TXDUMP a 16777216 16777216, PEXPIRETIME a"
 
@@ -260,7 +261,8 @@ static void of_a_list_only_the_element_travels(void **state)
 
 /* ---- leaders whose clocks differ ---- */
 
-/* The leader of shard `a` is 300 ms behind the coordinator and the leader of shard `b`. */
+/* The clock of shard a's leader is 300 ms behind the clocks of the coordinator and of
+ * shard b's leader. */
 enum { SOURCE_MS = 10000, DESTINATION_MS = 10300 };
 
 static void evaluate_all(struct workbench *w, struct bytes commands, uint32_t n,
@@ -278,7 +280,8 @@ static void evaluate_all(struct workbench *w, struct bytes commands, uint32_t n,
     }
 }
 
-/* Evaluates one part on an empty shard, at the time that its leader would use. */
+/* Evaluates one shard's commands on an empty database, at the time that the shard's
+ * leader would use. Stores the replies in `replies`. */
 static void run_part(struct rig *r, const struct plan_part *part, struct buf *replies)
 {
     struct wall now = move_latest_time(r->plan, (struct wall){DESTINATION_MS});
@@ -290,7 +293,8 @@ static void run_part(struct rig *r, const struct plan_part *part, struct buf *re
     workbench_free(w);
 }
 
-/* Runs `lines` as one EXEC, with as many tries as the plan needs, and compares its reply. */
+/* Runs the commands in `lines` as one EXEC, repeating as often as the plan needs, and
+ * asserts that the reply equals `reply`. */
 static void expect_with_skew(const char *const *lines, const char *reply)
 {
     struct rig *r = rig_new();

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests printing and parsing of the backup manifest (cli/backup/manifest.h), including
+ * corrupt manifests and newer formats. */
 #include "cli/backup/manifest.h"
 
 #include <string.h>
@@ -92,7 +94,7 @@ static void a_changed_or_cut_one_is_refused(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* With a checksum that fits. */
+/* Appends a valid checksum line to `lines` and returns the result of parsing the text. */
 static enum manifest_result parse_lines(const char *lines)
 {
     struct buf text = buf_new(&mem);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests how the benchmark counts error replies by error code (cli/bench/faults.h). */
 #include "cli/bench/faults.h"
 
 #include <stdio.h>

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the benchmark's latency histogram (cli/bench/histogram.h), whose quantiles must
+ * be accurate to 1 percent. */
 #include "cli/bench/histogram.h"
 
 #include <math.h>
@@ -23,7 +25,8 @@ static void assert_within_1_percent(uint64_t told, uint64_t exact)
     assert_true(fabs((double)told - (double)exact) <= 0.01 * (double)exact);
 }
 
-/* From ns to 15 minutes, as many in each power of two. */
+/* Returns a random duration of up to 2^40 ns (about 18 minutes). Each power of two is
+ * about equally likely. */
 static uint64_t any_time(struct prng *prng)
 {
     return prng_next(prng) >> (24 + prng_below(prng, 40));
@@ -55,7 +58,8 @@ static void quantiles_are_within_1_percent_of_the_exact_ones(void **state)
     }
 }
 
-/* Each power of two, and what lies beside it, where a part ends and the next begins. */
+/* Tests each power of two and its two neighbours, because histogram buckets begin at
+ * powers of two. */
 static void every_single_time_is_told_within_1_percent(void **state)
 {
     (void)state;
@@ -65,7 +69,9 @@ static void every_single_time_is_told_within_1_percent(void **state)
             static struct histogram h;
             h = (struct histogram){.sum_ns = 0};
             histogram_add(&h, ns);
-            histogram_add(&h, HISTOGRAM_TOP); /* so that the maximum does not help */
+            /* Add a larger value, so that the recorded maximum cannot make the quantile
+             * exact. */
+            histogram_add(&h, HISTOGRAM_TOP);
             assert_within_1_percent(histogram_quantile(&h, 0.5), ns);
         }
 }

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the benchmark's key distributions (cli/bench/keys.h): uniform, sequential and
+ * Zipf. */
 #include "cli/bench/keys.h"
 
 #include <math.h>
@@ -20,7 +22,9 @@ static void draw(struct distribution how, uint32_t counts[KEYS])
     }
 }
 
-/* A count varies by about its root; with thousands of them six roots are never seen. */
+/* Asserts that `count` is within six standard deviations of `expected`. The standard
+ * deviation is about the square root of `expected`. A larger difference is too unlikely
+ * to occur by chance in a few thousand checks. */
 static void assert_near(uint32_t count, double expected)
 {
     assert_true(fabs(count - expected) <= 6 * sqrt(expected) + 1);

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the benchmark's incremental RESP parser (cli/bench/replies.h), which classifies
+ * each reply as a success, a null or an error. */
 #include "cli/bench/replies.h"
 
 #include "unit.h"
@@ -10,7 +12,8 @@ static const char stream[] = "+OK\r\n"
                              "-NOLEADER shard 1 has none\r\n"
                              "$0\r\n\r\n"
                              ":-1\r\n"
-                             "$14\r\n\r\n-ERR $1\r\n+OK\r\n" /* looks like replies */
+                             /* A bulk string whose content looks like replies. */
+                             "$14\r\n\r\n-ERR $1\r\n+OK\r\n"
                              "+OK\r\n"
                              "*3\r\n+OK\r\n*2\r\n:1\r\n$1\r\nx\r\n*0\r\n"
                              "*2\r\n$-1\r\n:1\r\n"
@@ -24,7 +27,8 @@ enum { STREAM = sizeof stream - 1, REPLIES = sizeof replies / sizeof replies[0] 
 
 static uint32_t take(struct replies *r, size_t from, size_t to, uint32_t n)
 {
-    /* A copy of just these bytes, so that the sanitizer sees a look beyond them. */
+    /* Parse a copy of only these bytes, so that the parser cannot see the rest of the
+     * stream. */
     uint8_t piece[STREAM + 1];
     memcpy(piece, stream + from, to - from);
     struct cursor in = {piece, piece + (to - from)};

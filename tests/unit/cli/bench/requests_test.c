@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests how the benchmark generates requests from a mix of operations or from command
+ * templates (cli/bench/requests.h). */
 #include "cli/bench/requests.h"
 
 #include <stdlib.h>
@@ -21,7 +23,8 @@ static struct traffic traffic_of(const char *mix, uint64_t value_min, uint64_t v
     return t;
 }
 
-/* The server's own parser takes each request for one command, and leaves nothing. */
+/* The server's RESP parser must read each generated request as exactly one command, with
+ * no bytes left over. */
 static void requests_are_whole_commands_of_no_more_than_their_bound(void **state)
 {
     (void)state;

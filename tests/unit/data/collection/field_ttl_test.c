@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Deadlines of fields, where the time matters.  Their other replies: tests/system/test_field_deadlines.py. */
+/* Tests the expiry of hash fields with a controlled clock.
+ * tests/system/test_field_deadlines.py tests the replies that do not depend on timing. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -10,7 +11,7 @@
 #define told(n, line, reply_)                                                            \
     (naive_run(n, line), assert_string_equal((n)->reply, reply_))
 
-/* f0 and so on expire in 100 ms. */
+/* Adds `count` fields f0, f1, ... to hash h, each with a TTL of 100 ms. */
 static void put_timed(struct naive *n, uint32_t count)
 {
     char line[60];
@@ -101,7 +102,8 @@ static void a_hash_without_deadlines_is_as_it_was(void **state)
     told(n, "HTTL h FIELDS 1 a", "*1 :2");
     told(n, "HPERSIST h FIELDS 1 a", "*1 :1");
     told(n, "HSET h b 3", ":0");
-    assert_in_range(n->entries[0].value.len, len, len + 1); /* a page's prefix */
+    /* The record may grow by one byte, for the key prefix of its page. */
+    assert_in_range(n->entries[0].value.len, len, len + 1);
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, naive_setup, naive_teardown)

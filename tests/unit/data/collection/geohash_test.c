@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests geohash_cover(), which returns the ranges of sorted-set scores that a geo search
+ * must scan for a circle or a box. */
 #include "unit.h"
 
 #include "base/prng.h"
@@ -19,7 +21,8 @@ static uint32_t ranges_with(const struct area *a, double score)
     return found;
 }
 
-/* The point lies on the rim: from some metres away to the other side of the earth, over poles and the date line. */
+/* Each search area is sized so that the point lies exactly on its edge. Sizes range from
+ * a few metres to half the earth, and areas may cross the poles and the date line. */
 static void a_cover_has_each_point_of_its_area_once(void **state)
 {
     struct prng prng = prng_seed(1);

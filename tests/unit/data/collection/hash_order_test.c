@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the stored order of small hashes.  tests/system/test_small_order.py compares the order
- * of replies with Redis. */
+/* Tests that small hashes store the insertion order of their fields.
+ * tests/system/test_small_order.py compares the order of replies with Redis. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -101,7 +101,9 @@ static void only_the_creating_effect_decides_whether_a_hash_is_ordered(void **st
 
     naive_run(n, "DEL h");
     naive_run(n, "HSET h 3 v");
-    n->view.orders_hashes = false; /* A new leader may not have seen the level yet. */
+    /* A new leader may not know yet that the cluster's feature level allows ordered
+     * hashes. */
+    n->view.orders_hashes = false;
     naive_run(n, "HSET h 1 v 2 v");
     expect_order(n, (uint32_t[]){3, 1, 2}, 3);
 }
@@ -115,7 +117,8 @@ static void a_field_that_is_set_after_it_expired_comes_last(void **state)
         run_on_field(n, "HPEXPIRE h 10 FIELDS 1 #", i);
     }
     naive_run(n, "HSET h 900 v 800 v");
-    naive_run(n, "HPEXPIRE h 11 FIELDS 1 7"); /* It is the last to be removed. */
+    /* Field 7 expires last, so background removal reaches it last. */
+    naive_run(n, "HPEXPIRE h 11 FIELDS 1 7");
     n->now.ms += 12;
     n->replica = true;
     expect_order(n, (uint32_t[]){900, 800}, 2);
@@ -137,7 +140,8 @@ static void a_corrupt_order_is_detected(void **state)
     const struct {
         size_t at;
         uint8_t byte;
-    } changes[] = {{at, 3}, {at, record.at[at + 1]}, {at + 3 /* the count */, 2}};
+    } changes[] = {
+        {at, 3}, {at, record.at[at + 1]}, {at + 3 /* the number of fields */, 2}};
 
     for (size_t i = 0; i < sizeof changes / sizeof *changes; i++) {
         memcpy(copy, record.at, record.len);

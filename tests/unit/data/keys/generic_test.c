@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the replies and effects (logged state changes) of commands that work on keys of
+ * any type, such as DEL, EXPIRE, RENAME, COPY and FLUSHALL. */
 #include <stdlib.h>
 #include <string.h>
 

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests SCAN, KEYS and RANDOMKEY within one shard. A key's "place" is its position in
+ * scan order, and a SCAN cursor is such a position. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,7 +21,8 @@ static void fill(struct naive *n)
     }
 }
 
-/* Of a reply "*2 $n place *m $2 k1 ...": the place, and which of the keys were in it. */
+/* Parses a SCAN reply of the form "*2 $n cursor *m $2 k1 ...". Copies the cursor to
+ * `place`, and increments seen[i] for each returned key k<i>. */
 static void reply_read(const char *reply, char *place, int seen[KEYS])
 {
     char text[NAIVE_TEXT_MAX], *word;
@@ -32,7 +35,8 @@ static void reply_read(const char *reply, char *place, int seen[KEYS])
     }
 }
 
-/* Walks by `line` (with the place as %s); how many calls it took. */
+/* Repeats the SCAN command `line`, in which % stands for the cursor, until the scan is
+ * complete. Counts each returned key in `seen`, and returns the number of calls. */
 static int walk_all(struct naive *n, const char *line, int seen[KEYS])
 {
     char place[32] = "0";
@@ -87,7 +91,8 @@ static void keys_in_one_place_come_in_one_call(void **state)
         assert_int_equal(seen[i], 1);
     n->steps_max = 1;
     assert_int_equal(walk_all(n, "SCAN % MATCH *", seen), 1);
-    expect(n, "SCAN 80740353", "*2 $3 end *0", ""); /* behind the place */
+    /* This cursor is just past the position that all keys share. */
+    expect(n, "SCAN 80740353", "*2 $3 end *0", "");
 }
 
 static void a_walk_keeps_to_pattern_and_type(void **state)
@@ -104,7 +109,7 @@ static void a_walk_keeps_to_pattern_and_type(void **state)
         sum += seen[i];
     assert_int_equal(sum, 0);
     expect(n, "KEYS k17*", "*1 $3 k17", "");
-    n->steps_max = 1; /* the shard is now too large for KEYS */
+    n->steps_max = 1; /* The shard is now too large for KEYS. */
     naive_run(n, "KEYS k17*");
     assert_true(n->stopped);
 }
@@ -134,8 +139,8 @@ static void wrong_options_are_refused(void **state)
     expect(n, "SCAN 9223372036854775807", "*2 $3 end *0", "");
 }
 
-/* With a fair choice of 20 keys each is drawn 100 times in 2000; a quarter of that to
- * three times as often is allowed. */
+/* With 20 keys and 2000 draws, a uniform choice returns each key 100 times. The test
+ * allows 25 to 300 times. */
 static void randomkey_is_about_fair(void **state)
 {
     struct naive *n = *state;
@@ -144,7 +149,9 @@ static void randomkey_is_about_fair(void **state)
     expect(n, "RANDOMKEY", "$-1", "");
     for (int i = 0; i < 20; i++) {
         char key[32];
-        snprintf(key, sizeof key, "{tag}%d", i); /* one slot: a narrow shard */
+        /* The hash tag puts all keys in one hash slot, like a shard with a narrow slot
+         * range. */
+        snprintf(key, sizeof key, "{tag}%d", i);
         naive_set(n, key, ITEM_STRING, "v", 0);
     }
     for (int i = 0; i < 2000; i++) {

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests Lua scripts and functions: their effects (logged state changes), conversions
+ * between Lua values and replies, resource limits and access to keys. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -8,7 +10,7 @@
 #include "data/naive_view.h"
 #include "unit.h"
 
-/* With the keys a and b, and one argument. */
+/* Runs `script` with EVAL, with the keys a and b and the argument v. */
 static void run(struct naive *n, const char *script)
 {
     const struct bytes args[] = {BYTES_OF("EVAL"), bytes_of_str(script), BYTES_OF("2"),

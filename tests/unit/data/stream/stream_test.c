@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Streams: their effects, their size, and all that depends on time or room.  Replies are compared with those of
- * Redis in tests/system/test_streams.py. */
+/* Tests the effects (logged state changes) and stored size of streams, and the behaviour
+ * that depends on the clock or on size limits. tests/system/test_streams.py compares the
+ * replies with Redis. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -157,12 +158,12 @@ static void an_entry_takes_few_bytes_beside_its_values(void **state)
 static void effects_that_no_command_makes_are_refused(void **state)
 {
     const struct bytes fields[] = {
-        BYTES_OF("\x09\x01"),             /* half an id */
-        BYTES_OF("\x09\x01\x01\x01"),     /* more than an id */
-        BYTES_OF("\x09\xf8\x01\x01"),     /* a number that has a shorter form */
-        BYTES_OF("\x08\x00\x00\x01\x01"), /* OWNED */
-        BYTES_OF("\x06\x05g"),            /* a name that is cut short */
-        BYTES_OF("\x03\x01"),             /* of a list */
+        BYTES_OF("\x09\x01"),             /* Entry id without its second number. */
+        BYTES_OF("\x09\x01\x01\x01"),     /* Extra byte after the entry id. */
+        BYTES_OF("\x09\xf8\x01\x01"),     /* Overlong encoding of a number. */
+        BYTES_OF("\x08\x00\x00\x01\x01"), /* PART_OWNED, which no effect may name. */
+        BYTES_OF("\x06\x05g"),            /* Truncated group name. */
+        BYTES_OF("\x03\x01"),             /* Field of a list element. */
     };
     struct effect e = {.kind = EFFECT_PUT,
                        .type = ITEM_STREAM,

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the replies and effects (logged state changes) of the string commands, including
+ * expiry and the limits on memory, key size and reply size. */
 #include <stdlib.h>
 
 #include "data/command.h"
@@ -6,7 +8,7 @@
 #include "data/naive_view.h"
 #include "unit.h"
 
-/* A type that the commands on strings refuse. */
+/* An item type for which string commands return WRONGTYPE. */
 static const enum item_type other_type = (enum item_type)(ITEM_STRING + 1);
 
 #define WRONGTYPE "-WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -240,7 +242,8 @@ static void a_key_past_its_deadline_is_absent(void **state)
 {
     struct naive *n = *state;
     naive_set(n, "k", ITEM_STRING, "1", 1000000);
-    expect(n, "GET k", "$1 1", ""); /* in its last millisecond it lives */
+    /* A key still exists during the millisecond of its expiry time. */
+    expect(n, "GET k", "$1 1", "");
     n->now.ms++;
     n->replica = true;
     expect(n, "GET k", "$-1", "");
@@ -265,7 +268,8 @@ static void what_does_not_fit_in_memory_is_refused(void **state)
         "-FULL this server has reached its memory limit; reads and deletes still work";
 
     n->mem.limit = 1 << 20;
-    n->view.page = NULL; /* in chunks the gap would take no room */
+    /* Disable chunked strings, in which the zero padding would need no memory. */
+    n->view.page = NULL;
     expect(n, "SETRANGE k 2000000 x", full, "");
     expect(n, "SET k v", "+OK", "put k v new");
     n->mem.limit = 1;
@@ -280,7 +284,8 @@ static void an_answer_too_long_is_refused_before_anything(void **state)
     const char refused[] = "-ERR reply too large: at most 544 MB; request fewer values";
 
     naive_run(n, "MSET k 0123456789 l 0123456789");
-    n->reply_from = 64 - REPLY_BYTES_MAX; /* 64 bytes are left */
+    /* Only 64 bytes remain before the reply size limit. */
+    n->reply_from = 64 - REPLY_BYTES_MAX;
     expect(n, "MGET k l none", "*3 $10 0123456789 $10 0123456789 $-1", "");
     expect(n, "MGET k l k l k l k l", refused, "");
     n->reply_from = 9 - REPLY_BYTES_MAX;
@@ -293,7 +298,8 @@ static void an_answer_too_long_is_refused_before_anything(void **state)
     expect(n, "GETRANGE k 1 -1", "$9 123456789", "");
 }
 
-/* Short ones are given out with no memory left: else nothing could be looked at any more. */
+/* At the memory limit, only long replies are refused. Short replies are still sent,
+ * because otherwise no data could be read at all. */
 static void a_long_answer_needs_memory(void **state)
 {
     struct naive *n = *state;

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Every flag through every way in which people save a config file.  Both lists grow by
- * themselves: flags by setting.def, and each spelling is tried with all of them. */
+/* Tests that every setting can be read from a config file in every common text format,
+ * with different quotes, comments, line endings and encodings. The settings come from
+ * setting.def, so a new setting is tested automatically. Also tests the help text and
+ * secret files. */
 #include "host/config/config_load.h"
 
 #include <stdio.h>
@@ -37,7 +39,7 @@ static void save(const void *at, size_t len)
     assert_int_equal(fclose(f), 0);
 }
 
-/* ---- spellings ---- */
+/* ---- ways to write a line of a config file ---- */
 
 #define JUST(before, between, after)                                                     \
     snprintf(out, TEXT_MAX, "%s" before "%s" between "%s" after, "", name, value)
@@ -105,7 +107,8 @@ static void as_copied_from_a_page(char *out, const char *name, const char *value
 static const struct {
     const char *what;
     void (*write)(char *out, const char *name, const char *value);
-    unsigned utf16; /* 1: little-endian, 2: big */
+    /* 0 for UTF-8, 1 for UTF-16 little-endian, 2 for UTF-16 big-endian. */
+    unsigned utf16;
 } spellings[] = {
     {"clean", as_clean, 0},
     {"a comment behind it", as_comment_behind, 0},
@@ -141,7 +144,8 @@ static void save_text(const char *text, unsigned utf16)
 
 /* ---- flags ---- */
 
-/* Values of each kind, all of them another than the default. */
+/* Stores sample values for the setting `at` in `out` and returns their number. `room`
+ * provides storage for generated values. */
 static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
                         char room[VALUES_MAX][SETTING_TEXT_MAX])
 {
@@ -198,7 +202,8 @@ static bool load(struct config *c, struct config_error *why, int n,
     return config_load(c, n, args, why);
 }
 
-/* All flags, but for what tells of the file itself. */
+/* Fails the test if `a` and `b` differ in any command-line setting except --config.
+ * `what` and `name` describe the case in the failure message. */
 static void assert_same(const struct config *a, const struct config *b, const char *what,
                         const char *name)
 {
@@ -227,7 +232,8 @@ static void try_value(const struct setting *at, const char *name, const char *va
     for (size_t i = 0; i < SPELLINGS; i++) {
         spellings[i].write(text, name, value);
         save_text(text, spellings[i].utf16);
-        /* This one comes from the file alone: the flag would beat it. */
+        /* When testing `insecure` itself, omit the --insecure flag, which would override
+         * the file. */
         const bool is_insecure = at == &settings[SETTING_INSECURE];
         const char *const args[] = {"--config", path, "--insecure"};
         if (!load(&by_file, &why, is_insecure ? 2 : 3, args))
@@ -253,7 +259,8 @@ static void every_flag_is_read_from_every_file(void **state)
     }
 }
 
-/* A value of CONFIG GET can be copied into a file or a flag, with "ms" added to a time. */
+/* A value from CONFIG GET can be copied into a file or a flag. A duration needs the
+ * suffix "ms". */
 static void what_config_get_tells_is_read_as_the_same(void **state)
 {
     static struct config c, again;
@@ -297,7 +304,7 @@ static void every_flag_is_in_the_help(void **state)
     buf_free(&text);
 }
 
-/* ---- the rest ---- */
+/* ---- encodings, the data directory and secret files ---- */
 
 static void a_file_that_is_no_text_is_refused(void **state)
 {
@@ -316,7 +323,9 @@ static void a_file_that_is_no_text_is_refused(void **state)
     assert_non_null(strstr(why.text, path));
 }
 
-/* 0.1.0 made a directory of the odd name; host.c looks whether it did. */
+/* Version 0.1.0 treated quotes and comments on the `data` line as part of the directory
+ * name. The raw value is kept so that host.c can check whether such a directory
+ * exists. */
 static void the_line_of_data_is_kept_where_it_could_be_read_otherwise(void **state)
 {
     static struct config c;
@@ -360,7 +369,7 @@ static void a_secret_is_the_first_line_of_any_file(void **state)
         {"'hunter2'\n", 10, "'hunter2'", true},
         {"# mine\n", 7, "# mine", true},
         {"hunter2 \n", 9, "hunter2 ", true},
-        {"\x01\r\x02\xff\n\x03", 6, "\x01\r\x02\xff", false}, /* random bytes */
+        {"\x01\r\x02\xff\n\x03", 6, "\x01\r\x02\xff", false}, /* A binary secret. */
     };
     struct secret s;
     struct config_error why;

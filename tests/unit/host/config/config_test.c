@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the parsing and validation of the server's flags and config file
+ * (host/config/config.h). No test opens a socket. */
 #include "host/config/config.h"
 
 #include <stdio.h>
@@ -92,7 +94,9 @@ static void an_unknown_name_is_told_with_its_line(void **state)
     assert_false(from_text(&c, &why, "config = other\n"));
 }
 
-/* No shell was there to take them: a list of arguments, a file of variables. */
+/* Quotes reach the server when no shell removes them, as in an argument list or an
+ * environment file. The server must refuse such a path instead of creating a directory
+ * with quotes in its name. */
 static void a_path_with_quotes_around_it_is_no_new_directory(void **state)
 {
     struct config c;
@@ -137,14 +141,17 @@ static void times_of_the_first_release_are_seconds_without_a_unit(void **state)
     } cases[] = {
         {SETTING_REQUEST_TIMEOUT, "5", "5000"},
         {SETTING_REQUEST_TIMEOUT, "3600", "3600000"},
-        {SETTING_REQUEST_TIMEOUT, "3601", "3601"}, /* too large for seconds */
+        /* Too large for seconds, so read as ms. */
+        {SETTING_REQUEST_TIMEOUT, "3601", "3601"},
         {SETTING_REQUEST_TIMEOUT, "500ms", "500"},
         {SETTING_REQUEST_TIMEOUT, "05", "5000"},
-        {SETTING_REQUEST_TIMEOUT, "0500", "500"}, /* was accepted without a warning */
+        /* Version 0.1.0 accepted this without a warning. */
+        {SETTING_REQUEST_TIMEOUT, "0500", "500"},
         {SETTING_REPLACE_AFTER, "600", "600000"},
         {SETTING_REPLACE_AFTER, "3600", "3600000"},
         {SETTING_MAX_CLOCK_SKEW, "1", "1000"},
-        {SETTING_LATENCY, "50", "50"}, /* newer than 0.1.0 */
+        /* This setting is newer than 0.1.0, so the unit is ms. */
+        {SETTING_LATENCY, "50", "50"},
     };
     struct config c;
     struct config_error why;
@@ -247,7 +254,7 @@ static void who_listens_everywhere_is_told_of_by_name(void **state)
     assert_string_equal(c.advertise_client.host, "127.0.0.1");
     assert_string_equal(c.advertise_peer.host, "db1");
 
-    /* The operator's word goes before, with a name or without. */
+    /* Explicit --advertise flags take precedence, so the machine needs no host name. */
     assert_true(
         from_args_on("", &c, &why,
                      ARGS("--insecure", "--client", "0.0.0.0:7000", "--advertise-client",

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the reading of hand-written text files (host/config/text_file.h): encodings, line
+ * endings, quotes and comments. */
 #include "host/config/text_file.h"
 
 #include "unit.h"
@@ -38,21 +40,22 @@ static void the_mark_at_the_beginning_says_how_to_read_a_file(void **state)
     DECODED("\xff\xfe"
             "a",
             NULL);
-    DECODED("\xff\xfe\x3d\xd8", NULL);         /* half a pair */
-    DECODED("\xff\xfe\x3d\xd8\x3d\xd8", NULL); /* two first halves */
+    DECODED("\xff\xfe\x3d\xd8", NULL);         /* Incomplete surrogate pair. */
+    DECODED("\xff\xfe\x3d\xd8\x3d\xd8", NULL); /* Two high surrogates. */
     DECODED("\xff\xfe\x00\xde", NULL);
-    DECODED("a\0\n\0", NULL); /* UTF-16 without its mark */
+    DECODED("a\0\n\0", NULL); /* UTF-16 without a byte order mark. */
     DECODED("\xff\xfe\0\0a\0\0\0", NULL);
 }
 
-/* A UTF-16 file of the largest room: 3 bytes for each 2. */
+/* The output buffer must be large enough for the worst case, in which every 2 bytes of
+ * UTF-16 become 3 bytes of UTF-8. */
 static void a_decoded_file_has_room(void **state)
 {
     uint8_t in[2 + 2 * 20], out[PLAIN_ROOM(sizeof in)];
     size_t len;
 
     (void)state;
-    memset(in, 0x20, sizeof in); /* U+2020 */
+    memset(in, 0x20, sizeof in); /* Each pair of bytes is U+2020. */
     in[0] = 0xff;
     in[1] = 0xfe;
     assert_null(plain_decode((struct bytes){in, sizeof in}, out, &len));
@@ -79,7 +82,7 @@ static void a_line_ends_as_any_editor_ends_it(void **state)
 }
 
 static const struct {
-    const char *line, *value; /* NULL: refused */
+    const char *line, *value; /* `value` is NULL if the line must be refused. */
 } values[] = {
     {"a", "a"},
     {"  a b\t", "a b"},
@@ -119,7 +122,7 @@ static const struct {
      "a\xc2\xa0#why",
      "a"},
     {"/srv/\xc3\xa4", "/srv/\xc3\xa4"},
-    {"/srv/\xe4", NULL}, /* a code page */
+    {"/srv/\xe4", NULL}, /* Latin-1, which is not valid UTF-8. */
     {"/srv/\xc3", NULL},
     {"a # \xe4", "a"},
 };

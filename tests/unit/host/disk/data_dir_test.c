@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests creating, locking and checking the server's data directory
+ * (host/disk/data_dir.h). */
 #include "host/disk/data_dir.h"
 
 #include <fcntl.h>
@@ -33,7 +35,7 @@ static int remove_place(void **state)
     char command[128];
 
     snprintf(command, sizeof command, "rm -rf '%s'", p->top);
-    const int status = system(command); /* NOLINT: the path is our own */
+    const int status = system(command); /* NOLINT: mkdtemp() created the path. */
     free(p);
     return status;
 }
@@ -69,12 +71,12 @@ static void a_new_directory_is_made_whole(void **state)
     assert_int_equal(read(fd, text, sizeof text - 1), 9);
     close(fd);
     assert_string_equal(text, "sennit 1\n");
-    assert_true(data_dir_open(&d, p->data, &why)); /* again, now that it is there */
+    assert_true(data_dir_open(&d, p->data, &why)); /* Reopen the existing directory. */
     assert_false(d.is_new);
     data_dir_close(&d);
 }
 
-/* A disk that was not mounted looks like that. */
+/* The mount point of a disk that was not mounted is an existing, empty directory. */
 static void an_empty_directory_is_as_new_as_one_that_was_made(void **state)
 {
     const struct place *p = *state;

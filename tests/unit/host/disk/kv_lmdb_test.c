@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The store over LMDB, in directories of its own, and what opening one can meet. */
+/* Runs the shared test suite of the store on the LMDB storage engine, in a temporary
+ * directory. Also tests LMDB-specific failures, such as a corrupt file, a full map and
+ * too many readers. */
 #include "unit.h"
 
 #include <errno.h>
@@ -66,7 +68,7 @@ static int run_job(struct suite_engine *e, struct kv_job *job)
     return kv_lmdb_run(e->impl, job);
 }
 
-/* ---- opening ---- */
+/* ---- LMDB-specific tests ---- */
 
 static void expect_refusal(const char *where, const char *why)
 {
@@ -162,7 +164,8 @@ static void the_disk_is_full_before_the_map_is(void **state)
     kv_lmdb_close(l);
 }
 
-/* A write that was cut short, which LMDB calls EIO, is told with the system's reason. */
+/* LMDB reports a partial write as EIO. The storage engine must report the real cause,
+ * which here is EFBIG. */
 static void a_write_that_was_cut_short_is_told_as_why(void **state)
 {
     (void)state;
@@ -217,7 +220,8 @@ static int write_pages(struct kv_job *job, struct kv_txn *txn)
     return rc;
 }
 
-/* Sanitizers have a heap of their own, of which mallinfo2() tells 0. */
+/* Sanitizers use their own heap, for which mallinfo2() returns 0. So the memory check has
+ * an effect only in builds without sanitizers. */
 static void resting_gives_memory_back_and_changes_nothing(void **state)
 {
     (void)state;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the thread that performs the file operations of the write-ahead log
+ * (host/disk/wal_thread.h), on real files in a temporary directory. */
 #include "host/disk/wal_thread.h"
 
 #include <errno.h>
@@ -55,7 +57,7 @@ static int end(void **state)
     if (b->thread != NULL) wal_thread_stop(b->thread);
     sem_destroy(&b->notified);
     snprintf(command, sizeof command, "rm -rf '%s'", b->dir);
-    const int status = system(command); /* NOLINT: the path is our own */
+    const int status = system(command); /* NOLINT: mkdtemp() created the path. */
     free(b);
     return status;
 }
@@ -66,7 +68,8 @@ static void push(struct bench *b, struct wal_op op)
     wal_thread_push(b->thread, &op);
 }
 
-/* Hands over and waits until all that was ever pushed is done. */
+/* Submits the queued operations to the thread, waits for all of them, and asserts that
+ * they completed in order. */
 static void settle(struct bench *b)
 {
     const struct wal_thread_done *done;
@@ -106,7 +109,8 @@ static void what_is_written_is_read_back(void **state)
     settle(b);
     for (size_t i = 0; i < b->n_dones; i++)
         assert_int_equal(b->dones[i].error, 0);
-    assert_int_equal(b->dones[3].got, FILE_BYTES); /* fewer at the end of the file */
+    /* The read stops at the end of the file. */
+    assert_int_equal(b->dones[3].got, FILE_BYTES);
     for (size_t i = 0; i < FILE_BYTES; i++) {
         const uint8_t want = i >= 777 && i < 5777 ? data[i - 777] : 0;
         if (back[i] != want) fail_msg("byte %zu is %u", i, back[i]);
@@ -142,7 +146,7 @@ static void the_caller_writes_only_what_is_short_while_the_thread_rests(void **s
     struct wal_op write = {.kind = WAL_OP_WRITE, .file = 1, .data = run_of(data, 4)};
 
     memcpy(data, "here", 4);
-    assert_false(wal_thread_is_short(b->thread)); /* there is nothing to write */
+    assert_false(wal_thread_is_short(b->thread)); /* No operation is queued. */
     push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
     assert_false(wal_thread_is_short(b->thread));
     settle(b);
@@ -163,7 +167,8 @@ static void the_caller_writes_only_what_is_short_while_the_thread_rests(void **s
     push(b, write);
     assert_false(wal_thread_is_short(b->thread));
     wal_thread_kick(b->thread);
-    /* The thread is at it, or has just ended and nobody has looked. */
+    /* The thread is either still writing, or has finished and its result has not been
+     * collected yet. */
     push(b, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = 4, .into = back});
     settle(b);
     assert_memory_equal(back, "here", 4);
@@ -204,8 +209,8 @@ static void more_files_than_descriptors_are_served(void **state)
     assert_memory_equal(back, data, sizeof data);
 }
 
-/* The order of completion is that of the hand-over however the hand-overs are cut, and
- * stopping performs what was handed over. */
+/* Operations complete in the order of submission, however they are split into batches.
+ * Stopping the thread first performs all queued operations. */
 static void all_is_done_in_order(void **state)
 {
     struct bench *b = *state;
@@ -233,7 +238,7 @@ static void all_is_done_in_order(void **state)
     assert_int_equal(st.st_size, 10);
 }
 
-/* A disk that is full, played by a limit of file size. */
+/* Simulates a full disk with a limit on the file size. */
 static void a_file_that_cannot_be_made_is_not_there(void **state)
 {
     struct bench *b = *state;
@@ -241,7 +246,7 @@ static void a_file_that_cannot_be_made_is_not_there(void **state)
     struct rlimit before;
     char path[96];
 
-    signal(SIGXFSZ, SIG_IGN); /* then write says EFBIG */
+    signal(SIGXFSZ, SIG_IGN); /* With the signal ignored, write() fails with EFBIG. */
     assert_int_equal(getrlimit(RLIMIT_FSIZE, &before), 0);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &small), 0);
     push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 5, .length = FILE_BYTES});

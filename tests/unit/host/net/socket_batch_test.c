@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests sending and receiving on many sockets with one call (host/net/socket_batch.h). A
+ * "line" is a connected pair of sockets. */
 #include "host/net/socket_batch.h"
 
 #include <errno.h>
@@ -41,7 +43,8 @@ static void lines_close(struct line *lines)
     free(lines);
 }
 
-/* One at a time goes without the ring, so both ways are seen. */
+/* Runs with a batch of one socket and with a full batch. A batch of one does not use
+ * io_uring, so both code paths are tested. */
 static void each_line_gets_its_own(void **state)
 {
     (void)state;
@@ -70,7 +73,8 @@ static void each_line_gets_its_own(void **state)
     }
 }
 
-/* A part that cannot be done now says so, and holds up nobody. */
+/* A socket that is not ready returns EAGAIN, and does not block the other sockets of the
+ * batch. */
 static void nothing_waits(void **state)
 {
     (void)state;

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests entropy_boot_at(), which derives a number that identifies the current boot of the
+ * machine from the kernel's boot_id file. */
 #include "host/os/entropy.h"
 
 #include <stdio.h>
@@ -31,7 +33,8 @@ static void each_boot_has_its_number(void **state)
     assert_int_not_equal(one, boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c2\n"));
 }
 
-/* No /proc, a file that a container has masked, a sandbox that makes one up. */
+/* The boot is unknown (0) if /proc is missing, a container has masked the file, or a
+ * sandbox supplies a dummy id. */
 static void what_tells_nothing_is_no_boot(void **state)
 {
     static const char *const texts[] = {"", "\n", "not available\n",

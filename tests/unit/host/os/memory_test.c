@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the server's memory allocator (host/os/memory.c) with random sequences of
+ * allocations and resizes. */
 #include "unit.h"
 
 #include <malloc.h>
@@ -9,7 +11,8 @@
 
 enum { HELD = 100, STEPS = 20000 };
 
-/* The sizes that come from large pages, and what grows to one of them or beyond. */
+/* Allocation sizes to test. MEM_PART blocks are served from huge pages, and the other
+ * sizes test resizing to and from such a block. */
 static const size_t sizes[] = {0, 100, MEM_PART - 1, MEM_PART, MEM_PART + 1, MEM_HUGE};
 
 static void expect_filled(const uint8_t *at, size_t size, uint8_t with)
@@ -45,7 +48,8 @@ static void no_piece_touches_another(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-/* Small ones are kept and given out again, for sizes that are nearly the same. */
+/* The allocator reuses freed small blocks for requests of a similar size. A reused block
+ * must be at least as large as the request. */
 static void small_pieces_have_their_whole_size(void **state)
 {
     struct mem mem = memory_new(0);

@@ -5,7 +5,8 @@
 #include "base/ids.h"
 #include "unit.h"
 
-/* Records an iteration and returns the duration in the line that is due, or 0. */
+/* Records an event loop iteration of `took_ms` at time `at_s`. Returns the duration in ms
+ * that should be logged now, or 0 if no log line is due. */
 static uint64_t iterate(struct stall_log *l, uint64_t at_s, uint64_t took_ms)
 {
     struct stall line;
@@ -37,7 +38,7 @@ static void a_much_longer_stall_is_logged_immediately(void **state)
     (void)state;
     for (uint64_t ms = 10; ms < 10000; ms++)
         lines += iterate(&l, 1, ms) != 0;
-    assert_int_equal(lines, 10); /* 10, 20, 40 ... 5120 */
+    assert_int_equal(lines, 10); /* One line per doubling: 10, 20, 40 ... 5120 ms. */
 }
 
 static void a_flush_returns_the_pending_stalls(void **state)

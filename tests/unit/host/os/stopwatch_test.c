@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the stopwatch that finds the slowest step of an event loop iteration
+ * (host/os/stopwatch.h). */
 #include "host/os/stopwatch.h"
 
 #include "unit.h"
@@ -12,7 +14,7 @@ static void the_longest_step_is_known(void **state)
     stopwatch_step(&w, "data", 0);
     stopwatch_step(&w, "data", 4);
     stopwatch_step(&w, "job done", 5);
-    stopwatch_begin(&w, 180); /* it runs already */
+    stopwatch_begin(&w, 180); /* Ignored, because the stopwatch is already running. */
     stopwatch_step(&w, "sending", 25);
     assert_int_equal(stopwatch_end(&w, 131, 26), 31);
     assert_string_equal(w.slowest, "job done");

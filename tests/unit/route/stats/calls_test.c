@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the per-command statistics and the slow log (route/stats/calls.h). A "call" is
+ * one execution of a command. */
 #include "server/half_server.h"
 
 #include "unit.h"
@@ -24,7 +26,9 @@ static struct half *slow_new(void)
     return h;
 }
 
-/* A command that is answered at once, or with `answer` waits for what comes. */
+/* Simulates a call of command `id`. If `answer` is NULL, the call gets its reply
+ * immediately. Otherwise `*answer` receives a pending reply, which the test completes
+ * later. */
 static void call(struct half *h, enum command_id id, struct bytes argument,
                  struct pending_reply **answer)
 {
@@ -97,7 +101,8 @@ static void what_is_answered_at_once_lasts_as_long_as_its_turn(void **state)
     half_turn(h, &out, SIZE_MAX);
     assert_int_equal(of(h, COMMAND_GET)->calls, 2);
     assert_int_equal(of(h, COMMAND_GET)->ns, 2 * TURN_MS * MS_NS);
-    expect_told(h, "*0\r\n"); /* they waited for whoever held the turn up */
+    /* The GETs are not in the slow log, because other work made the iteration slow. */
+    expect_told(h, "*0\r\n");
     buf_free(&out);
     half_free(h);
 }
@@ -111,7 +116,7 @@ static void a_pipeline_that_waits_together_is_told_once(void **state)
     for (int i = 0; i < 5; i++)
         call(h, COMMAND_SET, BYTES_OF("k"), &a[i]);
     h->s.now.ns += 5 * MS_NS;
-    answered(h, a[0], "+OK\r\n"); /* not slow */
+    answered(h, a[0], "+OK\r\n"); /* 5 ms is below the slow log threshold. */
     h->s.now.ns += 7 * MS_NS;
     answered(h, a[1], "+OK\r\n");
     answered(h, a[2], "+OK\r\n");
@@ -139,9 +144,11 @@ static void the_list_has_the_last_calls_and_no_passwords(void **state)
         answered(h, a, "+OK\r\n");
     }
     assert_int_equal(h->s.route->calls.n_slow, 4);
-    assert_int_equal(h->s.route->calls.next_slow, 5); /* of SET alone */
+    /* Only the five SETs were logged, not AUTH. */
+    assert_int_equal(h->s.route->calls.next_slow, 5);
     assert_int_equal(of(h, COMMAND_AUTH)->calls, 4);
-    assert_int_equal(h->s.latencies[LATENCY_COMMAND].n, 1); /* in one second */
+    /* The wall clock has not moved, so all samples fall in the same second. */
+    assert_int_equal(h->s.latencies[LATENCY_COMMAND].n, 1);
     assert_int_equal(h->s.latencies[LATENCY_COMMAND].worst_ms, 1000);
     half_free(h);
 }
@@ -161,7 +168,8 @@ static void who_goes_leaves_calls_that_are_counted(void **state)
     half_free(h);
 }
 
-/* Each time lies in one bucket, below its end and not below the one before. */
+/* Each duration must be counted in exactly one histogram bucket: the first whose upper
+ * limit is greater than the duration. */
 static void buckets_have_no_gaps(void **state)
 {
     (void)state;

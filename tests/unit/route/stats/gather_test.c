@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* gather.c alone: the test plays the other files that it calls. */
+/* Tests route/stats/gather.c, which asks every server for a report on its replicas and
+ * collects the replies. All other modules are stubs. */
 #include "route/outage.h"
 #include "route/stats/report.h"
 
@@ -18,17 +19,18 @@ struct rig {
     struct client_ctx client;
     struct meta_server servers[1 + OTHERS];
     struct meta_server *places[1 + OTHERS];
-    struct peer peers[1 + OTHERS]; /* by id - 1 */
+    struct peer peers[1 + OTHERS]; /* Indexed by server id - 1. */
     struct peer_conn way;
     struct buf batch;
     uint32_t n_asked;
-    struct report asked; /* the last question */
+    struct report asked; /* The last query that was sent to another server. */
     bool own_ready;
-    uint32_t n_own; /* digests of ours that are there */
+    uint32_t n_own; /* Number of local digest computations not yet freed. */
     struct pending_reply answers[ANSWERS_MAX];
     uint32_t n_answers, n_ready;
-    enum part_state ended[1 + OTHERS]; /* of the last one that ended */
-    uint64_t term_of_3;                /* what server 3 said of group 4 */
+    /* Each server's state in the last completed query. */
+    enum part_state ended[1 + OTHERS];
+    uint64_t term_of_3; /* The term that server 3 reported for group 4. */
 };
 
 static struct rig *rig;
@@ -97,11 +99,11 @@ static void answer(struct rig *r, uint32_t from, enum report_kind kind, uint64_t
     if (rows) report_put_row(&b, kind, &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     gather_answer(&r->s, (struct server_id){from}, &got);
-    buf_free(&b); /* what is kept must be a copy */
+    buf_free(&b); /* gather_answer() must have copied the data that it keeps. */
     tasks_on_iteration(&r->s);
 }
 
-/* ---- what the other files would do ---- */
+/* ---- stubs for other modules ---- */
 
 struct digests {
     int unused;
@@ -207,7 +209,8 @@ void pending_reply_ready(struct server *s, struct pending_reply *a)
 
 void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o)
 {
-    assert_int_equal(o, ERROR_NOLEADER); /* nobody hears it */
+    /* The client has disconnected, so this error is never sent. */
+    assert_int_equal(o, ERROR_NOLEADER);
     pending_reply_ready(s, a);
 }
 
@@ -255,7 +258,7 @@ static void reply(struct server *s, const struct gather *g, struct reply *r)
     note_end(g);
 }
 
-/* ---- claims ---- */
+/* ---- tests ---- */
 
 static void every_other_server_is_asked_once_and_heard(void **state)
 {
@@ -263,7 +266,8 @@ static void every_other_server_is_asked_once_and_heard(void **state)
     struct rig *r = rig_new();
 
     ask(r, REPORT_ASK_REPLICAS);
-    assert_int_equal(r->n_asked, 0); /* not before the turn's end */
+    /* Queries are sent only at the end of the iteration. */
+    assert_int_equal(r->n_asked, 0);
     pass(r, 0);
     assert_int_equal(r->n_asked, OTHERS);
     answer(r, 2, REPORT_REPLICAS, r->asked.id);
@@ -290,12 +294,12 @@ static void answers_to_other_questions_are_dropped(void **state)
     answer(r, 2, REPORT_TAKEN, id);
     answer(r, 9, REPORT_REPLICAS, id);
     answer(r, 3, REPORT_REPLICAS, id);
-    answer(r, 3, REPORT_REPLICAS, id); /* twice */
+    answer(r, 3, REPORT_REPLICAS, id); /* A duplicate reply. */
     assert_int_equal(r->n_ready, 0);
     pass(r, 1000);
     assert_int_equal(r->n_ready, 1);
     assert_int_equal(r->ended[1], PART_SILENT);
-    answer(r, 2, REPORT_REPLICAS, id); /* too late */
+    answer(r, 2, REPORT_REPLICAS, id); /* A reply after the timeout. */
     ask(r, REPORT_ASK_REPLICAS);
     pass(r, 0);
     assert_true(r->asked.id != id);
@@ -335,7 +339,8 @@ static void digests_that_are_taken_are_waited_for(void **state)
     answer(r, 2, REPORT_DIGESTS, r->asked.id);
     answer(r, 3, REPORT_TAKEN, r->asked.id);
     pass(r, 30000);
-    answer(r, 3, REPORT_TAKEN, r->asked.id); /* gives no more time */
+    /* A repeated acknowledgement does not extend the timeout. */
+    answer(r, 3, REPORT_TAKEN, r->asked.id);
     pass(r, 29000);
     assert_int_equal(r->n_ready, 0);
     pass(r, 1000);
@@ -343,7 +348,8 @@ static void digests_that_are_taken_are_waited_for(void **state)
     assert_int_equal(r->ended[1], PART_ANSWERED);
     assert_int_equal(r->ended[2], PART_SILENT);
 
-    ask(r, REPORT_ASK_DIGESTS); /* nobody takes them, and our own take long */
+    /* No other server acknowledges this query, and the local digests are slow. */
+    ask(r, REPORT_ASK_DIGESTS);
     r->own_ready = false;
     r->peers[1].heard = r->peers[2].heard = r->s.now;
     pass(r, 0);
@@ -389,14 +395,15 @@ static void who_asks_meanwhile_shares_the_next_one(void **state)
     pass(r, 0);
     ask(r, REPORT_ASK_DIGESTS);
     pass(r, 0);
-    assert_int_equal(r->n_asked, OTHERS); /* the next one waits */
+    /* The second query waits until the first has finished. */
+    assert_int_equal(r->n_asked, OTHERS);
     assert_int_equal(r->n_own, 1);
     const uint64_t id = r->asked.id;
     answer(r, 2, REPORT_DIGESTS, id);
     answer(r, 3, REPORT_DIGESTS, id);
     assert_int_equal(r->n_ready, 2);
     assert_int_equal(r->n_asked, 2 * OTHERS);
-    ask(r, REPORT_ASK_REPLICAS); /* of another kind: at once */
+    ask(r, REPORT_ASK_REPLICAS); /* A query of a different kind starts immediately. */
     pass(r, 0);
     assert_int_equal(r->n_asked, 3 * OTHERS);
     rig_free(r);
@@ -414,11 +421,12 @@ static void nothing_is_gathered_for_clients_that_have_gone(void **state)
     r->answers[1].client_ctx = NULL;
     pass(r, 0);
     assert_null(r->s.route->gathers);
-    assert_int_equal(r->n_ready, 2); /* that frees an orphan */
+    /* Completing a pending reply that has no client frees it. */
+    assert_int_equal(r->n_ready, 2);
     assert_int_equal(r->n_asked, OTHERS);
     answer(r, 2, REPORT_DIGESTS, r->asked.id);
 
-    ask(r, REPORT_ASK_DIGESTS); /* one of two goes */
+    ask(r, REPORT_ASK_DIGESTS); /* Two clients share a query, and only one disconnects. */
     ask(r, REPORT_ASK_DIGESTS);
     r->answers[2].client_ctx = NULL;
     pass(r, 0);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Collections at the sites of a multi-master shard.  The laws of their cells are in tests/unit/crdt. */
+/* Tests collections in a MODE multi shard. A site is one server's replica of such a
+ * shard. tests/unit/crdt tests the merge rules for single elements. */
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -77,7 +78,9 @@ static void expect_nothing_stored(struct shards *w)
     }
 }
 
-/* Larger than a table, so the join is written in several checkpoints. */
+/* Writes enough at sites 1 and 2 that their logs are truncated, so the sites must
+ * exchange their whole state. The data exceeds one memtable, so merging it takes several
+ * checkpoints. */
 static void outlive_logs(struct shards *w)
 {
     for (uint32_t id = 1; id <= 2; id++) {
@@ -104,7 +107,10 @@ static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
     ask(w, id, "%s k%u %s", writes[n][0], key, writes[n][1]);
 }
 
-/* Each pair of writes after each beginning.  Sites 1 and 2 meet them in opposite orders. */
+/* For each initial state of a key, runs every pair of concurrent writes at sites 1 and 2.
+ * The two sites apply each pair in opposite orders. If `by_state` is true, the sites
+ * catch up by state transfer instead of from the log. Appends the DUMP of every key at
+ * site i to shown[i - 1]. */
 static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf *shown)
 {
     struct shards *w = sites_under(conflict);
@@ -244,7 +250,9 @@ static void the_type_begun_last_shows_whichever_has_got_a_deadline(void **state)
     shards_free(w);
 }
 
-/* Each site removes what has expired before it begins the key anew, site 2 later than site 1. */
+/* The set expires during a partition. Each of two replicas deletes the expired set and
+ * then adds an element. Replica 2 does so later, and its delete must not remove the
+ * element that replica 1 has added. */
 static void under_lww_what_has_expired_takes_no_new_element_along(void **state)
 {
     struct shards *w = sites_under(CONFLICT_LWW);
@@ -271,7 +279,8 @@ static void a_digest_tells_of_one_element(void **state)
     part(w, true);
     expect_digests_equal(w);
     ask(w, 1, "ZINCRBY board 1 player0");
-    assert_in_range(w->at[1].shard->entry.len, 1, 120); /* whatever the size of the set */
+    /* The log entry is small, regardless of the size of the sorted set. */
+    assert_in_range(w->at[1].shard->entry.len, 1, 120);
     assert_int_not_equal(shards_digest(w, 1), shards_digest(w, 2));
     shards_free(w);
 }
@@ -284,7 +293,8 @@ static uint64_t stored_bytes(struct shards *w, uint32_t id)
     return item.value.len;
 }
 
-/* B3 */
+/* B3 in data/multi/crdt_collection.h: an element's tombstone is removed even if the
+ * collection is written continuously. A restart must not bring the tombstone back. */
 static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **state)
 {
     struct shards *w = three_sites();
@@ -309,7 +319,7 @@ static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **sta
     shards_free(w);
 }
 
-/* W1 */
+/* W1 in shard/multi/site.h: replay after a restart must restore the key count. */
 static void a_start_counts_a_string_that_took_the_place_of_a_collection(void **state)
 {
     struct shards *w = three_sites();

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sites of a multi-master shard: whole replicas, with logs, engines, and messages that get lost. */
+/* Tests MODE multi shards with complete replicas, including logs, storage engines and
+ * lost messages. A site is one server's replica of such a shard. */
 #include <stdio.h>
 #include <string.h>
 
@@ -16,7 +17,7 @@ static struct policy policy_of(enum policy_conflict conflict)
     return p;
 }
 
-/* The same answer at every site. */
+/* Runs the command `line` at every replica and asserts that each returns `reply`. */
 static void expect_all(struct shards *w, const char *line, const char *reply)
 {
     for (uint32_t id = 1; id <= w->n; id++)
@@ -50,7 +51,8 @@ static void who_is_alone_writes_and_is_heard_later(void **state)
     shards_free(w);
 }
 
-/* W3 */
+/* W3 in shard/multi/site.h: another replica's entry is applied completely or not at
+ * all. */
 static void a_transaction_is_seen_whole(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
@@ -73,8 +75,9 @@ static void a_transaction_is_seen_whole(void **state)
     shards_free(w);
 }
 
-/* W1, W2: a checkpoint that was cut short has some keys that are newer than the rest, and the log is
- * joined with them once more. */
+/* W1 and W2 in shard/multi/site.h. After an interrupted checkpoint, some stored keys are
+ * newer than the rest. Replay merges the log into those keys again, and must not count
+ * them twice. */
 static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
@@ -95,7 +98,7 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
         }
         shards_run(w, 500);
         shard_want_checkpoint(w->at[1].shard);
-        shards_pump(w); /* a part a turn */
+        shards_pump(w); /* Each iteration writes one part of the checkpoint. */
         struct term term;
         for (int i = 0; i < 3 && store_mixed(shard_store(w->at[1].shard), &term).v == 0;
              i++)
@@ -120,7 +123,8 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
     shards_free(w);
 }
 
-/* M12 */
+/* Rule M12 in tests/model/README.md: a state transfer merges the sender's data with the
+ * receiver's own writes. */
 static void a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
@@ -139,7 +143,8 @@ static void a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own(void **st
         shards_expect(w, 1 + (uint32_t)i % 2, line, "+OK\r\n");
         shards_expect(w, 1, "INCR n", NULL);
     }
-    for (uint32_t id = 1; id <= 2; id++) /* and the log goes with it */
+    /* The checkpoints truncate the logs. */
+    for (uint32_t id = 1; id <= 2; id++)
         shard_want_checkpoint(w->at[id].shard);
     shards_run(w, 1000);
     shards_isolate(w, 3, false);
@@ -178,8 +183,8 @@ static void a_delete_is_forgotten_once_all_have_it(void **state)
     shards_isolate(w, 2, true);
     shards_expect(w, 1, "DEL k", ":1\r\n");
     run_and_forget(w);
-    assert_true(
-        store_next_deadline(shard_store(w->at[1].shard), &at)); /* its mark waits */
+    /* The tombstone is kept, because replica 2 has not received the delete. */
+    assert_true(store_next_deadline(shard_store(w->at[1].shard), &at));
     shards_isolate(w, 2, false);
     run_and_forget(w);
     for (uint32_t id = 1; id <= 2; id++) {
@@ -219,8 +224,10 @@ static void a_site_tells_who_lacks_what_and_what_waits(void **state)
     shards_expect(w, 3, "SET c 3", "+OK\r\n");
     shards_run(w, 5000);
     assert_int_equal(link_of(w, 1, 2).to_send, 0);
-    assert_int_equal(link_of(w, 1, 3).to_send, 3); /* changes, not commands */
-    assert_int_equal(link_of(w, 2, 3).to_send, 3); /* it would pass it on */
+    /* The count is of changed keys, not of commands. */
+    assert_int_equal(link_of(w, 1, 3).to_send, 3);
+    /* Replica 2 would forward replica 1's writes. */
+    assert_int_equal(link_of(w, 2, 3).to_send, 3);
     assert_in_range(link_of(w, 1, 3).behind_ns / MS_NS, 5000, 5500);
 
     struct shard_site_info info = info_of(w, 1, 100);
@@ -275,14 +282,15 @@ static void a_context_replaces_what_it_names(void **state)
     shards_expect(w, 2, line, "+OK\r\n");
     shards_run(w, 500);
     expect_all(w, "GET k", "$1\r\nc\r\n");
-    snprintf(line, sizeof line, "VDEL k %s",
-             context); /* of versions that are none any more */
+    /* The context names versions that were already replaced, so VDEL deletes nothing. */
+    snprintf(line, sizeof line, "VDEL k %s", context);
     shards_expect(w, 1, line, "+OK\r\n");
     expect_all(w, "GET k", "$1\r\nc\r\n");
     shards_free(w);
 }
 
-/* Though they have other logs, and one has forgotten more than the other. */
+/* The digests must match although the replicas have different logs, and one replica has
+ * removed more tombstones than the other. */
 static void sites_with_the_same_writes_have_the_same_digest(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
@@ -297,7 +305,8 @@ static void sites_with_the_same_writes_have_the_same_digest(void **state)
     shards_expect(w, 1, "SET short 1 PX 10", "+OK\r\n");
     assert_true(shards_digest(w, 1) != shards_digest(w, 2));
     part(w, false);
-    shards_expect(w, 1, "DEL n", ":1\r\n"); /* an emptied row stays for a while */
+    /* The deleted counter's state is kept for a while. */
+    shards_expect(w, 1, "DEL n", ":1\r\n");
     shards_run(w, 3000);
     for (int i = 0; i < 3; i++)
         (void)shard_expire(w->at[1].shard, w->wall, w->now);
@@ -311,7 +320,8 @@ static void sites_with_the_same_writes_have_the_same_digest(void **state)
     shards_free(w);
 }
 
-/* Its site was drained, say, and the next one has not heard of its last write. */
+/* A client moves to another replica, for example because its server was drained. The new
+ * replica has not yet received the client's last write. */
 static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
@@ -340,7 +350,8 @@ static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(voi
     shards_free(w);
 }
 
-/* "k=v " for each KEY, with "n:" before several values of one. */
+/* Reads a backup of the shard and appends "k=v " to `text` for each key. If a key has n
+ * siblings, "n:" precedes them. */
 static void put_copy(struct shard *s, struct buf *text)
 {
     struct store_export *x = shard_export(s);
@@ -398,7 +409,8 @@ static uint64_t log_end(const struct shards *w, uint32_t id)
     return shards_info(w, id).last.v;
 }
 
-/* Asked and evaluated, and no turn ends. */
+/* Evaluates the command `line` and checks its reply, without ending the event loop
+ * iteration. */
 static void in_turn(struct shards *w, uint32_t id, const char *line, const char *reply)
 {
     assert_int_equal(shards_ask(w, id, line), SHARD_TAKEN);
@@ -417,7 +429,8 @@ static void what_a_turn_writes_is_one_entry(void **state)
     in_turn(w, 1, "INCR n", ":1\r\n");
     in_turn(w, 1, "INCR n", ":2\r\n");
     in_turn(w, 1, "GET a", "$1\r\n1\r\n");
-    assert_int_equal(w->condition.index.v, before + 1); /* as long as it is not durable */
+    /* The GET waits until the entry with the writes is durable. */
+    assert_int_equal(w->condition.index.v, before + 1);
     in_turn(w, 1, "GET b", "$-1\r\n");
     assert_int_equal(w->condition.index.v, before + 1);
     assert_int_equal(shards_ask(w, 1, "VGET a"), SHARD_TAKEN);
@@ -431,7 +444,9 @@ static void what_a_turn_writes_is_one_entry(void **state)
     shards_free(w);
 }
 
-/* An entry has one dot, by which a version is told from those beside it. */
+/* Siblings are distinguished by their dot (writer and sequence number), and a log entry
+ * has only one dot. So several VSETs of one key in the same iteration need separate
+ * entries. */
 static void versions_of_one_turn_stay_apart(void **state)
 {
     const struct policy siblings = policy_of(CONFLICT_SIBLINGS);

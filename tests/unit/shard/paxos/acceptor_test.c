@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Acceptors of a Paxos shard: whole replicas, with logs and engines.  The rules that they keep among each other are
- * those of tests/unit/replication/paxos. */
+/* Tests MODE paxos shards with complete replicas (acceptors), including logs and storage
+ * engines. A bucket is a hash slot. tests/unit/replication/paxos tests the protocol
+ * itself. */
 #include <stdio.h>
 #include <string.h>
 
@@ -15,7 +16,8 @@ static struct shards *three(void)
     return shards_new_sites(3, &paxos);
 }
 
-/* As a client: asked again while the keys are another's, or others have something newer. */
+/* Runs the command `line` at replica `id` and asserts its reply. Retries while the
+ * attempt fails because another server owns the hash slot or has newer data. */
 static void expect(struct shards *w, uint32_t id, const char *line, const char *reply)
 {
     enum shard_condition_state condition = CONDITION_LOST;
@@ -73,7 +75,8 @@ static void a_request_is_carried_out_once_by_all(void **state)
     shards_free(w);
 }
 
-/* The script reads no key, so comparing the keys that it has read cannot reveal the missed write. */
+/* The script only lists keys and reads none. So checking the versions of the keys that
+ * were read cannot reveal that the replica has missed a write. */
 static void a_script_lists_a_key_that_its_replica_has_missed(void **state)
 {
     struct shards *w = three();
@@ -82,13 +85,14 @@ static void a_script_lists_a_key_that_its_replica_has_missed(void **state)
     expect(w, 1, "SET {a}old 1", "+OK\r\n");
     shards_crash(w, 3);
     expect(w, 1, "SET {a}new 1", "+OK\r\n");
-    shards_crash(w, 1); /* It would send the write again. */
+    shards_crash(w, 1); /* Otherwise replica 1 would resend the write to replica 3. */
     shards_start(w, 3, false);
     expect(w, 3, "EVAL_RO return(#redis.call('KEYS','{a}*')) 1 {a}old", ":2\r\n");
     shards_free(w);
 }
 
-/* The owner of the keys does it, and if they have none, any server. */
+/* Old request ids are removed by the server that owns their hash slot, or by any server
+ * if the slot has no owner. */
 static void ids_are_forgotten_when_they_are_old(void **state)
 {
     struct shards *w = three();
@@ -102,7 +106,7 @@ static void ids_are_forgotten_when_they_are_old(void **state)
         expect_once(w, 1 + i % 3, dedup, incr, sum);
     }
     assert_true(shard_remembered(w->at[2].shard) > 0);
-    shards_crash(w, 1); /* its keys are nobody's */
+    shards_crash(w, 1); /* The hash slots of replica 1 now have no live owner. */
     for (uint32_t i = 0; i < 60; i++) {
         shards_run(w, 500);
         for (uint32_t id = 2; id <= 3; id++)
@@ -113,7 +117,7 @@ static void ids_are_forgotten_when_they_are_old(void **state)
     shards_free(w);
 }
 
-/* ---- what others say of a bucket ---- */
+/* ---- corrupt or incomplete messages about a hash slot ---- */
 
 static struct paxos_stamp next_state(uint32_t bucket, uint64_t number)
 {
@@ -136,7 +140,7 @@ static void spoil(struct prng *prng, struct buf *text)
     }
 }
 
-/* B2 */
+/* Invariant B2 in shard/paxos/acceptor.h. */
 static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
 {
     struct shards *w = three();
@@ -180,7 +184,8 @@ static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
     shards_free(w);
 }
 
-/* The value was left out for one who had it. */
+/* A state transfer omits the values that the receiver is believed to have. A receiver
+ * that lacks such a value must refuse the state. */
 static void a_state_without_what_is_missing_here_is_not_taken(void **state)
 {
     struct shards *w = three();

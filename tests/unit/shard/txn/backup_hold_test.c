@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Copies of several shards, of which each has a transaction as the others do. */
+/* Tests how a shard pauses cross-shard transactions for a backup
+ * (shard/txn/backup_hold.c). The pause ensures that a backup of several shards contains
+ * each transaction completely or not at all. */
 #include "shard/txn/backup_hold.h"
 
 #include "data/backup_format.h"
@@ -75,7 +77,8 @@ static void no_transaction_is_open_while_the_copy_is_fixed(void **state)
     commit(w, id, &one);
     assert_int_equal(shard_held(shard, US), HOLD_QUIET);
 
-    w->at[id].jobs_held = true; /* others need not wait for the disk */
+    /* Stall the checkpoint. New transactions must not have to wait for it. */
+    w->at[id].jobs_held = true;
     shard_fix(shard, US);
     shards_run(w, 100);
     assert_int_equal(shard_held(shard, US), HOLD_FROZEN);

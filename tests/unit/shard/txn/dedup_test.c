@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Requests with an id (CLIENT REQUEST): carried out once, whoever leads when they are repeated.
- * R numbers are those of the scenarios for ordered shards. */
+/* Tests deduplication (shard/txn/dedup.c): a request with a CLIENT REQUEST id is executed
+ * only once, even if it is repeated at another leader. R numbers are scenarios in
+ * docs/internals/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>
@@ -31,14 +32,15 @@ static void a_repeat_gets_the_first_answer_and_changes_nothing(void **state)
     const uint64_t last = shards_info(w, id).last.v;
     expect_once(w, id, "x", "INCRBY n 5", ":5\r\n");
     assert_int_equal(shards_info(w, id).last.v, last);
-    expect_once(w, id, "y", "INCRBY n 5", ":10\r\n"); /* another id is another request */
+    /* A different id is a different request. */
+    expect_once(w, id, "y", "INCRBY n 5", ":10\r\n");
     shards_expect(w, id, "INCRBY n 5", ":15\r\n");
     expect_once(w, id, "x", "INCRBY n 5", ":5\r\n");
-    expect_once(w, id, "z", "SETNX n 1",
-                ":0\r\n"); /* changed nothing, and is remembered */
+    /* A write that changes nothing is also remembered. */
+    expect_once(w, id, "z", "SETNX n 1", ":0\r\n");
     shards_expect(w, id, "DEL n", ":1\r\n");
     expect_once(w, id, "z", "SETNX n 1", ":0\r\n");
-    expect_once(w, id, "r", "GET n", "$-1\r\n"); /* a read is a read */
+    expect_once(w, id, "r", "GET n", "$-1\r\n"); /* Reads are not deduplicated. */
     shards_expect(w, id, "SET n 7", "+OK\r\n");
     expect_once(w, id, "r", "GET n", "$1\r\n7\r\n");
     shards_assert_equal(w);
@@ -80,7 +82,7 @@ static void an_id_is_good_for_one_command(void **state)
     shards_free(w);
 }
 
-/* R65 */
+/* R65: remembered request ids survive FLUSHALL, checkpoints and restarts. */
 static void R65_flush_snapshot_and_restart_keep_what_was_carried_out(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -106,7 +108,7 @@ static void R65_flush_snapshot_and_restart_keep_what_was_carried_out(void **stat
     shards_assert_equal(w);
     assert_string_equal(shards_committed(w, away, "n"), "$-1\r\n");
 
-    /* The one that was away, by log or snapshot, would answer the same. */
+    /* The replica that was down has caught up, and must also recognize the request id. */
     shard_transfer(w->at[shards_lead(w)].shard, (struct server_id){away}, w->now);
     shards_run(w, 500);
     assert_int_equal(shards_lead(w), away);
@@ -114,7 +116,8 @@ static void R65_flush_snapshot_and_restart_keep_what_was_carried_out(void **stat
     shards_free(w);
 }
 
-/* R63: the answer was lost with its leader; the next one carries nothing out again. */
+/* R63: the leader fails before it sends the reply. The next leader must not execute the
+ * repeated request again. */
 static void R63_a_repeat_at_the_next_leader_is_not_carried_out_again(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -123,7 +126,7 @@ static void R63_a_repeat_at_the_next_leader_is_not_carried_out_again(void **stat
 
     w->dedup = "x";
     assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
-    shards_run(w, 300); /* committed; nobody was told */
+    shards_run(w, 300); /* The write commits, but the client gets no reply. */
     shards_crash(w, old);
     const uint32_t next = shards_lead(w);
     expect_once(w, next, "x", "INCR n", ":1\r\n");
@@ -131,8 +134,8 @@ static void R63_a_repeat_at_the_next_leader_is_not_carried_out_again(void **stat
     shards_free(w);
 }
 
-/* The first try is lost with its leadership: the id is forgotten with its effects, and a
- * repeat that saw it is lost as well. */
+/* If the first attempt never commits, its request id is discarded together with its
+ * changes. A repeat that the old leader answered from that attempt must fail too. */
 static void what_a_deposed_leader_carried_out_is_carried_out_again(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -145,12 +148,15 @@ static void what_a_deposed_leader_carried_out_is_carried_out_again(void **state)
     const struct shard_reply_condition first = w->condition;
     assert_int_equal(shards_ask(w, old, "INCR n"), SHARD_TAKEN);
     assert_string_equal((const char *)w->reply.at, ":1\r\n");
-    assert_int_equal(w->condition.index.v, first.index.v); /* behind the first */
-    assert_true(w->condition.wrote);                       /* its outcome is as unknown */
+    /* The repeat waits for the first attempt's entry. */
+    assert_int_equal(w->condition.index.v, first.index.v);
+    /* The repeat's outcome is as uncertain as that of the first attempt. */
+    assert_true(w->condition.wrote);
     const struct shard_reply_condition again = w->condition;
     assert_int_equal(shards_condition(w, old), CONDITION_PENDING);
     w->dedup = NULL;
-    shards_run(w, 3000); /* it steps down, and another one leads */
+    /* The isolated leader steps down, and another replica is elected. */
+    shards_run(w, 3000);
     const uint32_t next = shards_lead(w);
     assert_int_not_equal(next, old);
     shards_expect(w, next, "INCRBY n 10", ":10\r\n");
@@ -172,7 +178,8 @@ static void exec_has_one_id(void **state)
 
     w->dedup = "x";
     assert_int_equal(shards_exec(w, id, lines, 2, &gone, 1), SHARD_TAKEN);
-    assert_string_equal((const char *)w->reply.at, "*-1\r\n"); /* did nothing */
+    /* The EXEC was aborted, so its request id is not remembered. */
+    assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     for (uint32_t i = 0; i < 2; i++) {
         assert_int_equal(shards_exec(w, id, lines, 2, NULL, 0), SHARD_TAKEN);
         assert_string_equal((const char *)w->reply.at, "*2\r\n:1\r\n:1\r\n");
@@ -201,7 +208,8 @@ static void a_long_answer_is_remembered_as_done(void **state)
     shards_free(w);
 }
 
-/* A request that can't be remembered is refused, not carried out without a memory. */
+/* If no more request ids can be stored, a request with a new id is refused instead of
+ * being executed without deduplication. */
 static void no_room_is_an_error_and_age_makes_room(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -209,7 +217,7 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
     char dedup[16];
     (void)state;
 
-    w->dedup_max = 20; /* of replicas that start from now on */
+    w->dedup_max = 20; /* The limit applies only after a replica restarts. */
     shards_crash(w, id);
     shards_start(w, id, false);
     for (uint32_t i = 1; i <= 3; i++) {
@@ -225,10 +233,11 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
     w->dedup = "one more";
     assert_int_equal(shards_ask(w, leader, "INCR n"), SHARD_DEDUP_FULL);
     w->dedup = NULL;
-    expect_once(w, leader, "id-3", "INCR n", ":4\r\n"); /* known ones are answered */
-    shards_expect(w, leader, "INCR n", ":21\r\n");      /* and others carried out */
+    /* Known ids still get their stored reply. */
+    expect_once(w, leader, "id-3", "INCR n", ":4\r\n");
+    shards_expect(w, leader, "INCR n", ":21\r\n"); /* Requests without an id still run. */
 
-    w->wall.ms += 3600000; /* a clock that jumps makes nobody forget */
+    w->wall.ms += 3600000; /* A jump of the wall clock must not expire request ids. */
     for (int i = 0; i < 20; i++) {
         shard_expire(w->at[leader].shard, w->wall, w->now);
         shards_run(w, 100);
@@ -244,8 +253,8 @@ static void no_room_is_an_error_and_age_makes_room(void **state)
     shards_free(w);
 }
 
-/* A request that was not carried out long enough ago stays, however long others are
- * away. */
+/* Each request id is kept for the full retention time, even when older ids are
+ * removed. */
 static void the_young_stay_while_the_old_are_forgotten(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -267,7 +276,8 @@ static void the_young_stay_while_the_old_are_forgotten(void **state)
     shards_free(w);
 }
 
-/* The servers do not step an idle follower, so it must date an id by when it applied the entry. */
+/* A server does not run iterations for an idle follower. So the follower must compute the
+ * age of a request id from the time at which it applied the entry. */
 static void a_transfer_to_an_idle_follower_does_not_restart_the_retention(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -275,7 +285,8 @@ static void a_transfer_to_an_idle_follower_does_not_restart_the_retention(void *
     struct shard *follower = w->at[next].shard;
     (void)state;
 
-    /* This world steps every replica, so the sample is postponed as if the follower were idle. */
+    /* The test cluster runs every replica in each iteration. To imitate an idle follower,
+     * postpone the follower's next periodic sample of its applied index. */
     follower->ages.next.ns = w->now.ns + w->dedup_keep_ns - 1100 * MS_NS;
     expect_once(w, old, "id", "INCR n", ":1\r\n");
     shards_run(w, w->dedup_keep_ns / MS_NS - 1000);

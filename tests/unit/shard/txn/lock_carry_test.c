@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A planned leader transfer keeps the remaining time of each lock, and never ends a lock early. */
+/* Tests that a planned leader transfer keeps the remaining time of each lock, and never
+ * ends a lock early (shard/txn/lock_carry.c). */
 #include "shard/shard_world.h"
 
 #include <stdio.h>
@@ -57,7 +58,8 @@ static uint32_t transfer(struct shards *w, uint32_t from)
     return to;
 }
 
-/* Starts a transfer to a server that is down, and waits until the leader abandons the transfer. */
+/* Starts a leader transfer to a server that is down, and waits until the leader abandons
+ * the transfer. */
 static void fail_transfer(struct shards *w, uint32_t from)
 {
     const uint32_t to = shards_follower(w, from, 0);
@@ -218,7 +220,8 @@ static void a_pass_that_cannot_commit_is_abandoned(void **state)
     const uint32_t id = lead(w);
     (void)state;
 
-    acquire_many(w, id, 3000); /* more than may be uncommitted */
+    /* Too many locks to fit within the limit on uncommitted entries. */
+    acquire_many(w, id, 3000);
     shards_isolate(w, id, true);
     shard_transfer(w->at[id].shard, (struct server_id){shards_follower(w, id, 0)},
                    w->now);

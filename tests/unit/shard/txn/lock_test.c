@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* LOCK and FENCE at the replicas of one shard: tokens only grow, and a lease ends by its leader's clock
- * and log alone. */
+/* Tests LOCK and FENCE on the replicas of one shard (shard/txn/lock.c). Fencing tokens
+ * must always increase. Only the leader ends a lease, by its monotonic clock and with a
+ * log entry.
+ *
+ * Rule numbers and L numbers are those of tests/model/txn/rules.py. R numbers are
+ * scenarios in docs/internals/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>
@@ -16,7 +20,7 @@ static bool says(const struct shards *w, const char *text)
     return strncmp((const char *)w->reply.at, text, strlen(text)) == 0;
 }
 
-/* A leader that may give tokens. */
+/* Returns a leader that has led for long enough to issue fencing tokens. */
 static uint32_t lead(struct shards *w)
 {
     shards_lead(w);
@@ -24,7 +28,7 @@ static uint32_t lead(struct shards *w)
     return shards_lead(w);
 }
 
-/* The number that the line is answered with. */
+/* Runs the command `line` and returns its integer reply. */
 static long long number(struct shards *w, uint32_t id, const char *line)
 {
     shards_expect(w, id, line, NULL);
@@ -32,7 +36,8 @@ static long long number(struct shards *w, uint32_t id, const char *line)
     return strtoll((const char *)w->reply.at + 1, NULL, 10);
 }
 
-/* "LOCK RENEW name token 500" and the like. */
+/* Inserts `token` into `format`, such as "LOCK RENEW a %lld 500". Returns `line`, which
+ * receives the result. */
 static const char *with(char line[128], const char *format, long long token)
 {
     snprintf(line, 128, format, token);
@@ -47,7 +52,8 @@ static void a_lock_has_one_owner_and_tokens_grow(void **state)
     (void)state;
 
     const long long first = number(w, id, "LOCK ACQUIRE a 5000 OWNER me");
-    assert_true(first >= 1000000 * 1000LL); /* the time in us */
+    /* A token is at least the Unix time in microseconds. */
+    assert_true(first >= 1000000 * 1000LL);
     shards_expect(w, id, "LOCK ACQUIRE a 5000", "$-1\r\n");
     shards_expect(w, id, "LOCK ACQUIRE a 5000 OWNER you", "$-1\r\n");
     assert_int_equal(number(w, id, "LOCK ACQUIRE a 5000 OWNER me"), first);
@@ -56,7 +62,7 @@ static void a_lock_has_one_owner_and_tokens_grow(void **state)
     assert_int_equal(number(w, id, with(line, "LOCK RELEASE a %lld", first)), 0);
     shards_expect(w, id, "LOCK INFO a", "$-1\r\n");
 
-    w->wall.ms -= 500000; /* a clock that goes back gives the next token all the same */
+    w->wall.ms -= 500000; /* Tokens still increase after the wall clock goes back. */
     assert_int_equal(number(w, id, "LOCK ACQUIRE a 5000"), first + 1);
     assert_int_equal(number(w, id, "LOCK ACQUIRE b 5000"), first + 2);
     shards_assert_equal(w);
@@ -79,13 +85,15 @@ static void a_lease_ends_by_the_leaders_clock_and_log(void **state)
     assert_true(shard_freed(w->at[id].shard, &what));
     assert_int_equal(what, hash64(BYTES_OF("a")));
     assert_false(shard_freed(w->at[id].shard, &what));
-    for (uint32_t i = 1; i <= 3; i++) /* the last token stays */
+    /* The lock's item is gone, and only the item with the last token remains. */
+    for (uint32_t i = 1; i <= 3; i++)
         assert_int_equal(store_count_system(shard_store(w->at[i].shard)), 1);
     assert_true(number(w, id, "LOCK ACQUIRE a 500") > first);
     shards_free(w);
 }
 
-/* A grant that takes long to commit is not over before it is known. */
+/* A lease must not expire before the client learns of it, even if the grant takes longer
+ * than the TTL to commit. */
 static void a_lease_begins_no_sooner_than_its_entry_is_committed(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -102,8 +110,8 @@ static void a_lease_begins_no_sooner_than_its_entry_is_committed(void **state)
     shards_free(w);
 }
 
-/* L2, L5: what was granted for longer is known to the next leader, which begins it in full; and less is not
- * taken back. */
+/* L2, L5: a renewal for a longer time is logged, so the next leader restarts the lease
+ * with that full time. A renewal for a shorter time never shortens the lease. */
 static void a_renewed_lease_outlives_its_leader_and_never_shrinks(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -115,7 +123,8 @@ static void a_renewed_lease_outlives_its_leader_and_never_shrinks(void **state)
     shards_expect(w, old, with(line, "LOCK RENEW a %lld 60000", token), "+OK\r\n");
     const uint64_t last = shards_info(w, old).last.v;
     shards_expect(w, old, with(line, "LOCK RENEW a %lld 100", token), "+OK\r\n");
-    assert_int_equal(shards_info(w, old).last.v, last); /* nothing to be logged */
+    /* The shorter renewal needs no log entry. */
+    assert_int_equal(shards_info(w, old).last.v, last);
     shards_run(w, 1000);
     shards_expect(w, old, "LOCK ACQUIRE a 200", "$-1\r\n");
     shards_crash(w, old);
@@ -131,7 +140,7 @@ static void a_renewed_lease_outlives_its_leader_and_never_shrinks(void **state)
     shards_free(w);
 }
 
-/* L4, R113: whatever a leader does that was deposed, nobody hears of it, and it ends no lease. */
+/* L4, R113: a deposed leader can neither acknowledge a renewal nor end a lease. */
 static void R113_a_deposed_leader_renews_and_expires_nothing(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -179,7 +188,9 @@ static void exec_takes_effect_only_while_the_fence_holds(void **state)
     shards_free(w);
 }
 
-/* Rule 27: where the last token may be lost, time has to pass until the next one is sure to be larger. */
+/* Rule 27: in a new epoch the last fencing token may have been lost, and only the clock
+ * keeps tokens increasing. So the leader waits for longer than clocks may differ before
+ * it issues the first token. */
 static void the_first_token_of_an_epoch_waits(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -197,7 +208,8 @@ static void the_first_token_of_an_epoch_waits(void **state)
     assert_int_equal(what, p.what);
     const long long token = number(w, id, "LOCK ACQUIRE a 100");
 
-    shards_crash(w, id); /* the same epoch goes on, and its last token is there */
+    /* A restart keeps the epoch and the last token, so no wait is needed. */
+    shards_crash(w, id);
     shards_start(w, id, false);
     shards_lead(w);
     w->wall.ms = 5;
@@ -227,7 +239,7 @@ static void one_waits_for_as_long_as_it_says_and_passes_nobody(void **state)
     w->lines = &lines;
     assert_int_equal(shards_ask(w, id, "LOCK ACQUIRE b 100 WAIT 500"), SHARD_PARKED);
     shards_expect(w, id, "LOCK ACQUIRE b 100", "$-1\r\n");
-    w->lines = NULL; /* the first of its line */
+    w->lines = NULL; /* The request is now first in the queue for the lock. */
     number(w, id, "LOCK ACQUIRE b 100 WAIT 500");
     hmap_free(&lines);
     shards_free(w);
@@ -258,7 +270,8 @@ static void locks_outlive_flush_snapshot_and_restart(void **state)
     shards_free(w);
 }
 
-/* Ids of requests have their own room, and a repeated ACQUIRE gets its own token. */
+/* Locks do not count toward the limit on remembered request ids. An ACQUIRE that is
+ * repeated with the same request id gets the same token. */
 static void locks_take_no_room_from_request_ids(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -284,7 +297,7 @@ static void wrong_words_are_refused_and_change_nothing(void **state)
     static const char *const lines[][2] = {
         {"LOCK ACQUIRE a 0", "-ERR the TTL of a lock"},
         {"LOCK ACQUIRE a -5", "-ERR the TTL of a lock"},
-        {"LOCK ACQUIRE a 3155760000000", "-ERR the TTL of a lock"}, /* a century */
+        {"LOCK ACQUIRE a 3155760000000", "-ERR the TTL of a lock"}, /* 100 years. */
         {"LOCK ACQUIRE a x", "-ERR the TTL of a lock"},
         {"LOCK ACQUIRE a 5 WAIT", "-ERR syntax"},
         {"LOCK ACQUIRE a 5 SOON 5", "-ERR syntax"},

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A shard's part in a transaction over several shards.  T numbers are those of the rules. */
+/* Tests a shard's role as participant in the two-phase commit of a cross-shard
+ * transaction (shard/txn/txn.h). A "claim" is a transaction's lock on a key. T numbers
+ * are those of tests/model/txn/rules.py. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>
@@ -40,7 +42,8 @@ static void expect_waits(struct shards *w, uint32_t id, const char *line)
     assert_int_equal(shards_ask(w, id, line), SHARD_CLAIMED);
 }
 
-/* Tickets of those that may go now, as digits in their order; 0: nobody may. */
+/* Asserts which waiting requests the shard has woken. Each decimal digit of `tickets`
+ * identifies one request, in order. 0 means that no request was woken. */
 static void expect_told(struct shards *w, uint32_t id, uint64_t tickets)
 {
     uint64_t told = 0, ticket;
@@ -62,7 +65,8 @@ static void it_is_seen_once_it_is_settled_and_its_keys_wait(void **state)
     expect_prepared(w, id, &one, lines, 3, "+OK\r\n$1\r\n1\r\n:2\r\n");
     assert_string_equal(shards_committed(w, id, "r"), "$1\r\n1\r\n");
     expect_waits(w, id, "GET a");
-    expect_waits(w, id, "SET r 2"); /* T11 */
+    /* T11: keys that the transaction reads are locked too. */
+    expect_waits(w, id, "SET r 2");
     expect_waits(w, id, "FLUSHALL");
     expect_waits(w, id, "DBSIZE");
     shards_expect(w, id, "GET r", "$1\r\n1\r\n");
@@ -72,7 +76,7 @@ static void it_is_seen_once_it_is_settled_and_its_keys_wait(void **state)
     settle(w, id, &one, TXN_COMMITS);
     shards_expect(w, id, "MGET a r n", "*3\r\n$1\r\n2\r\n$1\r\n1\r\n$1\r\n2\r\n");
     shards_expect(w, id, "DBSIZE", ":4\r\n");
-    settle(w, id, &one, TXN_ENDS); /* a late word changes nothing */
+    settle(w, id, &one, TXN_ENDS); /* An abort after the commit changes nothing. */
     shards_expect(w, id, "GET a", "$1\r\n2\r\n");
     shards_assert_equal(w);
     assert_int_equal(shard_n_open(w->at[id].shard, &prepared), 1);
@@ -100,7 +104,8 @@ static void one_that_ends_leaves_nothing(void **state)
     shards_free(w);
 }
 
-/* The claims are in the log, whoever leads. */
+/* A prepared transaction's key locks and changes are in the log, so they survive a leader
+ * change. */
 static void the_next_leader_has_the_claims_and_the_effects(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -122,7 +127,8 @@ static void the_next_leader_has_the_claims_and_the_effects(void **state)
     shards_free(w);
 }
 
-/* A part that a deposed leader alone had prepared is gone, and so are its claims. */
+/* If a deposed leader prepared a transaction but never committed that entry, the
+ * transaction and its key locks are discarded. */
 static void claims_that_were_never_committed_are_forgotten(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -144,7 +150,8 @@ static void claims_that_were_never_committed_are_forgotten(void **state)
     shards_free(w);
 }
 
-/* T4 */
+/* T4: once a shard has reported a transaction as unknown, the shard must not prepare it
+ * (C2 in shard/txn/txn.h). */
 static void what_was_said_not_to_be_here_is_not_prepared_in_this_term(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -201,7 +208,8 @@ static uint64_t unchanged_ms(struct shards *w, uint32_t id, const char *key)
     return shard_unchanged(w->at[id].shard, &change) / MS_NS;
 }
 
-/* Of an absent key since the last one was deleted: it may have been this one. */
+/* A missing key counts as unchanged only since the shard's last delete, because that
+ * delete may have removed this key. */
 static void a_key_is_known_to_be_unchanged_for_no_longer_than_it_is(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -225,7 +233,8 @@ static void a_key_is_known_to_be_unchanged_for_no_longer_than_it_is(void **state
     shards_free(w);
 }
 
-/* T6: the key's end would be an effect between PREPARED and its own. */
+/* T6: an expiry would change a key between the prepare and the commit of the transaction
+ * that has locked the key. */
 static void a_claimed_key_does_not_expire(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -284,7 +293,8 @@ static void a_script_waits_for_a_key_that_it_does_not_name(void **state)
     w->ticket = 0;
     shards_expect(w, id, "MGET b c", "*2\r\n$-1\r\n$-1\r\n");
 
-    /* It is not run before the claim is gone, and who would claim the key meanwhile comes later. */
+    /* The waiting request is not evaluated again until the key's lock is released. A
+     * later transaction that needs the key must not overtake the request. */
     w->ticket = 1;
     expect_waits(w, id, "EVAL no_Lua 0");
     settle(w, id, &one, TXN_COMMITS);
@@ -302,7 +312,8 @@ static void a_script_waits_for_a_key_that_it_does_not_name(void **state)
     shards_free(w);
 }
 
-/* The prepared key does not exist yet, so no listed key would reveal the claim. */
+/* The prepared key does not exist yet, so checking only the listed keys would miss the
+ * transaction's lock. */
 static void a_script_that_lists_keys_waits_for_prepared_writes(void **state)
 {
     struct shards *w = shards_new(3, 3);
@@ -344,7 +355,8 @@ static void wait_to_run(struct shards *w, uint32_t id, uint64_t ticket, const ch
     w->ticket = 0;
 }
 
-/* C3 */
+/* C3 in shard/txn/txn.h: a waiting request is not overtaken by later transactions that
+ * need the same keys. */
 static void only_those_are_told_that_may_go(void **state)
 {
     struct shards *w = shards_new(1, 1);
@@ -356,14 +368,16 @@ static void only_those_are_told_that_may_go(void **state)
     expect_prepared(w, id, &one, lines, 1, "+OK\r\n");
     expect_prepared(w, id, &three, other, 1, "+OK\r\n");
     wait_to_prepare(w, id, 1, "MSET a 2 b 2 c 2");
-    wait_to_prepare(w, id, 2, "SET c 3"); /* which nobody has claimed */
+    /* No transaction has locked c, but request 1 is waiting for it. */
+    wait_to_prepare(w, id, 2, "SET c 3");
     wait_to_prepare(w, id, 3, "GET a");
     wait_to_prepare(w, id, 4, "GET a");
     wait_to_run(w, id, 5, "GET a");
     wait_to_run(w, id, 6, "FLUSHALL");
     expect_told(w, id, 0);
     settle(w, id, &one, TXN_ENDS);
-    expect_told(w, id, 5); /* it claims nothing, so it holds up nobody */
+    /* Request 5 takes no locks, so it may go first without delaying others. */
+    expect_told(w, id, 5);
     shard_wants_no_more(w->at[id].shard, 5);
     settle(w, id, &three, TXN_ENDS);
     expect_told(w, id, 6);
@@ -372,12 +386,13 @@ static void only_those_are_told_that_may_go(void **state)
     w->ticket = 0;
     shard_wants_no_more(w->at[id].shard, 6);
     expect_told(w, id, 1);
-    shard_wants_no_more(w->at[id].shard, 1); /* its time is over */
+    shard_wants_no_more(w->at[id].shard, 1); /* Request 1 times out. */
     expect_told(w, id, 234);
     shards_free(w);
 }
 
-/* Its claims are taken by what it names. */
+/* A cross-shard transaction locks only the keys that a script declares, so the script
+ * must not access other keys. */
 static void a_script_that_is_prepared_touches_what_it_names(void **state)
 {
     struct shards *w = shards_new(1, 1);

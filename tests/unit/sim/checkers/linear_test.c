@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The checker of histories on histories whose verdict is known. */
+/* Tests the simulator's linearizability checker (sim/checkers/linear.h) on histories with
+ * known results, and compares it with a brute-force search. */
 #include "mem_test_alloc.h"
 #include "unit.h"
 
@@ -98,7 +99,7 @@ static void a_write_of_unknown_outcome_may_happen_late_or_never(void **state)
                      LINEAR_YES);
     assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
                      LINEAR_NO);
-    /* Not before it was asked for. */
+    /* A write cannot take effect before it was sent. */
     assert_int_equal(VERDICT(reads(1, 2, "a"), maybe_writes(3, "a")), LINEAR_NO);
 }
 
@@ -119,7 +120,7 @@ static void counters_must_add_up(void **state)
 
     again.number = 2;
     assert_int_equal(VERDICT(add, again), LINEAR_YES);
-    again.number = 1; /* a lost update */
+    again.number = 1; /* Both increments return 1: a lost update. */
     assert_int_equal(VERDICT(add, again), LINEAR_NO);
     again.number = 3;
     struct linear_op maybe = {.call = 1, .unknown = true, .kind = LINEAR_ADD, .n = 1};
@@ -135,7 +136,8 @@ static void conditional_writes_are_told_the_truth(void **state)
     struct linear_op two = one;
 
     two.a = v("y");
-    assert_int_equal(VERDICT(one, two), LINEAR_NO); /* both cannot have been the first */
+    /* Two conditional writes cannot both have created the key. */
+    assert_int_equal(VERDICT(one, two), LINEAR_NO);
     two.yes = false;
     assert_int_equal(VERDICT(one, two), LINEAR_YES);
 
@@ -218,11 +220,11 @@ static void transfers_are_all_or_nothing(void **state)
     };
     assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
                      LINEAR_YES);
-    ops[1].out = bank(7, 10); /* half of it */
+    ops[1].out = bank(7, 10); /* The read sees only half of the transfer. */
     assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
                      LINEAR_NO);
     ops[1].out = bank(7, 13);
-    ops[3].yes = true; /* what it watched had changed */
+    ops[3].yes = true; /* The write succeeds although the watched value had changed. */
     assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
                      LINEAR_NO);
 }
@@ -255,12 +257,13 @@ static void past_its_budget_it_says_so(void **state)
     assert_int_equal(linear_check(&values, ops, 24, 0, 1000, NULL), LINEAR_UNDECIDED);
 }
 
-/* ---- against a naive model: every order of up to seven operations ---- */
+/* ---- comparison with a brute-force search over up to SMALL operations ---- */
 
 enum { SMALL = 6 };
 
-/* Registers only: whether the order perm of ops (a subset when unknown ones are left out)
- * is legal and keeps real time. */
+/* Returns whether running the reads and writes of `ops` in the given order explains every
+ * read and respects real time. `order` has `n` indexes into `ops`, and may omit writes
+ * with unknown outcomes. */
 static bool order_is_legal(const struct linear_op *ops, const uint32_t *order, uint32_t n)
 {
     uint32_t value = 0;
@@ -275,7 +278,8 @@ static bool order_is_legal(const struct linear_op *ops, const uint32_t *order, u
     return true;
 }
 
-/* Next permutation in lexicographic order. */
+/* Advances `at` to the next permutation in lexicographic order. Returns false if there is
+ * none. */
 static bool next_order(uint32_t *at, uint32_t n)
 {
     uint32_t i = n;
@@ -352,7 +356,8 @@ static struct linear_op by(uint64_t conn, struct linear_op op)
     return op;
 }
 
-/* Asked at once, answered at once: of one connection the first to be asked is the first. */
+/* Pipelined operations overlap in time, but those of one connection must take effect in
+ * the order in which they were sent. */
 static void what_a_connection_pipelines_happens_in_the_order_asked(void **state)
 {
     (void)state;
@@ -365,10 +370,11 @@ static void what_a_connection_pipelines_happens_in_the_order_asked(void **state)
     assert_int_equal(VERDICT(by(1, a), by(1, b), then_a), LINEAR_NO);
     assert_int_equal(VERDICT(by(1, reads(1, 9, "a")), by(1, a)), LINEAR_NO);
     assert_int_equal(VERDICT(by(1, a), by(1, reads(1, 9, NULL))), LINEAR_NO);
-    /* Beside others, and not only next to each other. */
+    /* The order also holds when another connection's operation lies in between. */
     assert_int_equal(VERDICT(by(1, a), by(2, writes(1, 9, "c")), by(1, b), then_a),
                      LINEAR_NO);
-    /* Nobody was told of it: it may still come later. */
+    /* A write with an unknown outcome may take effect after later writes of its
+     * connection. */
     assert_int_equal(VERDICT(by(1, maybe_writes(1, "a")), by(1, b), then_a), LINEAR_YES);
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The simulator's oracle of multi-master sites, on histories whose outcome is known.  The ids
- * are those of docs/scenarios.md. */
+/* Tests the simulator's reference model (oracle) of MODE multi on histories with known
+ * results. A site is one server's replica. Ids such as S1 and VV5 are scenarios in
+ * docs/internals/scenarios.md. */
 #include "unit.h"
 
 #include "sim/checkers/oracle.h"
@@ -14,7 +15,7 @@ static struct oracle *o;
 static struct sight seen[SITES];
 static int64_t time_us;
 
-/* Nothing of an oracle is freed. */
+/* A bump allocator. The oracle never frees memory, so begin() resets the whole arena. */
 static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     uint8_t *fresh = room + used;
@@ -84,7 +85,8 @@ static struct oracle_item item_at(uint32_t site, int64_t now_ms)
     return item;
 }
 
-/* The latest value is the last. */
+/* Asserts that the key has `n` values at this replica, and that the newest value is
+ * `last`. */
 static void shows(uint32_t site, uint32_t n, const char *last)
 {
     const struct oracle_item item = item_at(site, 1);
@@ -98,11 +100,11 @@ static void a_write_replaces_what_it_has_seen(void **state)
     (void)state;
     begin(false);
     sets(A, "a");
-    sets(B, "b"); /* S1 */
+    sets(B, "b"); /* S1: concurrent SETs. */
     hears(C, A);
     hears(C, B);
     shows(C, 2, "b");
-    sets(C, "c"); /* VV5 */
+    sets(C, "c"); /* VV5: a third replica resolves the siblings. */
     hears(A, C);
     shows(A, 1, "c");
     removes(A);
@@ -119,9 +121,9 @@ static void a_context_names_what_is_replaced(void **state)
     sets(B, "b");
     hears(A, B);
     writes(A, (struct deed){.kind = DEED_REMOVE, .context = &read, .n_context = 1});
-    shows(A, 1, "b"); /* VV10 */
+    shows(A, 1, "b"); /* VV10: a delete with an old context spares a newer value. */
     writes(A, (struct deed){.kind = DEED_PUT, .value = BYTES_OF("c"), .context = &read});
-    shows(A, 2, "c"); /* VV1 */
+    shows(A, 2, "c"); /* VV1: a write with an empty context replaces nothing. */
 }
 
 static void under_lww_the_latest_counts(void **state)
@@ -131,7 +133,7 @@ static void under_lww_the_latest_counts(void **state)
     sets(A, "a");
     sets(B, "b");
     hears(A, B);
-    shows(A, 1, "b"); /* S1 */
+    shows(A, 1, "b"); /* S1: the later SET wins. */
     removes(C);
     hears(A, C);
     shows(A, 0, NULL);
@@ -144,13 +146,14 @@ static void what_a_set_has_not_seen_is_still_added(void **state)
     adds(A, 5);
     hears(B, A);
     adds(B, 2);
-    sets(A, "100"); /* C4 */
+    sets(A, "100"); /* C4: a SET concurrent with an increment. */
     hears(A, B);
     assert_int_equal(item_at(A, 1).sum, 2);
     removes(A);
     adds(B, 1);
     hears(A, B);
-    assert_int_equal(item_at(A, 1).sum, 1); /* C3 */
+    /* C3: a concurrent increment survives a DEL. */
+    assert_int_equal(item_at(A, 1).sum, 1);
     adds(A, 3);
     assert_int_equal(item_at(A, 1).sum, 4);
 }
@@ -169,7 +172,8 @@ static void a_deadline_that_nobody_replaced_holds(void **state)
     ends(C, 5);
     hears(C, B);
     assert_int_equal(item_at(C, 1).deadline_ms, 10);
-    assert_int_equal(item_at(C, 10).n, 1); /* the last ms with it */
+    /* The key still exists in the millisecond of its expiry time. */
+    assert_int_equal(item_at(C, 10).n, 1);
     assert_int_equal(item_at(C, 11).n, 0);
 }
 

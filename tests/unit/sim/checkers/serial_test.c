@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The checker of transactions on histories whose verdict is known. */
+/* Tests the simulator's checker for strict serializability (sim/checkers/serial.h) on
+ * histories with known results. A "circle" is a cycle of dependencies between
+ * transactions, which proves a violation. */
 #include "mem_test_alloc.h"
 #include "unit.h"
 
@@ -89,7 +91,7 @@ static void a_circle_of_three_is_told_in_its_order(void **state)
     assert_int_equal(CIRCLE(at_once, READ(0, X, 0), WRITE(0, Y, 1), READ(1, Y, 0),
                             WRITE(1, Z, 1), READ(2, Z, 0), WRITE(2, X, 1)),
                      3);
-    /* 0 comes before 2, 2 before 1, 1 before 0. */
+    /* The cycle is: transaction 0 before 2, 2 before 1, and 1 before 0. */
     const uint32_t next[] = {2, 0, 1};
     for (uint32_t i = 0; i < 3; i++)
         assert_int_equal(circle[(i + 1) % 3], next[circle[i]]);

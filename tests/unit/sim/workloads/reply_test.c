@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the RESP reply parser of the simulator's clients (sim/workloads/reply.h). */
 #include "unit.h"
 
 #include "sim/workloads/reply.h"

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the simulator's disk (sim/world/disk.h): power cuts, failed syncs, undone file
+ * removals and bit flips. */
 #include "mem_test_alloc.h"
 #include "unit.h"
 
@@ -66,7 +68,8 @@ static void unsynced_writes_are_kept_dropped_or_torn_by_the_seed(void **state)
         assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 0)), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
         assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 9)), 0);
-        assert_int_equal(byte_at(1, 2999), 9); /* seen at once */
+        /* Reads see a write before it is synced. */
+        assert_int_equal(byte_at(1, 2999), 9);
         const struct disk_loss loss = disk_power_cut(&disk, &prng);
         uint32_t nines = 0;
         for (uint64_t i = 0; i < sizeof data; i++)
@@ -92,7 +95,8 @@ static void a_failed_sync_makes_nothing_durable_later(void **state)
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
         assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 5)), 0);
         disk_sync_failed(&disk, 1, &prng);
-        assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0); /* "succeeds" */
+        /* The next sync succeeds, although the write may already be lost. */
+        assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
         (void)disk_power_cut(&disk, &prng);
         lost += byte_at(1, 0) == 0;
     }

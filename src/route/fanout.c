@@ -30,8 +30,8 @@
 
 enum {
     SCAN_PARTS_MAX = 32, /* Maximum number of shards that one SCAN command visits. */
-    /* DBSIZE for a slot range counts keys exactly only in shards with at most this many
-     * keys. */
+    /* When DBSIZE covers only a range of hash slots, a shard with at most this many keys
+     * is scanned for an exact count. The count of a larger shard is estimated. */
     DBSIZE_WALKED_MAX = 4096,
     CURSOR_PLACE_BITS = KEY_PLACE_BITS - KEY_PLACE_CURSOR_CUT,
     CURSOR_KEYSPACES = 1 << 12,
@@ -125,9 +125,9 @@ static uint64_t place_of_slot(uint32_t slot)
     return (uint64_t)slot << PLACE_SLOT_SHIFT;
 }
 
-/* Fills f->shards with the shards that overlap f->slots, in keyspaces whose ordinal is at
- * least `from`. If `only` is not NULL, only that keyspace is used. Commands that report
- * keys use only the client's database. */
+/* Fills f->shards with the shards that overlap f->slots. Skips keyspaces whose number in
+ * a SCAN cursor (ordinal_of()) is below `from`. If `only` is not NULL, only that keyspace
+ * is used. Commands that report keys use only the client's database. */
 static void shards_list(struct server *s, struct fanout *f, uint32_t from,
                         const struct meta_keyspace *only)
 {
@@ -373,7 +373,8 @@ static bool keys_step(struct server *s, struct fanout *f, const struct walk_part
         return true;
     }
     if (f->keys.len > REPLY_BYTES_FREE && !mem_room(s->mem, f->keys.len))
-        /* The keys are copied once more into the reply. */
+        /* Fail if there is no memory for the second copy of the keys that the reply
+         * needs. */
         return task_fail(&f->task, ERROR_REPLY_MEMORY);
     if (!part->end) {
         f->place = part->place;
@@ -503,7 +504,8 @@ static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
     }
 }
 
-/* Reads the COUNT and MATCH options of SCAN.  Returns the error if an option is invalid. */
+/* Reads the COUNT and MATCH options of SCAN. Returns the error if an option is
+ * invalid. */
 static enum error_code scan_options_parse(struct fanout *f, struct bytes *glob)
 {
     int64_t count = 10;
@@ -525,8 +527,8 @@ static enum error_code scan_options_parse(struct fanout *f, struct bytes *glob)
 }
 
 /* Parses the arguments of SCAN and chooses the shards. Returns true if the command is
- * already finished, with a reply or an error. The other _begin functions below return the
- * same. */
+ * already finished, with a reply or an error. keys_begin(), flush_begin() and
+ * locks_begin() return true in the same case. */
 static bool scan_begin(struct server *s, struct fanout *f)
 {
     uint64_t cursor;
@@ -754,7 +756,7 @@ bool fanout_cursor_read(const struct meta *m, struct group_id group, struct byte
 bool fanout_scan_reply(const struct meta *m, struct group_id group, struct bytes part,
                        struct buf *out)
 {
-    struct reply r = {out, 2}; /* the reply is the same in RESP3 */
+    struct reply r = {out, 2}; /* The reply is the same in RESP2 and RESP3. */
     struct walk_part walk;
 
     if (!walk_read(part, &walk)) return false;

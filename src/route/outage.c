@@ -40,7 +40,8 @@ static uint64_t silent_ns(const struct server *s)
     return elections_ns > least_ns ? elections_ns : least_ns;
 }
 
-/* Returns whether this server has been running for less than `ns` since `then`. */
+/* Returns whether less than `ns` has passed since `then`. If this process started or
+ * resumed from a suspension after `then`, the time counts from that moment instead. */
 static bool is_within(const struct server *s, struct instant then, uint64_t ns)
 {
     const uint64_t awake_ns = awake_since_ns(s);
@@ -121,9 +122,10 @@ static bool is_long(const struct server *s, const struct group_state *gs)
            s->now.ns >= gs->route->leaderless.ns + s->config.limits.request_timeout_ns;
 }
 
-/* Time without a leader counts only while a majority could elect one. A server without a
- * replica learns about the leader only from replies. So the count restarts while no
- * replica has replied, and after a period in which this server did not check. */
+/* Time without a leader counts only while a majority of the voters is reachable and could
+ * elect one. A server without a replica of the shard learns about the leader only from
+ * replies. So the timer (`leaderless`) also restarts while no replica has replied, and
+ * after a period in which this server did not check. */
 void outage_look(struct server *s, struct group_state *gs)
 {
     const uint64_t gap_ns = s->config.limits.request_timeout_ns;
@@ -155,8 +157,9 @@ void outage_ends(struct server *s, struct group_state *gs)
                gs->group.v);
 }
 
-/* The count of leaderless time may have started slightly after this request. Round the
- * count up, so that the next request does not have to wait for the difference. */
+/* The timer for the time without a leader (`leaderless`) may have started slightly after
+ * the request that just timed out. Advance the timer to the full timeout, so that the
+ * next request fails quickly instead of waiting for the difference. */
 void outage_waited(const struct server *s, struct group_state *gs)
 {
     const uint64_t timeout_ns = s->config.limits.request_timeout_ns;

@@ -29,13 +29,12 @@ bool outage_may_ask(const struct server *s, struct server_id id);
  * form a majority in MODE paxos. In MODE multi, one replica is enough. */
 bool outage_has_majority(const struct server *s, const struct meta_shard *shard);
 
-/* Returns whether `id` is this server, or has shown within the last seconds that its link with
- * this server works in both directions. */
+/* Returns whether `id` is this server, or has shown within the last few seconds that its
+ * link with this server works in both directions. */
 bool outage_responds(const struct server *s, struct server_id id);
 /* Returns whether this server knows that it cannot serve the group: the group has no
- * leader, and too few voters have responded for longer than a failover takes.  An
- * ordinary election never makes this true.  In MODE multi, one replica that responds is
- * enough. */
+ * leader, and too few voters have responded for longer than a failover takes. An ordinary
+ * election never makes this true. In MODE multi, one replica that responds is enough. */
 bool outage_is_cut_off(const struct server *s, struct group_id group);
 
 /* Checks whether the group has a leader, and tracks the time without a leader. Called

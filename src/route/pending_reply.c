@@ -278,8 +278,9 @@ void pending_reply_pushed(struct server *s, struct pending_reply *a)
 
 /* ---- reply conditions ---- */
 
-/* Returns whether another reply from group `gs` may share the reply condition that `a` is
- * waiting for. */
+/* Returns whether a new reply from group `gs` may be appended to `a` and be released
+ * together with it. That requires `a` to wait on the same group, and only since this
+ * event loop iteration. */
 static bool may_share_condition(const struct server *s, const struct pending_reply *a,
                                 const struct group_state *gs)
 {
@@ -299,8 +300,9 @@ struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
     return a;
 }
 
-/* Moves the most recent reply in `a` into a new pending reply and returns that. Used if
- * the reply cannot share the condition of the earlier replies. */
+/* Moves the most recent reply in `a` into a new pending reply, and returns the new one.
+ * This is needed if that reply must wait for a different event than the earlier replies
+ * in `a`. */
 static struct pending_reply *split(struct pending_reply *a)
 {
     struct pending_reply *next = append(a->client_ctx, PENDING_REPLY_FILLING);
@@ -392,8 +394,9 @@ static void hold_said(struct server *s, struct pending_reply *a)
     said->len = 0;
 }
 
-/* Returns whether this MODE paxos read must wait for an earlier read of its connection.  That can be so
- * even if it is confirmed immediately, as it is in a shard with one replica. */
+/* Returns whether `a` is the reply to a MODE paxos read that must wait for an earlier
+ * read of the same connection. The reply must wait even if a majority has already
+ * confirmed its result, which happens immediately in a shard with one replica. */
 static bool follows_open_read(const struct pending_reply *a)
 {
     const struct request *r = a->request;
@@ -465,7 +468,9 @@ static enum shard_condition_state awaiting_state(const struct pending_reply *a,
 
     if (r != NULL && r->state == REQUEST_ASKS && gs->shard != NULL) {
         if (r->early)
-            return CONDITION_MET; /* request_condition_result() discards the reply. */
+            /* The read was evaluated too early. Report it as complete, so that
+             * request_condition_result() discards the reply and retries the read. */
+            return CONDITION_MET;
         if (follows_open_read(a)) return CONDITION_PENDING;
     }
     return condition_state(gs, &a->condition);

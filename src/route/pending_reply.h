@@ -22,10 +22,10 @@
  *  A1  Replies are sent in the order of the commands.
  *  A2  A pending reply is filled once: by evaluation, by another server's reply, or by an
  *      error.
- *  A3  An evaluated reply is sent only when its condition is met, so a write is as durable
- *      as its keyspace requires.
- *  A4  A disconnected client gets no replies. That client's pending replies are freed once nothing
- *      points to them. */
+ *  A3  An evaluated reply is sent only when its condition is met, so a write is as
+ *      durable as its keyspace requires.
+ *  A4  A disconnected client gets no replies. The server frees that client's pending
+ *      replies once no request or list points to them. */
 #pragma once
 
 #include "context/context.h"
@@ -50,9 +50,11 @@ struct pending_reply {
     /* Number of RESP replies in `bytes`. On failure, each becomes an error. */
     uint32_t replies;
     struct buf bytes;
-    struct far far; /* A large value that is sent by reference as part of `bytes`. */
+    /* A large value that belongs in the middle of `bytes`, but is sent from its own
+     * buffer to avoid a copy. */
+    struct far far;
     uint64_t sent;  /* Bytes of `bytes` and `far` already sent. */
-    uint64_t given; /* Bytes passed to the host in the send that is in progress. */
+    uint64_t given; /* Bytes passed to the I/O layer in the send that is in progress. */
     /* Bytes of this reply that are included in client_ctx.owed_bytes. */
     uint64_t counted;
     /* Size of the command. Included in client_ctx.asked_bytes while FILLING. */
@@ -63,7 +65,7 @@ struct pending_reply {
     uint64_t command;
     bool mute;     /* CLIENT REPLY OFF or SKIP: the content is discarded. */
     bool hangs_up; /* The connection is closed instead of sending this reply. */
-    /* The host is sending `bytes`, so the buffer must not grow or move. */
+    /* The I/O layer is sending `bytes`, so the buffer must not grow or move. */
     bool in_flight;
     struct shard_reply_condition condition;
     struct group_state *gs;               /* Group that `condition` refers to. */
@@ -73,7 +75,8 @@ struct pending_reply {
     /* The owner is either `client_ctx` or `request`. Both are NULL if the client has
      * disconnected. */
     struct client_ctx *client_ctx; /* Client whose `answers` list contains this reply. */
-    /* Request that passes the reply on to its origin. */
+    /* The request that owns this reply and passes it on to the request's creator, such as
+     * another server or a task. */
     struct request *request;
     /* Statistics of the commands, kept until the reply is ready (stats/calls.c). */
     struct call_wait *waits;
@@ -84,7 +87,8 @@ struct pending_reply {
      * before `condition` is met. */
     struct popped popped;
     struct pending_reply *next; /* The client's next pending reply. */
-    /* The client has disconnected. The reply is freed once nothing points to it. */
+    /* The client has disconnected. The server frees the reply once no request or list
+     * points to it. */
     bool orphan;
 };
 
@@ -106,7 +110,8 @@ struct client_ctx_seen {
 enum client_shown {
     SHOWN_NOTHING = 0,
     SHOWN_LOOKS, /* The client has inspected the server with INFO or CONFIG GET. */
-    /* After inspecting the server, the client has probed whether it is a Sentinel. */
+    /* After inspecting the server, the client has probed whether the server is a
+     * Sentinel. */
     SHOWN_TRIES,
     SHOWN_CLUSTER,
     SHOWN_SENTINEL,
@@ -128,8 +133,8 @@ struct client_ctx {
     /* Parsing is paused because too many bytes of commands or replies are outstanding.
      * Parsing resumes at half the limit. */
     bool choked;
-    /* The client was removed. The struct remains while the host or a list refers to
-     * it. */
+    /* The client was removed. The struct stays allocated while the I/O layer or a list
+     * refers to it. */
     bool gone;
     bool reply_off, reply_skip;
     bool failed; /* A command has failed. MULTI uses this to abort the transaction. */
@@ -153,14 +158,15 @@ struct client_ctx {
     /* Unfinished requests, and the log positions that the client has observed. */
     /* Version of the cluster metadata with which the last command was routed. */
     uint64_t routed;
-    /* A value of meta.version_keyspaces. No unfinished request was routed with an older
-     * version. */
+    /* A version of the keyspace configuration (meta.version_keyspaces). None of the
+     * client's unfinished requests was routed with an older version. */
     uint64_t none_older;
     /* One request queue for each group with unfinished requests. */
     struct request_queue *request_queues;
     struct client_ctx_seen *positions;
     uint32_t n_positions, positions_cap;
-    /* Value of `commands_total` when the last write may have ended UNCERTAIN, else 0. */
+    /* The value of `commands_total` when a write last ended with UNCERTAIN. Reset to 0
+     * once a later write is acknowledged. */
     uint64_t uncertain_at;
     /* SESSION is on: if a failover discarded a write, reads fail instead of returning
      * older data. */
@@ -213,17 +219,17 @@ struct client_ctx {
 /* Appends an empty pending reply to the client's list and returns it. */
 struct pending_reply *pending_reply_open(struct client_ctx *c);
 /* Returns an empty pending reply that belongs to the request `r` instead of a client.
- * When the reply condition is met or lost, request_condition_result() is called and the
- * pending reply is freed. */
+ * When the reply may be sent or has failed, the route module calls
+ * request_condition_result() and then frees the pending reply. */
 struct pending_reply *pending_reply_for_request(struct server *s, struct request *r);
 /* Replaces each reply in `a` with the error `o`, then acts like pending_reply_ready(). */
 void pending_reply_error(struct server *s, struct pending_reply *a, enum error_code o);
-/* Marks `a` as complete. A client's reply is sent in order, or is freed if the client has
- * disconnected. A request's reply is passed to request_condition_result() before this
- * function returns. */
+/* Marks `a` as complete. If `a` belongs to a client, it is sent after the client's
+ * earlier replies, or freed now if the client has disconnected. If `a` belongs to a
+ * request, this function passes it to request_condition_result() and frees it. */
 void pending_reply_ready(struct server *s, struct pending_reply *a);
-/* Returns a writer for a reply that has no reply condition. Call pending_reply_now_done()
- * after writing. */
+/* Returns a writer for a reply that need not wait for a commit or for another server.
+ * Call pending_reply_now_done() after writing. */
 struct reply pending_reply_now(struct client_ctx *c);
 /* Completes the single reply that was written after pending_reply_now(). */
 void pending_reply_now_done(struct server *s, struct client_ctx *c);
@@ -235,14 +241,13 @@ void pending_reply_pushed(struct server *s, struct pending_reply *a);
 /* Returns the number of the client's first command whose reply is not ready, or
  * UINT64_MAX if all are ready. */
 uint64_t pending_replies_first_open(const struct client_ctx *c);
-/* Returns the pending reply into which shard_run() should write. This is the client's
- * last pending reply if that can be extended: it is ready, or has waited on the same
- * group only since this event loop iteration. Otherwise a new, empty pending reply is
- * returned.
+/* Returns the pending reply into which shard_run() should write the reply to the client's
+ * command for group `gs`. The client's last pending reply is reused if it is ready to
+ * send, or if it began to wait on `gs` in this event loop iteration. Otherwise a new,
+ * empty pending reply (state PENDING_REPLY_FILLING) is returned.
  *
- * After writing, call pending_reply_hold(). If nothing was written, the caller must fill
- * a PENDING_REPLY_FILLING reply later, and must leave a reply in any other state
- * alone. */
+ * After writing, call pending_reply_hold(). If shard_run() wrote nothing, the caller must
+ * still fill a new pending reply later, and must not touch a reused one. */
 struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
                                                   struct group_state *gs);
 /* Holds the reply that was just written into `a` until `condition` is met. If the
@@ -250,8 +255,8 @@ struct pending_reply *pending_reply_for_condition(struct client_ctx *c,
  * passed to request_condition_result() before this function returns. */
 void pending_reply_hold(struct server *s, struct pending_reply *a, struct group_state *gs,
                         const struct shard_reply_condition *condition);
-/* Releases the group's pending replies whose condition is met, and fails those whose
- * condition is lost. */
+/* Completes the group's pending replies whose condition (such as a commit) is met. Fails
+ * those whose condition can no longer be met, for example after a leader change. */
 void pending_replies_check(struct server *s, struct group_state *gs);
 /* Fails the group's pending replies whose condition was not met by their deadline. */
 void pending_replies_expire(struct server *s, struct group_state *gs);
@@ -290,13 +295,15 @@ void client_ctx_resume(struct server *s, struct client_ctx *c);
  * whether the command may have written. */
 void client_ctx_note(struct client_ctx *c, struct group_id group,
                      struct shard_position seen, bool wrote);
-/* Records that a write ended UNCERTAIN.  WAIT replies 0 until a later write is acknowledged. */
+/* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
+ * acknowledged. */
 void client_ctx_note_uncertain(struct client_ctx *c);
 /* Forgets the positions that the client has read. The positions of writes are kept for
  * WAIT. */
 void client_ctx_forget_seen(struct client_ctx *c);
-/* Called after a LOST reply.  Outside a session, a MODE multi connection reports the loss once
- * and then continues with the data that exists. */
+/* Called after the client received the error LOST, which reports that data it had seen is
+ * gone. For a MODE multi shard without SESSION, clears the client's position in `group`.
+ * The client thus gets the error once, and then continues with the data that exists. */
 void client_ctx_forget_lost(struct client_ctx *c, struct group_id group);
 /* Returns the newest position that the client has observed in `group`. The index is 0 if
  * there is none. */

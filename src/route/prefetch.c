@@ -9,7 +9,8 @@ struct access {
     bool writes;
 };
 
-/* Finds out what a request accesses.  The key points into the request's body. */
+/* Returns the first key of a request and whether the request writes. The key points into
+ * the request's body. */
 static struct access access_of(struct server *s, const struct request *r)
 {
     struct access access = {.writes = false};
@@ -28,7 +29,8 @@ static struct access access_of(struct server *s, const struct request *r)
     return access;
 }
 
-/* Starts to acquire the hash slot of a key.  Returns false if the slot is contended. */
+/* Starts to acquire the Paxos ownership of a key's hash slot. Returns false if other
+ * servers compete for the slot. */
 static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
 {
     if (s->config.mutant == MUTANT_paxos_no_prefetch) return true;
@@ -36,8 +38,10 @@ static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
     return shard_prefetch(gs->shard, key, s->now);
 }
 
-/* Marks the requests between the previous write and `write` as logged, including that previous write: it may
- * turn out to change nothing, and would then be confirmed like a read. */
+/* Sets `logged` on the waiting requests from the previous write up to, but not including,
+ * `write`. They are then executed as writes, so that `write` need not wait for a majority
+ * to confirm them. The previous write is included because it may turn out to change
+ * nothing, and would then need confirmation like a read. */
 static void log_earlier(struct server *s, struct group_state *gs,
                         const struct request *write)
 {
@@ -55,7 +59,8 @@ void prefetch_queued(struct server *s, struct group_state *gs, struct request *r
     const struct access access = access_of(s, r);
 
     if (access.key.at == NULL) return;
-    /* A forwarded request counts as a write until it is decoded.  Reads may run concurrently. */
+    /* A forwarded request counts as a write until it is decoded. Mark it as a read if it
+     * is one, because reads may run concurrently. */
     if (r->origin == FROM_PEER) r->reads_only = !access.writes;
     if (!access.writes) return;
     log_earlier(s, gs, r);

@@ -12,11 +12,15 @@
 
 #include "route/pending_reply.h"
 
-/* Returns true if the next command of a client with deferred messages must wait for the earlier commands:
- * either the command is a PUBLISH and the queue is full, or it could overtake a deferred message. */
+/* Returns true if `command`, the next command of a client with deferred pub/sub messages,
+ * must wait until the client's earlier commands have finished. That is so if `command` is
+ * a PUBLISH and the queue of deferred messages is full, or if `command` could overtake a
+ * deferred message. */
 bool publish_blocks(struct server *s, struct client_ctx *c,
                     const struct command *command);
-/* Sends the message of the command just executed, if it has one, or defers it. */
+/* Sends the pub/sub message that the client's current command has published, if any.
+ * Defers the message instead while earlier commands of the client are unfinished. */
 void publish_in_order(struct server *s, struct client_ctx *c);
-/* Sends the deferred messages whose earlier commands have finished. */
+/* Sends each deferred pub/sub message of the client once the commands before its PUBLISH
+ * have finished. */
 void publish_deferred(struct server *s, struct client_ctx *c);

@@ -24,12 +24,15 @@ struct copies {
     struct instant ask_at; /* Time by which copies_count() should be called again. */
 };
 
-/* Starts a poll for the write at `position`.  With `synced`, only writes on disk count. */
+/* Starts to poll the replicas of `group` for the write at log position `position`, and
+ * returns the poll. With `synced`, a replica counts only once it has the write on
+ * disk. */
 struct copies_poll *copies_begin(struct server *s, struct group_id group,
                                  struct shard_position position, bool synced);
-/* Asks the replicas again if that is due, and returns what is known so far. */
+/* Polls the replicas again if the polling interval has passed. Returns the counts from
+ * the replies received so far. */
 struct copies copies_count(struct server *s, struct copies_poll *poll);
-/* Frees a poll, which may be NULL.  Later replies are ignored. */
+/* Frees a poll, which may be NULL. Later replies are ignored. */
 void copies_end(struct server *s, struct copies_poll *poll);
 /* Handles MESSAGE_COPIES. */
 heard_fn copies_message;

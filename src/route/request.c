@@ -130,8 +130,8 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
 }
 
 /* Makes a request wait for keys that a transaction has locked. Except for a PREPARE, the
- * wait is at most half the request timeout, so that the sender receives the reason before
- * timing out. */
+ * wait is at most half the request timeout. A server that forwarded the request thus
+ * receives the specific error before its own timeout expires. */
 static void wait_for_key_locks(struct server *s, struct request *r)
 {
     const uint64_t half_ns = s->config.limits.request_timeout_ns / 2;
@@ -144,8 +144,9 @@ static void wait_for_key_locks(struct server *s, struct request *r)
 }
 
 /* Limits the wait of a forwarded request at a MODE multi replica that lacks data the
- * client has seen. The replica must reply STALE before the sender times out, because the
- * sender would have to report a write as UNCERTAIN. */
+ * client has seen. The replica must reply STALE before the forwarding server times out.
+ * After a timeout, that server would not know whether a write was applied and would have
+ * to report UNCERTAIN. */
 static void limit_wait_at_site(struct server *s, struct request *r)
 {
     const uint64_t end_ns = r->born.ns + s->config.limits.request_timeout_ns / 2;
@@ -283,9 +284,10 @@ static struct server_id next_replica_to_ask(const struct server *s,
     return (struct server_id){0};
 }
 
-/* Returns the presumed leader and sets `term`. The local replica's view is used unless it
- * is older than the hint from other servers' replies, which happens if the replica is new
- * or no longer receives messages. Without a usable hint, returns a replica to try (with
+/* Returns the presumed leader and sets `term`. There are two sources: the local replica,
+ * and the leader that other servers' replies last named (route_group.hint). The local
+ * replica is preferred unless its term is older, which happens if the replica is new or
+ * no longer receives messages. If neither source helps, returns a replica to try (with
  * term 0), or 0 while backing off. */
 static struct server_id leader_of(struct server *s, struct group_state *gs,
                                   struct term *term)
@@ -314,7 +316,8 @@ void request_try_next_replica(struct server *s, struct group_state *gs,
     enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    /* The refusal of another request has already advanced `tries`. */
+    /* Do nothing if `asked` is no longer the current choice: the refusal of another
+     * request has already advanced `tries`. */
     if (next_replica_to_ask(s, gs).v != asked.v) return;
     gs->route->tries++;
     if (shard == NULL || gs->route->tries % shard->n_voters != 0) return;
@@ -371,8 +374,8 @@ static const struct request_queue *request_queue_of_request(const struct request
 }
 
 /* Returns the server to forward to. In MODE multi the first attempt goes to the replica
- * that last served the connection, because no other replica is sure to have all that the
- * connection has seen. */
+ * that last served the connection, because only that replica is sure to have all data
+ * that the connection has read or written. */
 static struct server_id target_of(struct server *s, struct group_state *gs,
                                   const struct request *r, struct term *term)
 {
@@ -526,7 +529,8 @@ static bool has_regained(const struct server *s, const struct group_state *gs)
 }
 
 /* Serves a read from the local follower replica if the keyspace's READ option allows
- * that. Returns true if the request was finished or now waits for a read round. */
+ * that. Returns true if the request was finished, or now waits for the leader to confirm
+ * that the replica is up to date (Raft ReadIndex). */
 static bool read_at_replica(struct server *s, struct group_state *gs, struct request *r)
 {
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER)
@@ -554,8 +558,8 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
         return false;
     }
     if (r->read != READ_LINEARIZABLE || !replica_can_read(gs)) return false;
-    /* If this server is the leader but not ready yet, wait. A leader numbers its read
-     * rounds differently from a follower. */
+    /* If this server is the leader but not ready yet, wait. The code below is for
+     * followers only: a leader numbers its ReadIndex rounds differently. */
     if (shard_leader(gs->shard).v == s->identity.server.v) return false;
     if (!request_queue_may_go(request_queue_of_request(r), r,
                               request_way_here(s, gs, r->reads_only)))
@@ -575,9 +579,9 @@ struct term request_leader_term_here(const struct group_state *gs)
     return info.role == RAFT_LEADER ? info.term : (struct term){0};
 }
 
-/* Returns whether no peer has connected in the first seconds after startup. A corrupt log
- * may have lost the entries that added other servers. Those servers would connect soon,
- * which shows that reads here would be stale. */
+/* Returns whether no peer has connected in the first seconds after startup. A replica
+ * with a corrupt log may wrongly believe that it is the only one, because it lost the
+ * entries that added other servers. Such servers would connect soon after startup. */
 static bool seems_alone(const struct server *s)
 {
     enum { ALONE_AFTER_MS = 3000 };
@@ -614,7 +618,8 @@ bool request_reroute(struct server *s, struct request *r)
     const bool ok = forward_decode(buf_bytes(&r->body), &f);
     check(ok);
     const bool together = !decode(s, f, &d) || keys_group(s, r->database, &d, &group);
-    /* An EXEC with FLUSHDB must not move, or the FLUSHDB would empty another keyspace. */
+    /* An EXEC that contains FLUSHDB must not be rerouted to another shard, or the FLUSHDB
+     * would empty another keyspace. */
     bool is_pinned = false;
     for (uint32_t i = 0; i < d.n && d.commands[i] != NULL; i++)
         is_pinned |= (d.commands[i]->flags & CF_FANOUT) != 0;
@@ -630,7 +635,9 @@ bool request_reroute(struct server *s, struct request *r)
         request_finish(s, r, NULL, ERROR_CROSSSLOT);
         return true;
     }
-    /* If the group stays the same, a SWAPDB has left the database without a keyspace. */
+    /* Fail the request if it cannot be resubmitted: a later request of the client may
+     * have overtaken it, it contains a command such as FLUSHDB, or (`stays`) a SWAPDB has
+     * left the database without a keyspace. */
     if (overtaken || is_pinned || stays) {
         request_finish(s, r, NULL, ERROR_CLOSED);
         return true;
@@ -684,9 +691,10 @@ void request_ask_leader(struct server *s, struct group_id group)
     request_submit(s, r);
 }
 
-/* Fails a request that is tied to one term (`only`) if the shard refused it or that term
- * has ended. Such a PREPARE must not be retried, because a new leader may already have
- * been asked about the transaction. Returns true if the request was failed. */
+/* Fails a PREPARE that may run only in the term r->only, if the shard refused it or that
+ * term has ended. The PREPARE must not be retried at a new leader, because that leader
+ * may already have reported to another shard that it has not prepared the transaction.
+ * Returns true if the request was failed. */
 static bool fail_if_term_ended(struct server *s, struct group_state *gs,
                                struct request *r, enum shard_refusal refusal)
 {
@@ -709,7 +717,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     if (request_reroute(s, r)) return true;
     if (r->routed != s->meta.version && r->origin != FROM_PEER &&
         request_is_swapped(s, r)) {
-        /* The request has no keys to reroute by. */
+        /* SWAPDB moved the shard to another database. The request cannot follow, because
+         * it has no keys to reroute by. */
         request_finish(s, r, NULL, ERROR_CLOSED);
         return true;
     }
@@ -747,7 +756,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
                 return true;
             }
             switch (request_check_position(s, gs, r)) {
-            /* The lost entries may still be repaired. */
+            /* The client has seen entries that the corrupt log lacks. Wait, because they
+             * may still be repaired. */
             case POSITION_AHEAD: return false;
             case POSITION_LOST: break;
             case POSITION_HERE:

@@ -16,10 +16,12 @@
  * MODE multi shard.
  *
  *  R1  A forwarded request is in route.sent, and a request that waits for progress of the
- *      local replica is in route_group.rounds. Each has a deadline, at which it is finished.
- *  R2  A write that was sent to another server is never sent again on a client's behalf. If
- *      the reply is lost, the client receives UNCERTAIN.
- *  R3  The requests of one client for one group take effect in order (request_queue.h). */
+ *      local replica is in route_group.rounds. Every request has a deadline, at which the
+ *      server finishes it.
+ *  R2  A write that was sent to another server is never sent again on a client's behalf.
+ *      If the reply is lost, the client receives UNCERTAIN.
+ *  R3  The requests of one client for one group take effect in order
+ *      (request_queue.h). */
 #pragma once
 
 #include "peer/peer.h"
@@ -34,8 +36,8 @@ enum request_state {
     /* Waits in a request queue until there is a leader that accepts the request. */
     REQUEST_WAITING = 1,
     REQUEST_SENT, /* Forwarded to `target`. The request is in route.sent. */
-    /* A linearizable read at a follower waits for the leader to confirm the read round.
-     * The request is in route_group.rounds. */
+    /* A linearizable read at a follower waits for the leader to confirm that the follower
+     * is up to date (Raft ReadIndex). The request is in route_group.rounds. */
     REQUEST_ROUND,
     /* WAIT is waiting for replicas to acknowledge a write. The request is in
      * route_group.rounds. */
@@ -43,10 +45,11 @@ enum request_state {
     /* Waits for a leadership transfer to complete or fail. The request is in
      * route_group.rounds. */
     REQUEST_LEAD,
-    /* Evaluated here. The reply is held until the reply condition is met. */
+    /* Executed on this server. The reply is held until its condition is met, such as the
+     * commit of the write. */
     REQUEST_AWAITING,
-    /* A meta command that the remote leader has executed. The reply waits until this
-     * server has applied the change. */
+    /* A change of the cluster metadata that the leader on another server has executed.
+     * The reply waits until this server has applied the change too. */
     REQUEST_APPLY,
     /* MODE paxos: a read that waits for a majority to confirm the result. The read is
      * evaluated again if other replicas have newer data. */
@@ -79,11 +82,13 @@ struct request {
     /* Database that the group belonged to when the request was created. */
     uint8_t database;
     bool writes, reads_only;
-    uint32_t tries; /* MODE paxos: number of times that this read failed confirmation. */
+    /* MODE paxos: number of times that a majority did not confirm this read's result. */
+    uint32_t tries;
     /* MODE paxos: this read was evaluated before an earlier request of the same client
      * had finished, and must be evaluated again. */
     bool early;
-    /* MODE paxos: the request is executed as a write, and only once (prefetch.h). */
+    /* MODE paxos: the request is executed as a write even if it changes nothing, so it is
+     * never evaluated again (prefetch.h). */
     bool logged;
     /* This read must go to the leader, not to the local follower replica. */
     bool at_leader;
@@ -95,15 +100,15 @@ struct request {
     /* FORWARD_PREPARE: the only term in which the request may be executed. Such a request
      * is not retried, except while it waits for locked keys. 0 for other kinds. */
     struct term only;
-    /* REQUEST_WAITING: id of the resource, such as a lock, that the request waits for in
-     * a line (request_queue.h), or 0. Equal to `serial` if the request waits for keys
-     * that a transaction has locked. */
+    /* REQUEST_WAITING: id of the resource, such as a lock, that the request waits for, or
+     * 0. Equal to `serial` if the request waits for keys that a transaction has
+     * locked. */
     uint64_t parked;
     /* The command has its own timeout (LOCK ACQUIRE with WAIT), and the leader may keep
      * the request waiting that long. */
     bool waits;
-    /* The request may name scripts by SHA1, which the leader must be sent first
-     * (script_cache.c). */
+    /* The request may name scripts by SHA1 (EVALSHA). This server must send those scripts
+     * to the leader before the request (script_cache.c). */
     bool by_sha;
     /* Version of the cluster metadata that was used to choose `group`. */
     uint64_t routed;
@@ -138,14 +143,14 @@ struct request {
      * transfer began. */
     struct term term;
     struct conn_id way; /* REQUEST_SENT: the peer connection that was used. */
-    uint64_t round;     /* REQUEST_ROUND: the read round to wait for. */
+    uint64_t round;     /* REQUEST_ROUND: number of the ReadIndex round to wait for. */
     /* REQUEST_APPLY: log index that this server must apply. `done` can read this field
      * too. */
     struct log_index index;
     uint32_t copies; /* REQUEST_COPIES: number of replicas to wait for. */
     struct instant deadline;
-    /* Final deadline if bulk data delays the reply. 0 until the request first times
-     * out. */
+    /* Latest deadline to which the timeout is extended while large transfers or a log
+     * backlog delay the reply. 0 until the request first times out. */
     struct instant given_up;
     struct heap_node timer;
     struct request_queue *queue; /* Request queue that contains the request, or NULL. */
@@ -195,7 +200,8 @@ void request_ask_leader(struct server *s, struct group_id group);
 /* These handle MESSAGE_FORWARD and MESSAGE_FORWARD_REPLY from a peer. They return false
  * if the message is malformed. */
 heard_fn request_forwarded, request_reply;
-/* Advances the group's requests in `rounds`, and retries the waiting requests. */
+/* Checks the group's requests that wait for the local replica (follower reads, WAIT,
+ * leadership transfers), and retries the requests that wait for a leader. */
 void requests_group_on_iteration(struct server *s, struct group_state *gs);
 /* Retries the requests that wait for locks or keys that the shard has just released. */
 void requests_freed(struct server *s, struct group_state *gs);
@@ -208,11 +214,12 @@ struct request *request_new(struct server *s, enum forward_kind kind,
  * caller still sets `done`, and the pending reply if there is one. */
 struct request *request_to_meta(struct server *s, uint8_t resp, const struct bytes *args,
                                 uint32_t n_args);
-/* Returns a request like request_to_meta(), but for an internal meta command. */
+/* Returns a new request that sends `order`, an internal command that changes the cluster
+ * metadata, to the leader of the meta shard. */
 struct request *request_meta_command(struct server *s, uint8_t resp,
                                      const struct meta_command *order);
-/* Requeues or fails the requests in `rounds` because the local replica is being
- * removed. */
+/* Requeues or fails the requests that wait for progress of the local replica
+ * (route_group.rounds), because that replica is being removed. */
 void requests_replica_gone(struct server *s, struct group_state *gs);
 /* Shortens the timers of requests that were forwarded to the leader of an older term. */
 void requests_term_changed(struct server *s, struct group_state *gs);

@@ -5,9 +5,10 @@
 
 #include "route/request_wait.h"
 
-/* Returns the `struct way` for a request that is evaluated on this server. MODE paxos
- * reads get a separate value, so that they can run concurrently with each other, but no
- * write passes a read that may be evaluated again. */
+/* Returns the path (struct way) of a request that is evaluated on this server. A client's
+ * requests run concurrently only if their paths are equal. MODE paxos reads get a
+ * different path than writes. Reads thus run concurrently with each other, but a write
+ * waits for earlier reads, which may have to be evaluated again. */
 static inline struct way request_way_here(const struct server *s,
                                           const struct group_state *gs, bool reads_only)
 {
@@ -25,8 +26,9 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
  * serve yet. Returns 0 if this server is not the leader. */
 struct term request_leader_term_here(const struct group_state *gs);
 /* Evaluates a request at a shard that this server leads. Returns true if the request was
- * accepted or finished; `r` may then be freed. Returns false and sets `refusal` if the
- * request must wait. */
+ * accepted or finished. In that case this function may already have freed `r`, so the
+ * caller must not use `r` again. Returns false and sets `refusal` if the request must
+ * wait; the caller then still owns `r`. */
 bool request_evaluate(struct server *s, struct group_state *gs, struct request *r,
                       struct forward f, enum shard_refusal *refusal);
 /* Copies a peer's request into r->body, unless that was done before. The first attempt
@@ -57,8 +59,8 @@ enum shard_position_state request_check_position(struct server *s,
                                                  const struct group_state *gs,
                                                  struct request *r);
 /* Returns whether the request reads a key that has expired by this server's clock but is
- * still stored. Such a read goes to the leader, because only the leader's clock decides
- * expiry. */
+ * still stored. A follower must forward such a read to the leader, because only the
+ * leader's clock decides expiry. */
 bool request_reads_expired_key(struct server *s, struct group_state *gs,
                                const struct request *r);
 /* Executes a read at the local replica and finishes the request. Returns false if the

@@ -74,9 +74,9 @@ static void on_closed(struct server *s, struct group_state *gs, struct request *
     group_state_touch(s, gs);
 }
 
-/* Finishes a request with a peer's reply. A large reply for a client is passed by
- * reference to the block in which it arrived. Other origins parse the reply, so they
- * always get the reply in `bytes`. */
+/* Finishes a request with a peer's reply. A large reply for a client is not copied: it is
+ * passed as a reference to the receive buffer `block`. Tasks and internal requests parse
+ * the reply, so they always get it in reply->bytes. */
 static void finish_with(struct server *s, struct request *r,
                         const struct forward_reply *reply, struct block *block)
 {

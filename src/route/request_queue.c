@@ -72,7 +72,8 @@ static void request_queue_free(struct server *s, struct request_queue *queue)
 }
 
 /* Returns whether the queue's next request waits for keys that a transaction has locked.
- * Such a request has a line of its own, because the shard orders these requests. */
+ * The shard decides the order of such requests, so each has its own wait list (struct
+ * line), whose id is the request's serial number. */
 static bool waits_for_keys(const struct request_queue *queue)
 {
     return queue->line->what == queue->next->serial;
@@ -208,10 +209,9 @@ void request_queue_comes_back(struct server *s, struct request *r, bool bulky)
 
     queue->n_out--;
     queue->n_bulky -= bulky;
+    /* The queue's next request may have been waiting for `r`. */
     if (queue->n_out == 0 && queue->next != NULL)
-        group_state_retry(
-            /* The next request may have been waiting for this one. */
-            s, server_group_state(s, queue->group));
+        group_state_retry(s, server_group_state(s, queue->group));
 }
 
 void request_queue_leave(struct server *s, struct request *r)
@@ -235,7 +235,9 @@ void request_queue_leave(struct server *s, struct request *r)
 
 /* ---- ordering rules ---- */
 
-/* Implements L1 and L2 of request_queue.h. */
+/* Implements the ordering rules L1 and L2 of request_queue.h: a client's requests may be
+ * in flight together only to the same leader, in the same term and on the same
+ * connection. */
 bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
                           struct way way)
 {
@@ -246,8 +248,9 @@ bool request_queue_may_go(const struct request_queue *queue, const struct reques
     if (queue->client_ctx != NULL &&
         queue->client_ctx->server->config.mutant == MUTANT_beside_any_way)
         return true;
-    /* Without a term, a server could refuse an earlier request, become the leader, and
-     * then accept this request out of order. */
+    /* Requests may be pipelined only to a known leader term. Without a term, the target
+     * could refuse an earlier request, become the leader, and then accept this request
+     * out of order. */
     return way.term.v != 0 && queue->way.target.v == way.target.v &&
            queue->way.term.v == way.term.v && queue->way.conn.v == way.conn.v;
 }
@@ -285,7 +288,8 @@ bool request_queue_in_line(const struct request *r)
            !waits_for_keys(queue);
 }
 
-/* Implements L3 of request_queue.h. */
+/* Implements rule L3 of request_queue.h: a request is not retried after a later request
+ * of the same client has finished. */
 bool request_queue_has_passed(const struct request *r)
 {
     return r->queue->answered > r->serial;
@@ -365,8 +369,9 @@ void request_queue_unpark(struct server *s, struct request *r)
     set_next(s, r->queue, r);
 }
 
-/* The requests fail instead of moving to the next leader. They have acquired nothing, and
- * the next leader would not know how long they have already waited. */
+/* Requests that wait for a lock fail instead of moving to the next leader. They have
+ * acquired nothing, and the next leader would not know how long they have already
+ * waited. */
 void lines_end(struct server *s, struct group_state *gs)
 {
     struct hmap lines = gs->route->lines;
@@ -392,7 +397,7 @@ void request_queues_verify(const struct group_state *gs)
         for (const struct request *r = queue->first; r != NULL; r = r->after) {
             check(r->queue == queue && r->group.v == queue->group.v);
             check(r->after == NULL || r->after->serial > r->serial);
-            check(r->timer.place != 0); /* R1 in request.h. */
+            check(r->timer.place != 0); /* Every request has a timer (R1 in request.h). */
             n_out += r->state != REQUEST_WAITING;
             if (waits == NULL && r->state == REQUEST_WAITING) waits = r;
         }

@@ -14,10 +14,10 @@
  *  L1  All in-flight requests of a queue took the same path (struct way): one leader, one
  *      term and one connection. They execute in order, because a leader in another term
  *      refuses them.
- *  L2  The next request may be sent early only on that same path. Otherwise it waits until
- *      all in-flight requests have finished. No request is sent while a "bulky" request is
- *      in flight: one that is sent in pieces, which smaller messages could overtake, or one
- *      that may wait at the leader for a lock.
+ *  L2  The next request may be sent early only on that same path. Otherwise it waits
+ *      until all in-flight requests have finished. No request is sent while a "bulky"
+ *      request is in flight: one that is sent in pieces, which smaller messages could
+ *      overtake, or one that may wait at the leader for a lock.
  *  L3  A request that must be retried, because its leader or read round was lost, waits
  *      ahead of all later requests. It fails instead if a later request has already
  *      finished, or is a write whose connection was lost.
@@ -57,23 +57,26 @@ struct request_queue {
     struct request *first, *last;
     struct request *next; /* The first waiting request, or NULL. */
     struct way way;       /* Path of the in-flight requests. */
-    /* Number of in-flight requests, and how many of those are bulky (L2). */
+    /* Number of in-flight requests. `n_bulky` counts those that later requests could
+     * overtake, because they are sent in pieces or may wait for a lock (L2). */
     uint32_t n_out, n_bulky;
     bool tried; /* The queue is being retried right now and must not be freed. */
     /* Highest serial number of a forwarded request that has finished (L3). */
     uint64_t answered;
     struct request_queue *sibling; /* Next queue of the same client. */
-    /* Links in the group's list or in `line`, while a request is waiting. */
+    /* Links in the group's list of queues with a waiting request, or in the list of
+     * `line`. */
     struct request_queue *later, **place;
-    struct line *line; /* The line that the queue is in, or NULL. */
+    /* The wait list for a resource, such as a lock, that this queue is in, or NULL. */
+    struct line *line;
 };
 
 /* Returns the client's queue for `group`, or NULL if the client has no unfinished request
  * for that group. */
 struct request_queue *request_queue_find(const struct client_ctx *c,
                                          struct group_id group);
-/* Returns whether `r` may be sent on `way` now (L1, L2). `r` is NULL for a new request,
- * and `queue` may be NULL. */
+/* Returns whether `r` may be sent now on the path `way` without overtaking an earlier
+ * request in `queue` (L1, L2). `r` is NULL for a new request, and `queue` may be NULL. */
 bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
                           struct way way);
 /* Returns whether `queue` has another request that must finish before `r`. `r` is NULL
@@ -89,7 +92,8 @@ bool request_queue_waits(const struct server *s, const struct request *r);
 /* Marks `r` as waiting, and enqueues `r` if necessary. A request stays in its queue until
  * request_queue_leave(). */
 void request_queue_put_waiting(struct server *s, struct request *r);
-/* Marks `r` as in flight, and enqueues `r` if necessary. */
+/* Marks `r` as in flight, and enqueues `r` if necessary. With `bulky`, the queue sends no
+ * later request until `r` has returned (L2). */
 void request_queue_put_out(struct server *s, struct request *r, bool bulky);
 /* Marks `r` as no longer in flight. The request keeps its place until it waits, is sent
  * again or leaves the queue. */
@@ -99,27 +103,29 @@ void request_queue_leave(struct server *s, struct request *r);
 /* Records that `r` has been or may have been executed, so that earlier requests are no
  * longer retried (L3). */
 void request_queue_answered(struct request *r);
-/* Returns whether `r` waits in a line for a resource such as a lock. Waiting for keys
- * that a transaction has locked does not count. */
+/* Returns whether `r` is in the wait list (struct line) of a resource such as a lock.
+ * Waiting for keys that a transaction has locked does not count. */
 bool request_queue_in_line(const struct request *r);
 /* Returns whether a later request in the queue of `r` has already finished. Then `r` must
  * not be retried, because `r` could see the effects of that later request (L3). */
 bool request_queue_has_passed(const struct request *r);
 
-/* Detaches the queues from a disconnected client, and cancels requests that wait in a
- * line for a lock. */
+/* Detaches the queues from a disconnected client, and cancels the client's requests that
+ * wait for a lock. */
 void request_queues_client_gone(struct client_ctx *c);
 /* Retries the waiting requests of the group by passing them to request_go(). */
 void request_queues_try(struct server *s, struct group_state *gs);
-/* Retries the requests in the line for the resource `what`, which was just released. */
+/* Retries the requests that wait for the resource with id `what`, which was just
+ * released. */
 void request_queues_freed(struct server *s, struct group_state *gs, uint64_t what);
-/* Takes the queue of `r` out of its line, so that `r` is retried even if the resource is
- * still held. */
+/* Takes the queue of `r` out of the wait list of a resource, so that `r` is retried even
+ * if the resource is still held. */
 void request_queue_unpark(struct server *s, struct request *r);
-/* Returns the number of the group's waiting requests that are not in a line. */
+/* Returns the number of the group's waiting requests, except those that wait for a lock
+ * or for locked keys. */
 uint64_t request_queues_waiting(const struct group_state *gs);
-/* Fails the requests that wait in the group's lines, because this server is no longer the
- * leader. */
+/* Fails the group's requests that wait for a lock or for locked keys, because this server
+ * is no longer the leader. */
 void lines_end(struct server *s, struct group_state *gs);
 /* Asserts the invariants of the queues in the group's list. */
 void request_queues_verify(const struct group_state *gs);

@@ -15,9 +15,9 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
 {
     const struct request *waits = r->queue->next;
 
-    /* Requeue the read if this server is no longer a replica, because the leader will not
-     * confirm its round. Also requeue the read if an earlier request is waiting again,
-     * because that request must finish first. */
+    /* Requeue this follower read if this server no longer has a replica, because the
+     * leader will not answer its ReadIndex request. Also requeue the read if an earlier
+     * request of the client is waiting again, because that request must finish first. */
     if (!request_has_local_replica(s, gs) ||
         (waits != NULL && waits->serial < r->serial)) {
         requeue(s, r);

@@ -4,8 +4,8 @@
 
 #include "route/route.h"
 
-/* MODE paxos: a read that has failed confirmation this many times is executed as an empty
- * write. */
+/* MODE paxos: a read whose result a majority has failed to confirm this many times is
+ * executed as a write that changes nothing. */
 enum { SETTLES_AFTER = 3 };
 
 static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_DEDUP_MAX,
@@ -81,8 +81,8 @@ bool request_belongs_here(struct server *s, struct group_id group,
     return true;
 }
 
-/* Sets `group` to the shard of `key`. Returns false if an earlier key (`any`) is in a
- * different shard. */
+/* Sets `group` to the shard of `key` and sets `*any`. Returns false instead if `*any` was
+ * already set by an earlier key and `group` is a different shard. */
 static bool key_joins(const struct server *s, uint8_t database, struct bytes key,
                       bool *any, struct group_id *group)
 {

@@ -67,8 +67,8 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
         q.origins = head[4];
         const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
         if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
-        /* The prepared effects are stored separately, so they must not refer to the
-         * receive buffer. */
+        /* The shard stores the prepared changes until the transaction ends, so they must
+         * be copies rather than references to the receive buffer. */
         q.lent = NULL;
         q.claims = true;
         q.outbox = &s->route->counts;

@@ -4,15 +4,16 @@
  *
  *    PREPARE  The first command is a header with five arguments:
  *               1. the transaction
- *               2. ms to wait for keys that other transactions have locked (0: do not wait)
- *               3. u64 shard_request.asked, u64 evaluation time in ms (0: the shard's time)
+ *               2. ms to wait for keys that other transactions have locked; may be 0
+ *               3. u64 shard_request.asked, u64 evaluation time in ms
+ *                  (0: the shard's time)
  *               4. shard_request.expects
  *               5. shard_request.origins
- *             Watched keys and commands follow, as for EXEC. The reply is a vote, followed
- *             by the replies of the commands.
+ *             Watched keys and commands follow, as for EXEC. The reply is a vote,
+ *             followed by the replies of the commands.
  *    LOOK     Keys, encoded as watched keys, and commands that read them. The reply is
- *             TXN_YES, u64 minimum ns since any of the keys changed, u64 log index of each
- *             key's last change, and the reply that EXEC would give.
+ *             TXN_YES, u64 minimum ns since any of the keys changed, u64 log index of
+ *             each key's last change, and the reply that EXEC would give.
  *    SETTLE   The transaction, and its outcome (enum txn_end) as a digit.
  *    TELL     Each argument is a transaction followed by u8: whether the sender has it in
  *             state PREPARED. The reply is one state byte per transaction.
@@ -32,8 +33,9 @@ void txn_encode(struct buf *out, const struct txn *txn);
 /* Decodes the output of txn_encode(). Returns false if `in` is malformed. */
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
-/* Evaluates PREPARE, the first phase of two-phase commit. This and the following
- * functions return their results like run_commands() in request_run.h. */
+/* Evaluates PREPARE, the first phase of two-phase commit. Each run_ function in this file
+ * writes its reply into `a`, sets `condition` and returns SHARD_TAKEN, or returns the
+ * reason why the shard refuses the request. */
 enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
                                struct request *r, struct forward f,
                                struct shard_position position, struct pending_reply *a,
@@ -48,7 +50,8 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
 enum shard_refusal run_settle(struct group_state *gs, struct forward f,
                               struct pending_reply *a,
                               struct shard_reply_condition *condition);
-/* Evaluates TELL, which asks for the shard's state of in-doubt transactions. */
+/* Evaluates TELL, which asks what this shard knows about transactions whose outcome the
+ * sender does not know. */
 enum shard_refusal run_tell(struct server *s, struct group_state *gs, struct forward f,
                             struct pending_reply *a,
                             struct shard_reply_condition *condition);

@@ -255,11 +255,14 @@ static void error_bytes(struct buf *out, uint8_t resp, enum error_code o)
     reply_error(&reply, error_row(o)->text);
 }
 
-/* Returns whether the request may have changed data, which a forwarded reply does not
- * state. A position in the replying leader's term may belong to a write. An older
- * position means that the command only read, like a SETNX that changed nothing. In MODE
- * multi the position is the replica's last write. After UNCERTAIN an older position
- * counts too, because the request may be a retry with the same request id. */
+/* Returns whether a forwarded request may have changed data. The reply does not state
+ * that, so it is inferred from the reply's log position. A position in the replying
+ * leader's term may belong to a write. A position in an older term means that the command
+ * only read, like a SETNX that changed nothing.
+ *
+ * There are two exceptions, in which any position counts. In MODE multi the position is
+ * the replica's last write. After an UNCERTAIN error, the request may be a retry with the
+ * same request id, whose write was applied in an older term. */
 static bool may_have_written(const struct server *s, const struct request *r,
                              const struct forward_reply *reply)
 {
@@ -387,9 +390,9 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n)
     buf_free(&bytes);
 }
 
-/* Returns the log position to report with a reply. In MODE multi, a session at another
- * server may have read writes of other replicas here, so the session's position must
- * cover those writes too. */
+/* Returns the log position to report with a reply. In MODE multi, a read may return data
+ * that other replicas wrote. If the client uses SESSION and is connected to another
+ * server, the reported position must cover that data too. */
 static struct shard_position position_here(struct server *s, const struct request *r,
                                            struct group_state *gs,
                                            const struct shard_reply_condition *condition)
@@ -411,8 +414,8 @@ void request_condition_result(struct server *s, struct request *r,
 
     if (r->state == REQUEST_ASKS) {
         if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns) o = ERROR_NOQUORUM;
-        /* This result is unusable if an earlier read of the client is evaluated after it,
-         * because the client would see a newer state before an older one. */
+        /* Discard the result of this read if an earlier read of the client is evaluated
+         * after it. Otherwise the client would see a newer state before an older one. */
         const bool too_early = o == ERROR_NONE &&
                                (r->early || !request_queue_is_first(r));
         const bool again = o == ERROR_NOLEADER ||
@@ -573,10 +576,10 @@ static void prepare_waited(struct server *s, struct request *r)
     request_finish(s, r, &no, ERROR_NONE);
 }
 
-/* Handles the timeout of a request that waits in a line (request_queue.h), for example
- * for a lock. The request gets a final attempt, which replies according to the current
- * state. A request that is queued after such a waiting request gets a later deadline,
- * because it has not been tried yet. Returns false for all other requests. */
+/* Handles the timeout of a request that waits for a resource such as a lock. The request
+ * gets a final attempt, which replies according to the current state. Also handles a
+ * request that is queued after such a waiting request: it gets a later deadline, because
+ * it has not been tried yet. Returns false for all other requests. */
 static bool extend_parked_deadline(struct server *s, struct request *r)
 {
     const struct request *ahead = r->before;
@@ -599,8 +602,9 @@ void request_timeout(struct server *s, struct request *r)
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
 
-    /* Bulk transfers may never end, so extend the wait by at most the time that the
-     * largest value needs. */
+    /* The timeout is extended while large transfers delay the reply. Such transfers may
+     * never end, so the extension is at most the time needed to send the largest possible
+     * value. */
     if (r->given_up.ns == 0) r->given_up = server_deadline(s, VALUE_MAX);
     if (s->now.ns < r->given_up.ns && is_delayed_by_bulk_data(s, gs, r)) {
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);

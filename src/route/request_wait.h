@@ -27,10 +27,13 @@ struct client_ctx *request_client_ctx(const struct request *r);
 /* Returns the client that will see the request's result. Unlike request_client_ctx(),
  * this includes the client of a task that sends data commands. */
 struct client_ctx *request_reader(const struct request *r);
-/* Returns whether a request for `group` must wait because keyspaces have changed. That is
- * so if an earlier request of `c` was routed to another group with the old metadata: the
- * earlier request may be rerouted to the same key and must execute first. Only requests
- * before `answer` count, or all if `answer` is NULL. */
+/* Returns whether a request of client `c` for `group` must wait because a keyspace was
+ * created, changed or dropped. That is so if an earlier, unfinished request of `c` was
+ * routed to another shard with the old cluster metadata. The new metadata may move the
+ * earlier request to `group`. Both requests may then access the same key, and the earlier
+ * one must execute first.
+ *
+ * `answer` is the pending reply of the request to check, or NULL for a new request. */
 bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id group,
                          const struct pending_reply *answer);
 
@@ -44,8 +47,9 @@ void request_leave(struct server *s, struct request *r);
  * (outage.h). */
 void requests_hurry(struct server *s, struct group_state *gs);
 
-/* Delivers the result to the request's origin and takes care of freeing the request. The
- * result is `reply` if `o` is ERROR_NONE, and otherwise the error `o`. */
+/* Delivers the result to the request's creator. The result is `reply` if `o` is
+ * ERROR_NONE, and otherwise the error `o`. The route module frees `r`, usually before
+ * this function returns, so the caller must not use `r` again. */
 void request_finish(struct server *s, struct request *r,
                     const struct forward_reply *reply, enum error_code o);
 /* Finishes the request with the integer reply `n`. */
@@ -66,6 +70,7 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r);
 void undo_request(struct server *s, const struct request *r, struct bytes reply);
 
 /* ---- request.c ---- */
-/* Tries to evaluate or forward a request that currently has no state. Returns true if the
- * request is now in flight or finished, and false if the request must wait. */
+/* Tries to evaluate or forward a request whose r->state is 0. Returns true if the request
+ * is now in flight or finished; the caller must not use `r` again. Returns false if the
+ * request must wait. */
 bool request_go(struct server *s, struct group_state *gs, struct request *r);

@@ -23,8 +23,8 @@ struct digests;
 
 /* Routing state of one Raft group. */
 struct route_group {
-    /* The leader according to other servers' replies. Used if no local replica knows
-     * better. */
+    /* The leader according to other servers' replies. Used if this server has no replica
+     * of the group, or the replica's term is older than `hint_term`. */
     struct server_id hint;
     struct term hint_term;
     /* When request_ask_leader() last sent a request, or 0. */
@@ -34,20 +34,22 @@ struct route_group {
     /* `leaderless` is the time since which the group has had no leader, or 0 if it has
      * one. `looked_at` is the time of the last outage_look(). */
     struct instant leaderless, looked_at;
-    struct term
-        led; /* The term that this server led, or 0 once the step-down is recorded. */
+    /* The term in which this server led the group. Reset to 0 once the server has
+     * processed its loss of leadership. */
+    struct term led;
     /* Set by outage_deposed(): most voters have been unreachable since this time. 0 if
      * that never happened. */
     struct instant alone;
-    /* MODE multi: a position that covers all data of the local replica when it stopped
-     * serving. Otherwise the index is 0. */
+    /* MODE multi: a position that covers all data that the local replica had when it
+     * stopped serving clients. The index is 0 if the replica has not stopped. */
     struct shard_position site_left;
     /* List of pending replies whose reply condition is not met yet. */
     struct pending_reply *awaiting, **awaiting_end;
     /* List of request queues that have a waiting request. */
     struct request_queue *request_queues, **request_queues_end;
     struct request_queue *upcoming; /* The queue that request_queues_try() visits next. */
-    /* Maps the id of an awaited resource to its struct line (request_queue.h). */
+    /* The requests that wait for a resource such as a lock: one struct line
+     * (request_queue.h) per resource id. */
     struct hmap lines;
     /* List of requests that wait for progress of the local replica (see enum
      * request_state). */
@@ -79,10 +81,10 @@ struct route {
     struct hmap polls;  /* Each struct copies_poll, by poll id. */
     /* Request queues of other servers' clients, by request_queue.key. */
     struct hmap peer_request_queues;
-    uint32_t n_parked; /* Number of request queues that wait in a line for a lock. */
+    uint32_t n_parked; /* Number of request queues whose next request waits for a lock. */
     uint64_t next_request, next_serial;
-    /* The block in which the current command arrived if the command is large, else
-     * NULL. */
+    /* The reference-counted receive buffer that holds the current command if the command
+     * is large, else NULL. */
     struct block *lent;
     size_t lent_at; /* Offset of the current command in `lent`. */
     /* Group of the last client command that was executed immediately, or 0. */
@@ -157,11 +159,13 @@ struct slot_range {
  * `slots`. The other commands ignore `slots`. */
 void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct slot_range slots);
-/* Converts a client's SCAN cursor to a place in the keyspace of `group`. Returns false if the
- * cursor is invalid or belongs to another keyspace. */
+/* Converts a client's SCAN cursor to a position (`place`) in the key order of the
+ * keyspace of `group`. Returns false if the cursor is invalid or belongs to another
+ * keyspace. */
 MUST_USE bool fanout_cursor_read(const struct meta *m, struct group_id group,
                                  struct bytes cursor, uint64_t *place);
-/* Converts the reply of `group` to SCAN into the reply for a client, if no other shard has to be
- * scanned. Returns false if `part` is an error. */
+/* Converts `part`, the reply of shard `group` to SCAN, into the reply for a client and
+ * appends it to `out`. Use this only if no other shard has to be scanned. Returns false
+ * if `part` is an error. */
 MUST_USE bool fanout_scan_reply(const struct meta *m, struct group_id group,
                                 struct bytes part, struct buf *out);

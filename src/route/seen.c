@@ -59,8 +59,9 @@ static bool is_paxos(const struct client_ctx *c, struct group_id group)
     return shard != NULL && meta_has_acceptors(m, shard);
 }
 
-/* Pipelined writes finish in any order.  The write that is being acknowledged is known to follow
- * the UNCERTAIN one only if every unfinished command arrived after that reply. */
+/* Clears c->uncertain_at if the write that is being acknowledged was sent after the
+ * client's last UNCERTAIN error. Pipelined writes finish in any order, so that is certain
+ * only if every unfinished command arrived after the error. */
 static void note_write_acknowledged(struct client_ctx *c)
 {
     if (UNLIKELY(c->uncertain_at != 0) && pending_replies_first_open(c) > c->uncertain_at)
@@ -75,7 +76,8 @@ void client_ctx_note(struct client_ctx *c, struct group_id group,
     struct client_ctx_seen *p = position_get(c, group);
     const bool other = seen.term.v != p->seen.term.v;
     if (UNLIKELY(other) && is_paxos(c, group)) {
-        /* Only writes have a position, and positions of different hash slots have no order. */
+        /* In MODE paxos only writes have a position. Positions in different hash slots
+         * cannot be compared, so keep the latest one. */
         p->wrote = seen;
         note_write_acknowledged(c);
         return;
@@ -112,11 +114,13 @@ struct shard_position client_ctx_position(const struct client_ctx *c,
     return (struct shard_position){0};
 }
 
-/* Without SESSION, a connection still reads data at least as new as before, as long as
- * some replica has that data. From WATCH to EXEC the connection is also in a session with
- * the shard. This ensures that its reads, and the changes that EXEC compares, come from a
- * log that extends the log that WATCH saw. WATCH reads the leader's latest state, so the
- * position of WATCH is later than all earlier ones. */
+/* Without SESSION, a connection reads data at least as new as before only as long as some
+ * replica has that data. In a session, a read fails if that data was lost.
+ *
+ * A connection is also in a session from WATCH to EXEC. Its reads, and the check that
+ * EXEC makes, then use a log that extends the log that WATCH saw. WATCH reads the
+ * leader's latest state, so its position is later than all positions that the connection
+ * saw before. */
 bool client_ctx_in_session(const struct client_ctx *c, struct group_id group)
 {
     const bool watches = c->n_watches > 0 &&
@@ -132,9 +136,10 @@ void client_ctx_forget_lost(struct client_ctx *c, struct group_id group)
         position_get(c, group)->seen = (struct shard_position){0};
 }
 
-/* MODE multi: reads from the local replica do not advance a connection's position. So
- * when that replica stops serving, its last position replaces that of each connection
- * that may have read from it. */
+/* Returns the position that the connection has seen in a MODE multi shard, given the
+ * recorded position `seen`. Reads from the local replica are not recorded. So once that
+ * replica has stopped serving, a connection that may have read from it counts as having
+ * seen all of the replica's data (route_group.site_left). */
 static struct shard_position after_local_site(const struct client_ctx *c,
                                               struct group_id group,
                                               struct shard_position seen)
@@ -148,9 +153,9 @@ static struct shard_position after_local_site(const struct client_ctx *c,
     return read_here ? gs->route->site_left : seen;
 }
 
-/* A command that cannot be served at this position fails, and an EXEC returns nil. In
- * MODE multi this applies even outside a session, because the next replica may lack data
- * that the connection wrote or read at the previous replica. */
+/* If no replica has reached the returned position, a command fails and an EXEC returns
+ * nil. In MODE multi a position is returned even without SESSION, because the next
+ * replica may lack data that the connection wrote or read at the previous replica. */
 struct shard_position client_ctx_must_see(const struct client_ctx *c,
                                           struct group_id group)
 {

@@ -138,8 +138,8 @@ static bool step(struct server *s, struct task *t)
 
 void task_start(struct server *s, struct task *t)
 {
-    /* A call that this server executes locally may finish immediately. Then the next step
-     * can run now. */
+    /* A request of the task that this server executes locally may finish immediately.
+     * Then the next step can run now. */
     for (uint32_t n = 0; n < WALKS_PER_ITERATION; n++)
         if ((t->state != TASK_NEW && t->state != TASK_DUE) || !step(s, t)) return;
 }

@@ -29,11 +29,12 @@
  * cluster metadata.
  *
  *  T1  A task ends exactly once: when a step returns true, at its deadline, or when its
- *      client has disconnected and no call is in flight. Then `end` is called, and no other
- *      callback after it.
+ *      client has disconnected and no call is in flight. Then `end` is called, and no
+ *      other callback after it.
  *  T2  Only tasks and blocking/blocked.c pause and resume a client (client_ctx.held).
  *  T3  A step never runs inside another step. Only a few steps that scan keys run in each
- *      event loop iteration, so that a scan of millions of keys does not block the loop. */
+ *      event loop iteration, so that a scan of millions of keys does not block the
+ *      loop. */
 #pragma once
 
 #include "route/request.h"
@@ -44,7 +45,9 @@ struct task_kind {
     size_t size; /* Size of the struct that begins with struct task. */
     /* The task continues after its client disconnects, as FLUSHALL does. */
     bool outlives;
-    bool walks; /* The task's calls scan keys, so the steps are rate-limited (T3). */
+    /* The task's requests scan keys, so only a few of its steps run per event loop
+     * iteration (T3). */
+    bool walks;
     /* Does a limited amount of work. Returns true when the task is done and has written
      * its reply. */
     bool (*step)(struct server *s, struct task *t);
@@ -54,18 +57,18 @@ struct task_kind {
     void (*end)(struct server *s, struct task *t);
 };
 
-/* The result of a task's most recent call. */
+/* The result of the last request that a task submitted with task_call(). */
 struct task_result {
     enum error_code outcome;
-    /* The reply, if `outcome` is ERROR_NONE. Valid until the next call. */
+    /* The reply, if `outcome` is ERROR_NONE. Valid until the next task_call(). */
     struct bytes bytes;
     struct group_id group;
     /* Version of the cluster metadata that was used to choose `group`. */
     uint64_t routed;
     struct shard_position seen;
-    /* Log index of the change, if the call changed the cluster metadata. */
+    /* Log index of the change, if the request changed the cluster metadata. */
     struct log_index index;
-    struct instant deadline; /* The call's deadline. */
+    struct instant deadline; /* The request's deadline. */
 };
 
 struct task {
@@ -74,9 +77,11 @@ struct task {
      * disconnected. */
     struct pending_reply *answer;
     uint8_t resp;
-    struct instant deadline; /* Deadline for waiting without a call, or 0 for none. */
+    /* Time at which a task that waits without a request in flight gives up
+     * (task_kind.too_late), or 0 for no limit. */
+    struct instant deadline;
     enum error_code failure; /* The error set by task_fail(). */
-    uint32_t n_calls;        /* Number of calls made so far. */
+    uint32_t n_calls;        /* Number of task_call() calls so far. */
     struct task_result last;
     struct buf reply; /* Storage for last.bytes. */
     enum task_state { TASK_NEW = 0, TASK_CALLS, TASK_DUE, TASK_WAITS } state;
@@ -88,7 +93,7 @@ struct task_list {
 };
 
 struct tasks {
-    struct task_list calling; /* Tasks that have a call in flight or are sleeping. */
+    struct task_list calling; /* Tasks that have a request in flight or are sleeping. */
     struct task_list due;     /* Tasks that have received a result or were woken. */
     struct task_list waiting; /* Tasks that are stepped in every event loop iteration. */
     /* Time by which a task needs another event loop iteration, or 0. */
@@ -98,31 +103,33 @@ struct tasks {
 /* Returns a new zeroed task of `kind`. Reserves the place of the reply and pauses the
  * client until the task ends. */
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
-/* Runs the task's first steps now. The caller may already have made the task's first
- * call. */
+/* Runs the task's first steps now. The caller may already have submitted the task's first
+ * request with task_call(). */
 void task_start(struct server *s, struct task *t);
 /* Starts the task at the end of this event loop iteration. */
 void task_start_late(struct server *s, struct task *t);
-/* Submits `r` as the task's next call and sets r->origin. This must be the last action of
- * a step. */
+/* Submits `r` on behalf of the task. The task's next step runs when the result is in
+ * t->last. This must be the last action of a step. */
 void task_call(struct server *s, struct task *t, struct request *r);
 
-/* Ensures that an event loop iteration runs no later than `until`. A step that returns
- * false without a call uses this to wait for a time, and must call task_pause() again in
- * each step. */
+/* Ensures that an event loop iteration runs no later than `until`. A task step that waits
+ * for a time calls this and returns false. It must call task_pause() again in each step
+ * until that time. */
 void task_pause(struct server *s, struct instant until);
 /* Suspends the task until task_wake(). The calling step must return false. */
 void task_sleep(struct server *s, struct task *t);
 /* Schedules the next step of a sleeping task. */
 void task_wake(struct server *s, struct task *t);
 
-/* Makes the task end with the error `o`. Returns true, for the step to return. */
+/* Makes the task reply with the error `o`. Returns true, which the step function should
+ * return to end the task. */
 bool task_fail(struct task *t, enum error_code o);
-/* Makes the task end with the unchanged result of the last call. Returns true, for the
- * step to return. */
+/* Makes the task reply with the unchanged result of its last request. Returns true, which
+ * the step function should return to end the task. */
 bool task_pass(struct task *t);
 
-/* Stores the result of the call `r` in its task and schedules the next step. */
+/* Stores the result of the request `r` in the task that submitted it, and schedules the
+ * task's next step. */
 void task_result(struct server *s, const struct request *r,
                  const struct forward_reply *reply, enum error_code o);
 /* Steps the tasks that are waiting or due. Returns true if more steps are due

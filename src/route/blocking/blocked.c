@@ -20,14 +20,18 @@ struct blocked_shard {
     struct chain legs; /* The waiting commands (struct leg), oldest first. */
     uint64_t n_legs;
     uint64_t lease;
-    bool unsure;      /* Some commands may not be queued at the leader under `lease`. */
-    struct term term; /* The leader's term as known at the time `renewed`. */
+    /* Some commands may be missing from the leader's queues, or be queued under another
+     * lease than `lease`. */
+    bool unsure;
+    /* The leader's term as known when the lease renewal was last sent (at time
+     * `renewed`). */
+    struct term term;
     struct instant renewed;
     struct request *renewal; /* The lease renewal that is in flight, or NULL. */
 };
 
-/* The next action of a waiting command: none, a read-only try that checks for an element,
- * or a try that may pop. */
+/* The next request that a waiting command sends to the leader: none, a read-only check
+ * for an element, or a request that may pop an element. */
 enum leg_next { LEG_SLEEPS = 0, LEG_LOOKS, LEG_TAKES };
 
 /* The part of a blocking command that waits at one leader. This is the whole command, or
@@ -53,15 +57,19 @@ struct blocked {
     struct heap_node end;
     struct pending_reply *answer;
     /* The parsed command. call.args is NULL once blocked_command() has copied the
-     * arguments into the legs. */
+     * arguments into `legs`. */
     struct blocking call;
     uint8_t resp, database;
-    bool dedup;          /* The command has a CLIENT REQUEST id. */
-    struct request *out; /* The try that is in flight (B1), or NULL. */
-    struct leg *tried;   /* The leg of the current or most recent try. */
-    /* `slept`: every leg has been tried once. `late`: the timeout has expired. */
+    bool dedup; /* The command has a CLIENT REQUEST id. */
+    /* The request to the leader that is in flight, or NULL. There is at most one (B1 in
+     * blocked.h). */
+    struct request *out;
+    struct leg *tried; /* The entry of `legs` for which the latest request was sent. */
+    /* `slept`: a first request has been sent for each entry of `legs`. `late`: the
+     * command's timeout has expired. */
     bool slept, late;
-    bool passed;   /* The client has been resumed (B2). */
+    /* The server reads the client's further commands again (B2 in blocked.h). */
+    bool passed;
     bool answered; /* The reply has been written to `answer`. */
     enum unblock unblock;
     /* The error that has so far kept the command from being queued at a leader. */
@@ -107,8 +115,8 @@ static void leg_leave(struct server *s, struct leg *leg)
     leg->shard->n_legs--;
 }
 
-/* Moves the leg to another shard if the cluster metadata now puts the leg's keys there.
- * Returns false if the keys are now in different shards. */
+/* Moves a waiting command (`leg`) to another shard if the cluster metadata now puts the
+ * command's keys there. Returns false if the keys are now in different shards. */
 static bool leg_follow(struct server *s, struct leg *leg)
 {
     const struct forward f = {.n_commands = 1,
@@ -176,9 +184,9 @@ static void on_placed(struct leg *leg, const struct placed *p)
     buf_put(&leg->command, pinned.commands.at, cursor_left(&pinned.commands));
 }
 
-/* Returns the error if the result reports a cluster problem rather than a problem with
- * the command, else ERROR_NONE. The error may come from this server or from the
- * leader. */
+/* Returns the error code if a request failed because of a cluster problem, such as a
+ * missing leader, rather than because of the command. Otherwise returns ERROR_NONE. The
+ * error is either this server's code `o` or the text of the leader's `reply`. */
 static enum error_code trouble_of(const struct forward_reply *reply, enum error_code o)
 {
     static const enum error_code all[] = {
@@ -198,9 +206,10 @@ static bool is_uncertain(enum error_code o)
     return o == ERROR_UNCERTAIN || o == ERROR_UNCERTAIN_LATE;
 }
 
-/* Returns whether the command keeps waiting after a try failed with `problem`. A command
- * that has never been queued reports an outage, like any other command. A queued command
- * waits through the outage, within the limit of B4 in blocked.h. */
+/* Returns whether a blocking command keeps waiting after its request `r` to the leader
+ * failed with `problem`. A command that has never been queued at a leader reports an
+ * outage, like any other command. A queued command waits through the outage, unless this
+ * server is partitioned from the shard (B4 in blocked.h). */
 static bool may_wait_on(const struct server *s, const struct blocked *b,
                         const struct request *r, enum error_code problem)
 {
@@ -217,8 +226,9 @@ static void refuse(struct blocked *b, enum error_code o)
     b->answered = true;
 }
 
-/* Records the result of a try. Further work is left to step(), because this callback runs
- * during iteration over requests and pending replies. */
+/* Records the result of a blocking command's request to the leader. This callback runs
+ * while the server iterates over requests and pending replies, so it must not add or free
+ * any. step() does the remaining work later. */
 static void on_tried(struct server *s, struct request *r,
                      const struct forward_reply *reply, enum error_code o)
 {
@@ -325,8 +335,8 @@ static void command_free(struct server *s, struct blocked *b)
 }
 
 /* Sends the command's reply and frees the command. If the client has disconnected, popped
- * elements are pushed back, unless the client used a request id and can still retrieve
- * them. */
+ * elements are pushed back. The exception is a client that used CLIENT REQUEST: it can
+ * get the elements by repeating the command with the same request id. */
 static void finish(struct server *s, struct blocked *b)
 {
     struct pending_reply *a = b->answer;
@@ -352,15 +362,16 @@ static void finish(struct server *s, struct blocked *b)
     pending_reply_ready(s, a);
 }
 
-/* Returns whether the command should stop waiting. A timeout counts only after the first
- * tries, so that even a very short timeout gets an element that was already there. */
+/* Returns whether the command should stop waiting. The timeout counts only after each key
+ * has been checked once, so that even a very short timeout gets an element that was
+ * already there. */
 static bool is_over(const struct blocked *b)
 {
     return b->unblock != UNBLOCK_NOT || (b->late && b->slept);
 }
 
-/* Cancels a try that cannot have changed anything, so that the command need not wait for
- * the result. */
+/* Cancels the request `r` if it cannot have changed anything, because it is unsent or
+ * read-only. The blocking command then need not wait for the result. */
 static void withdraw(struct server *s, struct request *r)
 {
     if (r->state == REQUEST_WAITING || (r->state == REQUEST_SENT && r->reads_only))
@@ -375,8 +386,8 @@ static struct leg *next_leg(struct blocked *b)
     return NULL;
 }
 
-/* Sends the command's next try, or finishes the command. Returns false if the command has
- * ended and was freed. */
+/* Sends the blocking command's next request to a leader, or finishes the command. Returns
+ * false if the command has ended and was freed. */
 static bool step(struct server *s, struct blocked *b)
 {
     struct leg *leg;
@@ -397,9 +408,10 @@ static bool step(struct server *s, struct blocked *b)
     return true;
 }
 
-/* Returns the number of legs that the command needs. Returns 0 if the command cannot
- * block; the ordinary command path then reports the error. `*gs` is NULL if the keys are
- * in several shards. */
+/* Returns the number of parts (struct leg) that the command waits with: 1 if all keys are
+ * in one shard, otherwise one per key. Returns 0 if the command cannot block; the
+ * ordinary command path then reports the error. Sets `*gs` to the shard, or to NULL if
+ * the keys are in several shards. */
 static uint32_t count_legs(struct server *s, const struct client_ctx *c,
                            const struct blocking *call, struct group_state **gs)
 {
@@ -419,9 +431,10 @@ static uint32_t count_legs(struct server *s, const struct client_ctx *c,
     return call->n_keys;
 }
 
-/* Initializes leg number `nth`. A client whose last blocking command got nothing will
- * probably find nothing now. So the first try is read-only, which avoids an UNCERTAIN
- * error if the leader fails at that moment. */
+/* Initializes b->legs[nth]. A client whose last blocking command got no element will
+ * probably find none now. For such a client the first request is a read-only check.
+ * Unlike a pop, a check can be repeated, so it does not end with UNCERTAIN if the leader
+ * fails at that moment. */
 static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
 {
     const struct client_ctx *c = b->answer->client_ctx;
@@ -453,8 +466,9 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
-        /* Refuse here, because the leader may already know a newer feature level and
-         * would reply null immediately. */
+        /* The cluster's feature level does not allow these data types yet. Refuse here
+         * instead of forwarding: the leader may already know a newer feature level, and
+         * would then reply null immediately. */
         client_ctx_error_code(s, c, ERROR_TYPES_VERSION);
         return true;
     }
@@ -501,8 +515,9 @@ static void on_renewed(struct server *s, struct request *r,
                        const struct forward_reply *reply, enum error_code o)
 {
     struct blocked_shard *shard = r->ctx;
-    /* If the renewal is refused, NEVER makes every command try again and receive the
-     * error itself. */
+    /* If the leader refuses the lease renewal, p.lease stays NEVER, which matches no
+     * command's lease. The loop below then makes every waiting command contact the leader
+     * and receive the error itself. */
     struct placed p = {.lease = NEVER};
 
     shard->renewal = NULL;
@@ -553,9 +568,9 @@ static void shard_forget(struct server *s, struct blocked_shard *shard)
     mem_free(s->mem, shard, sizeof *shard);
 }
 
-/* Makes the shard's commands try again after keyspaces have changed, including when a
- * database gets a keyspace. Commands whose keys have not moved keep their places in the
- * queues. */
+/* Makes the commands that wait at `shard` contact their leader again after keyspaces have
+ * changed, including when a database gets a keyspace. Commands whose keys have not moved
+ * keep their places in the leader's queues. */
 static void route_anew(struct server *s, const struct blocked_shard *shard)
 {
     for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {

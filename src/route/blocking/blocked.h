@@ -25,20 +25,22 @@
  * the reply names a different lease, the commands have lost their places in the queues,
  * and they queue again in their original order.
  *
- *  B1  A command has at most one try in flight. The command ends only when the result of that
- *      try is known, or with UNCERTAIN.
- *  B2  The client is paused until then, or until the pop has been evaluated on this server.
+ *  B1  A command has at most one try in flight. The command ends only when the result of
+ *      that try is known, or with UNCERTAIN.
+ *  B2  The server reads no further commands of the client until the blocking command
+ *      ends, or until its pop has been evaluated on this server.
  *  B3  Elements that were popped for a client that has disconnected are pushed back.
  *  B4  A command waits through elections, but fails with NOQUORUM once this server is
- *      partitioned from one of its shards (outage_is_cut_off()), so that its client can wait
- *      on another server. */
+ *      partitioned from one of its shards (outage_is_cut_off()), so that its client can
+ *      wait on another server. */
 #pragma once
 
 #include "route/blocking/waiters.h"
 
 /* The blocking commands of this server's clients. */
 struct blocked_room {
-    struct hmap legs; /* Each struct leg, by its ticket. */
+    /* The waiting parts of commands (struct leg), by their id (`ticket`). */
+    struct hmap legs;
     /* One struct blocked_shard for each shard at which commands wait. */
     struct chain shards;
     struct chain due; /* Commands (struct blocked) that have an event to process. */

@@ -8,10 +8,11 @@
 #include "route/request_run.h"
 
 enum {
-    /* Maximum number of waiters of one queue that are called at a time. This limits each
-     * walk over a queue. */
+    /* Maximum number of blocked commands in one queue that the leader notifies at a time.
+     * This limits the cost of each pass over a queue. */
     CALLED_MAX = 64,
-    CALL_MS = 1000, /* Time within which a notified server must send the next try. */
+    /* Time within which a notified server must repeat the blocked command. */
+    CALL_MS = 1000,
     LEASE_MS = 5 * WAITERS_RENEW_MS,
     /* A command with more keys is checked against the memory limit before being
      * queued. */
@@ -24,7 +25,8 @@ struct queues {
     struct server *server;
     struct group_state *gs;
     struct term term;
-    /* Random hash seed. Keys and demands are identified by their hashes alone. */
+    /* Random hash seed. The tables below identify a key, or what a command waits for
+     * (struct demand), by its hash alone, without comparing bytes. */
     uint64_t seed;
     struct hmap keys;      /* Each struct awaited, by key hash. */
     struct hmap by_demand; /* Each struct queue, by demand hash. */
@@ -39,7 +41,8 @@ struct awaited {
     struct chain queues;
 };
 
-/* The waiters that have the same demand, such as an element of one list. */
+/* The blocked commands that wait for the same thing (struct demand), such as an element
+ * of one list. */
 struct queue {
     struct chain_link link;
     struct awaited *key;
@@ -51,7 +54,8 @@ struct queue {
 
 struct place {
     struct chain_link link;
-    struct queue *queue; /* NULL if the command has already named this key. */
+    /* NULL if the same key appears earlier in the command's arguments. */
+    struct queue *queue;
     struct waiter *waiter;
 };
 
@@ -59,7 +63,9 @@ struct waiter {
     struct chain_link link, called;
     struct server_lease *lease;
     uint64_t ticket;
-    uint64_t parked; /* Serial number of the waiter's parked request, or 0. */
+    /* Serial number of the command's request that waits here for earlier commands to pop
+     * first, or 0. */
+    uint64_t parked;
     struct instant called_at;
     uint32_t n_places;
     struct place places[];
@@ -195,8 +201,9 @@ static struct waiter *waiter_new(struct server *s, struct server_lease *lease,
     return w;
 }
 
-/* Removes and frees a waiter. The waiter's keys are marked as changed, so that a reserved
- * element goes to the next waiter. */
+/* Removes the blocked command `w` from its queues and frees it. The command's keys are
+ * marked as changed, so that an element that was reserved for `w` goes to the next
+ * command in the queue. */
 static void waiter_free(struct server *s, struct waiter *w)
 {
     if (w == NULL) return;
@@ -313,7 +320,8 @@ void waiters_say(struct server *s, struct server_id to, struct group_id group,
         return;
     }
     struct buf *body = peer_say(s, to, group, MESSAGE_WAITER, &start);
-    /* Losing the message is safe, because the lease ends when the connection is gone. */
+    /* Losing the message is safe. Without a connection to that server, the leader ends
+     * the server's lease and drops its blocked commands, which are then queued again. */
     if (body == NULL) return;
     buf_put_u8(body, (uint8_t)word);
     buf_put_u64(body, ticket);
@@ -339,9 +347,10 @@ static void expect_back(struct server *s, struct waiter *w)
     chain_add(&s->route->waiters.called, &w->called);
 }
 
-/* Notifies the first waiters of `q`, for which `supply` elements are available. Parked
- * requests are only collected in `unparked`, because retrying them here would modify the
- * queue. */
+/* Notifies the first blocked commands in `q` that `supply` elements are available. If a
+ * command's request already waits on this server, its serial number is appended to
+ * `unparked` for the caller to retry, because a retry here would modify `q` during the
+ * loop. */
 static void call_first(struct server *s, const struct queue *q, uint64_t supply,
                        struct buf *unparked)
 {
@@ -483,9 +492,10 @@ static void put_result(const struct server *s, const struct attempt *t,
     buf_put_u64(t->reply.out, t->lease->id);
 }
 
-/* Queues the command if it is not queued yet. `due` means that an element is available
- * for the command, so the request is parked or the client's server is told to try
- * again. */
+/* Adds a blocking command to the queues of its keys, unless it is there already. `due`
+ * means that an element is available for the command. In that case the request either
+ * waits here until earlier commands have popped, or the reply asks the client's server to
+ * send the command again. */
 static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
 {
     const uint64_t each = 2 * (sizeof(struct queue) + sizeof(struct awaited));
@@ -503,9 +513,10 @@ static enum shard_refusal stand(struct server *s, struct attempt *t, bool due)
     return SHARD_TAKEN;
 }
 
-/* Evaluates a stream read once before queuing it. For XREADGROUP this creates the
- * consumer. For XREAD the evaluation yields a reply condition, which ensures that the id
- * that replaces "$" in later tries is known to every future leader. */
+/* Evaluates a blocking stream read once, and then queues it. For XREADGROUP the
+ * evaluation creates the consumer. For XREAD, the argument "$" is replaced with the
+ * stream's current last id, which later attempts use. The evaluation delays the reply
+ * until that id is committed, so every future leader knows the id. */
 static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
 {
     struct buf *out = t->reply.out;
@@ -515,7 +526,8 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
     if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
     out->len = 0;
     t->waiter = NULL;
-    /* Creating the consumer is idempotent, so the try is safe to repeat. */
+    /* Creating the consumer is idempotent, so the request is safe to repeat and need not
+     * count as a write. */
     t->condition->wrote = false;
     if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
 
@@ -546,9 +558,10 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
     return stand(s, t, turn >= TURN_SOON);
 }
 
-/* Handles a lease renewal from a server that has `n` waiters. If the leader has more, the
- * server has restarted or a WAITER_LEAVE was lost. The lease is then replaced, so that
- * the server queues its commands again. */
+/* Handles a lease renewal from a server that reports `n` blocked commands at this shard.
+ * If the leader has queued more for that server, the server has restarted or a
+ * WAITER_LEAVE was lost. The leader then drops those commands and issues a new lease,
+ * which makes the server queue its commands again. */
 static void compare_counts(struct server *s, struct attempt *t, const struct request *r,
                            uint64_t n)
 {

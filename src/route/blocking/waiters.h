@@ -14,8 +14,8 @@
  * lease. So a lost message or a failed server blocks a queue for only a second.
  *
  *  W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
- *  W2  A waiter sleeps only while its keys have no element for it, or are in the `changed`
- *      list.
+ *  W2  A waiter sleeps only while its keys have no element for it, or are in the
+ *      `changed` list.
  *
  * Wire formats:
  *
@@ -33,37 +33,41 @@
 #include "route/request.h"
 
 enum try_flag {
-    /* The try only checks for an element and pops nothing, so resending is safe. */
+    /* The request only checks for an element and pops nothing, so resending is safe. */
     TRY_LOOKS = 1,
     TRY_AGAIN = 2, /* The command has been queued before. */
 };
-/* The result of a try that did not execute the command: wait for a call, or try again
- * now. No RESP reply begins with these bytes. */
+/* The leader's reply to a blocking command that it did not execute. TRY_SLEEP: wait for a
+ * notification. TRY_COME: send the command again now. No RESP reply begins with these
+ * bytes, so they cannot be mistaken for the command's reply. */
 enum try_result { TRY_SLEEP = 1, TRY_COME };
-/* WAITER_CALL tells the client's server to try again. WAITER_LEAVE tells the leader to
- * remove the waiter. */
+/* The types of MESSAGE_WAITER. With WAITER_CALL, the leader asks the client's server to
+ * send a blocked command again. With WAITER_LEAVE, the client's server asks the leader to
+ * remove a blocked command from its queues. */
 enum waiter_word { WAITER_CALL = 1, WAITER_LEAVE };
 
 enum { WAITERS_RENEW_MS = 1000 };
 
-/* The waiters in all shards that this server leads. */
+/* The blocked commands (waiters) in all shards that this server leads. */
 struct waiters {
     struct chain shards; /* One struct queues for each shard with waiters. */
     /* Keys (struct awaited) that have changed, so that their queues must be checked. */
     struct chain changed;
-    /* Waiters that were called and have not tried again yet, oldest call first. */
+    /* Blocked commands whose server was notified of an element and has not sent the
+     * command again yet, oldest notification first. */
     struct chain called;
     uint64_t n;
 };
 
-/* Evaluates a FORWARD_BLOCK request. Returns results like run_commands() in
- * request_run.h. */
+/* Evaluates a FORWARD_BLOCK request, which carries a blocking command or renews a
+ * server's lease. Writes the reply into `a`, sets `condition` and returns SHARD_TAKEN, or
+ * returns the reason why the shard refuses the request. */
 enum shard_refusal run_block(struct server *s, struct group_state *gs, struct request *r,
                              struct forward f, struct shard_position position,
                              struct pending_reply *a,
                              struct shard_reply_condition *condition);
 /* Returns whether the new command `b` can pop an element immediately without overtaking a
- * waiter (W1). */
+ * command that is already blocked on the key (W1). */
 bool waiters_may_pass(const struct server *s, const struct group_state *gs,
                       const struct blocking *b);
 /* Sends a MESSAGE_WAITER to server `to`, or handles the message directly if `to` is this
@@ -72,11 +76,11 @@ void waiters_say(struct server *s, struct server_id to, struct group_id group,
                  enum waiter_word word, uint64_t ticket);
 /* Handles MESSAGE_WAITER. Returns false if the message is malformed. */
 heard_fn waiters_heard;
-/* Takes one changed key and calls the waiters for which that key has elements. Returns
- * false if no key has changed. */
+/* Takes one key from the list of changed keys, and notifies the blocked commands for
+ * which that key now has elements. Returns false if the list is empty. */
 bool waiters_serve(struct server *s);
-/* Ends leases that have expired or whose server did not respond to a call, and frees the
- * queues of shards that this server no longer leads. */
+/* Drops the blocked commands of servers whose lease has expired or that did not respond
+ * to a notification. Also frees the queues of shards that this server no longer leads. */
 void waiters_sweep(struct server *s);
 /* Frees all queues and waiters at shutdown. */
 void waiters_free(struct server *s);

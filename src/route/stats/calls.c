@@ -7,8 +7,8 @@
 enum {
     FREE_WAITS_MAX = 4096,
     FREE_WORDS_BYTES_MAX = 1024, /* A larger buffer is freed instead of reused. */
-    /* A call that executes for this long is logged as slow by itself, without its waiting
-     * time. */
+    /* A command whose execution takes this long enters the slow log with its execution
+     * time alone, without the time that it then waits for a commit. */
     WORK_MS = 1,
 };
 
@@ -257,8 +257,8 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
         const struct bytes error = error_of(a);
         if (UNLIKELY(error.len > 0)) {
             code_count(&s->route->calls, error, 1);
-            /* Move the mark, so that a later command without a reply does not count this
-             * error again. */
+            /* Move a->mark past this error, so that a later command without a reply does
+             * not count the error again. */
             a->mark = a->bytes.len;
             if (command == NULL) return;
             if (is_rejected(c, command, n_args)) {

@@ -5,7 +5,7 @@
  *
  *    before the command     calls_begin()  reads the clock if the command may run long
  *    after the command      calls_note()   counts the call if its reply is ready
- *    pending_reply_ready()  calls_ended()  counts a call that waited for the log or a peer
+ *    pending_reply_ready()  calls_ended()  counts a call whose reply had to wait
  *
  * A call lasts from the event loop iteration in which it was read until its reply is
  * ready. The duration therefore includes all waiting that the client experiences. The

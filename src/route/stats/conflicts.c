@@ -145,7 +145,7 @@ static void put_conflict(const struct server *s, const struct conflicts *c,
     put_values(s, r, "aside", in, n_others);
     reply_bulk_str(r, "error");
     reply_bulk(r, (struct bytes){c->told.at + one->at + one->len, one->error});
-    /* This is the standard name of "aside". */
+    /* "other-values" repeats the field "aside" under its standard name. */
     put_values(s, r, "other-values", in, n_others);
 }
 

@@ -73,8 +73,8 @@ static void ask_server(struct server *s, const struct gather *g, struct gather_p
     part->deadline.ns = s->now.ns + wait_ns(s, g, p);
 }
 
-/* Sends the question to all servers in the same event loop iteration, so that they report
- * the same log positions unless writes are in progress. */
+/* Sends the request for a report to all servers in the same event loop iteration, so that
+ * they report the same log positions unless writes are in progress. */
 static void gather_begin(struct server *s, struct gather *g)
 {
     const struct meta *m = &s->meta;
@@ -155,7 +155,7 @@ void gather_answer(struct server *s, struct server_id from, const struct report 
     while (g != NULL && (!g->begun || g->id != r->id))
         g = g->next;
     struct gather_part *part = g == NULL ? NULL : part_find(g, from);
-    /* The report belongs to an earlier gather. */
+    /* Ignore a report that answers an earlier request. */
     if (part == NULL || g->ask != of) return;
     /* The report arrived too late. */
     if (part->state != PART_ASKED && part->state != PART_TAKEN) return;
@@ -169,8 +169,8 @@ void gather_answer(struct server *s, struct server_id from, const struct report 
 
 /* ---- completion ---- */
 
-/* Updates the state of another server's part. Returns true if that server has replied,
- * timed out or been disconnected. */
+/* Checks on the report that is expected from another server, and updates part->state.
+ * Returns true if that server has replied, timed out or been disconnected. */
 static bool part_ended(struct server *s, struct gather_part *part)
 {
     struct peer *p = peer_find(s, part->server);
@@ -205,7 +205,8 @@ void gather_close(struct server *s, struct gather *g)
     gather_free(s, g);
 }
 
-/* Returns whether an older gather of the same kind and keyspace is still in the list. */
+/* Returns whether `g` must wait because an older collection of the same kind of report,
+ * for the same keyspace, has not finished. */
 static bool must_wait(const struct server *s, const struct gather *g)
 {
     const struct gather *other = s->route->gathers;
@@ -264,7 +265,7 @@ void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
     w->gather = g != NULL ? g : gather_new(s, ask, keyspace);
     w->gather->wanted++;
     w->reply = reply;
-    /* Start late, so that other clients in this event loop iteration can share the
-     * gather. */
+    /* Start at the end of this event loop iteration, so that other clients that ask for
+     * the same reports meanwhile can share the result. */
     task_start_late(s, &w->task);
 }

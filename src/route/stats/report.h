@@ -65,8 +65,8 @@ heard_fn report_message;
  * needs no explanation. Report rows carry the text rather than a number, because version
  * 0.1.0 understands nothing else. */
 const char *refusal_text(enum shard_refusal refusal);
-/* Returns refusal_text() in the wording that all servers of a cluster at feature level `feature`
- * recognize. */
+/* Returns refusal_text() in the wording that all servers of a cluster at feature level
+ * `feature` recognize. */
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
 /* Returns advice for the operator on the refusal that `text` describes. */
 const char *refusal_help(struct bytes text);
@@ -74,13 +74,13 @@ const char *refusal_help(struct bytes text);
 /* ---- gather.c ---- */
 enum part_state {
     PART_ASKED = 1,
-    PART_TAKEN, /* The server has acknowledged the question and is computing digests. */
+    PART_TAKEN, /* The server has acknowledged the request and is computing digests. */
     PART_ANSWERED,
     PART_SILENT, /* The server did not reply in time. */
-    PART_LOST,   /* The question could not be sent, or the connection was lost. */
+    PART_LOST,   /* The request could not be sent, or the connection was lost. */
 };
 
-/* One server's contribution to a gather. */
+/* The report that is expected or was received from one server. */
 struct gather_part {
     struct server_id server;
     enum part_state state;
@@ -93,7 +93,7 @@ struct gather_part {
 };
 
 struct gather;
-/* Writes a client's reply from the finished gather `g`. */
+/* Writes a client's reply from `g`, which holds the collected reports of all servers. */
 typedef void gather_reply_fn(struct server *s, const struct gather *g, struct reply *r);
 
 struct gather {
@@ -108,24 +108,26 @@ struct gather {
     struct gather *next;
 };
 
-/* Starts a task that replies to `c` by calling `reply` with the result of a gather. That
- * gather begins no earlier than now. */
+/* Asks all servers for a report of kind `ask` on `keyspace`, and then calls `reply` to
+ * write the reply to client `c`. The reports are requested after this call, so they
+ * reflect the client's earlier writes. */
 void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
                 uint32_t keyspace, gather_reply_fn *reply);
 /* Runs gather_ask() for the replica reports of the keyspace that a command names in its
  * optional last argument, or of all keyspaces. */
 void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply);
-/* Starts and returns a gather for the server's own use. The caller polls gather_ended(),
- * reads the result and calls gather_close(). */
+/* Asks all servers for a report of kind `ask` on `keyspace`, for the server's own use.
+ * The caller polls the returned object with gather_ended(), reads the result and calls
+ * gather_close(). */
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace);
 /* Returns whether every server has replied, timed out or been disconnected. */
 bool gather_ended(struct server *s, const struct gather *g);
 /* Releases a reference to `g`, and frees the gather if that was the last reference. */
 void gather_close(struct server *s, struct gather *g);
-/* Records the report `r` from server `from` in the gather that asked for it. */
+/* Stores the report `r` from server `from` in the struct gather that requested it. */
 void gather_answer(struct server *s, struct server_id from, const struct report *r);
-/* Returns the part of server `id`, or NULL if that server was not asked. */
+/* Returns the report of server `id` in `g`, or NULL if that server was not asked. */
 const struct gather_part *gather_part(const struct gather *g, struct server_id id);
 /* Returns the row for `group` in `part`. Returns NULL if there is no such row or `part`
  * is NULL. */

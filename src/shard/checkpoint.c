@@ -10,13 +10,14 @@ enum {
     SYNC_POLL_MS = 20,
     /* Minimum time between checks for obsolete data. A check costs as much as a write. */
     SWEEP_LOOK_MS = 10,
-    TABLE_PART = 4, /* The memtable limit grows to 1/4 of the data in memory. */
+    TABLE_PART = 4, /* The memtable limit grows to 1/4 of the shard's data in memory. */
     LOGGED_TIMES = 2,
-    /* Hard limit for the memtable, as a multiple of its normal limit. All collection
-     * pages are written in one transaction. */
+    /* Hard limit for the memtable, as a multiple of its normal limit. The memtable must
+     * stay small, because a checkpoint writes all changed collection pages in one storage
+     * transaction. */
     TABLE_TIMES = 8,
-    /* An idle shard writes a checkpoint if evict-first data is at least 1/2 of the
-     * memtable and 1/32 of `table_bytes_max`. */
+    /* An idle shard writes a checkpoint if data that should leave memory first, such as a
+     * queue's backlog, is at least 1/2 of the memtable and 1/32 of `table_bytes_max`. */
     EVICT_FIRST_PART = 2,
     EVICT_FIRST_LEAST_PART = 32,
 };
@@ -76,9 +77,10 @@ static bool is_mixed(const struct shard *s)
     return store_mixed(s->store, &term).v != 0;
 }
 
-/* Returns whether the memtable is large enough for a checkpoint. If the read cache would
- * keep the data anyway, a checkpoint frees no memory. The shard then waits for more
- * writes to amortize the cost, because a few log bytes can dirty a whole page. */
+/* Returns whether the memtable is large enough for a checkpoint. If the read cache has
+ * space to keep the written data, a checkpoint frees no memory. In that case the shard
+ * waits for more writes. A checkpoint rewrites whole pages even for small changes, so a
+ * later one costs less per write. */
 static bool is_table_large(const struct shard *s)
 {
     const struct store_read_cache *kept = s->config.kept;
@@ -92,9 +94,9 @@ static bool is_table_large(const struct shard *s)
     return s->logged >= LOGGED_TIMES * bound || bytes >= TABLE_TIMES * bound;
 }
 
-/* Evict-first data, such as a queue's backlog, should leave memory without waiting for a
- * full memtable. Write a checkpoint only if that data makes up a large part of the
- * checkpoint. */
+/* Data that will not be read soon, such as a queue's backlog, is marked "evict first". It
+ * should be written to disk and freed without waiting for a full memtable. Request a
+ * checkpoint only if such data makes up a large part of the memtable. */
 void checkpoint_on_idle(struct shard *s)
 {
     const uint64_t bytes = store_evict_first_bytes(s->store);
@@ -130,9 +132,9 @@ static void freeze(struct shard *s)
     s->hold.frozen = s->hold.wanted.v != 0 && s->applied.v >= s->hold.wanted.v;
 }
 
-/* Freezes the memtable and starts the checkpoint job. A multi-part checkpoint can be
- * completed after a crash only from the log. So it waits until the WAL is synced, even
- * under DURABILITY memory. */
+/* Freezes the memtable and starts the checkpoint job. A large checkpoint is written in
+ * several storage transactions. After a crash in between, only the log can complete it.
+ * So such a checkpoint waits until the WAL is synced, even under DURABILITY memory. */
 static void start_checkpoint(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
@@ -155,8 +157,9 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0) return;
-    /* Freeze immediately for a backup. Transactions are waiting for that, and freezing
-     * needs no job. */
+    /* If a backup waits for this shard, freeze the memtable immediately. Cross-shard
+     * transactions are paused until then, and freezing is possible even while a storage
+     * job runs. */
     if (hold_is_due(s) && !store_is_frozen(s->store)) freeze(s);
     if (s->job != NULL) return;
     if (s->retry_at.ns > s->now.ns) return;

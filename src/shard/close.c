@@ -56,8 +56,8 @@ static void note_name(struct shard *s, struct bytes name)
         hmap_put(&s->maybe_closed, hash64(name), s);
         return;
     }
-    /* The set is mostly stale. Rebuild it from the store, which does not have the new
-     * name yet. */
+    /* The set is full, mostly of prefixes that have been reopened. Rebuild it from the
+     * store. The store does not have `name` yet, so add that separately. */
     close_rebuild(s);
     hmap_put(&s->maybe_closed, hash64(name), s);
 }
@@ -142,8 +142,9 @@ bool close_refuses_key(struct shard *s, struct bytes key, bool writes)
     return may_refuse(s) && (name_refuses(s, all, true) || key_refused(s, key, writes));
 }
 
-/* Commands without keys are not refused. FLUSHALL creates no keys that a new keyspace
- * could hide, and SCAN and DBSIZE are not atomic across shards anyway. */
+/* Commands without keys are never refused. A prefix is closed to prevent new keys that a
+ * keyspace for that prefix would hide, and FLUSHALL creates no keys. SCAN and DBSIZE are
+ * not atomic across shards anyway. */
 bool close_refuses(struct shard *s, const struct shard_request *q)
 {
     if (LIKELY(!may_refuse(s))) return false;
@@ -232,8 +233,9 @@ void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
     uint32_t skip = 0;
 
     for (uint32_t i = 0; store_walk(s->store, c->place, skip, &at, &key, &item); i++) {
-        /* Stop only between places (hash positions). Resuming within a place would
-         * require knowing which of its keys were deleted meanwhile. */
+        /* Keys are ordered by hash, and several keys may share a hash position (`place`).
+         * Stop only between positions. Resuming within one would require knowing which of
+         * its keys were deleted meanwhile. */
         if (at.v != c->place.v && i >= steps) {
             c->place = at;
             return;

@@ -15,7 +15,9 @@ static bool shows_uncommitted(const struct shard *s)
 void evaluation_saw(struct shard *s, bool found, const struct item *item)
 {
     if (found && item->change.v > s->acked.v && txn_has_decided(s, item->change)) {
-        /* The transaction's PREPARED record is committed, so the reply need not wait. */
+        /* A cross-shard transaction wrote this item and is already decided. The write
+         * survives a leader change even if its log entry does not, so the reply need not
+         * wait for that entry. */
         s->saw = s->applied;
         return;
     }
@@ -55,23 +57,24 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
     return found;
 }
 
-/* Builds the log entry inside the request's own block, so that a large value is not
- * copied. The bytes before the value are no longer needed, and a request header is longer
- * than an effect header, so the effect header overwrites them. Returns false if this is
- * not possible. */
+/* Builds the log entry inside the buffer in which the request arrived, so that a large
+ * value is not copied. The header of the effect `e` overwrites the request bytes before
+ * the value, which are no longer needed and are normally longer than that header. Then
+ * stages `staged`. Returns false, with nothing changed, if this is not possible. */
 static bool emit_in_place(struct shard *s, const struct effect *e,
                           const struct effect *staged)
 {
     struct block *lent = e->block != NULL ? e->block : s->lent;
     const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
     if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
-    /* The command continues after this effect and still needs the key's bytes. */
+    /* A command that writes an element of a collection may continue after this effect. It
+     * still needs the key's bytes, which would be overwritten. */
     if (e->field.len > 0) return false;
     const struct bytes whole = buf_bytes(&lent->bytes);
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
     if (at >= whole.len || e->value.len > whole.len - at) return false;
-    /* The value must fill at least half of the block, or the entry would pin too much
-     * memory. */
+    /* The value must fill at least half of the buffer, because the log entry keeps the
+     * whole buffer allocated. */
     if (at < lent_at || e->value.len < whole.len / 2) return false;
 
     const size_t before = s->entry.len;
@@ -245,7 +248,9 @@ static bool has_collections(const struct shard *s)
     return s->acceptor == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
 }
 
-/* Concurrent writers have no common insertion order, and older servers cannot store one. */
+/* Returns whether hashes keep their fields in insertion order. They do not in MODE multi,
+ * where concurrent writers have no common order, or while the cluster has older servers,
+ * which cannot store the order. */
 static bool orders_hashes(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
@@ -290,9 +295,10 @@ void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o,
     reply_error(reply, error_format(o, command, view_keyspace(s), text));
 }
 
-/* Checks a key that a script accesses, in the same way as declared keys are checked
- * before evaluation. The script waits for a transaction lock. A closed key is an error
- * instead, because the script would be retried until the key belongs to another shard. */
+/* Checks a key that a Lua script accesses, in the same way as declared keys are checked
+ * before evaluation. If a transaction has locked the key, the script waits and is
+ * retried. If the key's prefix is moving to another keyspace, the script gets an error
+ * instead, because waiting would end only with the key in another shard. */
 static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
 {
     struct shard *s = ctx;
@@ -301,7 +307,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     if (key.len > KEY_MAX) return ERROR_KEY_LONG;
     if (!is_here(s, key) || (s->acceptor != NULL && !acceptor_has(s, key)))
         return ERROR_LUA_KEY_APART;
-    /* A cross-shard transaction has locked only its declared keys. */
+    /* A script in a cross-shard transaction may use only its declared keys, because only
+     * those are locked. */
     if (q->claims) return ERROR_LUA_KEY_TXN;
     if (close_refuses_key(s, key, writes)) return ERROR_CLOSED;
     if (s->config.data_bugs.script_halves && s->entry.len > 0) {
@@ -311,7 +318,8 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     if (txn_meets(s, key, writes))
         s->refused = SHARD_CLAIMED;
     else if (q->read != READ_ANY && s->site == NULL && evaluation_is_past(s, key, q->now))
-        /* The key's expiry must be logged; see shard_sees_deadline(). */
+        /* The key has expired. Its removal must be logged before the script may see it as
+         * absent, so the shard must accept writes (see shard_sees_deadline()). */
         s->refused = shard_may_write(s, q);
     return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
 }

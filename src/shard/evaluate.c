@@ -7,13 +7,13 @@
 #include "shard/multi/site.h"
 
 enum {
-    /* Writes wait if the overlay exceeds this size plus STAGED_TIMES times the
-     * uncommitted log bytes. */
+    /* Writes wait if the uncommitted changes in memory (the overlay) exceed this size
+     * plus STAGED_TIMES times the uncommitted log bytes. */
     STAGED_BYTES = 64 << 20,
     STAGED_TIMES = 4,
     MEMORY_WAIT_MS = 2000,
-    /* Writes wait for a checkpoint only if the memtable exceeds 1/16 of the memory
-     * limit. */
+    /* When memory is full, a write waits for a checkpoint to free the memtable only if
+     * the memtable exceeds 1/16 of the memory limit. */
     MEMORY_WORTH_PART = 16,
     /* Sampling interval for shard_unchanged(). Most cross-shard reads take less time. */
     UNCHANGED_MS = 20,
@@ -32,8 +32,9 @@ static enum shard_refusal may_serve(const struct shard *s)
     return SHARD_NOT_LEADER;
 }
 
-/* Returns whether the overlay is too large. Raft limits the bytes of uncommitted entries,
- * but a small entry can stage whole pages of a collection. */
+/* Returns whether the uncommitted changes in memory (the overlay) are too large. Raft's
+ * limit on uncommitted log bytes is not enough, because a small entry can change whole
+ * pages of a collection. */
 static bool stages_too_much(const struct shard *s)
 {
     const uint64_t bytes = store_staged_bytes(s->store);
@@ -90,8 +91,9 @@ static bool writes(const struct shard_request *q)
     return false;
 }
 
-/* Returns whether the position of the client's WATCH is lost. Watches compare log
- * indexes, and an index identifies a change only within the same log history. */
+/* Returns whether a failover has discarded the log entry that the client's WATCH saw.
+ * EXEC detects changes by comparing log indexes, and after such a failover the same index
+ * may name a different change. */
 static bool watches_lost(const struct shard *s, const struct shard_request *q)
 {
     return q->n_watches > 0 && shard_position(s, &q->position) == POSITION_LOST;
@@ -139,9 +141,9 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
     return false;
 }
 
-/* Undoes all changes of the request and discards its replies from offset `start` to `at`.
- * If a script was stopped, its error at `at` remains as the reply. If the request has to
- * wait, no reply remains. */
+/* Undoes all changes of the request, and removes its replies from offset `start` to
+ * offset `at` of `out`. If a script was stopped, its error at `at` remains as the reply.
+ * If the request has to wait and be retried, no reply remains. */
 static void undo(struct shard *s, const struct shard_request *q, struct buf *out,
                  size_t start, size_t at)
 {
@@ -271,8 +273,9 @@ void evaluation_begin(struct shard *s, struct wall now)
     if (UNLIKELY(s->acceptor != NULL)) acceptor_begin(s);
 }
 
-/* Sets the condition for a write. The entry's commit also proves leadership, so no read
- * round is needed. */
+/* Sets the reply condition for a write: the reply waits for the commit of the current log
+ * entry. The commit also proves that this server is still the leader, so no separate
+ * confirmation is needed. */
 static void condition_write(const struct shard *s,
                             struct shard_reply_condition *condition)
 {
@@ -288,8 +291,8 @@ static void condition_read(struct shard *s, enum policy_read read,
     if (s->seen.v > s->acked.v) condition->index = s->seen;
     condition->saw = s->saw.v > s->seen.v ? s->saw : s->seen;
     if (s->proves) read = s->config.lock_bugs.unproved ? READ_ANY : READ_LINEARIZABLE;
-    /* The lease is checked after the evaluation, so a process pause between the two
-     * cannot produce a stale reply. */
+    /* The leader's lease is checked after the data was read. So a process pause during
+     * the read cannot produce a stale reply. */
     if (read == READ_LINEARIZABLE)
         condition->round = raft_read(s->raft, RAFT_READ_ROUND, s->now);
     if (read == READ_LEASE)
@@ -319,10 +322,10 @@ static enum shard_refusal may_see(const struct shard *s, const struct shard_requ
     return SHARD_TAKEN;
 }
 
-/* Makes a reply about watched keys depend on the whole log, including uncommitted
- * entries. A replica that serves the client's next reads (READ any) must then catch up
- * that far. Otherwise the client could read an older value than the one that EXEC later
- * finds unchanged. */
+/* Makes a reply about watched keys wait for the whole log, including uncommitted entries,
+ * and advances the client's position that far. A follower that serves the client's next
+ * reads (READ any) must first catch up to that position. Otherwise the client could read
+ * an older value than the one that EXEC later finds unchanged. */
 static void condition_all(const struct shard *s, struct shard_reply_condition *condition)
 {
     const uint64_t last = s->next_index.v - 1;
@@ -331,9 +334,9 @@ static void condition_all(const struct shard *s, struct shard_reply_condition *c
     condition->saw = condition->index;
 }
 
-/* Sets the condition for a reply about watches. If the position of the WATCH is lost, the
- * reply shows no data, so the client's position does not advance. The client learns of
- * the loss on its next read. */
+/* Sets the reply condition for WATCH, or for an EXEC that was aborted. If a failover has
+ * discarded the log entry that an earlier WATCH saw, the reply shows no data, so the
+ * client's position does not advance. The client learns of the loss on its next read. */
 static void condition_watches(const struct shard *s, const struct shard_request *q,
                               struct shard_reply_condition *condition)
 {
@@ -369,12 +372,13 @@ static bool is_plain(const struct shard_request *q)
 }
 
 /* Returns whether the request may share a log entry with other requests of this event
- * loop iteration. A shared entry needs only one WAL record and stages each collection
- * page only once. A request with watches cannot share, because watches detect changes by
- * entry index. A script cannot share, because it may have to be undone alone.
+ * loop iteration. A shared entry needs only one WAL record and copies each collection
+ * page only once. A request with watched keys cannot share, because WATCH detects changes
+ * by entry index. A script cannot share, because it may have to be undone alone.
  *
- * In MODE multi most requests can share. VSET and VDEL cannot, because an entry has one
- * dot and clients identify versions by their dots. */
+ * In MODE multi most requests can share. VSET and VDEL cannot, because all writes of one
+ * entry get the same version id (dot), and clients identify concurrent versions by that
+ * id. */
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
     if (q->lent != NULL || q->n_watches > 0) return false;
@@ -442,8 +446,8 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
     const size_t start = reply->out->len;
     evaluation_begin(s, q->now);
     if (dedup_repeat_reply(s, q, reply)) {
-        /* Once the id's record is committed it is valid under any leader, so no read
-         * round is needed. */
+        /* This is a retry. Once the record of the request id is committed, every future
+         * leader has it. So the reply need not wait for a confirmation of leadership. */
         evaluation_end(s, READ_ANY, condition);
         /* The first execution may still be uncommitted. Mark the reply as a write, so
          * that WAIT counts its replicas. */
@@ -523,14 +527,16 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
     return TXN_YES;
 }
 
-/* Returns whether the read needs a confirmation of leadership that cannot finish because
- * this leader is about to be replaced. */
+/* Returns whether a read with this READ option needs a confirmation of leadership that
+ * cannot finish, because this leader is about to be replaced. */
 static bool reads_too_late(const struct shard *s, enum policy_read read)
 {
     return (read == READ_LINEARIZABLE || read == READ_LEASE) && !raft_may_read(s->raft);
 }
 
-/* FCALL must not run older code than this server had before its last start. */
+/* Returns whether the request has an FCALL while this restarted server has not yet caught
+ * up on the function library. The call must wait, or it could run older code than the
+ * server had before the restart. */
 static bool calls_stale_function(const struct shard *s, const struct shard_request *q)
 {
     if (LIKELY(s->config.scripts == NULL || !s->config.scripts->functions_stale))
@@ -595,7 +601,9 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
         return SHARD_TAKEN;
     }
     evaluation_begin(s, q->now);
-    /* A script may be evaluated again, so the request's block must not be overwritten. */
+    /* A large write may overwrite the request's receive buffer to build its log entry
+     * there. Forbid that for a script, which may have to be evaluated again from the same
+     * buffer. */
     s->lent = q->lent != NULL && reaches_keys(q) ? NULL : q->lent;
     s->lent_at = q->lent_at;
     const bool hold = evaluation_run(s, q, reply, may_write_now);

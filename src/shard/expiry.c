@@ -18,7 +18,8 @@ static void sweep_dead(struct shard *s, uint64_t staged_max)
     struct item item;
 
     while (store_count_staged(s->store) < staged_max && store_dead(s->store, &key)) {
-        /* The store's key is valid only until the next store call. */
+        /* Copy the key, because the pointer that the store returned is valid only until
+         * the next store call. */
         key.at = memcpy(copy, key.at, key.len);
         shard_emit(s, &(struct effect){
                           .kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
@@ -59,8 +60,8 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
         sweep_dead(s, store_count_staged(s->store) + STAGED);
         if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
     }
-    /* The hash may have more expired fields. They are found only after this entry is
-     * committed, so request another pass. */
+    /* The last key was a hash that may have more expired fields. Those are found only
+     * after this log entry is committed, so request another pass. */
     if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
     if (shard_is_tidying(s)) raft_hurry(s->raft);
     dedup_sweep(s);

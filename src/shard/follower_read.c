@@ -21,8 +21,8 @@ uint64_t shard_read_round(struct shard *s, struct instant now)
 
 enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round)
 {
-    /* Use the first reply that covers the round. Later replies have higher indexes and
-     * would wait longer. */
+    /* Use the leader's first reply that covers this ReadIndex round. Later replies carry
+     * higher commit indexes, so the read would wait longer. */
     for (uint32_t i = 0; i < s->n_rounds; i++) {
         if (s->rounds[i].round < round) continue;
         if (s->rounds[i].index.v == 0) return CONDITION_LOST;
@@ -39,8 +39,8 @@ struct log_index shard_applied(const struct shard *s)
 bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns)
 {
     const struct raft_settings *clock = &s->config.raft;
-    /* Our clock may run slow by as much as the drift that leases allow, so add that
-     * margin. */
+    /* This server's clock may run slow by as much as the drift that leader leases allow.
+     * Add that margin to the measured lag. */
     const uint64_t slow_ns = clock->drift_ns == 0
                                  ? 0
                                  : lag_max_ns / (clock->election_ns / clock->drift_ns);

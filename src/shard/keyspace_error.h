@@ -6,7 +6,8 @@
 #include "data/error_code.h"
 #include "meta/meta.h"
 
-/* Returns the keyspace of a shard. Returns NULL if `m` is NULL or has no such keyspace. */
+/* Returns the keyspace of a shard. Returns NULL if `m` is NULL or has no such
+ * keyspace. */
 static inline const struct meta_keyspace *keyspace_of_group(const struct meta *m,
                                                             struct group_id group)
 {

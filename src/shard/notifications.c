@@ -9,13 +9,14 @@
 
 enum {
     KEPT_BYTES = 64 << 10, /* Larger buffers are freed when not in use. */
-    /* Limit for one shard's held events. Further events are dropped. */
+    /* Limit for one shard's keyspace events that wait for a commit. Further events are
+     * dropped. */
     HELD_BYTES_MAX = 32 << 20,
     /* Limit for the changed keys of one event loop iteration. Beyond it, all keys count
      * as changed. */
     CHANGED_BYTES_MAX = 4 << 20,
-    /* Limit for tracked TTLs. Beyond it, the key that expires first is invalidated
-     * early. */
+    /* Maximum number of keys whose expiry is tracked for client-side caching. Beyond it,
+     * the key that expires first is invalidated early. */
     LAPSES_MAX = 1 << 16,
 };
 
@@ -91,9 +92,10 @@ static void lapse_end(struct notifications *n, struct heap_node *due)
     mem_free(n->lapses.mem, l, sizeof *l + l->len);
 }
 
-/* In MODE multi an expired key stays until all replicas have reported their progress. In
- * MODE paxos only the owner of the hash slot removes the key. So in these modes a timer
- * invalidates cached copies at the expiry time. */
+/* In MODE multi an expired key stays stored until all replicas have reported their
+ * progress. In MODE paxos only the owner of the hash slot removes the key. So in these
+ * modes no write marks the moment of expiry, and a timer must invalidate the clients'
+ * cached copies. */
 void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms)
 {
     struct notifications *n = s->config.notifications;
@@ -129,7 +131,8 @@ void notifications_sweep(struct notifications *n, struct wall now)
 
 /* ---- events ---- */
 
-/* Every site removes the key, so only the first site in the list sends the event. */
+/* Every MODE multi replica removes the expired key. To avoid duplicates, only the first
+ * replica in the list sends the `expired` event. */
 void notifications_site_expired(struct shard *s, struct bytes key)
 {
     const struct effect e = {.kind = EFFECT_CLEAR, .flags = EFFECT_EXPIRED, .key = key};
@@ -141,7 +144,8 @@ void notifications_site_expired(struct shard *s, struct bytes key)
 /* The header that precedes one request's events in shard.held_events. */
 struct held {
     struct shard_position entry; /* The request's log entry; index 0 for a read. */
-    /* Paxos ticket of the write. If not 0, it is checked instead of `entry`. */
+    /* MODE paxos: the id (ticket) by which the write's outcome is looked up. If not 0, it
+     * is used instead of `entry`. */
     uint64_t ticket;
     size_t len;
 };
@@ -161,8 +165,9 @@ void notifications_hold(struct shard *s, bool wrote)
     buf_put(&s->held_events, events->at, h.len);
 }
 
-/* Returns whether the write behind these events is committed, pending or lost (N1 in
- * notifications.h). A deposed leader finds this out as a follower. */
+/* Returns whether the write that caused these keyspace events is committed, pending or
+ * lost (N1 in notifications.h). A deposed leader learns the result later, as a
+ * follower. */
 static enum shard_condition_state fate_of(const struct shard *s, const struct held *h)
 {
     if (s->config.notifications->bug_uncommitted && h->entry.index.v <= s->acked.v)

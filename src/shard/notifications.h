@@ -28,10 +28,9 @@ struct notifications_writer { /* The client that made a change. */
 struct notifications_change {
     struct bytes key;
     struct notifications_writer writer;
-    struct group_id
-        /* The key's shard if it is MODE multi, whose other replicas also report the
-         * change; otherwise 0. */
-        site;
+    /* The key's shard if that is MODE multi, where the other replicas report the same
+     * change too. Otherwise 0. */
+    struct group_id site;
 };
 
 struct notifications {
@@ -40,7 +39,8 @@ struct notifications {
 
     bool tracked;     /* A client on some server uses client-side caching. */
     bool all_changed; /* Any key may have changed. */
-    /* Encoded changes for notifications_next(). The reader empties the buffer. */
+    /* Encoded changes for notifications_next(). The code that reads them must empty the
+     * buffer. */
     struct buf changed;
     size_t last_at; /* Offset of the last change in `changed`. */
 

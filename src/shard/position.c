@@ -7,9 +7,10 @@
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
 
-/* Returns whether an entry that this site lacks can never arrive.  That is so when the
- * writer's server was removed or has itself lost the entry, and every other site reports that
- * it lacks the entry too.  An unreachable server may still return with the entry. */
+/* Returns whether the write at `p`, which this MODE multi replica lacks, can never
+ * arrive. Two things must hold. The server that made the write was removed, or is this
+ * server and has lost the write. And every other replica is reachable and lacks the write
+ * too; an unreachable one may still return with it. */
 static bool is_lost(const struct shard *s, const struct shard_position *p)
 {
     const struct server_id writer = position_site(p);
@@ -39,8 +40,9 @@ void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool 
         (condition->wrote && condition->index.v != 0))
         return;
 
-    /* By default the reply's position is this site's last durable entry. Log a new entry
-     * only if that position is not enough. */
+    /* By default the reply's position is this replica's own last durable write. Log a new
+     * entry only if that position does not cover the data in the reply, or if the client
+     * comes from another replica. */
     const struct causal *core = s->site->causal;
     const bool moved = seen->index.v != 0 && seen->term.v != causal_last(core).writer;
     if (!moved && condition->saw.v <= causal_own_durable(core).v) return;
@@ -59,8 +61,9 @@ struct shard_position acceptor_position(const struct shard *s, struct log_index 
                                    .term = {ballot.round}};
 }
 
-/* Returns whether the acknowledged write at `p` is in this acceptor's log on disk. Every
- * higher ballot of the same hash slot includes that write. */
+/* Returns whether the acknowledged MODE paxos write at `p` is in this replica's log on
+ * disk. A higher ballot for the same hash slot counts too, because its state includes
+ * that write. */
 static bool acceptor_has_logged(const struct shard *s, const struct shard_position *p)
 {
     const struct ballot write = {p->term.v, p->index.v / PAXOS_BUCKETS};
@@ -126,7 +129,7 @@ enum shard_position_state shard_position(const struct shard *s,
     if (term.v == p->term.v) return POSITION_HERE;
     if (term.v == 0) {
         /* The entry has been compacted, so its term is unknown. The position is valid if
-         * it was committed or has the same term as the log's base. */
+         * it was committed, or has the same term as the last compacted entry. */
         const bool same = raft_term_at(s->raft, raft_base(s->raft)).v == p->term.v;
         return settled || same ? POSITION_HERE : POSITION_LOST;
     }

@@ -13,19 +13,21 @@
 
 #include "shard/shard.h"
 
-/* Returns the server of the site that issued a MODE multi position. */
+/* Returns the server whose replica issued a MODE multi position. */
 static inline struct server_id position_site(const struct shard_position *p)
 {
     return (struct server_id){(uint32_t)(p->term.v >> 32)};
 }
 
-/* Makes the position in a site's reply cover both the data in that reply and the client's
- * previous position `seen`, so that the client can continue at another site. This may log
- * an empty entry, for which `condition` then waits. If the site cannot log, the reply
- * gets no position. The function does nothing outside MODE multi. */
+/* Ensures that the position sent with a MODE multi reply covers both the data in that
+ * reply and the client's previous position `seen`. The client can then continue at
+ * another replica without seeing older data. This may log an empty entry, for which
+ * `condition` then waits. If this replica cannot log, the reply gets no position. The
+ * function does nothing outside MODE multi. */
 void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool log_full,
                        struct shard_reply_condition *condition);
-/* Returns POSITION_HERE if the write at `p` has been written to this replica's write-ahead log.
- * The write is then on disk as soon as that log is synced up to `*end`. */
+/* Returns POSITION_HERE if the write at `p` has been written to this replica's
+ * write-ahead log. The write is then on disk as soon as that log is synced up to
+ * `*end`. */
 enum shard_position_state shard_logged(const struct shard *s,
                                        const struct shard_position *p, struct lsn *end);

@@ -37,15 +37,17 @@ bool received_is_staged(struct shard *s, const struct raft_entry *entry)
     return true;
 }
 
-/* Returns whether an effect must not be staged before its commit. Request ids are the
- * exception among system items, because only a leader reads them. */
+/* Returns whether a follower must not show an effect before its commit. That applies to
+ * the shard's internal records (system items), such as locks. Request ids are the
+ * exception, because only a leader reads them. */
 static bool waits_for_commit(const struct effect *e)
 {
     return (e->flags & EFFECT_SYSTEM) != 0 && e->key.at[0] != SYSTEM_REQUEST;
 }
 
-/* Stages one entry. Returns false, with nothing staged, if the entry must wait for its
- * commit. An entry that does not decode is left to apply_payload(). */
+/* Makes one uncommitted entry visible to reads on this follower. Returns false, with
+ * nothing changed, if the entry must wait for its commit. An entry that does not decode
+ * is left to apply_payload(). */
 static bool stage(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);
@@ -62,8 +64,8 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
     return false;
 }
 
-/* Returns whether another entry may be staged. The byte limit is the same as for a
- * leader's uncommitted entries. */
+/* Returns whether this follower may show another uncommitted entry. The byte limit is the
+ * same as for a leader's uncommitted entries. */
 static bool may_stage(const struct shard *s)
 {
     return s->received.waits.v <= s->applied.v && !s->install.active &&

@@ -6,8 +6,8 @@
 /* Maximum entries applied per event loop iteration, so that a replica that is catching up
  * does not block the loop. The next iteration follows immediately. */
 enum { APPLY_PER_ITERATION = 2000 };
-/* Delay of the extra iteration after entries were applied. Under load another iteration
- * comes sooner anyway. */
+/* After entries were applied, the Raft core needs another event loop iteration. That is
+ * scheduled with this delay; under load an iteration comes sooner anyway. */
 enum { APPLIED_MS = 20 };
 
 /* ---- creation and recovery ---- */
@@ -96,7 +96,7 @@ static void raft_recreate(struct shard *s, const struct raft_start *start)
 void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
                  bool first)
 {
-    /* Index 1 represents the founding, so that base index 0 always means an empty
+    /* A new group starts at log index 1, so that a base index of 0 always means an empty
      * replica. */
     const struct raft_start start = {
         .state.term = term_of_epoch(epoch),
@@ -165,8 +165,9 @@ void shard_restore(struct shard *s, const struct wal_record *r)
 
 void shard_doubt(struct shard *s)
 {
-    /* A MODE multi site needs no repair state. Other sites resend the lost writes, as
-     * they do after a restore of an old disk. */
+    /* A MODE multi replica whose log lacks entries need not be marked for repair. The
+     * other replicas resend the lost writes, as they do after a restore of an old
+     * disk. */
     if (s->site == NULL) raft_doubt(s->raft);
 }
 
@@ -187,10 +188,11 @@ void shard_return(struct shard *s, struct bytes promises)
         shard_doubt(s);
 }
 
-/* Every WAL segment starts with the term and vote of every group. A checkpoint from an
- * elected term therefore implies such a record. If the record is missing, the replica has
- * lost its vote and the entries after the checkpoint. The first term of an epoch is
- * exempt, because it comes from founding or recovery and had no election. */
+/* Every WAL segment starts with a record of the term and vote of every group. So if the
+ * checkpoint is from a term that had an election, the WAL must contain such a record. If
+ * it does not, the replica has lost its vote and the entries after the checkpoint. The
+ * first term of an epoch is exempt, because that term begins without an election, when a
+ * group is created or recovered. */
 bool shard_lacks_log(const struct shard *s)
 {
     const struct term term = store_base(s->store).term;
@@ -230,7 +232,8 @@ void shard_begin(struct shard *s, struct instant now)
 
 static struct raft_event event_of(struct shard *s, enum raft_event_kind kind)
 {
-    /* Propose the open entry first, because the event may append to the log. */
+    /* Requests of this iteration may share a log entry that is not proposed yet. Propose
+     * it first, because the event may append to the log. */
     evaluation_close(s);
     return (struct raft_event){.kind = kind, .now = s->now};
 }
@@ -466,8 +469,9 @@ static void apply_committed(struct shard *s, struct log_index commit)
         const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1},
                                          &e);
         check(there);
-        /* An entry that this leader proposed in its current term was already staged
-         * during evaluation. */
+        /* An entry that this leader proposed in its current term is already in the
+         * store's overlay of uncommitted changes. So is an entry that this follower has
+         * shown to readers. */
         const bool staged = (s->lead_term.v != 0 && e.term.v == s->lead_term.v) ||
                             received_is_staged(s, &e);
         if (e.kind == RAFT_COMMAND) {
@@ -507,8 +511,8 @@ void shard_replay(struct shard *s)
     if (s->site != NULL) site_log_ends(s);
 }
 
-/* Updates the shard after a Raft role change. When a leadership term ends, all of its
- * staged effects are dropped. */
+/* Updates the shard after a Raft role change. When this replica stops leading, all its
+ * uncommitted changes are dropped from the store. */
 static void follow_role(struct shard *s)
 {
     struct raft_info info;
@@ -540,12 +544,13 @@ static void follow_role(struct shard *s)
 
 /* ---- output ---- */
 
-/* Returns a held message that `m` can replace: one with the same kind, peer, term and
- * mark. The newer message supersedes the older one, and Raft tolerates lost messages.
- * This limits the queue while the disk is stalled.
+/* Returns a queued message that `m` can replace, or NULL. Both must have the same kind,
+ * peer and term, and wait for the same log write (`after`) to become durable. The newer
+ * message supersedes the older one, and Raft tolerates lost messages. This limits the
+ * queue while the disk is stalled.
  *
- * A message that waits for an earlier mark is not replaced. On a slow disk there is
- * always a later mark, so no message would ever be sent. */
+ * A message that waits for an earlier log write is not replaced. On a slow disk there is
+ * always a later write, so no message would ever be sent. */
 static struct raft_msg *held_like(const struct shard *s, const struct raft_msg *m)
 {
     if (m->after <= s->durable_mark) return NULL;
@@ -586,8 +591,9 @@ static void pending_grow(struct shard *s)
     s->pending_at = 0;
 }
 
-/* Adds a batch to the ring of pending writes. If the ring is full, the batch is merged
- * with the newest one, which then counts as durable slightly later. */
+/* Adds a batch of log writes to the ring of batches that are not yet durable. If the ring
+ * is full, the batch is merged with the newest one, which then counts as durable slightly
+ * later. */
 static void pending_add(struct shard *s, struct shard_pending pending)
 {
     if (s->n_pending == SHARD_PENDING_MAX) {
@@ -649,8 +655,8 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
     pending_add(s, (struct shard_pending){r->mark, lsn, r->lazy});
 }
 
-/* Moves the held messages whose mark is durable to `out`. The other messages keep their
- * order. */
+/* Moves to `out` the queued Raft messages whose log writes are now durable. The other
+ * messages keep their order. */
 static void release_messages(struct shard *s, struct shard_out *out)
 {
     if (s->out_cap < s->n_held) {
@@ -665,9 +671,9 @@ static void release_messages(struct shard *s, struct shard_out *out)
             s->out_msgs[out->n_msgs++] = s->held[i];
             continue;
         }
-        /* Drop a message that borrows entries or data, because it cannot be held. This
-         * happens only if a sole voter with learners leads before its own vote is
-         * durable. The leader sends the message again. */
+        /* A message that points to entries or data cannot stay queued, because that
+         * memory may be freed. Drop the message; the leader sends it again. This happens
+         * only if a sole voter with learners leads before its own vote is durable. */
         if (s->held[i].n_entries > 0 || s->held[i].data.len > 0) continue;
         s->held[kept++] = s->held[i];
     }
@@ -785,8 +791,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->progressed = r.role_changed || confirmed || r.n_reads > 0 ||
                       s->applied.v != applied_before.v || s->ready != ready_before ||
                       s->acked.v != acked_before.v;
-    /* Release the checkpointed entries. The WAL still keeps some of them for lagging
-     * followers, up to its own size limit. */
+    /* Tell the WAL that the checkpointed entries are no longer needed. The WAL still
+     * keeps some of them for lagging followers, up to its own size limit. */
     const struct log_index floor = log_floor(s);
     if (floor.v > s->released.v) out->released = s->released = floor;
     out->wake = sooner(r.wake, transfer_wake(s));

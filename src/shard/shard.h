@@ -42,8 +42,9 @@
 struct shard_position {
     struct log_index index; /* 0 if the client has no position yet. */
     struct term term;
-    /* The entry was committed, so only a new epoch could discard it. In MODE multi the
-     * flag marks the position of a session, which is never reported as lost. */
+    /* The entry was committed, so only a forced recovery (a new epoch) could discard it.
+     * In MODE multi the flag instead means that the client uses SESSION; such a position
+     * is never reported as lost. */
     bool settled;
 };
 
@@ -61,18 +62,18 @@ enum shard_position_state {
 struct shard_reply_condition {
     struct term term; /* Leader's term at evaluation; 0 if the reply need not wait. */
     struct log_index index; /* Entry that must be committed; 0 if none. */
-    uint64_t round;         /* Read round that a majority must confirm; 0 if none. */
-    bool
-        /* MODE paxos: `round` is a Paxos ticket, which alone decides the condition. The
-         * caller must release the ticket with shard_condition_end(). */
-        agreed;
+    /* Round of leadership confirmation that a majority must acknowledge; 0 if none. */
+    uint64_t round;
+    /* MODE paxos: `round` is the id (ticket) of a Paxos read or write, whose outcome
+     * alone decides the condition. The caller must release the id with
+     * shard_condition_end(). */
+    bool agreed;
     struct log_index saw; /* Newest entry whose data the reply may show. */
-    /* The request proposed effects. If the condition is lost, the client gets UNCERTAIN
-     * instead of NOLEADER. */
+    /* The request wrote to the log. If the condition can no longer be met, the client
+     * gets UNCERTAIN instead of NOLEADER. */
     bool wrote;
-    uint64_t
-        /* Uncommitted log bytes at the time of evaluation, including this request's. */
-        ahead_bytes;
+    /* Uncommitted log bytes at the time of evaluation, including this request's. */
+    uint64_t ahead_bytes;
 };
 
 enum shard_condition_state { CONDITION_MET = 1, CONDITION_PENDING, CONDITION_LOST };
@@ -96,8 +97,8 @@ enum shard_refusal {
     /* Memory is full and a command has CF_DENYOOM. The client gets FULL. */
     SHARD_NO_MEMORY,
     SHARD_DAMAGED, /* The only voter needs repair. The client gets READONLY. */
-    /* A key's prefix is closed because a keyspace is being created or dropped. Retry
-     * later. */
+    /* The shard does not serve a key's prefix because a keyspace with that prefix is
+     * being created or dropped. Retry later. */
     SHARD_CLOSED,
     SHARD_DEDUP_FULL, /* The shard cannot remember another request id. */
     /* The replica has not reached request->position, or lacks other data that the request
@@ -107,7 +108,7 @@ enum shard_refusal {
     SHARD_CLOCK_OFF,
     SHARD_LOST, /* This log will never contain request->position. */
     /* A cross-shard transaction has locked one of the keys. Retry when shard_freed()
-     * returns the request's ticket. */
+     * returns the value of shard_request.ticket. */
     SHARD_CLAIMED,
     SHARD_PARKED, /* LOCK ACQUIRE has to wait; shard_parking() says for what. */
 };
@@ -137,7 +138,7 @@ struct shard_counts {
 struct lock_bugs {
     bool unlogged; /* A renewal with a longer TTL is not logged. */
     bool unproved; /* LOCK RENEW replies without confirming leadership. */
-    bool shortens; /* LOCK RENEW can shorten a lease. */
+    bool shortens; /* LOCK RENEW can shorten the time for which a lock is held. */
     bool forgets;  /* The last fencing token is ignored. */
     /* A planned leader transfer does not log the locks' remaining times. */
     bool restarts;
@@ -147,49 +148,53 @@ struct lock_bugs {
 /* Deliberate MODE multi bugs that the simulator enables to test its checkers. All are
  * false in production. */
 struct site_bugs {
-    bool halves;    /* Only the first effect of another site's entry is applied. */
-    bool unnamed;   /* SET and DEL omit the versions that they have seen. */
+    bool halves;    /* Only the first effect of another replica's log entry is applied. */
+    bool unnamed;   /* SET and DEL do not list the versions that they replace. */
     bool last_wins; /* Under last-writer-wins, the write that arrives last wins. */
     /* Log replay recomputes the key count instead of using the logged flags (W1 in
      * multi/site.h). */
     bool recounts;
-    /* Versions that two clients write in one event loop iteration share a dot. */
+    /* Versions that two clients write in one event loop iteration get the same version id
+     * (dot). */
     bool one_dot;
     /* A checkpoint contains writes that are not yet durable in the log. */
     bool runs_ahead;
     /* A state transfer drops the entries that were logged during the transfer. */
     bool unreplayed;
-    bool joins_early;    /* A new site serves before catching up. */
+    bool joins_early;    /* A new replica serves before catching up. */
     bool sweeps_by_time; /* Removing expired elements also removes later writes. */
-    bool
-        /* Under last-writer-wins, an element survives a later DEL that had not seen the
-         * element. */
-        leaves_behind;
+    /* Under last-writer-wins, an element survives a later DEL that had not seen the
+     * element. */
+    bool leaves_behind;
     /* Removing an element also removes versions that the writer had not seen. */
     bool removes_all;
-    bool own_elements_lost; /* A state transfer drops elements that only this site has. */
-    bool never_restores;    /* A TTL extension does not restore expired elements. */
-    bool never_extends;     /* A TTL extension misses a concurrent PFADD or SETBIT. */
-    /* An increment replaces an expired counter row that should be kept. */
+    /* A state transfer drops elements that only this replica has. */
+    bool own_elements_lost;
+    bool never_restores; /* A TTL extension does not restore expired elements. */
+    bool never_extends;  /* A TTL extension misses a concurrent PFADD or SETBIT. */
+    /* An increment discards expired increments that a concurrent TTL extension may still
+     * need. */
     bool drops_rows;
     bool ignores_rules; /* A received write is applied without its merge rule. */
     bool hides_deletes; /* A delete that loses a conflict is not recorded. */
-    /* A collection removes tombstones before they are causally stable. */
+    /* A collection removes tombstones before every replica has received them. */
     bool forgets_early;
 };
 
 /* Deliberate bugs in cross-shard transactions that the simulator enables to test its
  * checkers. All are false in production. */
 struct txn_bugs {
-    bool unheld; /* Transactions are prepared during a backup hold. */
-    /* A transaction can be prepared after this shard has reported it as unknown. */
+    bool unheld; /* Transactions are prepared while a backup has paused them. */
+    /* A shard prepares a transaction after reporting to another shard that it has no
+     * record of it. */
     bool unmarked;
     bool overwrite; /* A single-shard write ignores transaction locks. */
     bool read_here; /* A follower read ignores transaction locks. */
     bool look;      /* A check of watched keys ignores transaction locks. */
     bool free_read; /* Keys that a transaction only reads are not locked. */
     bool undone;    /* A committed transaction leaves no DONE record. */
-    /* A transaction is reported as unknown without confirming leadership. */
+    /* A shard reports that it has no record of a transaction without first confirming its
+     * leadership. */
     bool unproved;
 };
 
@@ -248,7 +253,9 @@ struct shard_config {
     /* Called after a snapshot has replaced the whole state; may be NULL. */
     void (*on_reset)(void *ctx);
     void *ctx;
-    bool bug_never_closed; /* Simulator bug: closed prefixes are ignored. */
+    /* Simulator bug: the shard serves key prefixes that are moving to another
+     * keyspace. */
+    bool bug_never_closed;
     bool bug_lists_part;   /* A script may list keys that other shards can contain. */
     bool bug_lists_locked; /* A script's KEYS ignores transaction locks. */
     struct site_bugs bugs;
@@ -261,20 +268,22 @@ struct shard_config {
 struct shard;
 struct store_export;
 
-/* A group id with this bit set names the temporary store into which a site merges a
- * received state (multi/site_state.c). No replica has such an id. */
+/* A group id with this bit set names the temporary store in which a MODE multi replica
+ * merges its data with another replica's full state (multi/site_state.c). No real group
+ * has such an id. */
 #define SHARD_GROUP_NEXT UINT32_C(0x80000000)
 
 /* Creates a replica from its checkpoint in the storage engine. Without a checkpoint the
  * replica is empty and waits for a leader's snapshot or log. Next, call shard_restore()
  * for each recovered WAL record in order, and then shard_begin(). */
 struct shard *shard_new(const struct shard_config *config, struct instant now);
-/* Makes this replica a founding voter of a new group. Every founder starts at index 1
- * with the same membership `config`. If `first` is true, the replica starts an election
- * immediately; the other founders wait for that.
+/* Makes this replica one of the initial voters of a new group. Each of them starts at log
+ * index 1 with the same membership `config`. If `first` is true, the replica starts an
+ * election immediately; the other voters wait for that election.
  *
- * A MODE multi site is the only voter of its group. There, `first` means that the other
- * sites have no data either. Otherwise the site must catch up before serving. */
+ * In MODE multi each replica has a local group of which it is the only voter. There,
+ * `first` means that the other replicas have no data either. Otherwise the replica must
+ * catch up before serving. */
 void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
                  bool first);
 /* Replays one WAL record of this group during startup. */
@@ -297,8 +306,8 @@ void shard_begin(struct shard *s, struct instant now);
  * calls this instead of shard_begin() (src/server/recover.c). The replica cannot serve
  * afterwards. */
 void shard_replay(struct shard *s);
-/* Appends the data that a checkpoint stores beside the keys: the membership and, for a
- * site, its version vector. */
+/* Appends the data that a checkpoint stores beside the keys: the Raft membership and, in
+ * MODE multi, the replica's version vector. */
 void shard_save(struct shard *s, const struct raft_config *config, struct buf *out);
 /* Frees the replica's memory. The data on disk is unchanged. */
 void shard_free(struct shard *s);
@@ -308,8 +317,8 @@ enum { SHARD_DEDUP_MAX = 128 };
 
 /* A request to evaluate: one command, or the commands of an EXEC. */
 struct shard_request {
-    const struct command *const
-        *commands; /* The `n_commands` commands. Their effects form one log entry. */
+    /* The `n_commands` commands. Their changes form one log entry. */
+    const struct command *const *commands;
     const struct bytes *const *args;
     const uint32_t *n_args;
     uint32_t n_commands;
@@ -318,20 +327,22 @@ struct shard_request {
     uint32_t n_watches;
     /* Id from CLIENT REQUEST, at most SHARD_DEDUP_MAX bytes; empty if none. */
     struct bytes dedup;
-    /* The reply must reflect the log up to this position. With watches, this is the
-     * position of the WATCH; if that position is lost, all watches count as changed. */
+    /* The reply must reflect the log up to this position. With watched keys, this is the
+     * position that WATCH saw. If a failover has discarded that position, all watched
+     * keys count as changed. */
     struct shard_position position;
     struct wall now;
     /* Monotonic time for lease checks; 0 means the time of the shard's last event. */
     struct instant at;
-    /* The block that contains the arguments, if the shard may keep it; otherwise NULL. A
-     * large value can then stay in the block without being copied. In that case the bytes
-     * from `lent_at` up to the value are overwritten. */
+    /* The receive buffer that contains the arguments, if the shard may keep a reference
+     * to it; otherwise NULL. A large value can then stay in the buffer without being
+     * copied. In that case the shard overwrites the bytes from `lent_at` up to the
+     * value. */
     struct block *lent;
     size_t lent_at;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
     struct far *far;
-    /* Collects the messages of PUBLISH. The `said` buffer must be empty. */
+    /* Collects the messages of PUBLISH. outbox->said must be empty on entry. */
     const struct outbox *outbox;
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
@@ -343,32 +354,32 @@ struct shard_request {
     bool log_low;
     bool log_behind; /* Too much of the WAL is waiting for the disk: refuse all writes. */
     bool clock_off;  /* This server's clock is wrong: refuse last-writer-wins writes. */
-    bool
-        /* MODE paxos: run this read as an empty write, for example because the other
-         * replicas have repeatedly disagreed with its result. */
-        settles;
+    /* MODE paxos: run this read as an empty write, for example because the other replicas
+     * have repeatedly disagreed with its result. */
+    bool settles;
     enum policy_read read;
-    /* After SHARD_CLAIMED, shard_freed() returns this number when the request may be
+    /* An id that the caller chooses for the request. If the request is refused because of
+     * locked keys (SHARD_CLAIMED), shard_freed() returns this id when the request may be
      * retried. 0 if the caller will not retry. */
     uint64_t ticket;
-    /* The request is part of a cross-shard transaction and is to be prepared (txn/txn.h).
-     * The next three fields apply only to such requests. */
+    /* The request is this shard's part of a cross-shard transaction and is to be prepared
+     * (txn/txn.h). `expects`, `origins` and `asked` apply only to such requests. */
     bool claims;
-    /* The replies that the other shards' parts depend on. Each is encoded as a u32
-     * command index and the reply as a blob. */
+    /* The replies that the coordinator expects from commands of this request, because it
+     * based other shards' commands on them. Each is encoded as a u32 command index and
+     * the reply as a blob. */
     struct bytes expects;
     /* For keyspace events, one blob per command: the name of the client command that it
      * was derived from, or empty. */
     struct bytes origins;
     uint64_t asked; /* With `dedup`: a hash of the whole transaction. */
-    enum error_code
-        /* The error that LOCK and FENCE get in this keyspace; ERROR_NONE if locks are
-         * supported. */
-        no_locks;
+    /* The error that LOCK and FENCE get in this keyspace; ERROR_NONE if locks are
+     * supported. */
+    enum error_code no_locks;
     /* Arrival time of the request, if earlier than `at`; otherwise 0. */
     struct instant since;
-    /* Queues of earlier parked requests: maps shard_parking.what to a struct shard_line.
-     * NULL if this request is first in its queue or no request waits. */
+    /* The requests that already wait for each lock: maps shard_parking.what to a struct
+     * shard_line. NULL if this request is first in its queue or no request waits. */
     const struct hmap *lines;
 };
 
@@ -409,12 +420,14 @@ struct shard_line { /* The first member of the caller's own queue struct. */
 };
 /* Returns what the last request refused with SHARD_PARKED waits for, and until when. */
 struct shard_parking shard_parking(const struct shard *s);
-/* Removes the next freed lock hash or ticket from the shard's list and stores it in
- * `what`. Returns false if the list is empty. Drain the list in each event loop
- * iteration. */
+/* Gets the next event that waiting requests may be retried on, and stores it in `what`.
+ * That is either the hash of a released lock, or the shard_request.ticket of a request
+ * whose keys are no longer locked. Returns false if there is none. Call this in each
+ * event loop iteration until it returns false. */
 MUST_USE bool shard_freed(struct shard *s, uint64_t *what);
-/* Removes a ticket from the queues for transaction locks, so that later requests can
- * proceed. Unknown tickets are ignored. */
+/* Removes the request with this shard_request.ticket from the queues for keys that
+ * transactions have locked, so that later requests can proceed. Unknown tickets are
+ * ignored. */
 void shard_wants_no_more(struct shard *s, uint64_t ticket);
 /* Returns the WAIT argument of a LOCK ACQUIRE command in ms, or 0 for other commands. */
 uint64_t shard_patience(const struct command *command, const struct bytes *args,
@@ -427,14 +440,15 @@ uint64_t shard_locks(const struct shard *s);
  * accessed now, otherwise SHARD_TAKEN. Evaluates nothing. */
 MUST_USE enum shard_refusal shard_may_run(struct shard *s,
                                           const struct shard_request *request);
-/* Returns a read-only view of the newest state, valid until the next call on the shard.
+/* Returns a read-only view of the leader's data, valid until the next call on the shard.
  * The view may contain uncommitted data, which must not be sent to a client. */
 const struct view *shard_view(struct shard *s, struct wall now);
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
-/* Calls `staged` for each effect that is staged from now on, except writes of strings.
- * Pass NULL to stop. */
+/* Calls `staged` for each change that the leader logs from now on, before its commit.
+ * Writes of string values are left out. Pass NULL to stop. */
 void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx);
-/* Returns whether this request id is remembered. Returns false for an empty id. */
+/* Returns whether the shard has already executed a request with the CLIENT REQUEST id
+ * `dedup`. Returns false for an empty id. */
 bool shard_has_done(const struct shard *s, struct bytes dedup);
 
 /* Sets what reads on a follower see from now on. Normally that is the applied state. With
@@ -445,7 +459,7 @@ void shard_show(struct shard *s, enum policy_read read);
 struct log_index shard_shown(const struct shard *s);
 /* Evaluates a read on this replica, whether or not it leads. The caller must ensure that
  * the state is recent enough. Returns false, with no reply written, if the read has to
- * wait or its keys are closed. */
+ * wait or its keys are moving to another keyspace. */
 MUST_USE bool shard_read_here(struct shard *s, const struct shard_request *request,
                               struct reply *reply);
 /* Returns whether a key of the request has expired by this server's clock while the
@@ -453,13 +467,14 @@ MUST_USE bool shard_read_here(struct shard *s, const struct shard_request *reque
 bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
 /* A value of shard_watch.change that never matches, so that EXEC fails. */
 #define SHARD_CHANGE_NEVER UINT64_MAX
-/* A flag in shard_watch.change for an absent key. The other bits are the index of the
- * shard's last delete, which reveals whether the key may have existed in between. */
+/* A flag in shard_watch.change for an absent key. The other bits are the log index of the
+ * shard's last delete of any key. If that index is unchanged later, the key cannot have
+ * been created and deleted in between. */
 #define SHARD_CHANGE_ABSENT (UINT64_C(1) << 63)
-/* Executes WATCH on the leader. For each key in request->watches, stores the index of its
- * last change in `changes`, or 0 if the key is absent. request->position is the position
- * of the client's earlier watches. If that position is lost, every result is
- * SHARD_CHANGE_NEVER. */
+/* Executes WATCH on the leader. For each key in request->watches, stores the log index of
+ * its last change in `changes`, or 0 if the key is absent. request->position is the
+ * position that the client's earlier WATCH commands saw. If a failover has discarded that
+ * position, every result is SHARD_CHANGE_NEVER. */
 MUST_USE enum shard_refusal shard_watch(struct shard *s,
                                         const struct shard_request *request,
                                         struct log_index *changes,
@@ -509,15 +524,16 @@ struct shard_closed {
     enum shard_closing level;
     struct log_index change;
 };
-/* Looks up a prefix in the leader's newest state. Returns false if the prefix is not
- * closed. */
+/* Looks up whether the shard refuses keys with the prefix `name`, including uncommitted
+ * changes. If so, fills in `out` and returns true. */
 bool shard_closed(struct shard *s, struct bytes name, struct shard_closed *out);
-/* Iterates over the closed prefixes and returns false at the end. Start with `place` and
- * `skip` set to 0, and do not close or open prefixes during the iteration. `name` is
- * valid until the next call. */
+/* Iterates over the key prefixes that the shard refuses, and returns false at the end.
+ * Start with `place` and `skip` set to 0, and do not call shard_close() during the
+ * iteration. `name` is valid until the next call. */
 bool shard_closed_next(struct shard *s, struct key_place *place, uint32_t *skip,
                        struct bytes *name, struct shard_closed *out);
-/* Logs one entry that closes a prefix, or reopens it if `level` is CLOSING_NOT. */
+/* Logs one entry that makes the shard refuse keys with the prefix `name`, or serve them
+ * again if `level` is CLOSING_NOT. */
 MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name,
                                         uint32_t keyspace, enum shard_closing level);
 
@@ -527,17 +543,17 @@ struct shard_count {
     uint64_t keys, due; /* Live keys, and expired keys whose removal is not yet logged. */
     bool done;
 };
-/* Continues to count the keys with this prefix in the newest state. One call visits about
- * `steps` keys. */
+/* Continues to count the keys with the prefix `name`, including uncommitted ones. One
+ * call visits about `steps` keys. */
 void shard_count_prefix(struct shard *s, struct bytes name, struct wall now,
                         uint32_t steps, struct shard_count *c);
 
-/* Requests a read round from the leader and returns its number for shard_round_done().
- * Call this on a follower. */
+/* Asks the leader for its commit index (Raft ReadIndex), and returns the number of this
+ * round for shard_round_done(). Call this on a follower. */
 uint64_t shard_read_round(struct shard *s, struct instant now);
-/* Returns CONDITION_MET once the leader has replied to the read round and this follower
- * has applied the leader's commit index. Returns CONDITION_LOST if the leader refused the
- * round. */
+/* Returns CONDITION_MET once the leader has replied to the ReadIndex request `round` and
+ * this follower has applied the leader's commit index. Returns CONDITION_LOST if the
+ * leader refused the request. */
 enum shard_condition_state shard_round_done(const struct shard *s, uint64_t round);
 /* Returns the index of the last applied entry. */
 struct log_index shard_applied(const struct shard *s);
@@ -554,64 +570,65 @@ uint32_t shard_copies(const struct shard *s, const struct shard_position *p);
  * waiting for replication. */
 void shard_hurry(struct shard *s);
 
-/* ---- MODE multi sites (multi/site.h) ----
+/* ---- MODE multi replicas, called sites in the code (multi/site.h) ----
  *
- * Each site is the only member of a local Raft group. These functions connect a site to
- * the other sites of the shard. */
+ * Each replica is the only member of a local Raft group. These functions connect a
+ * replica to the other replicas of the shard. */
 
-/* Returns whether the replica is the only voter of a local group, which is true for MODE
- * multi sites and for MODE paxos acceptors. */
+/* Returns true for a replica in MODE multi or MODE paxos. Such a replica is the only
+ * voter of a local Raft group, which serves as its log. */
 bool shard_is_site(const struct shard *s);
-/* Sets the policy of a MODE multi or MODE paxos keyspace. The first call, made before
- * shard_found(), turns a new replica into a site or an acceptor. */
+/* Sets the options of a MODE multi or MODE paxos keyspace. The first call, made before
+ * shard_found(), puts a new replica into that mode. */
 void shard_policy(struct shard *s, const struct policy *p);
-/* Returns a position that covers everything that this site has. A session that moves to
- * another site waits there for this position. */
+/* Returns a position that covers all data of this MODE multi replica. A SESSION client
+ * that moves to another replica waits there for this position. */
 struct shard_position shard_session(struct shard *s);
-/* Sets the shard's list of sites, including this one, and the list's version. The call
- * may be repeated with the same list. A leaving server stays on the list until no site
- * needs its writes. */
+/* Sets the list of a MODE multi shard's replicas, including this one, and the list's
+ * version. The call may be repeated with the same list. A leaving server stays on the
+ * list until no replica needs its writes. */
 void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
                  uint32_t n);
-/* Returns whether this site has received all writes of `leaver`, and `leaver` accepts no
- * new writes. */
+/* Returns whether this MODE multi replica has received all writes of the leaving server
+ * `leaver`, and `leaver` accepts no new writes. */
 bool shard_has_all_of(const struct shard *s, struct server_id leaver);
-/* Returns whether another site has confirmed the local log entry at `index`. An entry
- * that is no longer in memory is old enough to count as confirmed. */
+/* Returns whether another MODE multi replica has acknowledged this replica's log entry at
+ * `index`. An entry that is no longer in memory is old enough to count as
+ * acknowledged. */
 bool shard_told(struct shard *s, struct log_index index);
-/* Returns whether all sites in `ids` use the current site list and have caught up enough
- * to serve. For this site only the catch-up counts, and a new list does not reset
- * that. */
+/* Returns whether all MODE multi replicas in `ids` have caught up enough to serve. The
+ * other replicas must also use the current list from shard_sites(). This replica counts
+ * as ready once it has caught up, even if the list changes later. */
 bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n);
-/* Processes a message from another site or acceptor. Returns false if the message is
- * malformed. `has_room` says whether the WAL and memory have space for other servers'
- * writes. */
+/* Processes a message from another replica in MODE multi or MODE paxos. Returns false if
+ * the message is malformed. `has_room` says whether the WAL and memory have space for
+ * other servers' writes. */
 MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
                          struct block *block, bool has_room, struct instant now);
 
-/* Gets the replication status of the i-th other site. Returns false if there is no such
- * site. */
+/* Gets the replication status of the i-th other replica of a MODE multi shard. Returns
+ * false if there is no such replica. */
 bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
                 struct causal_site *out);
 struct shard_site_info {
-    /* Tombstones and expired keys are kept until every site has received them. */
-    /* Approximate number of keys awaiting removal, up to the caller's limit. */
+    /* Approximate number of tombstones and expired keys that await removal, up to the
+     * caller's limit. They are kept until every replica has received them. */
     uint64_t to_forget;
     uint64_t to_forget_ms;      /* How long the oldest of those keys has been waiting. */
-    struct server_id waits_for; /* The site that is delaying the removal; 0 if none. */
+    struct server_id waits_for; /* The replica that is delaying the removal; 0 if none. */
     /* Conflicts since startup, and in the last minute. */
     uint64_t conflicts, conflicts_lately;
 };
-/* Returns this site's tombstone and conflict statistics. Counts at most `count_most`
- * keys. */
+/* Returns this MODE multi replica's tombstone and conflict statistics. Counts at most
+ * `count_most` keys. */
 struct shard_site_info shard_site_info(struct shard *s, struct wall now,
                                        uint64_t count_most);
 
 /* ---- MODE paxos acceptors (paxos/acceptor.h) ---- */
 /* Returns whether the replica belongs to a MODE paxos shard. */
 bool shard_is_acceptor(const struct shard *s);
-/* Starts to acquire the hash slot of a key that a queued request will write.  Returns false if the slot is
- * contended. */
+/* Starts to acquire the hash slot of a key that a queued request will write. Returns
+ * false if other servers compete for the slot. */
 bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
 /* Sets the Paxos members. During a membership change a quorum also needs a majority of
  * `old`. */
@@ -623,24 +640,28 @@ uint32_t shard_members_now(const struct shard *s,
                            struct server_id ids[PAXOS_MEMBERS_MAX]);
 /* Returns the acceptor's Paxos status and counters. */
 struct paxos_info shard_agreement(const struct shard *s, struct instant now);
-/* Starts a sweep, which acquires each hash slot from `first` to `last`. Afterwards this
- * server and a majority of the members have every write that was agreed before the sweep.
- * A membership change cancels the sweep. Returns the sweep's number for shard_swept(). */
+/* Starts a sweep, in which this server acquires each hash slot from `first` to `last`.
+ * Afterwards this server and a majority of the members have every write that was agreed
+ * before the sweep. A membership change cancels the sweep. Returns the sweep's number for
+ * shard_swept(). */
 uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last);
-/* Returns whether the sweep with this number, or a later one, has completed. */
+/* Returns whether the pass over the hash slots that shard_sweep() started with this
+ * number, or a later one, has completed. */
 bool shard_swept(const struct shard *s, uint64_t sweep);
-bool shard_sweeps(const struct shard *s); /* Returns whether a sweep is running. */
+/* Returns whether a pass that shard_sweep() started is still running. */
+bool shard_sweeps(const struct shard *s);
 
 /* ---- maintenance, events and output ---- */
 /* Proposes the removal of some expired keys and old request ids. Call this periodically
  * on the leader. Returns true if the call made progress or more work is due. */
 bool shard_expire(struct shard *s, struct wall now, struct instant at);
-/* Returns whether the last entry of shard_expire() was full. The caller should then call
- * shard_expire() again as soon as that entry is committed. */
+/* Returns whether the last log entry of shard_expire() reached its size limit, so that
+ * more cleanup remains. The caller should then call shard_expire() again as soon as that
+ * entry is committed. */
 bool shard_is_tidying(const struct shard *s);
-/* Returns the number of system items other than locks and Paxos records, mainly request
- * ids and closed prefixes. While any exist, shard_expire() must be called even if no key
- * has a TTL. */
+/* Returns the number of the shard's internal records other than locks and Paxos state.
+ * These are mainly request ids and closed key prefixes. While any exist, the server must
+ * call shard_expire() to remove old request ids, even if no key has a TTL. */
 uint64_t shard_remembered(const struct shard *s);
 bool shard_busy(const struct shard *s); /* Returns whether a storage job is running. */
 /* Returns whether this shard is waiting for a WAL write or sync. */
@@ -648,10 +669,11 @@ bool shard_syncing(const struct shard *s);
 
 /* Processes a Raft message from another replica. */
 void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now);
-/* The next five functions report a change in the connection to a peer. Idle groups send
- * no heartbeats and rely on these events (raft.h). Each function returns true if the
- * event concerns this shard; the caller must then call shard_end_iteration().
- * shard_unsent() reports that this server dropped messages to the peer. */
+/* shard_unsent(), shard_peer_lost(), shard_peer_up(), shard_peer_silent() and
+ * shard_wake() report a change in the connection to a peer. Idle groups send no
+ * heartbeats and rely on these events (raft.h). Each function returns true if the event
+ * concerns this shard; the caller must then call shard_end_iteration(). shard_unsent()
+ * reports that this server dropped messages to the peer. */
 bool shard_unsent(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_lost(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_up(struct shard *s, struct server_id peer, struct instant now);
@@ -705,15 +727,17 @@ struct shard_out {
     /* Raft messages to send now. The log records that they depend on are durable. */
     const struct raft_msg *msgs;
     uint32_t n_msgs;
-    const struct causal_msg *letters; /* Messages to send to other sites or acceptors. */
+    /* Messages to the other replicas in MODE multi or MODE paxos. */
+    const struct causal_msg *letters;
     uint32_t n_letters;
-    /* A site whose writes are not accepted because its clock is too far ahead; 0 if
-     * none. */
+    /* A MODE multi replica whose writes are not accepted because its clock is too far
+     * ahead; 0 if none. */
     struct server_id early;
-    struct server_id malformed; /* A site that sent malformed data; 0 if none. */
-    struct kv_job *job;         /* Storage job to run; NULL if none. */
-    /* The job installs a snapshot that discards uncommitted entries. The caller must save
-     * those entries first. */
+    /* A MODE multi replica that sent malformed data; 0 if none. */
+    struct server_id malformed;
+    struct kv_job *job; /* Storage job to run; NULL if none. */
+    /* `job` installs a snapshot that discards uncommitted log entries. The caller must
+     * save those entries before running the job. */
     bool gives_way;
     /* The caller must read the entries in `load` from the WAL and pass them to
      * shard_loaded(). */
@@ -723,30 +747,33 @@ struct shard_out {
     /* The replica has diverged from the leader of this epoch and must be recreated. */
     bool apart;
     struct log_index apart_from, apart_upto; /* See struct raft_out. */
-    bool quiet; /* The shard is idle. The server sends idle heartbeats for the shard. */
+    /* The shard is idle and sends no Raft heartbeats. The server's own heartbeats stand
+     * in for them. */
+    bool quiet;
     /* Discarded entries (see struct raft_out), valid until the end of the next
      * iteration. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
     /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
     struct server_id accused;
-    bool progressed; /* Reply conditions may have been met or lost. */
+    /* Replies that wait on this shard may now be ready, or have failed. */
+    bool progressed;
     /* The WAL may drop this shard's entries up to this index; 0 if unchanged. */
     struct log_index released;
     struct instant wake;
 };
 /* Ends an event loop iteration: appends new records to `wal`, applies committed entries
- * and fills in `out`. `wall` is 0 while the wall-clock time is unknown. Sites and
- * acceptors do not serve until the time is known; a site needs the time to timestamp its
- * writes. */
+ * and fills in `out`. `wall` is 0 while the wall-clock time is unknown. Replicas in MODE
+ * multi and MODE paxos do not serve until the time is known; MODE multi needs it to
+ * timestamp writes. */
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall wall, struct shard_out *out);
 
 /* ---- inspection ---- */
 /* Returns the id of the shard's Raft group. */
 struct group_id shard_group(const struct shard *s);
-/* Returns the Raft status. `transferring` is also set while locks are being logged for a
- * transfer. */
+/* Returns the Raft status. `transferring` is also set while the leader logs the remaining
+ * time of each lock in preparation for a leadership transfer. */
 struct raft_info shard_status(const struct shard *s);
 /* Replies with the error `o`, filling in `command` and the shard's keyspace as
  * error_format() does. */

@@ -6,15 +6,20 @@
 #include "shard/txn/txn.h"
 
 /* close.c */
-/* Rebuilds the set of closed prefixes after the store's contents were replaced. */
+/* Rebuilds the in-memory set of the key prefixes that the shard refuses, after the
+ * store's contents were replaced. */
 void close_rebuild(struct shard *s);
-/* Updates the set of closed prefixes for a staged or applied effect. */
+/* Adds a key prefix to the in-memory set of refused prefixes if the effect `e` closes
+ * that prefix. */
 void close_note(struct shard *s, const struct effect *e);
-/* Returns whether invariant S5 (shard_state.h) holds. */
+/* Returns whether every key prefix that the store marks as closed is in the in-memory set
+ * (invariant S5 in shard_state.h). */
 bool close_is_sound(const struct shard *s);
-/* Returns whether the request uses a key whose prefix is closed. */
+/* Returns whether the request uses a key that the shard refuses because its prefix is
+ * moving to another keyspace. */
 bool close_refuses(struct shard *s, const struct shard_request *q);
-/* Returns whether a read or write of this key is refused because its prefix is closed. */
+/* Returns whether the shard refuses a read or write of this key because its prefix is
+ * moving to another keyspace. */
 bool close_refuses_key(struct shard *s, struct bytes key, bool writes);
 
 /* txn/txn.c */
@@ -31,8 +36,9 @@ void txn_term_ends(struct shard *s);
 /* Wakes the waiting requests whose keys are now unlocked, or all waiting requests if
  * `all` is true. */
 void txn_wake(struct shard *s, bool all);
-/* Returns whether the request must wait for a transaction lock or for earlier waiters. If
- * so, a leader queues the request's ticket. */
+/* Returns whether the request must wait for a transaction's lock on a key, or for earlier
+ * requests that wait for the same key. If so, a leader queues the request under
+ * q->ticket. */
 bool txn_is_behind(struct shard *s, const struct shard_request *q);
 /* Like txn_is_behind(), with a fast path for shards without transactions. */
 static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q)
@@ -45,9 +51,9 @@ bool txn_meets(struct shard *s, struct bytes key, bool writes);
 /* Like txn_meets(), for a script that lists keys. Such a script waits while any key has a
  * transaction's write lock. */
 bool txn_meets_any_write(struct shard *s);
-/* Returns whether the entry at `index` holds the effects of a committed cross-shard
- * transaction. Readers need not wait for this entry: if it is lost, the next leader finds
- * the PREPARED record and commits the same effects. */
+/* Returns whether the log entry at `index` applies the writes of a cross-shard
+ * transaction that is already committed. Readers need not wait for this entry: if it is
+ * lost, the next leader finds the PREPARED record and applies the same writes. */
 bool txn_has_decided(const struct shard *s, struct log_index index);
 /* Returns whether any prepared transaction has locked the key. */
 bool txn_has_claimed(const struct shard *s, struct bytes key);
@@ -61,10 +67,12 @@ static inline void notifications_begin(struct shard *s)
     s->events = n != NULL && n->events.flags != 0 ? &n->events : NULL;
     if (UNLIKELY(s->events != NULL)) s->events->out.len = 0;
 }
-/* Queues the collected events. If `wrote` is true they wait for the commit of the current
- * entry; otherwise only for earlier events. */
+/* Queues the keyspace events of the current request. If `wrote` is true, they are
+ * published after the current log entry is committed. Otherwise they wait only for
+ * earlier events. */
 void notifications_hold(struct shard *s, bool wrote);
-/* Creates the `expired` event for a key that a MODE multi site is removing now. */
+/* Creates the `expired` keyspace event for a key that a MODE multi replica is removing
+ * now. */
 void notifications_site_expired(struct shard *s, struct bytes key);
 /* Returns whether changed keys must be recorded for client-side caching. */
 static inline bool notifications_is_tracked(const struct shard *s)
@@ -79,12 +87,12 @@ void notifications_note(struct shard *s, const struct effect *e);
 void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms);
 
 /* txn/backup_hold.c */
-/* Ends the backup hold, if there is one. */
+/* Cancels this shard's part in a multi-shard backup, if there is one, so that
+ * transactions can be prepared again. */
 void hold_end(struct shard *s);
 /* Returns whether the memtable must be frozen now for a backup. */
 bool hold_is_due(const struct shard *s);
-/* Opens the backup's export after a checkpoint, if the backup waits for that
- * checkpoint. */
+/* Opens the checkpoint that was just written for reading, if a backup waits for it. */
 void hold_copy(struct shard *s);
 
 /* checkpoint.c */
@@ -124,13 +132,15 @@ void transfer_end_all(struct shard *s);
 struct instant transfer_wake(const struct shard *s);
 
 /* Implements view.may_list (listing.c). Returns the error for a script that may not list
- * the keys matching `glob`. Sets the range of places to scan. */
+ * the keys matching `glob`. Sets `begin` and `end` to the range of the key order to
+ * scan. */
 enum error_code listing_check(void *ctx, const struct bytes *glob,
                               struct key_place *begin, struct key_place *end);
 
 /* command_view.c */
-void evaluation_open(struct shard *s); /* Sets up the view of a new replica. */
-/* Updates the view's options that depend on the cluster's feature level. */
+/* Sets up s->view, through which commands access a new replica. */
+void evaluation_open(struct shard *s);
+/* Updates the options in s->view that depend on the cluster's feature level. */
 void evaluation_refresh_view(struct shard *s);
 /* Adds an effect to the current entry in the way that the shard's mode requires. */
 void shard_emit(struct shard *s, const struct effect *e);
@@ -139,16 +149,20 @@ struct log_index evaluation_change(struct shard *s, struct bytes key, struct wal
 /* Records that the reply shows this item, or its absence. The reply then waits until that
  * state is committed. */
 void evaluation_saw(struct shard *s, bool found, const struct item *item);
-/* Appends `e` to the current entry and stages `staged`, its result on this replica. */
+/* Appends the effect `e` to the current log entry, and applies `staged` to this replica's
+ * uncommitted state. The two differ in MODE multi and MODE paxos, where the stored form
+ * is not the logged form. */
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged);
-/* Appends an effect to the current entry. The caller stages the result. */
+/* Appends an effect to the current log entry. The caller must apply the change to the
+ * store itself. */
 void shard_log(struct shard *s, const struct effect *e);
 
 /* evaluate.c */
-/* Returns whether the request has a script that must wait for the next event loop iteration. */
+/* Returns whether the request has a script that must wait for the next event loop
+ * iteration. */
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q);
-/* Runs the request's commands without checking watches or fences. Returns false if a
- * script was stopped; all changes are then undone. */
+/* Runs the request's commands without checking watched keys or FENCE tokens. Returns
+ * false if a script was stopped; this function has then undone all changes. */
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
                              struct reply *reply, bool may_write_now);
 /* Begins a new log entry. Add effects with shard_emit(), then call evaluation_end(). */
@@ -156,12 +170,13 @@ void evaluation_begin(struct shard *s, struct wall now);
 /* Proposes the current entry if it has effects, and sets the reply condition. */
 void evaluation_end(struct shard *s, enum policy_read read,
                     struct shard_reply_condition *condition);
-/* Returns the refusal that applies before evaluation starts, or SHARD_TAKEN. */
+/* Returns the reason why the request cannot be evaluated now, such as locked keys, or
+ * SHARD_TAKEN if it can. */
 MUST_USE enum shard_refusal evaluation_may_run(struct shard *s,
                                                const struct shard_request *q);
 /* Evaluates this shard's part of a cross-shard transaction and returns the vote. The
- * replies are kept. The effects are appended to `effects` and removed from the
- * overlay. */
+ * commands' replies are appended to `reply`. Their changes are appended to `effects` and
+ * then undone in the store. */
 enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct buf *effects);
 /* Samples the applied index for shard_unchanged(). `applied` is the index from before
@@ -169,7 +184,8 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
 void evaluation_mark(struct shard *s, struct log_index applied);
 /* Returns whether the key, or one of its hash fields, has expired and is still stored. */
 bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now);
-enum { SHARED_BYTES = 16 << 10 }; /* No more requests join a shared entry of this size. */
+/* Requests stop sharing a log entry once it has this size. */
+enum { SHARED_BYTES = 16 << 10 };
 /* Returns how much an entry counts towards a per-iteration work limit. A larger entry
  * counts more, because several requests may share it. */
 static inline uint32_t entry_weight(struct bytes payload)
@@ -179,16 +195,17 @@ static inline uint32_t entry_weight(struct bytes payload)
     return 1 + (uint32_t)(payload.len < SHARED_BYTES ? payload.len : SHARED_BYTES) /
                    REQUEST_BYTES;
 }
-/* Proposes the shared entry if one is open. evaluation_begin() also does this. */
+/* Proposes the log entry that several requests of this iteration share, if there is one.
+ * evaluation_begin() also does this. */
 void evaluation_close(struct shard *s);
 
-/* Runs the commands if all watches and fences hold. Returns false if they do not hold or
- * a script was stopped. */
+/* Runs the commands if no watched key has changed and all FENCE tokens are valid. Returns
+ * false if one of these checks fails or a script was stopped. */
 bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply *reply,
                     bool may_write_now);
 
-/* Like evaluation_run(), but also records the request's new id together with its
- * reply. */
+/* Like evaluation_run(), but also stores the request's CLIENT REQUEST id and reply, so
+ * that a retry is not executed again. */
 bool evaluation_dedup(struct shard *s, const struct shard_request *q,
                       struct reply *reply);
 
@@ -212,10 +229,11 @@ void acceptor_emit(struct shard *s, const struct effect *e);
 /* Records a key that a read has looked up, so that other acceptors can confirm the
  * result. */
 void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item);
-/* Records that the request has walked from `from` to `to`, or to the end if `to` is NULL. */
+/* Records that the request has scanned the key order from `from` to `to`, or to the end
+ * if `to` is NULL. A majority must later confirm that range. */
 void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to);
-/* Returns the position of a write. `saw` comes from the reply condition and is the hash
- * slot plus 1. */
+/* Returns the position of a MODE paxos write. `saw` is shard_reply_condition.saw, which
+ * in this mode holds the hash slot plus 1. */
 struct shard_position acceptor_position(const struct shard *s, struct log_index saw);
 /* Reports a newly logged entry to the Paxos core, which replicates the entry if this
  * server wrote it. */
@@ -242,25 +260,29 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
 /* Advances the Paxos core and adds its messages and wake-up time to `out`. */
 void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 
-/* multi/: these functions require s->site, except those that create or free it. */
-/* Restores a site from the data of site_save(). Returns false if the format is
- * unknown. */
+/* multi/: these functions require s->site, the state of a MODE multi replica, except
+ * those that create or free it. */
+/* Restores a MODE multi replica from the data of site_save(). Returns false if the format
+ * is unknown. */
 MUST_USE bool site_open(struct shard *s, struct cursor saved, struct log_index base);
-void site_free(struct shard *s); /* Frees the site, if there is one. */
-/* Appends the site's replication state for a checkpoint. */
+void site_free(struct shard *s); /* Frees the MODE multi state, if there is any. */
+/* Appends the MODE multi replication state for a checkpoint. */
 void site_save(struct shard *s, struct buf *out);
-/* Resets the site's per-entry state for a new entry. */
+/* Resets the MODE multi state that describes the current log entry, for a new entry. */
 void site_begin(struct shard *s, struct wall now);
-/* Marks the current entry as local, so that it is not sent to other sites. */
+/* Marks the current log entry as local, so that it is not sent to the other MODE multi
+ * replicas. */
 void site_stays_here(struct shard *s);
 /* Converts a command's effect into CRDT writes and adds them to the current entry. */
 void site_emit(struct shard *s, const struct effect *e);
-/* Writes the final number of changes into the stamp of a complete entry. */
+/* Writes the final number of changes into the replication header of a complete log
+ * entry. */
 void site_count(struct shard *s, struct bytes payload);
 /* Reports a newly logged entry to the replication core and moves its effects to the
  * memtable. */
 void site_logged(struct shard *s, struct log_index at);
-/* Adds the entry's writer to the table of writers (W2 in multi/site.h). */
+/* Adds the replica incarnation that wrote `entry` to the table of known writers, which is
+ * needed to decode stored values (W2 in multi/site.h). */
 void site_note_writer(struct shard *s, const struct raft_entry *entry);
 /* Applies an entry during log replay. */
 void site_replay(struct shard *s, const struct raft_entry *entry);
@@ -273,9 +295,11 @@ bool site_expire(struct shard *s, struct wall now);
 /* Returns the index up to which the log may be truncated: `base`, or less during a state
  * transfer. */
 struct log_index site_log_floor(const struct shard *s, struct log_index base);
-/* Tags a change index for WATCH with this server's incarnation. */
+/* Combines the log index of a key's last change with a number that identifies this run of
+ * the server. WATCH needs this in MODE multi and MODE paxos, where each replica has its
+ * own log. */
 struct log_index site_change(const struct shard *s, struct log_index change);
-/* Returns the position of this site's last durable write. */
+/* Returns the position of this MODE multi replica's own last durable write. */
 struct shard_position site_position(const struct shard *s);
 /* Implements shard_position() for MODE multi. */
 enum shard_position_state site_position_state(const struct shard *s,
@@ -299,11 +323,12 @@ bool site_find(struct shard *s, struct bytes key, struct item *item);
 void site_show(struct shard *s, struct bytes key, struct item *item);
 
 /* txn/dedup.c */
-/* Returns whether the request's id is remembered. If so, writes the original reply, or an
- * error if that reply is unavailable or the id belongs to other commands. */
+/* Returns whether a request with this CLIENT REQUEST id was already executed. If so,
+ * writes the original reply, or an error if that reply is unavailable or the id belongs
+ * to other commands. */
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q,
-                        /* Returns whether the shard can remember another request id. */
                         struct reply *reply);
+/* Returns whether the shard can store another request id. */
 bool dedup_has_space(const struct shard *s);
 /* Adds the request's id and reply to the current entry. */
 void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
@@ -316,54 +341,63 @@ void dedup_sweep(struct shard *s);
 
 /* txn/lock.c */
 void lock_begin(struct shard *s); /* Initializes the lock state of a new replica. */
-void lock_end(struct shard *s);   /* Drops all leases when leadership ends. */
+/* Forgets the end times of all locks when leadership ends. */
+void lock_end(struct shard *s);
 /* Frees the in-memory lock state. */
 void lock_free(struct shard *s);
-/* Removes locks whose lease has ended. The leader calls this before it sends the
+/* Removes locks whose TTL has run out. The leader calls this before it sends the
  * iteration's entries. */
 void lock_on_iteration(struct shard *s);
-/* Returns when lock_on_iteration() must run again, or 0. On a new leader, first loads the
- * leases from the store. */
+/* Returns when lock_on_iteration() must run again, or 0. On a new leader, first starts a
+ * timer for each lock in the store. */
 struct instant lock_wake(struct shard *s);
-/* Returns whether invariant S6 (shard_state.h) holds. */
+/* Returns whether a ready leader has a timer (lease) for exactly the locks in the store
+ * (invariant S6 in shard_state.h). */
 bool lock_is_sound(const struct shard *s);
-/* Queues a lock hash or ticket for shard_freed() to return. */
+/* Queues `what` for shard_freed() to return. `what` is the hash of a released lock, or
+ * the ticket of a request that may be retried. */
 void shard_note_freed(struct shard *s, uint64_t what);
 /* Returns whether the request is a LOCK ACQUIRE that has to wait (SHARD_PARKED). */
 bool lock_parks(struct shard *s, const struct shard_request *q);
-/* Restores the leases of the locks that an undone request had released. */
+/* Restarts the timers (leases) of the locks that the request had released, after its
+ * changes were undone. */
 void lock_undone(struct shard *s, const struct shard_request *q);
-/* Checks the request's FENCE commands. Returns ERROR_NONE if all of them hold. */
+/* Checks the request's FENCE commands. Returns ERROR_NONE if each names the current token
+ * of its lock. */
 enum error_code lock_fences(struct shard *s, const struct shard_request *q);
 /* Executes a LOCK or FENCE command. This implements view.lock; `ctx` is the shard. */
 void lock_run(void *ctx, const struct command_call *call);
-/* Emits the remaining time of at most `most` locks from the position (`place`, `skip`) on, and advances
- * the position.  Returns false after the last lock. */
+/* Adds the remaining time of at most `most` locks to the current log entry. Starts at the
+ * scan position (`place`, `skip`) and advances it. Returns false after the last lock. */
 bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
                          uint32_t most);
 
 /* txn/lock_carry.c */
-/* Returns true if a transfer to `to` must wait for the locks' remaining times to be logged.  The transfer
- * then starts by itself. */
+/* Returns true if a leadership transfer to `to` must wait until the remaining times of
+ * the locks are logged. The shard then starts the transfer by itself. */
 bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
-/* Returns true if the membership `next` removes this leader and must wait for the same reason.  The caller
- * requests the change again later. */
+/* Returns true if the membership `next` removes this leader, and the change must wait
+ * until the remaining times of the locks are logged. The caller must request the change
+ * again later. */
 bool lock_carry_delays_change(struct shard *s, const struct raft_config *next);
-/* Logs the next batch of remaining times.  Call this before Raft's output is
+/* Logs the remaining times of the next batch of locks. Call this before Raft's output is
  * collected. */
 void lock_carry_on_iteration(struct shard *s);
-/* Returns when lock_carry_on_iteration() must run again; 0 if no pass is active. */
+/* Returns when lock_carry_on_iteration() must run again, or 0 if no remaining times are
+ * being logged. */
 struct instant lock_carry_wake(const struct shard *s);
 
 /* received.c */
-/* Unstages the uncommitted entries that this follower shows. */
+/* Drops the uncommitted entries that this follower has made visible to reads. */
 void received_forget(struct shard *s);
 /* Calls received_forget() if there is a new leader. */
 void received_follow(struct shard *s);
-/* Returns whether this follower has already staged the entry that is about to be applied,
- * and stops counting the entry's bytes. */
+/* Returns whether this follower has already made the entry visible to reads, before its
+ * commit. If so, subtracts the entry's size from s->received.bytes. Call this when the
+ * entry is about to be applied. */
 bool received_is_staged(struct shard *s, const struct raft_entry *entry);
 
 /* shard.c */
-/* Queues a Raft message. The message is sent once the message's mark is durable. */
+/* Queues a Raft message. The message is sent once the log writes that it depends on
+ * (m->after) are durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);

@@ -18,8 +18,8 @@
 #include "base/hmap.h"
 #include "shard/shard.h"
 
-/* A batch of log writes that becomes durable when the WAL is synced up to `lsn`. A lazy
- * batch only has to be written. */
+/* A batch of log writes that becomes durable when the WAL is synced up to `lsn`. A `lazy`
+ * batch counts as durable once written, without a sync. */
 struct shard_pending {
     uint64_t mark;
     struct lsn lsn;
@@ -31,7 +31,7 @@ enum { SHARD_PENDING_MAX = 64, SHARD_ROUNDS_MAX = 64 };
 /* A server may hold ten thousand shards, most of them idle. The rings and lists below
  * therefore start empty and double in size up to their limits. */
 
-struct shard_round { /* A follower's read round to which the leader has replied. */
+struct shard_round { /* The leader's reply to a follower's ReadIndex request. */
     uint64_t round;
     struct log_index index; /* The leader's commit index; 0 if the leader refused. */
 };
@@ -67,11 +67,12 @@ struct shard_install {
 /* The uncommitted entries that a follower shows to READ any clients (received.c). */
 struct shard_received {
     struct term term; /* Term of the leader that sent the entries. */
-    /* Last staged entry. If not above `applied`, nothing is staged. */
+    /* Last entry that reads can see. If not above shard.applied, reads see no uncommitted
+     * entry. */
     struct log_index upto;
     /* An entry that must not be shown before it is applied; 0 if none was found. */
     struct log_index waits;
-    uint64_t bytes; /* Total payload size of the staged entries. */
+    uint64_t bytes; /* Total payload size of the uncommitted entries shown. */
 };
 
 /* Samples of the applied index over time. txn/dedup.c uses them to find the age of a
@@ -92,7 +93,8 @@ struct shard_ages {
     struct log_index older; /* The previous value of `old`. */
 };
 
-/* A pass over all locks that logs their remaining times (txn/lock_carry.c). */
+/* The progress of logging each lock's remaining time before a leadership transfer
+ * (txn/lock_carry.c). */
 struct lock_carry {
     bool active;
     bool transfers;         /* A leader transfer starts when the pass ends. */
@@ -101,20 +103,20 @@ struct lock_carry {
     uint32_t skip;
     uint32_t batches;
     struct log_index awaited; /* The next batch waits until this entry is applied. */
-    /* The pass is abandoned at this time unless it logs another batch. */
+    /* Logging is abandoned at this time unless another batch of locks has been logged. */
     struct instant give_up;
-    struct instant ended; /* End of the last pass; 0 if there was none. */
+    struct instant ended; /* When logging last ended; 0 if it never ran. */
 };
 
 /* The leader's in-memory state of locks (txn/lock.c). */
 struct shard_locks {
-    struct term term;     /* Term in which the leases were loaded; 0 if none. */
-    struct hmap leases;   /* Maps the hash of a lock's name to its struct lease. */
-    struct heap ends;     /* The leases, ordered by end time. */
-    bool has_last;        /* The store has a record of the last fencing token. */
+    struct term term;   /* Term in which `leases` was filled from the store; 0 if none. */
+    struct hmap leases; /* Maps the hash of a lock's name to its struct lease. */
+    struct heap ends;   /* The leases, ordered by end time. */
+    bool has_last;      /* The store has a record of the last fencing token. */
     struct instant begun; /* Time at which this replica became leader. */
-    /* Time from which fencing tokens may be issued, if a request waits for it; otherwise
-     * 0. */
+    /* A new leader may have to wait before it issues the first fencing token. This is the
+     * end of that wait if a request is waiting; otherwise 0. */
     struct instant early;
     struct buf freed; /* Queue of u64 values for shard_freed(). */
     struct shard_parking parking;
@@ -123,10 +125,10 @@ struct shard_locks {
 
 /* The state of a backup that spans several shards (txn/backup_hold.h). */
 struct shard_hold {
-    uint64_t by; /* Id of the backup that holds the shard; 0 if none. */
-    struct log_index
-        /* The backup must include the log up to this index; 0 before shard_fix(). */
-        wanted;
+    /* Id of the backup that has paused this shard's transactions; 0 if none. */
+    uint64_t by;
+    /* The backup must include the log up to this index; 0 before shard_fix(). */
+    struct log_index wanted;
     bool frozen, copied;
     struct store_export *copy;
 };
@@ -137,7 +139,7 @@ enum shard_job_kind {
     SHARD_JOB_INSTALL,
     SHARD_JOB_DIGEST,
     SHARD_JOB_SWEEP,
-    SHARD_JOB_STATE, /* State transfer between sites (multi/site_state.c). */
+    SHARD_JOB_STATE, /* MODE multi state transfer (multi/site_state.c). */
 };
 
 struct shard {
@@ -167,7 +169,8 @@ struct shard {
     struct shard_pending *pending; /* Ring of batches that are not yet durable. */
     uint32_t pending_at, n_pending, pending_cap;
     uint64_t durable_mark;
-    /* Outgoing messages, each waiting until a mark is durable. */
+    /* Outgoing Raft messages that wait until the log writes they depend on are
+     * durable. */
     struct raft_msg *held;
     uint32_t n_held, held_cap;
     struct raft_msg *out_msgs;
@@ -185,13 +188,14 @@ struct shard {
     struct buf entry; /* Encoded effects of the current entry. */
     /* Replaces `entry` once the entry contains a large value. */
     struct block *entry_block;
-    /* If `entry_block` is borrowed from a request or message, the part of it that is the
-     * entry; otherwise empty. */
+    /* If `entry_block` is the receive buffer of a request or message, the part of that
+     * buffer that is the entry; otherwise empty. */
     struct bytes entry_lent;
     struct block *lent; /* Copy of shard_request.lent for the current request. */
     size_t lent_at;
     const struct shard_request *request; /* The request being evaluated, or NULL. */
-    /* A refusal that was found in the middle of the evaluation. */
+    /* The reason to refuse the current request, if one was found only during its
+     * evaluation, such as a locked key that a script accesses. Otherwise SHARD_TAKEN. */
     enum shard_refusal refused;
     /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
      * misses. */
@@ -199,12 +203,12 @@ struct shard {
     struct log_index next_index; /* Log index that the current entry will get. */
     /* Newest possibly uncommitted entry that the evaluation has read. */
     struct log_index seen;
-    /* Newest entry that the reply depends on, including deletes implied by absent
-     * keys. */
+    /* Newest log entry that the current reply depends on. If a key was absent, this
+     * covers the entries that may have deleted it. */
     struct log_index saw;
     /* Replies that depend only on entries up to this index may be sent. */
     struct log_index acked;
-    /* Hashes of the prefixes that are or were closed (close.c). */
+    /* Hashes of the key prefixes that the shard refuses or once refused (close.c). */
     struct hmap maybe_closed;
     /* Two samples of the applied index for shard_unchanged(). The second is at least
      * UNCHANGED_MS newer than the first. */
@@ -228,19 +232,19 @@ struct shard {
 
     /* Background removal of old request ids and deleted data. */
     struct shard_ages ages;
-    /* The last full cleanup entry, until it is applied; otherwise 0. See
-     * shard_is_tidying(). */
+    /* The last cleanup entry that reached its size limit, until it is applied; otherwise
+     * 0. See shard_is_tidying(). */
     struct log_index tidying;
     /* Where the scan over request ids continues; 0 at the start. */
     struct key_place dedup_at;
 
     struct shard_locks locks;
-    bool
-        /* The current reply depends on a lock's lease, so a majority must confirm
-         * leadership before the reply is sent. */
-        proves;
+    /* The current reply depends on who holds a lock, so a majority must confirm this
+     * server's leadership before the reply is sent. */
+    bool proves;
 
-    /* Read rounds that the Raft core has confirmed. */
+    /* Rounds of leadership confirmation for reads (Raft ReadIndex) that have
+     * completed. */
     uint64_t confirmed_round;
     struct shard_round *rounds;
     uint32_t n_rounds, rounds_cap;
@@ -250,7 +254,7 @@ struct shard {
     struct kv_job *job; /* The running storage job, or NULL. */
     enum shard_job_kind job_kind;
     bool want_checkpoint, want_digest, digest_needs_checkpoint;
-    /* Earliest time of the next job, for example after a failure. */
+    /* Earliest time of the next storage job, for example after a failure. */
     struct instant retry_at;
     /* Time of the next check for obsolete data in the storage engine. */
     struct instant sweep_at;

@@ -25,8 +25,8 @@ static struct shard_sender *sender_of(struct shard *s, struct server_id to)
     return NULL;
 }
 
-/* Returns an unused sender, or NULL. There are as many senders as the Raft core has
- * concurrent snapshots. */
+/* Returns an unused struct shard_sender, or NULL. There is one for each snapshot that the
+ * Raft core may send concurrently. */
 static struct shard_sender *sender_free(struct shard *s)
 {
     if (s->n_senders == 0) {
@@ -125,7 +125,8 @@ void transfer_end_all(struct shard *s)
     }
 }
 
-/* Drops the bytes that the receiver already has from the front of the window. */
+/* Drops the bytes that the receiver already has from the front of the send buffer
+ * (x->window). */
 static void sender_advance(struct shard *s, struct shard_sender *x)
 {
     const uint64_t more = x->ahead > x->acked ? x->ahead - x->acked : 0;
@@ -162,8 +163,9 @@ void transfer_reply(struct shard *s, const struct raft_msg *m)
     sender_advance(s, x);
 }
 
-/* Returns the offset in the store's stream at which the window ends. That stream begins
- * after the membership blob. */
+/* Returns the offset in the store's snapshot stream at which the send buffer (x->window)
+ * ends. The transmitted stream has the encoded Raft membership in front of the store's
+ * stream, so that length is subtracted. */
 static uint64_t stream_offset(const struct shard_sender *x)
 {
     const struct bytes extra = store_snapshot_base(x->snap).extra;
@@ -219,8 +221,9 @@ static bool rate_take(struct shard *s, uint64_t bytes)
     return true;
 }
 
-/* Queues the unsent part of the window. If `ask_again` is set and all bytes are
- * acknowledged, sends an empty last piece to ask whether the install has finished. */
+/* Queues the unsent part of the send buffer (x->window). If `ask_again` is set and all
+ * bytes are acknowledged, sends an empty last piece to ask whether the follower has
+ * finished installing the snapshot. */
 static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
 {
     const struct store_base base = store_snapshot_base(x->snap);
@@ -271,7 +274,8 @@ void transfer_on_iteration(struct shard *s)
         fill_window(s, x);
         sender_advance(s, x);
         if (x->ahead > x->acked)
-            /* We send nothing while skipping ahead, so do not time out the receiver. */
+            /* The sender is skipping data that the receiver already has. It sends nothing
+             * meanwhile, so the lack of replies must not cause a timeout. */
             x->heard = s->now;
         else
             send_pieces(s, x, again);
@@ -393,8 +397,9 @@ void transfer_receive(struct shard *s, const struct raft_msg *m)
         in->received += m->data.len;
     }
     buf_put(&in->backlog, bytes.at, bytes.len);
-    /* Withhold the reply while the backlog is large, which slows down the sender. An
-     * empty piece is only a liveness check and always gets a reply. */
+    /* Do not acknowledge the piece while much received data is still unwritten, which
+     * slows down the sender. An empty piece is only a liveness check and always gets a
+     * reply. */
     if (m->data.len == 0 || in->backlog.len <= s->config.snapshot_piece_bytes)
         answer(s, 0);
 }

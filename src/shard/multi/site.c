@@ -105,7 +105,7 @@ void site_free(struct shard *s)
     s->site = NULL;
 }
 
-/* The data follows the membership in a checkpoint: u8 format, u8 flags (1 for
+/* In a checkpoint, this data follows the Raft membership: u8 format, u8 flags (1 for
  * last-writer-wins, 2 for ready), then the output of causal_save(). */
 void site_put_saved(const struct shard *s, struct causal *c, struct buf *out)
 {
@@ -147,8 +147,9 @@ struct cells *site_cells(struct shard *s, const struct store_base *base)
     return cells;
 }
 
-/* The digest treats expiry as of the end of the current minute. Sites remove expired data
- * at different times, and a common cutoff keeps their digests comparable. */
+/* The digest leaves out data that expires before the end of the current minute. Replicas
+ * remove expired data at different times, and this common cutoff keeps their digests
+ * comparable. */
 struct kv_job *site_digest(struct shard *s)
 {
     const struct store_base base = store_base(s->store);
@@ -211,7 +212,7 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
     site->n_ids = n;
     check(n <= CAUSAL_SITES_MAX);
     memcpy(site->ids, ids, n * sizeof *ids);
-    /* Add 1, because the core uses version 0 for "no list yet". */
+    /* Add 1, because causal_members() reserves version 0 for "no list yet". */
     causal_members(site->causal, version + 1, ids, n, site->ready);
 }
 
@@ -226,7 +227,8 @@ bool shard_has_all_of(const struct shard *s, struct server_id leaver)
 {
     struct causal_site site;
 
-    /* In MODE paxos no acknowledged write exists on only one server. */
+    /* In MODE paxos every acknowledged write is on a majority, so the leaving server has
+     * no writes that the others need. */
     if (s->site == NULL) return true;
     return site_of(s, leaver, &site) && site.follows && site.to_come == 0;
 }
@@ -318,8 +320,9 @@ static enum causal_at entry_at(void *ctx, struct log_index index,
 
 /* ---- client positions ---- */
 
-/* Log indexes are local, so an index from WATCH is meaningful only at the same site and
- * in the same incarnation. */
+/* In MODE multi each replica has its own log, so a log index that WATCH returned is
+ * meaningful only at the same replica, and only until it restarts. The result therefore
+ * combines the index with a number that identifies this run of the server. */
 struct log_index site_change(const struct shard *s, struct log_index change)
 {
     enum { INDEX_BITS = 44, INCARNATION_BITS = 18 };
@@ -332,9 +335,10 @@ struct log_index site_change(const struct shard *s, struct log_index change)
                               incarnation << INDEX_BITS | change.v};
 }
 
-/* Other sites cannot interpret this site's log indexes, so a position is a dot. The
- * writer is stored as the term and the sequence number as the index. A site that has this
- * dot also has everything that the writer had seen before. */
+/* Other replicas cannot interpret this replica's log indexes. So a client's position is
+ * the id (dot) of this replica's last durable write: the writer is stored in the `term`
+ * field and the sequence number in `index`. A replica that has this write also has
+ * everything that the writer had seen before. */
 struct shard_position site_position(const struct shard *s)
 {
     const uint64_t writer = causal_last(s->site->causal).writer;
@@ -343,8 +347,9 @@ struct shard_position site_position(const struct shard *s)
     return (struct shard_position){{vector_of(durable, writer)}, {writer}, true};
 }
 
-/* If the site has received writes since the last local entry, this logs an empty entry
- * whose dot covers them. That entry may not be durable yet. */
+/* If this replica has received other replicas' writes since its own last write, this
+ * function logs an empty entry that depends on them. The id of that entry then covers all
+ * the data. The entry may not be durable yet. */
 struct shard_position shard_session(struct shard *s)
 {
     struct shard_reply_condition condition;
@@ -380,7 +385,8 @@ bool shard_told(struct shard *s, struct log_index index)
     if (s->site == NULL) return true;
     while (index.v > 0 && site_entry(s, index, &e) && meta.len == 0) {
         (void)entry_effects(e.payload, &meta);
-        index.v--; /* A local entry has no stamp, so check the previous entry instead. */
+        /* If this entry is not replicated, the loop checks the one before it. */
+        index.v--;
     }
     return meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp) ||
            causal_copies(s->site->causal, stamp.dot) > 0;
@@ -388,8 +394,10 @@ bool shard_told(struct shard *s, struct log_index index)
 
 /* ---- tombstone removal ---- */
 
-/* Removes the causally stable tombstones and expired versions of the next string key that
- * is due. Returns true if the caller should continue with another key. */
+/* Cleans up the next string key that is due. Removes the key's tombstones and expired
+ * versions from before `before_ms`, provided that every replica has received the key's
+ * last change (log index at most `seen`). Returns true if the caller should continue with
+ * another key. */
 static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen,
                         uint32_t *steps)
 {
@@ -400,7 +408,8 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     if (!store_due(s->store, (struct wall){before_ms}, steps, &key)) return false;
     const bool was_key = site_load(s, key, &item);
     if (meta_is_crdt_collection(item.meta)) return false;
-    /* The key has changed since the last causally stable index, so try again later. */
+    /* Some replica may not have received the key's last change yet, so try again
+     * later. */
     if (item.change.v > seen.v) return false;
     cell_forget(&s->site->cell, before_ms);
     site_store(s, key, was_key, &out);
@@ -412,7 +421,7 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
 }
 
 /* Cleans up the next key that is due, if that key is a collection. This uses a separate
- * entry, because the entry may be replicated. */
+ * log entry, because unlike the cleanup of strings it may have to be replicated. */
 static bool forget_crdt_collection(struct shard *s, struct wall now,
                                    struct settled settled, uint32_t *steps)
 {
@@ -455,7 +464,7 @@ bool site_expire(struct shard *s, struct wall now)
     return n >= FORGET_PER_ENTRY || steps == 0;
 }
 
-/* ---- messages between sites ---- */
+/* ---- messages between replicas ---- */
 
 void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
 {
@@ -503,8 +512,8 @@ void site_send(struct shard *s, struct server_id to, struct bytes body)
     buf_put(&site->said, body.at, body.len);
 }
 
-/* Puts the messages from site_send() into `out`, followed by the replication core's
- * messages. */
+/* Puts the messages queued by site_send() into `out`, followed by the replication
+ * messages in `c`. */
 static void give_letters(struct shard *s, const struct causal_out *c,
                          struct shard_out *out)
 {

@@ -47,7 +47,7 @@ struct site_back {
     struct buf bytes;
 };
 
-/* Number of recent conflicts that a site keeps for the CONFLICTS command. */
+/* Number of recent conflicts that a replica keeps for the CONFLICTS command. */
 enum { SITE_CONFLICTS = 128 };
 struct site_conflict {
     struct wall when;
@@ -63,7 +63,8 @@ struct site_conflicts {
     struct minute lately;
 };
 
-/* Properties of the running command that its effects do not show. */
+/* Properties of the running command that MODE multi needs for merging, but that cannot be
+ * derived from the logged changes. */
 struct site_intent {
     enum merge_rule rule;
     /* The command replaces a whole key. */
@@ -75,8 +76,8 @@ struct site_intent {
 };
 
 struct site {
-    /* The keyspace uses last-writer-wins. This never changes, because the other policies
-     * store different versions. */
+    /* The keyspace uses last-writer-wins. This never changes, because the other conflict
+     * policies store data in a different form. */
     bool lww;
     enum policy_conflict conflict;
     bool strict;
@@ -84,82 +85,94 @@ struct site {
     struct buf script;
     struct merge *merge; /* The compiled script; NULL until first use. */
     struct causal *causal;
-    uint64_t list; /* Version of the site list in `ids`. */
+    uint64_t list; /* Version of the list of replicas in `ids`. */
     struct server_id ids[CAUSAL_SITES_MAX];
     uint32_t n_ids;
     struct site_back back;
-    /* A WAL read is in progress; the replication core is waiting for a WAL read. */
+    /* `loading`: a read from the WAL is in progress. `causal_loads`: replication
+     * (`causal`) is waiting for such a read. */
     bool loading, causal_loads;
     struct site_sender *sender;     /* Outgoing state transfer, or NULL. */
     struct site_receiver *receiver; /* Incoming state transfer, or NULL. */
-    /* Requests are paused while the site switches to a transferred state. */
+    /* Requests are paused while this replica switches to the store that a full state
+     * transfer has built. */
     bool switches;
-    /* Outgoing messages of this event loop iteration. The bodies from site_send() are
-     * stored in `said`, and their pointers are offsets into it until the iteration
-     * ends. */
+    /* Outgoing messages of this event loop iteration. site_send() copies message bodies
+     * into `said`. That buffer may move, so until the iteration ends the body pointers
+     * hold offsets into it. */
     struct causal_msg *letters;
     struct buf said;
     uint32_t n_letters, letters_cap;
     struct site_conflicts conflicts;
     /* Table of recent deletes (site_losses.c), allocated on first use. */
     struct site_delete *deletes;
-    /* Keys that may have elements to restore (site_expiry.c). The second queue is
-     * processed after a state transfer has replaced the store. */
+    /* Keys whose expired elements may have to be restored because another replica
+     * extended the TTL (site_expiry.c). `to_restore_joined` is processed after a state
+     * transfer has replaced the store. */
     struct buf to_restore, to_restore_joined;
     /* TTL extensions that are still to be applied (site_extend.c). */
     struct buf extensions;
-    struct cells *digested; /* Cell decoder for the running digest job. */
-    /* The new site has caught up. The site becomes ready after the next checkpoint. */
+    struct cells *digested; /* Decodes stored CRDT values for the running digest job. */
+    /* This newly added replica has caught up. It becomes `ready` after the next
+     * checkpoint. */
     bool joined;
-    bool ready; /* The site has all data that the other sites had when it was added. */
-    bool begun; /* Log replay is complete, and messages from other sites are accepted. */
-    struct server_id malformed; /* The value for shard_out.malformed. */
-    bool has_room; /* The server last reported free space for other sites' entries. */
-    /* The memtable contains the entries up to this index, even if they are not yet
-     * durable. That is safe because a sole voter never discards entries. A checkpoint
-     * must contain only durable entries, so `store_waits` keeps new entries out of the
-     * memtable until the log has caught up. */
+    /* The replica has all data that the other replicas had when it was added. */
+    bool ready;
+    /* Log replay is complete, and messages from other replicas are accepted. */
+    bool begun;
+    /* A replica that sent malformed data, to be reported in shard_out.malformed. */
+    struct server_id malformed;
+    bool has_room; /* The server last reported free space for other replicas' entries. */
+    /* The memtable contains the log entries up to this index, even if they are not yet
+     * durable. That is safe because this replica is the only writer of its local log and
+     * never discards entries. But a checkpoint must contain only durable entries. So
+     * before a checkpoint, `store_waits` keeps new entries out of the memtable until the
+     * log is durable up to `stored`. */
     struct log_index stored;
     bool store_waits;
     /* Cache of the last key that site_find() found, because a write to that key usually
      * follows. Any write invalidates the cache. */
     struct buf found_key;
     struct item found;
-    /* `found` is valid; `cell` holds the decoded cell of that key. */
+    /* `has_found`: `found` is valid. `has_cell`: `cell` holds the decoded CRDT state of
+     * that key. */
     bool has_found, has_cell;
 
     /* Progress of the search for elements that a last-writer-wins DEL had not seen
      * (site_tombstones.c). */
     struct site_search {
-        struct dot of; /* Dot of the DEL. */
+        struct dot of; /* Id of the DEL write. */
         struct buf key;
-        enum item_type type; /* With `field`, the cell at which the search continues. */
+        /* With `field`, the element at which the search continues. */
+        enum item_type type;
         struct buf field;
     } search;
 
-    /* State of the entry that is being built. */
+    /* State of the log entry that is being built. */
     struct wall now;
     struct stamp stamp;
     bool stamped, stays_here;
-    /* The current request is never undone, so its effects may skip the overlay. */
+    /* The current request is never undone, so its changes may go directly to the
+     * memtable. */
     bool stands;
-    uint32_t changes; /* Number of this site's writes in the entry so far. */
+    uint32_t changes; /* Number of this replica's writes in the entry so far. */
     struct site_intent intent;
 
     /* Reusable buffers. */
-    struct cell cell;        /* Cell of the current string key. */
-    struct cell element;     /* Cell of the current element or collection head. */
-    struct vector grew;      /* Version vector changes from the last decoded stamp. */
-    struct buf whole;        /* A large value, assembled from its pieces. */
-    struct buf meta, packed; /* The encoded form of a cell. */
-    struct buf seen;         /* The encoded versions that the current write has seen. */
-    struct buf shown;        /* A merged value that a lookup computed. */
+    struct cell cell;    /* CRDT state of the current string key. */
+    struct cell element; /* CRDT state of the current collection element or head. */
+    struct vector grew;  /* Version vector changes from the last decoded entry header. */
+    struct buf whole;    /* A large value, assembled from its pieces. */
+    struct buf meta, packed; /* The encoded form of `cell` or `element`. */
+    /* The encoded list of the versions that the current write has seen and supersedes. */
+    struct buf seen;
+    struct buf shown; /* A merged value that a lookup computed. */
 };
 
 /* ---- site_cell.c: reading and writing the cell of a string key ---- */
 
-/* Loads a key's item and decodes its string cell into site->cell. Returns whether the
- * item counts as a string key, even an expired one. */
+/* Loads a key's item and decodes the CRDT state of its string value into site->cell.
+ * Returns whether the item counts as a string key, even an expired one. */
 bool site_load(struct shard *s, struct bytes key, struct item *item);
 /* Reads a large value from the store if `value` has only its length. */
 void site_read(struct shard *s, struct bytes key, struct bytes *value);
@@ -167,19 +180,22 @@ struct site_write {
     struct write write;
     struct bytes key;
     struct block *block; /* The block that contains the value, or NULL. */
-    /* During replay, the logged change of the key count (W1); otherwise NULL. */
+    /* During log replay, points to the change of the key count that the log entry
+     * recorded (W1). Otherwise NULL. */
     const int8_t *more;
 };
-/* Merges a write into the cell that site_load() loaded. Sets `out` to the effect for the
- * store; out->kind is 0 if nothing changes. Sets `more` to the change of the key count.
- * Returns false if the write is malformed. */
+/* Merges a write into the CRDT state that site_load() loaded. `was_key` is the result of
+ * site_load(). Sets `out` to the resulting change for the store; out->kind is 0 if
+ * nothing changes. Sets `more` to the change of the key count. Returns false if the write
+ * is malformed. */
 MUST_USE bool site_join(struct shard *s, const struct site_write *w, bool was_key,
                         struct effect *out, int8_t *more);
-/* Encodes site->cell as an effect for the store. */
+/* Sets `out` to the change that stores the CRDT state in site->cell under `key`.
+ * `was_key` is the result of site_load(). */
 void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *out);
 
-/* Returns the time at which the item for site->cell needs cleanup, or 0 for never.
- * `alone` means that the cell has a single version. */
+/* Returns the time at which the key in site->cell has expired data or tombstones to
+ * remove, or 0 for never. `alone` means that the key has a single version. */
 int64_t site_due_ms(const struct site *site, bool alone);
 
 /* ---- site_collection.c: keys with elements ---- */
@@ -190,30 +206,32 @@ bool site_is_collection_key(const struct effect *e);
 /* Returns the type of the collection that clients see in a stored item, or ITEM_STRING if
  * they see none. */
 enum item_type site_shown_type(const struct shard *s, struct item item);
-/* Converts a command's effect into cell writes on the key that is stored as `item`.
- * Returns false if the effect writes a string and no collection cells remain; the caller
- * must then apply the effect as a plain string write. */
+/* Converts a command's change `e` into CRDT writes of single elements of the key that is
+ * stored as `item`. Returns false if `e` writes a string and the key has no collection
+ * data left; the caller must then apply `e` as a plain string write. */
 MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
                                    const struct item *item);
-/* Flag in the type byte of a collection effect's meta. The flag encodes `only_seen` of
- * struct write. */
+/* Flag in the first (type) byte of a collection effect's `meta`. The flag carries
+ * `only_seen` of struct write, and marks the removal of expired data. */
 enum { SITE_ONLY_SEEN = 0x80 };
-/* Flag in the same byte, from feature level 4 on. The REMOVE effect then sets an
- * element's expiry time, which follows the type byte as i64. EFFECT_DEADLINE cannot be
- * used because it has no field. */
+/* Another flag in the type byte of a collection effect's `meta`, from feature level 4 on.
+ * With this flag, a REMOVE effect sets an element's expiry time instead of removing the
+ * element. The time follows the type byte as i64. EFFECT_DEADLINE cannot serve this
+ * purpose, because it cannot name an element. */
 enum { SITE_EXPIRY = 0x40 };
-/* Returns the cell that an effect writes, and completes `w` from the effect's meta. */
+/* Returns the name of the element, collection head or string value that the effect `e`
+ * writes. Fills in the fields of `w` that are encoded in e->meta. */
 struct cell_name site_cell_name(const struct effect *e, struct write *w);
-/* Returns whether a collection effect from another site is well formed. */
+/* Returns whether a collection effect from another replica is well formed. */
 MUST_USE bool site_collection_takes(const struct effect *e, struct write w, bool lww);
-/* Merges one effect of a stamped entry into its collection and stages the result. Records
- * conflicts if `records` is true. */
+/* Merges one effect of a replicated log entry into its collection and stages the result.
+ * Records conflicts for the CONFLICTS command if `records` is true. */
 void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
                           struct write w, bool records);
-/* Records a conflict if the key has several types. */
+/* Records a conflict if concurrent writes have given the key several data types. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb);
-/* Decodes the named cell into site->cell (for a string) or site->element, and returns
- * it. */
+/* Decodes the CRDT state of the part `name` of a key into site->cell (for a string value)
+ * or site->element, and returns it. */
 struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
                                   struct cell_name name);
 /* Removes one element as background cleanup, not for a client. */
@@ -223,25 +241,31 @@ void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
 void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
                                 enum item_type type, uint64_t most);
 
-/* Restores (EFFECT_DEADLINE) or removes (EFFECT_REMOVE) the hidden parts of an element. */
+/* Restores (EFFECT_DEADLINE) or removes (EFFECT_REMOVE) an element that was hidden
+ * because its collection had expired (site_expiry.c). */
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
                                   const struct crdt_collection_hidden *x,
                                   enum effect_kind kind);
 
 /* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
 
-/* Restores at most `most` elements that a concurrent TTL covers, and returns their number. */
+/* Restores at most `most` elements that were hidden when their collection expired, if
+ * another replica concurrently extended the TTL. Returns the number of restored
+ * elements. */
 uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most);
-/* Queues the key for site_restore_queued() if it has hidden elements of this type. */
+/* Queues the key for site_restore_queued() if it has elements of this type that were
+ * hidden by an expiry. */
 void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type);
-/* Restores the elements of some queued keys, in entries of their own.  Returns true if more are
- * queued. */
+/* Restores the hidden elements of some keys that site_restore_later() has queued, in
+ * separate log entries. Returns true if more keys are queued. */
 bool site_restore_queued(struct shard *s);
-/* Removes the hidden elements of a key that a client deletes or overwrites. */
+/* Removes the elements that an expiry has hidden, when a client deletes or overwrites
+ * their key. */
 void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb);
-/* Restores or removes the hidden parts of a causally stable cell. Returns false if the
- * cell has none. */
+/* Makes the final decision on an element that an expiry has hidden, once every replica
+ * has received that change. Restores the element if the TTL was extended concurrently,
+ * and otherwise removes it. Returns false if the element is not hidden. */
 bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                          struct cell_name name);
 
@@ -249,13 +273,17 @@ bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
 
 /* Returns whether the cluster's feature level allows merge rules. */
 bool site_may_merge(const struct shard *s);
-/* Sets the merge rule of the running command and, for bitmaps, adds a changed bit
- * range. */
+/* Sets the rule by which the running command's write merges with concurrent writes. For
+ * bitmaps, also records a changed range of `bits`. */
 void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits);
-/* Sets the options that cell_see() uses for a write of this type. */
+/* Sets the merge rule of the write `w`, and the time from which `w` keeps expired data.
+ * `c` is the CRDT state that `w` changes, and `type` is its data type. */
 void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
                          struct write *w);
-/* Returns the value of an ADD: the result in `e`, or nothing if a sum of integers is exact. */
+/* Returns the value to replicate with the increment `e`. That is the exact result that
+ * the client saw, because floating-point sums depend on the order of additions. Returns
+ * an empty value if the sum is the same in any order, or if the feature level is too
+ * low. */
 struct bytes site_exact_result(struct shard *s, const struct cell *c,
                                const struct write *w, const struct effect *e,
                                int64_t now_ms);
@@ -265,47 +293,54 @@ struct bytes site_exact_result(struct shard *s, const struct cell *c,
 struct site_cell {
     struct bytes key;
     struct cell_name name;
-    const struct cell *cell; /* The cell after the write or merge. */
+    const struct cell *cell; /* The CRDT state after the write or merge. */
 };
-/* The cell and the version vector of one side in a merge of two states. */
+/* One replica's CRDT state of a key or element, and its version vector, when the states
+ * of two replicas are merged. */
 struct site_side {
     const struct cell *cell;
     const struct vector *seen;
 };
-/* Records what was lost when the write was applied to the cell. */
+/* Records a conflict for the CONFLICTS command if applying the write `w` to the key or
+ * element `at` lost data. `clash` is the result of cell_write(). */
 void site_check_write(struct shard *s, const struct site_cell *at, const struct write *w,
                       const struct clash *clash);
-/* Remembers the write if it is a delete. `popped` means that a client of this site
- * receives the removed element. */
+/* If `w` is a delete, remembers it, so that a concurrent write that arrives later can be
+ * recorded as a conflict. `popped` means that a client of this replica receives the
+ * removed element. */
 void site_note_delete(struct shard *s, const struct site_cell *at, const struct write *w,
                       bool popped);
-/* Records what was lost in a merge of two states. Returns whether either side had a write
- * that the other lacked. */
+/* Records a conflict if merging two replicas' states of one key or element lost data.
+ * Returns whether either replica had a write that the other lacked. */
 bool site_check_join(struct shard *s, const struct site_cell *joined,
                      const struct site_side *ours, const struct site_side *theirs);
-/* Notes which recent deletes some site still lacks.  Called when a state transfer begins. */
+/* Marks the recent deletes that some replica has not received yet. Called when a state
+ * transfer begins. */
 void site_note_lacked_deletes(struct shard *s);
 /* Frees the table of recent deletes. */
 void site_losses_free(struct shard *s);
 
-/* ---- site_extend.c: TTL extensions that have missed a HyperLogLog or bitmap ---- */
+/* ---- site_extend.c: TTL extensions concurrent with PFADD or SETBIT ---- */
 
-/* Queues a received TTL extension that does not cover a version written by this site.
- * Returns whether the extension was queued. */
+/* Queues a TTL extension from another replica if that replica had not seen a HyperLogLog
+ * or bitmap version that this replica wrote. Returns whether the extension was queued. */
 bool site_extend_later(struct shard *s, const struct site_cell *at,
                        const struct write *w);
-/* Updates the queued extensions of `key` if the write `w` replaces a missed version by its merge
- * rule. The new version inherits the short TTL, so the extension must apply to that version. */
+/* Updates the queued TTL extensions of `key` if the write `w` replaces, by its merge
+ * rule, a version that an extension has missed. The new version inherits the short TTL,
+ * so the extension must apply to that version. */
 void site_extend_follow(struct shard *s, struct bytes key, const struct write *w);
-/* Applies some of the queued extensions, in entries of their own. */
+/* Applies some of the TTL extensions that site_extend_later() has queued, in separate log
+ * entries. */
 void site_extend_queued(struct shard *s);
-/* Frees the queued extensions. */
+/* Frees the queued TTL extensions. */
 void site_extensions_free(struct shard *s);
 
 /* ---- site_tombstones.c: cleanup of collections ---- */
 
-/* Does a limited amount of the cleanup that is due in one collection. The current entry
- * must be empty. Returns false if nothing is due. */
+/* Removes some of the tombstones and expired elements of the collection at `key`.
+ * `settled` says which writes every replica has received. The current log entry must be
+ * empty. Returns false if nothing is due. */
 bool site_collection_forget(struct shard *s, struct bytes key, struct settled settled);
 /* Replays a logged tombstone removal during startup. */
 void site_collection_forget_again(struct shard *s, struct log_index index,
@@ -317,17 +352,20 @@ void site_collection_forget_again(struct shard *s, struct log_index index,
 enum error_code site_admit(void *ctx, const struct command_call *call);
 
 /* ---- site_write.c ---- */
-/* Returns the write that an effect represents. For a collection, site_cell_name()
- * completes the write. */
+/* Returns the CRDT write that the effect `e` represents. `stamp` is the header of the
+ * effect's log entry. For a collection, the caller must complete the write with
+ * site_cell_name(). */
 struct write site_write_of(const struct effect *e, const struct stamp *stamp);
-/* Prepares a local effect for replication and returns its write. Appends the versions
- * that the write has seen in `c` to site->seen, which becomes the effect's meta.
- * `only_ms` is copied to struct write. */
+/* Prepares a local effect `e` for replication and returns it as a CRDT write. Other
+ * replicas must know which versions the write supersedes. So the versions in the current
+ * state `c` are appended to site->seen, which becomes e->meta. `only_ms` is copied to the
+ * write's field of that name. */
 struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
                       int64_t only_ms);
-/* Returns whether the site can append a log entry now. */
+/* Returns whether the replica can append a log entry now. */
 bool site_may_log(const struct shard *s);
-/* Gives the current entry a stamp if it has none yet. */
+/* Gives the current log entry its replication header (struct stamp) if it has none
+ * yet. */
 void site_put_stamp(struct shard *s);
 /* Applies an effect of the current entry directly to the memtable, if that is allowed.
  * Returns false if the caller must stage the effect instead. */
@@ -337,18 +375,18 @@ bool site_is_ahead(const struct shard *s);
 /* Returns whether the memtable may be frozen for a checkpoint. If not, new entries are
  * staged until the log has caught up, so that a later call succeeds. */
 bool site_may_freeze(struct shard *s);
-/* Logs and merges another site's next entry. Returns false if the entry is malformed or
- * cannot be logged now. This implements causal_config.take. */
+/* Logs and merges the next entry from another replica. Returns false if the entry is
+ * malformed or cannot be logged now. This implements causal_config.take. */
 bool site_take(void *ctx, const struct causal_entry *e);
-/* Replays a local log entry into the merged store of a state transfer, unless that store
- * has already seen the entry. */
+/* Replays an entry of this replica's log into the new store that a state transfer is
+ * building, unless that store already contains the entry's writes. */
 void site_replay_joined(struct shard *s, const struct raft_entry *entry);
 
 /* ---- site.c ---- */
-/* Creates a replication core from the output of causal_save(). Returns NULL if `saved` is
- * malformed. */
+/* Creates the replication state machine (struct causal) from the output of causal_save().
+ * Returns NULL if `saved` is malformed. */
 struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base);
-/* Queues a copy of a message for another site. */
+/* Queues a copy of a message for another replica. */
 void site_send(struct shard *s, struct server_id to, struct bytes body);
 /* Gets a log entry from memory. If this returns false, call site_load_log() to read the
  * entry from the WAL. */
@@ -357,10 +395,10 @@ bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out)
 void site_load_log(struct shard *s, struct log_index from, struct shard_out *out);
 /* Returns the output of causal_save() within a checkpoint's extra data. */
 struct bytes site_saved(struct bytes extra);
-/* Appends the site's flags and the state of the core `c` for a checkpoint. */
+/* Appends this replica's flags and the replication state `c`, for a checkpoint. */
 void site_put_saved(const struct shard *s, struct causal *c, struct buf *out);
-/* Returns a decoder for the cells of a checkpoint. The decoder works without this
- * replica, for example in a background job. */
+/* Returns a decoder for the CRDT values in a checkpoint. The decoder does not refer to
+ * `s`, so it can be used in a background job. */
 struct cells *site_cells(struct shard *s, const struct store_base *base);
 
 /* ---- site_state.c ---- */
@@ -381,15 +419,16 @@ void site_state_free(struct shard *s);
 
 /* ---- site_versions.c: VGET, VSET, VDEL and CONFLICTS ---- */
 
-/* A context holds the maximum number of siblings that clients can write at five
- * partitioned sites. */
+/* A context is the list of versions that VGET returns and that VSET or VDEL replaces. The
+ * limit covers all concurrent values that clients can write at five partitioned
+ * replicas. */
 enum { SITE_CONTEXT_MAX = 512, SITE_CONTEXT_BYTES = 1 + SITE_CONTEXT_MAX * 18 + 8 };
 struct site_context {
     struct dot dots[SITE_CONTEXT_MAX];
     uint32_t n;
 };
-/* Parses a context from VGET. Returns false if the text is not a valid context for this
- * key. */
+/* Parses a context, the list of versions that VGET returned to a client. Returns false if
+ * `text` is not a valid context for this key. */
 bool site_context(const struct shard *s, struct bytes key, struct bytes text,
                   struct site_context *out);
 /* Appends a context in the text form that site_context() parses. */
@@ -397,11 +436,11 @@ void site_context_put(const struct shard *s, struct bytes key,
                       const struct site_context *c, struct buf *text);
 /* Returns whether the request contains VSET or VDEL. */
 bool site_names_versions(const struct shard_request *q);
-/* Returns whether a context in the request names a version that this site has not yet
- * received. */
+/* Returns whether a VSET or VDEL in the request refers to a version that this replica has
+ * not yet received. */
 bool site_lacks(const struct shard *s, const struct shard_request *q);
-/* Adds a row to CONFLICTS.  `r` has the versions that stay; `lost` is the one that was overruled,
- * unless its dot.n is 0. */
+/* Records a conflict for the CONFLICTS command. `r` has the versions that remain. `lost`
+ * is the version that was discarded; lost->dot.n is 0 if there is none. */
 void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
                           const struct reg *r, const struct version *lost);
 /* Records that the keyspace's merge script failed on this key. */

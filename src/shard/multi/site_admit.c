@@ -51,9 +51,10 @@ static enum use use_of(const struct command *c)
     return USE_REFUSED;
 }
 
-/* Returns whether the command could remove more than MANY_REMOVED_MAX elements. A
- * collection that is hidden by another type does not count, because no command could
- * shrink it. */
+/* Returns whether the command could remove more than MANY_REMOVED_MAX elements of `key`.
+ * Concurrent writes may give a key collections of several types, of which clients see
+ * only one. The others do not count here, because no command could shrink them below the
+ * limit. */
 static bool removes_too_much(struct shard *s, struct bytes key, enum use use)
 {
     struct store_crdt_collection sb;

@@ -53,8 +53,9 @@ bool site_load(struct shard *s, struct bytes key, struct item *item)
 
 /* ---- what readers see ---- */
 
-/* Compiles the merge function if necessary.  All replicas must stop a run at the same step, so the
- * cluster's feature level decides how steps are counted. */
+/* Compiles the keyspace's Lua merge script if necessary. The script has an instruction
+ * limit, and all replicas must stop it at the same point. So the cluster's feature level,
+ * not this server's version, decides how instructions are counted. */
 static void compile_merge(struct shard *s, struct buf *why)
 {
     struct site *site = s->site;
@@ -141,8 +142,9 @@ bool site_find(struct shard *s, struct bytes key, struct item *item)
 
 /* ---- storing a cell ---- */
 
-/* Reads any large values that are still in the store. A cell with several versions is
- * encoded as one value and needs all of their bytes. */
+/* Reads those large values of site->cell that are still only in the store. A key with
+ * several concurrent versions is stored as one encoded value, which needs the bytes of
+ * all versions. */
 static void fetch(struct shard *s, struct bytes key)
 {
     struct cell *c = &s->site->cell;
@@ -171,8 +173,8 @@ static void leave_value(struct effect *out)
     out->value = (struct bytes){NULL, 0};
 }
 
-/* Encodes site->cell as an effect. `more` is the change of the key count, which goes into
- * the effect's flags. */
+/* Sets `out` to the effect that stores the CRDT state in site->cell. `more` is the change
+ * of the key count, which goes into the effect's flags. */
 static void put_cell(struct shard *s, struct bytes key, int8_t more, struct effect *out)
 {
     struct site *site = s->site;
@@ -202,7 +204,7 @@ void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *
     put_cell(s, key, (int8_t)(is_key - was_key), out);
 }
 
-/* Returns whether the write lost under last-writer-wins and left the cell unchanged. */
+/* Returns whether the write lost under last-writer-wins and left the key unchanged. */
 static bool lost(const struct site *site, const struct write *w)
 {
     const struct reg *r = &site->cell.reg;

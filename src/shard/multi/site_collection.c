@@ -110,9 +110,10 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
     store_crdt_collection_stage(&sb);
 }
 
-/* Logs and applies a local write of one cell. The function fills in the key, field and
- * meta of `e`. EFFECT_EXPIRED marks a REMOVE as background cleanup. `only_ms` is copied
- * to struct write. */
+/* Logs and applies a local write to one part (`name`) of a collection, such as an
+ * element. The function fills in the key, field and meta of `e`. The flag EFFECT_EXPIRED
+ * marks a REMOVE as background cleanup. `only_ms` is copied to the field of that name in
+ * struct write. */
 static void write_parts(struct shard *s, struct store_crdt_collection *sb,
                         struct cell_name name, struct effect e, int64_t only_ms)
 {
@@ -154,8 +155,8 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 
 /* ---- converting the effects of commands ---- */
 
-/* Writes the collection's head with an expiry time. Unless the collection `begins` now,
- * the head keeps the original creation time. */
+/* Writes the collection's head, the record that holds its creation time and expiry time.
+ * Unless the collection `begins` now, the head keeps the original creation time. */
 static void write_head(struct shard *s, struct store_crdt_collection *sb,
                        enum item_type type, int64_t deadline_ms, bool begins)
 {
@@ -176,7 +177,9 @@ struct removal {
     /* A client requested the removal. Otherwise the elements have expired or belong to
      * another type. */
     bool asked;
-    bool hides; /* Hide expired elements instead of removing them (site_expiry.c). */
+    /* Hide expired elements instead of removing them, so that a concurrent TTL extension
+     * can restore them (site_expiry.c). */
+    bool hides;
 };
 
 /* Removes the elements in the range that an EFFECT_CUT describes. */
@@ -196,8 +199,8 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb,
     buf_free(&field);
 }
 
-/* Removes the collection of one type. The head is removed last, because its expiry time
- * hides the remaining elements until then. */
+/* Removes the key's collection of one type. The head, which holds the expiry time, is
+ * removed last. Until then that time keeps the remaining elements invisible. */
 static void remove_type(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type, struct removal how)
 {
@@ -222,8 +225,10 @@ static void remove_but(struct shard *s, struct store_crdt_collection *sb,
         if (type != kept) remove_type(s, sb, type, how);
 }
 
-/* Moves the first element of a new list to one end of the hidden elements, so that the list is in
- * order if they are restored. */
+/* Sets `number`, the position of the first element of a new list. The key may still have
+ * hidden elements of an expired list, which a concurrent TTL extension can restore. The
+ * new position is before (LPUSH) or after those elements, so that the list is then in
+ * order. */
 static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *number)
 {
     const bool left = s->site->intent.pushes_left;
@@ -243,8 +248,8 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
     buf_free(&room);
 }
 
-/* Writes one element. Two sites may choose the same list position, so a new position gets
- * the entry's dot as a unique suffix. */
+/* Writes one element. Two replicas may concurrently choose the same list position, so a
+ * new position gets the unique id of the log entry (its dot) as a suffix. */
 static void write_element(struct shard *s, struct store_crdt_collection *sb,
                           enum item_type type, const struct effect *e)
 {
@@ -273,8 +278,9 @@ enum item_type site_shown_type(const struct shard *s, struct item item)
                : ITEM_STRING;
 }
 
-/* The result is always staged, even if the request cannot be undone. Committing it now
- * would move pages of collections that the command still has open. */
+/* The result always goes to the overlay of uncommitted changes, never directly to the
+ * memtable. Writing to the memtable now would move pages of collections that the command
+ * still has open. */
 bool site_collection_emit(struct shard *s, const struct effect *e,
                           const struct item *item)
 {
@@ -287,8 +293,9 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     struct store_crdt_collection sb;
 
     store_crdt_collection_open(&sb, s->store, e->key, s->next_index, s->site->now);
-    /* Restore hidden elements first. A new TTL replaces the head's versions, including
-     * any concurrent extension that would restore them (site_expiry.c). */
+    /* Before setting a TTL, restore the elements that an earlier expiry has hidden. The
+     * new TTL replaces all earlier ones, including a concurrent extension that entitles
+     * those elements to be restored (site_expiry.c). */
     if (e->kind == EFFECT_DEADLINE && shown != ITEM_STRING)
         (void)site_restore(s, &sb, MANY_REMOVED_MAX);
     if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))
@@ -298,9 +305,9 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
                                 asked, begins && !overwrites && site_may_merge(s)});
     if (asked && s->site->lww && !e->emptied)
         write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
-    /* No collection cells remain, so let the caller write a plain string. Replay will
-     * also see a plain string here, and needs the key count flags that only that path
-     * logs (W1 in site.h). */
+    /* No collection data remains, so let the caller write a plain string. Log replay will
+     * also see a plain string here. It then needs the flags for the key count, which only
+     * the plain string path logs (W1 in site.h). */
     if (!clears && type == ITEM_STRING && sb.crdt.cells.c.tree.count == 0) {
         store_crdt_collection_stage(&sb);
         return false;

@@ -21,7 +21,8 @@
 #include "shard/multi/site.h"
 
 enum {
-    /* Keys that do not fit are restored later, once the hiding is causally stable. */
+    /* Size limit of the queue of keys to restore. A key that does not fit is restored
+     * later by the background cleanup, once every replica has received the expiry. */
     QUEUE_BYTES_MAX = 1 << 20,
     KEYS_PER_CALL = 128,
 };
@@ -43,8 +44,9 @@ static const struct reg *load_head(struct shard *s, struct crdt_collection *b,
     return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
 }
 
-/* Finds a hidden element that a head version covers. Only the first candidate of each
- * version is checked, so this takes O(log n). */
+/* Finds an element that an expiry has hidden but that a concurrent TTL extension keeps
+ * alive, and stores it in `x`. Only the first candidate for each version of the TTL is
+ * checked, so this takes O(log n). */
 static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
                          struct buf *room, struct crdt_collection_hidden *x)
 {

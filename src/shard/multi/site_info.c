@@ -5,8 +5,9 @@
 
 enum { LOOK_BACK = 4096 /* Maximum number of log entries to search. */ };
 
-/* Returns the time of the oldest of this site's last `n` changes, or 0 if it is unknown.
- * If that change is too far back in the log, returns the time of a newer change. */
+/* Returns the time of the oldest of this replica's last `n` changes, or 0 if it is
+ * unknown. If that change is too far back in the log, returns the time of a newer
+ * change. */
 static int64_t written_us(struct shard *s, uint64_t n)
 {
     struct log_index at = s->applied;
@@ -27,9 +28,9 @@ static int64_t written_us(struct shard *s, uint64_t n)
     return time;
 }
 
-/* The replication core measures the lag by one sample entry at a time. While entries keep
- * flowing, that sample is often replaced and understates the lag. So the write time of
- * the oldest unsent change is also considered. */
+/* causal_site() measures the replication lag by timing one sample entry at a time. While
+ * entries keep flowing, that sample is often replaced and understates the lag. So this
+ * function also considers the write time of the oldest unsent change. */
 bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
                 struct causal_site *out)
 {

@@ -55,8 +55,9 @@ static struct bytes rule_of(struct shard *s, const struct cell *c, const struct 
 
     intent->encoded.len = 0;
     if (type != (of_score ? ITEM_ZSET : ITEM_STRING)) return (struct bytes){NULL, 0};
-    /* Use no merge rule. An earlier write in this entry has replaced all older versions,
-     * and must also win at a site that receives one of those versions later. */
+    /* Use no merge rule. An earlier write in the same log entry has overwritten the key
+     * and so replaced all older versions. Those versions must also lose at a replica that
+     * receives them later, instead of being merged in. */
     if (c->reg.lww && own != NULL && own->rule.len == 0) return (struct bytes){NULL, 0};
     if (intent->rule == MERGE_BITS)
         put_edits(s, c, w, &intent->encoded);
@@ -72,7 +73,8 @@ void site_choose_options(struct shard *s, const struct cell *c, enum item_type t
 
     if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_may_merge(s)) return;
     if (merges) w->rule = rule_of(s, c, w, type);
-    /* Every extension of a TTL that ended before this time has arrived. */
+    /* Every replica's writes from before this time have arrived. So a TTL that ended
+     * earlier can no longer be extended by a concurrent write. */
     const int64_t settled_ms = causal_settled(s->site->causal).time_ms -
                                s->config.clock_skew_ms;
     w->keeps_from_ms = settled_ms > 0 ? settled_ms : 1;
@@ -86,7 +88,8 @@ static bool is_small_integer(double v)
     return fabs(v) < 0x1p40 && v == (double)(int64_t)v && (v != 0 || !signbit(v));
 }
 
-/* Returns whether adding up the cell gives the same result in any order, also after `e`. */
+/* Returns whether the counter in `c` has the same sum in any order of additions, even
+ * after the increment `e`. */
 static bool sum_is_exact(const struct cell *c, const struct effect *e)
 {
     const bool of_score = e->type == ITEM_ZSET;
@@ -113,7 +116,7 @@ struct bytes site_exact_result(struct shard *s, const struct cell *c,
     if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
     struct cell after = cell_new(s->config.mem, false);
     const struct vector nothing = vector_new(s->config.mem);
-    /* Merging a cell with itself copies it. */
+    /* Copy `c` into `after` by merging `c` with itself. */
     cell_join(&after, c, &nothing, c, &nothing);
     check(cell_write(&after, w, NULL));
     out->len = 0;

@@ -25,8 +25,8 @@ struct site_delete {
     uint64_t hash; /* Hash of the key, type and field. */
     struct dot dot;
     struct dot removed; /* One of the versions that the delete had seen. */
-    int64_t lacked_us;  /* Until this time, some site had not received the delete. */
-    bool popped;        /* A client of this site received the removed element. */
+    int64_t lacked_us;  /* Until this time, some replica had not received the delete. */
+    bool popped;        /* A client of this replica received the removed element. */
 };
 
 void site_losses_free(struct shard *s)
@@ -42,8 +42,8 @@ static uint64_t hash_of(const struct site_cell *at)
     return hash64_seed(at->key, hash64_seed(at->name.field, at->name.type));
 }
 
-/* Returns whether the cell stores client data. Collection heads and DEL tombstones do
- * not. */
+/* Returns whether `name` is a string value or an element, as opposed to a collection's
+ * TTL record (head) or the tombstone of a DEL. */
 static bool holds_values(struct cell_name name)
 {
     return name.type == ITEM_STRING || name.field.len > 0;
@@ -118,8 +118,8 @@ static bool all_equal(const struct reg *r, struct version lost)
     return !lost.gone;
 }
 
-/* Records concurrent versions, unless those that are alive at `at_ms` merge.  Returns whether it
- * has recorded them. */
+/* Records a conflict between concurrent versions, unless the versions that are alive at
+ * `at_ms` can be combined without loss. Returns whether a conflict was recorded. */
 static bool record_clash(struct shard *s, const struct site_cell *at, struct version lost,
                          int64_t at_ms)
 {
@@ -133,7 +133,8 @@ static bool record_clash(struct shard *s, const struct site_cell *at, struct ver
     return true;
 }
 
-/* Records increments that are not visible because the value is not a number. */
+/* Records a conflict if increments are invisible because the key's value is not a
+ * number. */
 static void check_increments(struct shard *s, const struct site_cell *at)
 {
     const struct cell *c = at->cell;
@@ -154,20 +155,21 @@ static void check_increments(struct shard *s, const struct site_cell *at)
     record_text(s, at, counter_row_dot(&c->counter.at[i]), &text);
 }
 
-/* Records a longer TTL that was meant for a string which another write has replaced. */
+/* Records a conflict if the TTL extension `w` was meant for a string value that a
+ * concurrent write has replaced. */
 static void check_ttl(struct shard *s, const struct site_cell *at, const struct write *w)
 {
     struct buf text = buf_new(s->config.mem);
     struct shown shown;
 
     if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
-    /* The site that wrote a value with a merge rule extends its TTL (site_extend.c), so
-     * nothing is lost. */
+    /* For a HyperLogLog or bitmap (a value with a merge rule), the replica that wrote the
+     * value applies the TTL extension to it (site_extend.c). So nothing is lost. */
     if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
         return;
-    /* Record nothing if the visible value lives at least as long as the new TTL, unless
-     * that value is a later write without a TTL. Such a write may exist only because the
-     * old value had expired. */
+    /* Record nothing if the visible value lives at least as long as the new TTL. The
+     * exception is a later write without a TTL: a client may have made that write only
+     * because it found the old value expired. */
     if (shown.deadline_ms == 0
             ? shown.value->time < w->time
             : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)
@@ -179,8 +181,8 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     record_text(s, at, w->dot, &text);
 }
 
-/* Records that two sites removed the same element, and that this site returned the
- * element to a client. */
+/* Records a conflict for an element that two replicas removed concurrently, after this
+ * replica returned the element to a client. */
 static void record_double_pop(struct shard *s, const struct site_cell *at,
                               const struct write *w, struct site_delete *d)
 {
@@ -205,7 +207,8 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
     if (UNLIKELY(s->site->extensions.len > 0)) site_extend_follow(s, at->key, w);
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
-    /* The versions may have expired while the write was on its way. */
+    /* Judge the versions as of the time of the write, because they may have expired while
+     * the write was in transit. */
     const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000
                                                        : CRDT_COLLECTION_NOW_MS;
     if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
@@ -221,7 +224,8 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
 
 /* ---- merging two states ---- */
 
-/* Returns the latest version that the other side has not seen, or NULL. */
+/* Returns the latest unexpired version in `side` that the replica `other` has not seen,
+ * or NULL. */
 static const struct version *latest_unseen(const struct site_side *side,
                                            const struct site_side *other, int64_t now_ms)
 {
@@ -265,8 +269,10 @@ bool site_check_join(struct shard *s, const struct site_cell *joined,
         if (record_clash(s, joined, lost, time_of(s, joined))) return true;
     }
     struct site_delete *d = b != NULL && !b->gone ? find_delete(s, joined) : NULL;
-    /* The other site may have merged our state first, in which case it has already seen
-     * the delete. */
+    /* A write of the other replica conflicts with our delete if it had not seen the
+     * delete. Its version vector alone does not show that, because it may have merged our
+     * state first. So also count a write from a time when some replica still lacked the
+     * delete. */
     if (d != NULL && vector_sees(ours->seen, d->dot) &&
         (!vector_sees(theirs->seen, d->dot) || b->time <= d->lacked_us))
         record_delete(s, joined, d);

@@ -26,10 +26,9 @@ enum {
     STATE_WANT = 0x40, /* Above all message kinds in causal.h. */
     STATE_PART,
     PART_BYTES = 512 * 1024,
-    PART_ELEMENTS =
-        /* Maximum elements per part. A part is merged in one event loop iteration, and
-         * elements cost more than strings. */
-    2000,
+    /* Maximum collection elements per message of a state transfer. A message is merged in
+     * one event loop iteration, and elements cost more than strings. */
+    PART_ELEMENTS = 2000,
     ASK_AGAIN_MS = 2000,
     GIVE_UP_MS = 20000,
     JOIN_PER_ITERATION = 500,
@@ -57,7 +56,8 @@ struct site_sender {
     struct server_id to;
     uint64_t number;
     struct store *store;
-    struct cell_walk at, before;  /* Start of the next part, and of the last part sent. */
+    /* Start of the next message, and of the last message sent. */
+    struct cell_walk at, before;
     uint64_t given, given_before; /* Number of items before each of those positions. */
     struct instant asked;
     struct buf part;
@@ -119,8 +119,9 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to,
     return g;
 }
 
-/* Handles a WANT message. Only one site is served at a time, because each transfer pins
- * pages in the storage engine. */
+/* Handles a request (STATE_WANT) for the next part of this replica's state. Only one
+ * replica is served at a time, because each transfer keeps old pages allocated in the
+ * storage engine. */
 static void on_want(struct shard *s, struct server_id from, uint64_t number,
                     uint64_t taken, bool all)
 {
@@ -136,8 +137,8 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
     if (g == NULL) {
         struct term term;
         if (taken != 0 || store_mixed(s->store, &term).v != 0)
-            /* Cannot resume, or the checkpoint is incomplete. The receiver will try
-             * again. */
+            /* This replica has no transfer to resume, or its checkpoint is only partly
+             * written. The receiver will try again. */
             return;
         g = site->sender = sender_new(s, from, number);
         site_note_lacked_deletes(s);
@@ -160,9 +161,9 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
 enum state_step {
     STATE_CLEARS = 0, /* Drop the store that an earlier attempt left behind. */
     STATE_MARKS,      /* Wait for a local checkpoint. */
-    /* Receive and merge the sender's cells. */
+    /* Receive and merge the sender's keys and elements. */
     STATE_TAKES,
-    STATE_ADDS,  /* Add the cells that only this site has. */
+    STATE_ADDS,  /* Add the keys and elements that only this replica has. */
     STATE_KEEPS, /* Write the merged store to disk. */
     /* Replay the local log into the merged store. */
     STATE_REPLAYS,
@@ -177,13 +178,15 @@ struct site_receiver {
     bool ended;
     struct instant asked, heard;
     struct store *next, *own;
-    /* Replication state of the merged store and of its two inputs. */
+    /* Replication state of the merged store, of this replica's checkpoint, and of the
+     * sender's checkpoint. */
     struct causal *joined, *ours, *theirs;
     struct cell_walk at;      /* Position of the scan over the local checkpoint. */
     struct log_index applied; /* Last local entry that `next` contains. */
     struct term applied_term;
     struct cell mine, other;
-    uint64_t new_key; /* Hash of the last key for which one side lacked a write. */
+    /* Hash of the last key for which either replica lacked a write of the other. */
+    uint64_t new_key;
     struct buf room, whole;
     struct kv_job *job;
     bool loads;  /* The next entry to replay must be read from the WAL. */
@@ -238,7 +241,8 @@ void site_state_want(struct shard *s, struct server_id from)
     s->want_checkpoint = true;
 }
 
-/* The transfer replays the log after its checkpoint, so those entries must be kept. */
+/* An incoming state transfer replays the local log from the checkpoint at which it
+ * started, so those entries must be kept. */
 struct log_index site_log_floor(const struct shard *s, struct log_index base)
 {
     const struct site_receiver *t = s->site->receiver;
@@ -251,8 +255,8 @@ struct log_index site_log_floor(const struct shard *s, struct log_index base)
 
 /* ---- merging ---- */
 
-/* Writes the string cell in site->cell to the merged store, for a key that has no other
- * cells there. */
+/* Writes the string value in site->cell to the new store that the state transfer builds.
+ * The key must not have collection data there. */
 static void put_string(struct shard *s, struct site_receiver *t, struct bytes key)
 {
     struct site *site = s->site;
@@ -271,8 +275,9 @@ static void put_string(struct shard *s, struct site_receiver *t, struct bytes ke
     buf_free(&meta);
 }
 
-/* Stores a merged cell in its CRDT collection. Several types at a key are a new conflict
- * only if one side lacked a write of that key. */
+/* Stores a merged element or value in its key's collection, in the new store. If the key
+ * now has several data types, that is recorded as a conflict only if one replica lacked a
+ * write to the key. Otherwise both already knew the conflict. */
 static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
                                    const struct site_cell *at)
 {
@@ -287,7 +292,8 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
     if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
         site_restore_later(s, &sb, type);
     if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
-        /* The cells must be decoded with the merged table of writers. */
+        /* Stored values refer to their writers by an index into a table. Decode them with
+         * the table of the merged store. */
         s->site->causal = t->joined;
         site_check_types(s, &sb);
         s->site->causal = causal;
@@ -296,8 +302,9 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
     store_commit(t->next, t->applied);
 }
 
-/* Merges our cell with the sender's and writes the result to the merged store. Returns
- * false if the sender's cell is malformed. */
+/* Merges this replica's CRDT state of one key or element (`our`) with the sender's
+ * (`their`), and writes the result to the new store. Returns false if the sender's state
+ * is malformed. */
 static bool join_cell(struct shard *s, struct site_receiver *t,
                       const struct cell_found *our, struct cell_bytes their)
 {
@@ -438,13 +445,13 @@ static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *jo
     out->job = job;
 }
 
-/* Writes the merged store's memtable to disk if it is large, or unconditionally if `all`
- * is true.
+/* Writes the memtable of the new, merged store to disk if it is large, or unconditionally
+ * if `all` is true.
  *
- * A store uses an item's log index to decide whether the item has been written, and all
- * merged items have the same index. So until merging ends, the checkpoint uses the
- * previous index. Nothing is merged while the job runs, because its end empties the
- * memtable. */
+ * A store treats an item as written once the checkpoint's log index reaches the item's
+ * index, and all merged items have the same index. So until merging ends, the checkpoint
+ * uses the index before that one. Nothing is merged while the job runs, because the end
+ * of the job empties the memtable. */
 static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool all,
                                   struct shard_out *out)
 {
@@ -474,8 +481,8 @@ static void mark(struct shard *s, struct site_receiver *t)
     ask(s, t);
 }
 
-/* Copies the cells that only this site has. The other cells were merged when they
- * arrived. */
+/* Copies to the merged store the keys and elements that only this replica has. The others
+ * were merged when they arrived from the sender. */
 static void add_own(struct shard *s, struct site_receiver *t)
 {
     struct cell_found our;
@@ -492,7 +499,8 @@ static void add_own(struct shard *s, struct site_receiver *t)
     }
 }
 
-/* Copies this shard's system items to the merged store. */
+/* Copies the shard's internal records (system items), such as request ids, to the merged
+ * store. */
 static void add_system(struct site_receiver *t)
 {
     struct key_place from = system_kind_place(0), place;
@@ -541,10 +549,10 @@ static void replay(struct shard *s, struct site_receiver *t)
     s->site->causal = causal;
 }
 
-/* Brings the merged store up to date on disk and then switches stores. The merged store's
- * checkpoint must cover the whole log, or a restart would replay old entries into a state
- * that has seen newer writes. Most of the work happens while the shard serves; requests
- * pause only for the last entries. */
+/* Brings the merged store of a state transfer up to date on disk, and then makes it the
+ * live store. Its checkpoint must cover the whole local log, or a restart would replay
+ * old entries into a state that has seen newer writes. Most of the work happens while the
+ * shard serves; requests pause only for the last entries. */
 static void approach(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
     s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;

@@ -7,15 +7,15 @@
  *    effect has the meta u8 type, i64 stable time.
  *  - An expired collection is removed by replicated writes.
  *  - Hidden elements are restored or removed by replicated writes (site_expiry.c).
- *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable, all
- *    older elements have arrived. Those that the DEL had not seen are removed by
+ *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable,
+ *    all older elements have arrived. Those that the DEL had not seen are removed by
  *    replicated writes, and then the tombstone is removed.
  *
  * Removing those elements when the DEL arrives would need a search of the whole
  * collection within one event loop iteration. */
 #include "shard/multi/site.h"
 
-enum { FORGET_CELLS = 16 }; /* Maximum cells per log entry. */
+enum { FORGET_CELLS = 16 }; /* Maximum elements cleaned up per log entry. */
 
 /* ---- tombstones ---- */
 
@@ -54,8 +54,9 @@ static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_na
            crdt_collection_hidden_part(site_collection_load(s->site, b, name), 0, &x);
 }
 
-/* Restores or removes the hidden elements that are due (site_expiry.c). Returns false if
- * the first cell that is due has no hidden parts. */
+/* Makes the final decision on elements that an expiry has hidden: restores or removes
+ * those that are due (site_expiry.c). Returns false if the first element that is due is
+ * not hidden. */
 static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                            struct settled settled, struct buf *room)
 {
@@ -68,8 +69,10 @@ static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
     return n > 0;
 }
 
-/* Removes the tombstones that are due. A DEL's tombstone is removed only if it comes
- * first, because only then has the search for older elements finished. */
+/* Removes the element tombstones that are due. The tombstone of a last-writer-wins DEL
+ * must stay until search() has removed the elements older than the DEL. The caller runs
+ * that search only for the first item that is due, so such a tombstone is removed only if
+ * it comes first. */
 static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
                          struct settled settled, struct buf *room)
 {
@@ -93,8 +96,9 @@ static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
 
 /* ---- elements that a DEL had not seen ---- */
 
-/* Returns the search state for this DEL. The state is only in memory, so the search
- * starts over after a restart or after another key was searched. */
+/* Returns the progress of the search for elements that are older than the DEL with id
+ * `del`. The progress is only in memory, so the search starts over after a restart or
+ * after another key was searched. */
 static struct site_search *search_of(struct site *site, struct bytes key, struct dot del)
 {
     struct site_search *x = &site->search;
@@ -107,8 +111,9 @@ static struct site_search *search_of(struct site *site, struct bytes key, struct
     return x;
 }
 
-/* Checks the next few cells and removes the elements that are older than the DEL. Returns
- * false if no cells were left. A removal leaves a tombstone, so ranks do not shift during
+/* Checks the next few elements of a key that a last-writer-wins DEL has deleted, and
+ * removes those that are older than the DEL. Returns false if no elements were left to
+ * check. A removal leaves a tombstone, so the indexes of the elements do not shift during
  * the loop. */
 static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf *room)
 {

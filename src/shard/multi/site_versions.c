@@ -17,7 +17,8 @@
 
 enum {
     CONTEXT_FORMAT = 1,
-    /* Maximum siblings that clients may create. Replicated writes may exceed this. */
+    /* Maximum number of concurrent values (siblings) that clients may create for one key.
+     * Writes from other replicas may exceed this. */
     SIBLINGS_MAX = 100,
     CONFLICT_VALUE_MAX = 256, /* Maximum bytes of a value in a conflict record. */
 };
@@ -44,14 +45,16 @@ void site_context_put(const struct shard *s, struct bytes key,
     buf_free(&bytes);
 }
 
-/* Replies with the context of the key in site->cell. */
+/* Replies with the context for VSET and VDEL: the encoded ids of the key's versions in
+ * site->cell. */
 static void reply_context(const struct shard *s, struct bytes key, struct reply *reply)
 {
     const struct reg *r = &s->site->cell.reg;
     struct buf text = buf_new(s->config.mem);
     struct site_context c = {.n = 0};
 
-    /* Versions beyond the limit are omitted, so VSET will not replace them. */
+    /* Versions beyond the limit are omitted, so a VSET with this context will not replace
+     * them. */
     for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++)
         c.dots[c.n] = r->at[c.n].dot;
     site_context_put(s, key, &c, &text);
@@ -140,8 +143,8 @@ static void reply_merged(struct site *site, const struct shown *shown,
                merged_value(&site->cell, shown, ITEM_STRING, site->now.ms, &site->shown));
 }
 
-/* Loads the key's string cell. If the key is a collection, replies WRONGTYPE and returns
- * false. */
+/* Loads the CRDT state of a string key into site->cell. If the key is a collection,
+ * replies WRONGTYPE and returns false. */
 static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
 {
     struct item item;
@@ -203,8 +206,9 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     const struct reg *r = &s->site->cell.reg;
     for (uint32_t i = 0; i < r->n; i++)
         beside += !dot_is_among(r->at[i].dot, context.dots, context.n);
-    /* VDEL names no existing version, so do nothing. Under last-writer-wins a delete
-     * would remove all versions. */
+    /* The context of this VDEL lists none of the existing versions, so reply OK without
+     * writing. Under last-writer-wins, a logged delete would wrongly remove all
+     * versions. */
     if (!adds && beside == r->n) {
         reply_ok(reply);
         return false;

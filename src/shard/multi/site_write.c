@@ -109,14 +109,16 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
     site_choose_options(s, c, e->type, &w);
     const struct amount more = {e->delta, e->part};
     const bool by_context = site_context(s, e->key, e->context, &named);
-    check(by_context); /* may_replace() has validated the context. */
+    /* may_replace() in site_versions.c has validated the context of a VSET or VDEL. */
+    check(by_context);
     const struct context context = {named.dots, named.n};
     const size_t from = site->seen.len;
     cell_see(&site->seen, c, &w, more, e->by_context ? &context : NULL, now_ms);
     if (s->config.bugs.unnamed && !site_is_collection_key(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_CLEAR))
         site->seen.len = 0;
-    /* Replicate the increment, not the total, because each site computes its own sum. */
+    /* Replicate the increment, not the total, because each replica computes its own
+     * sum. */
     if (e->kind == EFFECT_ADD) {
         w.seen = (struct bytes){site->seen.at + from, site->seen.len - from};
         w.value.len = 0;
@@ -127,8 +129,8 @@ struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
     return w;
 }
 
-/* Logs a command's effect together with the versions that it has seen, and stages the
- * merged result. */
+/* Logs a command's effect together with the versions that it supersedes. Then merges the
+ * effect into the key's CRDT state and stages the result. */
 static void emit(struct shard *s, struct effect *e)
 {
     struct site *site = s->site;
@@ -167,10 +169,11 @@ void site_emit(struct shard *s, const struct effect *e)
     }
 }
 
-/* ---- merging stamped entries ---- */
+/* ---- merging replicated entries ---- */
 
-/* Context for merging one stamped entry. On first receipt, the key count changes are
- * written into this site's copy of the entry (W1 in site.h). */
+/* Context for merging one replicated log entry. When the entry first arrives, the flags
+ * of each effect are updated in this replica's copy to record how the key count changed
+ * (W1 in site.h). */
 struct joined {
     struct shard *s;
     const struct stamp *stamp;
@@ -207,8 +210,9 @@ static void to_store(const struct joined *j, struct log_index index,
     if (notifications_is_tracked(j->s)) notifications_note(j->s, e);
 }
 
-/* Applies a system item; the last write to arrive wins. The flags are recomputed, because
- * the item may exist at the writing site and not here, or vice versa. */
+/* Applies a change to an internal record (system item), such as a request id. The last
+ * write to arrive wins. The effect's flags are recomputed, because the record may exist
+ * at the writing replica and not here, or vice versa. */
 static void join_system(const struct joined *j, struct log_index index, struct effect *e,
                         uint8_t *flags)
 {
@@ -257,7 +261,8 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     };
     if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
     if (s->config.bugs.ignores_rules && !site_is_collection_key(e)) drop_rule(&w.write);
-    /* Another site may be the first to remove a collection that has expired. */
+    /* Note whether the key is an expired collection. Another replica may be the first to
+     * remove it, and the `expired` event must then be created below. */
     const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
                           site_find(s, e->key, &item) && item.deadline_ms != 0 &&
                           item.deadline_ms < s->wall.ms;
@@ -387,8 +392,9 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry)
     struct effect e;
     struct cursor in = entry_effects(entry->payload, &meta);
 
-    /* Skip local tombstone removals, because the merged state may contain those versions
-     * again. */
+    /* An entry without a replication header is local. Apply only its internal records,
+     * and skip its tombstone removals, because the merged state may contain those
+     * versions again. */
     if (meta.len == 0) {
         const struct joined j = {.s = s, .again = true, .direct = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
@@ -404,8 +410,9 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry)
     join_all(&j, entry->index, entry->payload);
 }
 
-/* This runs before a partial checkpoint is completed. Such a checkpoint may already
- * contain cells from writers whose entries have not been replayed yet. */
+/* A checkpoint that a crash interrupted may already contain values from writers (replica
+ * incarnations) whose log entries have not been replayed yet. Those values can be decoded
+ * only if the writer is known. So this runs for each entry before the replay. */
 void site_note_writer(struct shard *s, const struct raft_entry *entry)
 {
     struct stamp stamp;

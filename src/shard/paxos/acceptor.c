@@ -10,10 +10,9 @@ enum {
     SAVED_ACCEPTOR = 2, /* Format byte in a checkpoint. MODE multi uses 1. */
     EXPIRED_PER_ITERATION = 64,
     EXPIRED_STEPS = 512,
-    STRAY_MS =
-        /* This long after a key has expired, any server may acquire its bucket to delete
-         * the key. */
-    10000,
+    /* This long after a key has expired, any server may acquire its hash slot to delete
+     * the key. */
+    STRAY_MS = 10000,
 };
 
 /* ---- creation, saving and membership ---- */
@@ -55,7 +54,7 @@ void acceptor_save(const struct shard *s, struct buf *out)
     buf_put_u8(out, SAVED_ACCEPTOR);
 }
 
-/* Loads each bucket's Paxos state from the store's system items. */
+/* Loads each hash slot's Paxos state from the store's system items. */
 static void load(struct shard *s)
 {
     const struct key_place end = system_kind_place(SYSTEM_BUCKET + 1);
@@ -108,8 +107,8 @@ struct paxos_info shard_agreement(const struct shard *s, struct instant now)
 
 /* ---- requests ---- */
 
-/* The bucket of a request's keys. `apart` means that the keys are in several buckets,
- * which B1 in acceptor.h forbids. */
+/* The hash slot (bucket) of a request's keys. `apart` means that the keys are in several
+ * slots, which MODE paxos does not allow (B1 in acceptor.h). */
 struct names {
     uint32_t bucket;
     bool any, apart;
@@ -161,8 +160,9 @@ static bool is_flush(const struct shard_request *q)
     return q->n_commands == 1 && q->commands[0]->id == COMMAND_FLUSHALL;
 }
 
-/* Returns whether a request with an id should be executed. Otherwise the original reply
- * was written, or s->refused is set because the id cannot be remembered. */
+/* Returns whether a request with a CLIENT REQUEST id should be executed. If not, either
+ * the request is a retry and its original reply was written, or s->refused is set because
+ * the shard cannot store another id. */
 static bool is_new(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
     if (dedup_repeat_reply(s, q, reply)) return false;
@@ -170,8 +170,8 @@ static bool is_new(struct shard *s, const struct shard_request *q, struct reply 
     return s->refused == SHARD_TAKEN;
 }
 
-/* Returns whether write replies may carry a position. An older server would misread it as
- * a position in this acceptor's log. */
+/* Returns whether replies to writes may carry a MODE paxos position (hash slot and
+ * ballot). An older server would misread that as an index in this replica's log. */
 static bool gives_positions(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
@@ -181,7 +181,7 @@ static bool gives_positions(const struct shard *s)
 
 /* Evaluates a request as a write. The reply waits until a majority has the entry on disk.
  * A command that changes nothing still logs an entry, which proves that this server still
- * owns the bucket. */
+ * owns the hash slot. */
 static enum shard_refusal run_write(struct shard *s, const struct shard_request *q,
                                     struct reply *reply,
                                     struct shard_reply_condition *condition)
@@ -213,8 +213,8 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     return SHARD_TAKEN;
 }
 
-/* Evaluates a read on the local state. The reply waits until a majority confirms that it
- * has the same data. */
+/* Evaluates a read on the local state. The reply waits until a majority of the replicas
+ * confirms that they have the same data. */
 static enum shard_refusal run_read(struct shard *s, const struct shard_request *q,
                                    struct reply *reply,
                                    struct shard_reply_condition *condition)
@@ -318,8 +318,8 @@ static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
     acceptor_stamp(s, &stamp, true);
 }
 
-/* Proposes a background entry and drops its ticket, because no reply waits for the
- * entry. */
+/* Proposes the current log entry, which no client requested. No reply waits for the
+ * entry, so its outcome is not tracked. */
 static void end_own(struct shard *s)
 {
     struct shard_reply_condition condition;
@@ -340,7 +340,8 @@ bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change
     const uint32_t bucket = acceptor_bucket_of(key);
 
     if (bucket == a->forgets) return true;
-    /* End the current entry first, because acquiring a bucket logs an entry too. */
+    /* End the current log entry first, because acquiring another hash slot logs an entry
+     * of its own. */
     forget_end(s);
     if (!paxos_has(a->core, bucket) &&
         (change.v > s->ages.older.v || !paxos_owns(a->core, bucket, s->now)))
@@ -350,9 +351,9 @@ bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change
     return true;
 }
 
-/* Returns whether this server should delete an expired key. Normally the bucket's owner
- * does. After STRAY_MS any server may acquire the bucket, in case it has no active
- * owner. */
+/* Returns whether this server should delete an expired key. Normally the hash slot's
+ * owner does. After STRAY_MS any server may acquire the hash slot, in case it has no
+ * active owner. */
 static bool is_ours(struct shard *s, struct bytes key, struct wall now)
 {
     const uint32_t bucket = key_slot(key);

@@ -17,14 +17,16 @@
  * system item. A ticket identifies a read or write that waits for a majority. A survey is
  * a read that confirms a whole range of buckets.
  *
- *  B1  A request changes keys of only one bucket, and reads several only through a survey.
+ *  B1  A request changes keys of only one bucket, and reads several only through a
+ *      survey.
  *  B2  Another server's entry is applied completely or not at all. */
 #pragma once
 
 #include "replication/paxos/paxos.h"
 #include "shard/shard_internal.h"
 
-/* Maximum number of buckets that a sweep acquires concurrently (acceptor_sweep.c). */
+/* A sweep acquires every hash slot of the shard once (acceptor_sweep.c). This is the
+ * maximum number of slots that it acquires concurrently. */
 enum { ACCEPTOR_SWEEPS = 128 };
 struct acceptor_sweep {
     /* Numbers of the last sweep that started and the last that completed. */
@@ -34,22 +36,28 @@ struct acceptor_sweep {
     uint32_t next, last, n;
     struct acceptor_swept {
         uint32_t bucket;
-        uint64_t ticket; /* 0 while the bucket is still being acquired. */
-        bool differs;    /* The last check failed, so the next attempt must write. */
+        /* Id of the read or write that confirms the slot with a majority. 0 while the
+         * slot is still being acquired. */
+        uint64_t ticket;
+        /* A majority did not confirm the last attempt, so the next attempt must write. */
+        bool differs;
     } at[ACCEPTOR_SWEEPS];
 };
 
 struct acceptor {
     struct paxos *core;
     bool refuses; /* Refuse other servers' entries because there is no free space. */
-    uint64_t n_records; /* Number of system items that hold a bucket's Paxos state. */
+    /* Number of internal records (system items) that hold a hash slot's Paxos state. */
+    uint64_t n_records;
 
-    /* State of the entry that is being built, valid if `stamped` is set. */
+    /* State of the log entry that is being built, valid if `stamped` is set. */
     struct paxos_stamp stamp;
     bool stamped, is_own, deletes;
-    bool changes;      /* The entry has at least one effect. */
-    struct buf change; /* The entry's ballot, encoded as an item's meta. */
-    uint64_t ticket;   /* Ticket of this server's last write. */
+    bool changes; /* The entry has at least one effect. */
+    /* The entry's ballot, encoded as it is stored with each changed key. */
+    struct buf change;
+    /* Id by which the outcome of this server's last write is looked up. */
+    uint64_t ticket;
     /* Counter values that were already added to shard_counts. */
     struct paxos_counts counted;
 
@@ -60,11 +68,11 @@ struct acceptor {
     bool needs_owner;
     /* The recorded lookups, each as blob key, u8 (1 if found), ballot. */
     struct buf looks;
-    /* Range of buckets that the request has scanned; empty if first > last. */
+    /* Range of hash slots that the request has scanned; empty if first > last. */
     uint32_t walked_first, walked_last;
 
-    /* The bucket from which the current entry removes old request ids; PAXOS_BUCKETS if
-     * none. */
+    /* The hash slot from which the current entry removes old request ids; PAXOS_BUCKETS
+     * if none. */
     uint32_t forgets;
 
     struct acceptor_sweep sweep;
@@ -73,41 +81,51 @@ struct acceptor {
     uint32_t letters_cap;
 };
 
-/* Returns whether this server may remove an old request id now. If so, the current entry
- * is an entry for that id's bucket. dedup_sweep() calls this. */
+/* Returns whether this server may now remove the old request id stored under `key`, which
+ * was written at log index `change`. If so, the function has begun a log entry for the
+ * id's hash slot, and the caller adds the removal to it. dedup_sweep() calls this. */
 bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
 
 /* acceptor_range.c */
-/* Sets `condition` to wait for a survey of these buckets. The condition is unchanged if
- * the shard has none of them. */
+/* Sets `condition` to wait until a majority confirms that this replica has missed no
+ * write in the hash slots `first` to `last`. The condition is unchanged if the shard has
+ * none of those slots. */
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
                             uint32_t first, uint32_t last,
                             struct shard_reply_condition *condition);
-/* Handles `FLUSHALL [place]` if the bucket at `place` is empty here: it replies with the place of
- * the next key, or OK, and has the skipped buckets confirmed.  Otherwise it returns false, and
- * the caller takes that bucket and calls acceptor_flush_bucket(). */
+/* Handles one step of FLUSHALL, whose optional argument is the position in the key order
+ * at which to continue. If the hash slot at that position is empty here, replies with the
+ * position of the next key (or OK at the end), makes the reply wait until a majority
+ * confirms the skipped slots, and returns true. Otherwise returns false; the caller must
+ * then acquire that slot and call acceptor_flush_bucket(). */
 bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
                           struct reply *reply, struct shard_reply_condition *condition);
-/* Deletes some keys of the request's bucket, and replies with the place to continue from. */
+/* Deletes some keys of the request's hash slot, and replies with the position in the key
+ * order at which FLUSHALL continues. */
 void acceptor_flush_bucket(struct shard *s, struct reply *reply);
 
 /* acceptor_sweep.c */
-/* Advances the running sweep, if there is one. */
+/* Continues to acquire hash slots for the pass that shard_sweep() started, if one is
+ * running. */
 void acceptor_sweep_on_iteration(struct shard *s);
-/* Cancels the running sweep. */
+/* Cancels the pass over all hash slots that shard_sweep() started. */
 void acceptor_sweep_end(struct shard *s);
 
 /* acceptor_log.c */
 /* The callbacks through which the Paxos core reads and writes this shard. */
 extern const struct paxos_log acceptor_log;
-/* Returns the bucket of a system key. The bucket number follows the key's kind byte. */
+/* Returns the hash slot in the key of an internal record (system item). The slot number
+ * follows the key's first byte, which is the kind of record. */
 static inline uint32_t acceptor_bucket_of(struct bytes system_key)
 {
     return (uint32_t)system_key.at[1] << 8 | system_key.at[2];
 }
-/* Returns the place in the store's key order at which a bucket begins. */
+/* Returns the position in the store's key order at which a hash slot begins. */
 struct key_place acceptor_place(uint32_t bucket);
-/* Returns the bucket of a place, or PAXOS_BUCKETS for a place after the last key. */
+/* Returns the hash slot of a position in the store's key order, or PAXOS_BUCKETS for a
+ * position after the last key. */
 uint32_t acceptor_bucket_at(struct key_place place);
-/* Writes the stamp of the current entry. Call this directly after evaluation_begin(). */
+/* Writes the header of the current log entry, which names the hash slot and ballot.
+ * `is_own` means that this server proposes the write. Call this directly after
+ * evaluation_begin(). */
 void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_own);

@@ -35,7 +35,8 @@ void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_ow
     entry_put_meta(&s->entry, buf_bytes(&a->scratch));
 }
 
-/* Returns the stored form of the effect, with the entry's ballot as its meta. */
+/* Returns the effect in the form in which it is stored: with the ballot of the current
+ * log entry in its `meta` field. */
 static struct effect marked(struct acceptor *a, const struct effect *e)
 {
     struct effect own = *e;
@@ -62,8 +63,8 @@ static struct bytes bucket_key(uint8_t at[3], uint32_t bucket)
     return (struct bytes){at, 3};
 }
 
-/* Reports the logged entry to the Paxos core, and sets `record` to the system item with
- * the bucket's new Paxos state. */
+/* Reports the logged entry to the Paxos state machine. Sets `record` to the effect that
+ * stores the hash slot's new Paxos state. */
 static void note(struct shard *s, struct log_index at, uint8_t key[3],
                  struct effect *record)
 {
@@ -148,8 +149,8 @@ static enum paxos_took take_promise(void *ctx, const struct paxos_stamp *stamp)
     return PAXOS_TOOK;
 }
 
-/* Returns whether a key belongs to the bucket. The only system keys that qualify are the
- * bucket's request ids. */
+/* Returns whether a key belongs to the hash slot `bucket`. Among internal keys
+ * (`system`), only the slot's request ids qualify. */
 static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
 {
     if (!system) return key.len <= KEY_MAX && key_slot(key) == bucket;
@@ -201,7 +202,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
     return PAXOS_TOOK;
 }
 
-/* ---- transferring a whole bucket ---- */
+/* ---- transferring a whole hash slot ---- */
 
 struct key_place acceptor_place(uint32_t bucket)
 {
@@ -215,7 +216,7 @@ uint32_t acceptor_bucket_at(struct key_place place)
     return bucket < PAXOS_BUCKETS ? (uint32_t)bucket : PAXOS_BUCKETS;
 }
 
-/* One item of a bucket. Lists of items are in store order: first the keys, then the
+/* One item of a hash slot. Lists of items are in store order: first the keys, then the
  * request ids. */
 struct known {
     struct key_place place;
@@ -271,8 +272,8 @@ static void put_listed(struct buf *out, const struct known *k, bool with_value)
     buf_put_blob(out, k->meta);
 }
 
-/* Appends the list of a bucket's items without their values. Each item is u8 flags, blob
- * key, blob meta. */
+/* Appends the list of a hash slot's items without their values. Each item is u8 flags,
+ * blob key, blob meta. */
 static void put_known(void *ctx, uint32_t bucket, struct buf *out)
 {
     struct walk w = walk_from(ctx, bucket);
@@ -350,8 +351,8 @@ static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
     return type != ITEM_MARK && effect_is_sound(&e);
 }
 
-/* Parses a list from put_known() or put_state(). Returns false if the list is
- * malformed. */
+/* Parses a list of a hash slot's items, as written by put_known() or put_state(). Returns
+ * false if the list is malformed. */
 static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket,
                       struct known **list, uint32_t *n, uint32_t *cap)
 {
@@ -379,9 +380,9 @@ static void put_value(struct shard *s, struct bytes key, const struct item *item
         store_read(s->store, key, 0, item->value.len, out);
 }
 
-/* Appends a bucket's items in the format of put_known(). An item that the receiver's list
- * `known` lacks gets the flag LISTED_VALUE, followed by u8 type, i64 expiry time, blob
- * value. */
+/* Appends a hash slot's items in the format of put_known(). An item that the receiver's
+ * list `known` lacks gets the flag LISTED_VALUE, followed by u8 type, i64 expiry time,
+ * blob value. */
 static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
 {
     struct shard *s = ctx;
@@ -421,8 +422,9 @@ static bool lacks_any(struct shard *s, const struct known *list, uint32_t n)
     return false;
 }
 
-/* Deletes the bucket's items that are not on the list. The keys are collected first,
- * because the store must not change during a scan. */
+/* Deletes the items of a hash slot that are not in `list`, the sender's complete list for
+ * that slot. The keys are collected first, because the store must not change during a
+ * scan. */
 static void clear_others(struct shard *s, uint32_t bucket, const struct known *list,
                          uint32_t n)
 {
@@ -495,7 +497,8 @@ void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct it
     if (a->looking) put_look(s, a->bucket, key, found, item, &a->looks);
 }
 
-/* Returns whether the same lookups give the same results on this replica. */
+/* Returns whether the key lookups in `looks`, which another replica recorded for a read,
+ * give the same results on this replica. */
 static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
 {
     struct shard *s = ctx;

@@ -19,7 +19,7 @@ void acceptor_walked(struct shard *s, struct key_place from, const struct key_pl
     if (last > a->walked_last) a->walked_last = last;
 }
 
-/* Limits a range of buckets to the hash slots of this shard.  The result may be empty. */
+/* Limits a range of hash slots to those of this shard. The result may be empty. */
 static void clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last)
 {
     const struct meta *m = s->config.meta;

@@ -16,9 +16,9 @@ static uint64_t write_nothing(struct shard *s, uint32_t bucket)
     return s->acceptor->ticket;
 }
 
-/* Starts to confirm a bucket with a majority and returns the ticket. This is needed
- * because another server may have acquired the bucket meanwhile. An empty bucket needs
- * only a read; any other needs a write. */
+/* Starts to confirm with a majority that this server still owns a hash slot, which
+ * another server may have acquired meanwhile. An empty slot needs only a read; any other
+ * needs a write. Returns the id (ticket) for paxos_outcome(). */
 static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
 {
     const struct bytes nothing = {NULL, 0};
@@ -30,7 +30,7 @@ static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
     return paxos_read(core, b->bucket, nothing, s->now);
 }
 
-/* Advances the sweep of one bucket. Returns true when the bucket is done. */
+/* Continues to acquire and confirm one hash slot. Returns true when the slot is done. */
 static bool go_on(struct shard *s, struct acceptor_swept *b)
 {
     struct paxos *core = s->acceptor->core;
@@ -64,7 +64,8 @@ void acceptor_sweep_on_iteration(struct shard *s)
     uint32_t kept = 0;
 
     if (!w->active || raft_may_propose(s->raft) != RAFT_PROPOSED) return;
-    /* The membership has changed. The caller will start a new sweep. */
+    /* The membership has changed, so cancel this pass over the hash slots. The caller of
+     * shard_sweep() will start a new one. */
     if (w->epoch != paxos_epoch(a->core)) stop(a);
     for (uint32_t i = 0; i < w->n; i++)
         if (!go_on(s, &w->at[i])) w->at[kept++] = w->at[i];

@@ -24,24 +24,27 @@
 
 enum hold_state {
     HOLD_NONE = 0, /* This backup does not hold the shard. */
-    HOLD_BEGUN,    /* Some transactions are still prepared. */
+    HOLD_BEGUN,    /* New transactions are paused, but some are still prepared. */
     HOLD_QUIET,
     HOLD_FIXING,
     HOLD_FROZEN,
     HOLD_WRITTEN,
 };
 
-/* Starts a hold. Returns false if another backup holds the shard or this replica is not
- * the leader. */
+/* Pauses new cross-shard transactions in this shard for the backup with id `by`. Returns
+ * false if another backup has already done so or this replica is not the leader. */
 MUST_USE bool shard_hold(struct shard *s, uint64_t by);
-/* Returns whether a hold is blocking new transactions. */
+/* Returns whether a backup has paused new cross-shard transactions in this shard. */
 bool shard_holds(const struct shard *s);
-/* Returns the state of this backup's hold. */
+/* Returns how far the backup with id `by` has progressed in this shard. */
 enum hold_state shard_held(const struct shard *s, uint64_t by);
-/* Fixes the log index that the backup must include. The state must be HOLD_QUIET. */
+/* Sets the current end of the log as the index that the backup must include. The state
+ * must be HOLD_QUIET. */
 void shard_fix(struct shard *s, uint64_t by);
-/* Ends the hold and returns the export of the checkpoint. Returns NULL if too many
- * readers of the storage engine are open. */
+/* Ends this shard's part in the backup, and returns a reader of the checkpoint. The
+ * caller must close the reader. Returns NULL if too many readers of the storage engine
+ * are open. */
 struct store_export *shard_take_copy(struct shard *s, uint64_t by);
-/* Cancels this backup's hold, if it has one. */
+/* Cancels the backup with id `by` in this shard, if it is in progress, so that
+ * transactions resume. */
 void shard_let_go(struct shard *s, uint64_t by);

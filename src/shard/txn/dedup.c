@@ -60,8 +60,9 @@ static struct dedup_key key_of(const struct shard *s, struct bytes id)
     return key;
 }
 
-/* Returns a hash of the commands and the reply format. Watches are excluded, because a
- * retry sets new ones. */
+/* Returns a hash of the commands and the reply format, which detects the reuse of a
+ * request id for other commands. Watched keys are excluded, because a retry runs WATCH
+ * again and gets other log indexes. */
 static uint64_t fingerprint(const struct shard_request *q, uint8_t resp)
 {
     uint64_t h = (uint64_t)resp << 1 | q->exec;
@@ -158,8 +159,9 @@ void dedup_age(struct shard *s, struct instant now)
     struct shard_ages *a = &s->ages;
     const uint64_t keep_ns = s->config.dedup_keep_ns;
 
-    /* An idle follower runs no iterations, so its next sample may come minutes after the
-     * last entry. Record the time of the change itself. */
+    /* An idle follower runs no event loop iterations, so its next sample may come minutes
+     * after the last entry. Record the time at which the applied index changed, so that
+     * request ids do not seem younger than they are. */
     if (a->newest.applied.v != s->applied.v)
         a->newest = (struct shard_age){now, s->applied};
     while (a->n > 0 && a->at[a->first].when.ns + keep_ns <= now.ns) {
@@ -198,16 +200,19 @@ void dedup_sweep(struct shard *s)
         skip++;
         if (item.change.v > s->ages.old.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
-        /* The store's key is valid only until the next store call. */
+        /* Copy the key, because the pointer that the store returned is valid only until
+         * the next store call. */
         memcpy(copy, key.at, key.len);
         const struct effect e = {
             .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
         if (s->acceptor != NULL && !acceptor_forgets(s, e.key, item.change)) continue;
         shard_emit(s, &e);
-        skip--; /* The item is gone, so the scan must not skip it. */
+        /* The deleted item no longer appears in the scan, so do not count it among the
+         * items to skip. */
+        skip--;
         forgotten++;
     }
-    /* Advance to the next place. Remaining items at this place are left to the next
-     * scan. */
+    /* Continue at the next hash position. Any remaining items with the current hash are
+     * left to the next scan. */
     s->dedup_at.v++;
 }

@@ -43,8 +43,8 @@ enum {
     AGAIN_MS = 100,
 };
 #define TOKEN_MAX ((INT64_C(1) << 53) - 1)
-/* Requests that wait until tokens may be issued are parked on this value instead of a
- * lock's hash. */
+/* A new leader may have to wait before it issues the first fencing token. Requests that
+ * wait for that use this value in shard_parking.what, instead of a lock's hash. */
 #define TOKENS UINT64_MAX
 
 struct lease {
@@ -61,7 +61,8 @@ struct lock {
     uint32_t ttl_ms;
     /* Points into the store and is valid until the next store call. */
     struct bytes owner;
-    /* Part of the TTL that is logged as used; less than `ttl_ms`, or 0. */
+    /* Part of the TTL that had already elapsed when the lock was last logged; less than
+     * `ttl_ms`, or 0. */
     uint32_t used_ms;
 };
 
@@ -134,9 +135,9 @@ static bool find(struct shard *s, enum system_kind kind, struct bytes name,
     return found;
 }
 
-/* Encodes a lock item. While the cluster has older servers, it uses format 1 with the
- * remaining time in the TTL field, because those servers restart a lease from that
- * field. */
+/* Encodes a lock for the store. Older servers do not know `used_ms`; as new leaders they
+ * restart a lock's timer from the TTL field. So while the cluster has older servers, this
+ * function uses format 1 and puts the remaining time in the TTL field. */
 static void encode(const struct shard *s, const struct lock *lock, struct buf *out)
 {
     const struct meta *m = s->config.meta;
@@ -209,8 +210,8 @@ static void lease_free(struct shard *s, struct lease *lease)
     mem_free(s->config.mem, lease, sizeof *lease + lease->len);
 }
 
-/* Returns whether the lease has ended. A lease whose grant is not yet committed has not
- * begun. */
+/* Returns whether the lock's time has run out. The time does not begin before the entry
+ * that grants the lock is committed. */
 static bool has_ended(const struct shard *s, const struct lease *lease)
 {
     return lease->end.key <= s->now.ns && lease->granted.v <= s->applied.v;
@@ -288,7 +289,8 @@ bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *ski
     for (; most > 0; most--) {
         if (!next_lock(s, place, skip, &name, &lock)) return false;
         const struct lease *lease = lease_find(s, name);
-        /* The grant is not committed, so the lease has not begun. */
+        /* The entry that grants the lock is not committed, so the lock's time has not
+         * begun. */
         if (lease->granted.v > s->applied.v) continue;
         const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns
                                                             : 1;
@@ -399,7 +401,7 @@ static enum error_code read_token(struct bytes text, uint64_t *token)
     return ERROR_NONE;
 }
 
-/* LOCK ACQUIRE name ttl-ms [OWNER id] [WAIT ms] */
+/* Parses LOCK ACQUIRE name ttl-ms [OWNER id] [WAIT ms]. */
 static enum error_code read_ask(const struct bytes *args, uint32_t n_args,
                                 struct ask *ask)
 {
@@ -439,7 +441,9 @@ enum standing {
     STANDING_OWN, /* The requesting OWNER already holds the lock. */
     /* Another client holds the lock, or earlier requests are waiting for it. */
     STANDING_HELD,
-    STANDING_EARLY, /* The leader may not issue the epoch's first token yet. */
+    /* This is the first leader to issue a fencing token in this epoch, and it must first
+     * wait out the possible clock difference between servers. */
+    STANDING_EARLY,
 };
 
 static bool is_early(struct shard *s)
@@ -531,8 +535,9 @@ static void grant(struct shard *s, const struct ask *ask, struct wall now,
     reply_int(reply, (int64_t)lock.token);
 }
 
-/* Extends a lease and never shortens it. If the new TTL exceeds the logged remaining
- * time, which a new leader would use, the extension is logged. */
+/* Extends a lock to at least `ttl_ms` from now; never shortens it. A new leader would
+ * restart the lock with the remaining time in the log. So the extension is logged if
+ * `ttl_ms` exceeds that time. */
 static void prolong(struct shard *s, struct bytes name, struct lock *lock,
                     uint32_t ttl_ms)
 {
@@ -612,8 +617,8 @@ static enum error_code release(struct shard *s, const struct command_call *call)
     return ERROR_NONE;
 }
 
-/* The actual time left is no longer known, so each lease restarts with its logged
- * remaining time, as on a new leader. */
+/* Releasing the lock discarded its timer, so the actual time left is unknown. Each lock
+ * restarts with its logged remaining time, as on a new leader. */
 void lock_undone(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -677,8 +682,9 @@ static enum error_code info(struct shard *s, const struct shard_request *q,
     return ERROR_NONE;
 }
 
-/* Executes `LOCK LIST place` for one shard. The reply is [next place, [lock ...]], like a
- * shard's part of SCAN (data/command.h). */
+/* Executes `LOCK LIST position` for one shard, where `position` says where to continue.
+ * The reply is [next position, [lock ...]], like a shard's reply to SCAN
+ * (data/command.h). */
 static enum error_code list(struct shard *s, const struct shard_request *q,
                             const struct command_call *call)
 {
@@ -719,9 +725,8 @@ void lock_run(void *ctx, const struct command_call *call)
 
     s->proves = true;
     if (o == ERROR_NONE) {
-        switch (
-            /* Only commands with CF_LOCK reach this function. */
-            (int)call->command->id) {
+        /* Only commands with CF_LOCK reach this function. */
+        switch ((int)call->command->id) {
         case COMMAND_LOCK_ACQUIRE: o = acquire(s, q, call); break;
         case COMMAND_LOCK_RENEW: o = renew(s, call); break;
         case COMMAND_LOCK_RELEASE: o = release(s, call); break;

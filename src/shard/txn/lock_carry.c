@@ -19,11 +19,13 @@
 
 enum {
     BATCH_LOCKS = 128,
-    /* After this many batches the pass waits for their commit.  Otherwise the followers could fall so far
-     * behind that the transfer times out. */
+    /* After this many batches, the leader waits for their commit. Otherwise the followers
+     * could fall so far behind that the leadership transfer times out. */
     WINDOW_BATCHES = 64,
-    /* A pass is not repeated within these times.  A stopping server requests a transfer in every iteration,
-     * and a membership change is requested again by the next sweep. */
+    /* After logging all locks, the leader does not start again within these times.
+     * Without that pause it would never finish: a stopping server requests a transfer in
+     * every event loop iteration, and a membership change is requested again
+     * periodically. */
     TRANSFER_REPEAT_MS = 100,
     CHANGE_REPEAT_MS = 1000,
 };
@@ -33,7 +35,8 @@ static struct instant give_up_time(const struct shard *s)
     return (struct instant){s->now.ns + s->config.raft.election_ns / 2};
 }
 
-/* Returns whether this replica leads and accepts entries, now or after earlier ones are committed. */
+/* Returns whether this replica leads and can log entries, now or after earlier ones are
+ * committed. */
 static bool can_log(const struct shard *s)
 {
     const enum raft_propose_result result = raft_may_propose(s->raft);
@@ -47,7 +50,8 @@ static bool waits_for_commit(const struct shard *s)
            raft_may_propose(s->raft) == RAFT_FULL;
 }
 
-/* Starts a pass if one is needed.  Returns whether a pass is active. */
+/* Starts to log the remaining time of every lock, unless there are no locks or that was
+ * done within the last `repeat_ms`. Returns whether logging is in progress. */
 static bool start_pass(struct shard *s, uint64_t repeat_ms)
 {
     struct lock_carry *c = &s->locks.carry;

@@ -17,22 +17,25 @@ enum { TXN_FORMAT = 1, ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 /* The transaction state of one shard. The struct is allocated on first use, because a
  * server may have thousands of shards. */
 struct claims {
-    struct hmap open;  /* Maps the hash of a transaction id to its struct txn_open. */
-    struct hmap keys;  /* Maps claim_key() to CLAIM_WRITES or the reader count. */
-    struct hmap marks; /* Hashes of the ids that must not be prepared in this term. */
+    struct hmap open; /* Maps the hash of a transaction id to its struct txn_open. */
+    /* The locked keys: maps claim_key() to CLAIM_WRITES or the reader count. */
+    struct hmap keys;
+    /* Hashes of the transaction ids that must not be prepared in this term. */
+    struct hmap marks;
     uint32_t n_prepared, n_writes;
-    struct hmap wants; /* Maps a ticket to its struct want. */
+    /* The waiting requests: maps shard_request.ticket to a struct want. */
+    struct hmap wants;
     struct hmap lines; /* Maps claim_key() to the first waiter in that key's queue. */
     uint32_t n_plain;  /* Number of waiting requests that are not transactions. */
-    uint64_t
-        /* Indexes of this term's entries that commit a transaction, each stored at index
-         * % COMMITTED_MAX. */
-        committed[COMMITTED_MAX];
+    /* Log indexes of this term's entries that commit a transaction. Index i is stored in
+     * element i % COMMITTED_MAX. */
+    uint64_t committed[COMMITTED_MAX];
 };
 
-/* A request that waits for claimed keys. The request has a place in each key's queue, in
- * arrival order. shard_freed() returns its ticket once none of the keys is claimed. A
- * transaction must also wait for earlier waiters that need the same keys. */
+/* A request that waits for keys that transactions have locked. The request has a place in
+ * each key's queue, in arrival order. shard_freed() returns its `ticket` once none of the
+ * keys is locked. A request that is itself a transaction (`claims`) must also wait for
+ * earlier requests that need the same keys. */
 struct want {
     uint64_t ticket;
     bool claims;
@@ -45,11 +48,11 @@ struct want {
     } of[];
 };
 
-/* Values in `claims.keys`, stored instead of pointers: CLAIM_WRITES for one writer, or
- * CLAIM_READER times the number of readers. */
+/* Values in the table of locked keys (claims.keys), stored instead of pointers:
+ * CLAIM_WRITES for one writer, or CLAIM_READER times the number of readers. */
 enum { CLAIM_WRITES = 1, CLAIM_READER = 2 };
-/* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A claim on
- * any key also counts as a claim on this one. */
+/* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A
+ * transaction's lock on any key also counts as a lock on this one. */
 enum { CLAIM_ALL = 0 };
 
 /* ---- items ---- */
@@ -107,7 +110,8 @@ static struct head read_head(struct bytes value, struct txn *txn)
     return h;
 }
 
-/* Appends the concatenated parts of a transaction's record. */
+/* Appends a transaction's record to `out`. The record is stored in several items, whose
+ * values are concatenated. */
 static void read_parts(struct shard *s, const struct txn_id *id, struct buf *out)
 {
     uint8_t room[KEY_BYTES];
@@ -160,7 +164,8 @@ static void clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
 
 static uint64_t claim_key(uint64_t claim)
 {
-    /* Setting the write bit gives reads and writes one map key, which is never 0. */
+    /* A lock (claim) is the key's hash, with the lowest bit set for a write. Setting that
+     * bit gives read and write locks the same hash table key, which is never 0. */
     return claim | 1;
 }
 
@@ -179,7 +184,8 @@ static void claim_set(struct claims *c, uint64_t claim, uintptr_t how)
         hmap_remove(&c->keys, claim_key(claim));
 }
 
-/* Returns whether an existing claim conflicts with this one. */
+/* Returns whether a transaction holds a lock that conflicts with `claim`, a read or write
+ * lock on one key. */
 static bool is_taken(const struct claims *c, uint64_t claim)
 {
     const uintptr_t how = claimed(c, claim);
@@ -268,8 +274,8 @@ static bool may_go(const struct claims *c, const struct want *w)
 /* Wakes the requests in one key's queue that can now proceed. */
 static void line_look(struct shard *s, uint64_t claim)
 {
-    /* Set after a waiting transaction that writes the key, which blocks later
-     * transactions. */
+    /* Set once the loop has passed a waiting transaction that writes the key. Later
+     * transactions must not overtake that one. */
     bool barred = false;
 
     for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
@@ -398,8 +404,9 @@ void txn_free(struct shard *s)
     s->claims = NULL;
 }
 
-/* Only part 0 of a record triggers an update. Part 0 is written last and deleted last, so
- * the other parts are already in their final state. */
+/* A transaction's record is stored in several numbered items. Only item 0 triggers an
+ * update. It is written last and deleted last, so the other items are already in their
+ * final state. */
 void txn_note(struct shard *s, struct log_index index, const struct effect *e,
               bool inherited)
 {
@@ -484,8 +491,8 @@ static int by_value(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-/* Appends the request's claims, one per key. A key that is both read and written gets a
- * write claim. */
+/* Appends the key locks that the request needs, one per key. A key that is both read and
+ * written gets a write lock. */
 static void claims_of(const struct shard *s, const struct shard_request *q,
                       struct buf *out)
 {
@@ -549,8 +556,8 @@ bool txn_is_behind(struct shard *s, const struct shard_request *q)
     const struct want *own = hmap_find(&c->wants, q->ticket);
     bool waits = is_claimed(s, q);
     if (own != NULL) return waits || !may_go(c, own);
-    /* A request that is not a transaction blocks no other request, so it need not queue
-     * behind waiters. */
+    /* A request that is not a transaction takes no locks and so delays no other request.
+     * If its keys are not locked, it need not queue behind other waiting requests. */
     if (s->lead_term.v == 0 || (!waits && !q->claims)) return waits;
     struct buf claims = buf_new(s->config.mem);
     struct want *w = want_new(s, q, &claims);
@@ -562,7 +569,8 @@ bool txn_is_behind(struct shard *s, const struct shard_request *q)
     return waits;
 }
 
-/* Queues the running request until this claim is free.  Returns true. */
+/* Queues the running request until the key lock `claim` is available. Always returns
+ * true. */
 static bool wait_for(struct shard *s, uint64_t claim)
 {
     const struct shard_request *q = s->request;
@@ -575,8 +583,8 @@ static bool wait_for(struct shard *s, uint64_t claim)
     return true;
 }
 
-/* The request queues as a writer, so that no other transaction claims the key while it
- * waits. */
+/* The request queues as a writer, so that no other transaction locks the key while the
+ * request waits. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes)
 {
     return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
@@ -736,8 +744,10 @@ bool txn_has_decided(const struct shard *s, struct log_index index)
     return s->claims != NULL && s->claims->committed[index.v % COMMITTED_MAX] == index.v;
 }
 
-/* The id is marked first (C2 in txn.h). The reply then waits for a read round, which
- * proves that no other leader can have prepared the transaction. */
+/* If the shard has no record and the asking shard is PREPARED, the id is first blocked
+ * from being prepared in this term (C2 in txn.h). The reply then waits until a majority
+ * confirms this leader, which proves that no newer leader has prepared the
+ * transaction. */
 enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool prepared,
                               enum txn_state *state,
                               struct shard_reply_condition *condition)

@@ -14,8 +14,9 @@
  *
  *  C1  From PREPARED to DONE, other requests cannot access a key that the transaction
  *      writes, or write a key that it reads. So the logged effects remain valid.
- *  C2  Once a shard has reported a transaction as unknown, it never prepares it. The id is
- *      marked for the rest of the term, and a PREPARE is valid only in the term it names.
+ *  C2  Once a shard has reported a transaction as unknown, it never prepares it. The
+ *      shard blocks the id for the rest of the term, and a PREPARE is valid only in the
+ *      term that it names.
  *  C3  A request that waits for claims is not overtaken by later transactions that need
  *      the same keys.
  *
@@ -23,7 +24,8 @@
  * incarnation, u64 number, u32 part. Their concatenated values are:
  *
  *      u8 format 1, u8 state, u32 parts, u8 n, n * u32 group
- *      if PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h), effects
+ *      if PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h),
+ *                   effects
  *
  * A claim is encoded as the key's hash, with the lowest bit set for a write. Keys with
  * equal hashes wait for each other, which is harmless.
@@ -60,13 +62,15 @@ enum txn_vote {
     /* The request id was already executed; the original replies are returned. */
     TXN_KNOWN,
     TXN_CHANGED, /* A watched key has changed. */
-    TXN_LONG,    /* The claims and effects exceed TXN_BYTES_MAX. */
-    /* The part failed, for example on a FENCE. The reply is only the error. */
+    TXN_LONG,    /* The key locks and changes together exceed TXN_BYTES_MAX. */
+    /* This shard's commands failed, for example on a FENCE. The reply is only the
+     * error. */
     TXN_REFUSED,
-    /* Other transactions have claimed a key. The routing layer sends this vote, not the
-     * shard. */
+    /* Other transactions have locked a key. src/route sends this vote, not the shard. */
     TXN_CLAIMED,
-    TXN_OTHER, /* A reply differs from q->expects. All replies are returned. */
+    /* A command's reply differs from the one that the coordinator expected
+     * (shard_request.expects). All replies are returned. */
+    TXN_OTHER,
 };
 
 enum txn_end {
@@ -88,9 +92,10 @@ MUST_USE enum shard_refusal shard_prepare(struct shard *s, const struct shard_re
 MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
                                          enum txn_end end,
                                          struct shard_reply_condition *condition);
-/* Gets the transaction's state in this shard. The result is valid once `condition` is
- * met. `prepared` means that the asking shard is PREPARED and will abort on TXN_NOTHING,
- * so this shard must then never prepare the transaction. */
+/* Sets `state` to the transaction's state in this shard, for another shard that asks. The
+ * result is valid once `condition` is met. `prepared` means that the asking shard is
+ * PREPARED and will abort on TXN_NOTHING. After returning TXN_NOTHING to such a shard,
+ * this shard never prepares the transaction. */
 MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id,
                                        bool prepared, enum txn_state *state,
                                        struct shard_reply_condition *condition);
@@ -98,14 +103,14 @@ MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id,
 MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids,
                                          uint32_t n);
 
-/* ---- transactions that have a record in the newest state ---- */
+/* ---- transactions that have a record, whether committed or not ---- */
 struct txn_open {
     struct txn txn;
     enum txn_state state;    /* TXN_PREPARED or TXN_DONE. */
     struct log_index change; /* The entry that set this state. */
     struct instant since;    /* When this server learned of this state. */
-    /* For src/txn/in_doubt.c: one bit for each of txn.groups that has replied. `asked` is
-     * the time of the last query. */
+    /* For resolving in-doubt transactions (src/txn/in_doubt.c): one bit for each shard in
+     * txn.groups that has reported its state. `asked` is the time of the last query. */
     uint64_t heard;
     struct instant asked;
     /* The coordinator may never send a decision, because it gave up or the shard's leader

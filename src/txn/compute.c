@@ -36,8 +36,8 @@ static uint32_t destination_of(const struct plan_call *call)
     return (call->command->flags & CF_KEY_RO) != 0 ? next_key(call, first) : first;
 }
 
-/* Restores one TXDUMP reply into the workbench. On failure, writes the error to `out` and
- * returns false. */
+/* Restores one TXDUMP reply as `key` in the temporary store `w`. On failure, writes the
+ * error to `out` and returns false. */
 static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
                     uint64_t *bytes, struct reply *out)
 {
@@ -61,12 +61,14 @@ static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
     return false;
 }
 
-/* Runs the command in a new workbench and returns that workbench. `dumps` has one reply
- * per key; an empty one leaves the key absent. */
+/* Runs the command in a new temporary store (workbench) and returns that store, which the
+ * caller must free. `dumps` has one TXDUMP reply per key; an empty one leaves the key
+ * absent. */
 static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
                                        const struct bytes *dumps, struct reply *out)
 {
-    /* The sources' leaders have found the values alive, so no hash field expires here. */
+    /* The leaders of the source keys have already dropped expired data. Use the earliest
+     * possible time, so that no further hash field expires here. */
     struct workbench *w = workbench_new(p->server->mem, (struct wall){1});
     uint64_t bytes = 0;
 
@@ -126,8 +128,9 @@ void compute_plan_store(struct plan *p, const struct plan_call *call, struct rep
     if (!p->unknown) {
         struct workbench *w = run_on_copies(p, call, dumps, told);
         if (told->out->at[0] != '-') copy_out(p, w, call->args[to], until);
-        /* Fail the whole transaction. Redis would have stored the result, and later
-         * commands of the EXEC may rely on that. */
+        /* The values are too large to combine across shards. Fail the whole transaction,
+         * not just this command: Redis would have stored the result, and later commands
+         * of the EXEC may rely on that. */
         if (error_is_reply(ERROR_TXN_LARGE, buf_bytes(told->out)))
             p->failure = ERROR_TXN_LARGE;
         workbench_free(w);

@@ -11,12 +11,13 @@
 
 #include "txn/plan.h"
 
-/* Returns whether this file plans the command. */
+/* Returns whether the command computes a result from whole values, like SINTER or
+ * BITOP. */
 bool compute_is(const struct command *command);
-/* Plans a command that stores its result. */
+/* Adds to the plan a command that stores its result, such as SINTERSTORE. */
 plan_fn compute_plan_store;
-/* Plans a read-only command as one TXDUMP per key. The planner writes no reply;
- * compute_reply() does that. */
+/* Adds to the plan a read-only command such as SINTER, as one TXDUMP per key. This
+ * function writes no reply; compute_reply() does that. */
 plan_fn compute_plan_read;
 /* Runs a read-only command on the TXDUMP replies and writes its reply. */
 void compute_reply(const struct plan *p, const struct plan_call *call,

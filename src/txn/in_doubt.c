@@ -18,7 +18,8 @@ enum {
     ASKS_MAX = 4096,  /* Maximum transactions per request. */
     AGAIN_MS = 500,   /* Delay before asking about the same transaction again. */
     FORGET_MS = 1000, /* Minimum age of a DONE record before its removal starts. */
-    /* A prepared transaction is in doubt this long after the request timeout. */
+    /* A prepared transaction without a decision counts as in doubt this long after the
+     * request timeout has passed. */
     LATE_MS = 1000,
 };
 
@@ -202,14 +203,15 @@ static void ask_about(struct server *s, struct group_state *gs, struct txn_id *i
     }
 }
 
-/* Records the states that are known without a request: this shard's own, and those of
- * dropped shards. */
+/* Records the states of a transaction that are known without asking: its state in this
+ * shard, and "no record" for participating shards that were dropped. */
 static void hear_known(struct server *s, struct group_state *gs, const struct txn_id *id)
 {
     const struct txn_open *o = shard_open(gs->shard, id);
     const struct txn txn = o->txn;
 
-    /* This alone may decide the outcome, if no other shard takes part. */
+    /* This shard's own state may already decide the outcome, if no other shard takes
+     * part. */
     heard(s, gs, id, gs->group, o->state);
     for (uint32_t i = 0; i < txn.n_groups; i++)
         if (is_gone(s, txn.groups[i])) heard(s, gs, id, txn.groups[i], TXN_NOTHING);

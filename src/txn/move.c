@@ -40,8 +40,9 @@ static void note_expiry(struct plan *p, int64_t ms)
         p->first_expiry.ms = ms;
 }
 
-/* Notes the expiry time of each field of a dumped hash.  The time in the dump's header is not used, because
- * it may belong to an expired field that the dump omits. */
+/* Updates p->first_expiry with the expiry time of each field of a dumped hash. The
+ * minimum time in the dump's header is not used, because it may belong to an expired
+ * field that the dump omits. */
 static void note_field_expiries(struct plan *p, struct bytes dump)
 {
     struct cursor in = cursor_of(dump);
@@ -97,8 +98,9 @@ static void move(struct plan *p, enum command_id id, struct bytes key,
     p->database = from;
     if (moves && id != COMMAND_COPY) plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
 
-    /* Fail the whole transaction. Redis would have moved the value, and later commands of
-     * the EXEC may rely on that. */
+    /* The value is too large to move between shards. Fail the whole transaction, not just
+     * this command: Redis would have moved the value, and later commands of the EXEC may
+     * rely on that. */
     if (error_is_reply(ERROR_TXN_LARGE, dump)) p->failure = ERROR_TXN_LARGE;
     if (plan_tells_error(told, dump)) return;
     if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))

@@ -10,18 +10,20 @@
 #define MOVE_BYTES_MAX "16777216" /* TXN_BYTES_MAX as a TXDUMP argument. */
 static_assert(TXN_BYTES_MAX == 16777216, "MOVE_BYTES_MAX must equal TXN_BYTES_MAX");
 
-/* Returns whether this file plans the command. */
+/* Returns whether the command is RENAME, RENAMENX, COPY, MOVE or MSETNX. */
 bool move_is(const struct command *command);
-/* Plans one of these commands. */
+/* Adds to the plan the single-shard commands that implement RENAME, RENAMENX, COPY, MOVE
+ * or MSETNX. */
 plan_fn move_plan;
 /* Adds a RESTORE of `key` to the plan. `value` is in DUMP format, and `until` is a
  * PEXPIRETIME reply. */
 void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes until);
 
-/* Returns the latest time at which a shard may evaluate its part of a transaction that began at `begun`.
- * A shard whose clock is earlier uses its clock.
+/* Returns the latest time at which a shard may evaluate its part of a transaction that
+ * began at `begun`. A shard whose clock is earlier uses its own clock.
  *
- * The source's leader decides whether a key has expired.  The destination's clock may be ahead, so the
- * result is never after the expiry time of a key or hash field that the plan moves.  Otherwise RESTORE
- * would drop a live value, and the rest of the EXEC would not find the value. */
+ * The leader of the source shard decides whether a moved key has expired. The
+ * destination's clock may be ahead, so the result is never after the expiry time of a key
+ * or hash field that the plan moves. Otherwise RESTORE would drop a live value, and the
+ * rest of the EXEC would not find the value. */
 struct wall move_latest_time(const struct plan *p, struct wall begun);

@@ -11,7 +11,8 @@
 #include "txn/streams.h"
 #include "txn/take.h"
 
-/* Flag in the part byte of an element of plan.rests, set by plan_require(). */
+/* Flag in the first byte of an element of plan.rests. plan_require() sets it for a
+ * command that must reply OK. */
 enum { REST_REQUIRED = 0x80 };
 
 /* How the shards' replies are joined into the reply to one client command. */
@@ -21,9 +22,11 @@ enum joining {
     JOIN_OK,
     JOIN_SUM,
     JOIN_LIST, /* Concatenate one-element arrays. */
-    JOIN_TOLD, /* Use the reply that the planner wrote, or else the last reply. */
+    /* Use the reply that the command's plan_fn wrote, or else the last reply. */
+    JOIN_TOLD,
     JOIN_STREAMS,
-    JOIN_COMPUTED, /* The replies are the values on which the command is run. */
+    /* The replies are dumped values, on which the coordinator runs the command. */
+    JOIN_COMPUTED,
 };
 
 struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
@@ -71,8 +74,8 @@ void plan_free(struct plan *p)
 
 /* ---- routing ---- */
 
-/* Returns the part for the key's shard, and adds that part if necessary. Returns NULL if
- * the plan has failed. */
+/* Returns the plan's list of commands for the key's shard (struct plan_part), and adds it
+ * if necessary. Returns NULL if the plan has failed. */
 static struct plan_part *part_of(struct plan *p, struct bytes key)
 {
     const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
@@ -112,10 +115,12 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     part->n_commands++;
     buf_put_blob(&part->origins, bytes_of_str(c != p->origin ? p->origin->name : ""));
     buf_put_u8(&p->joins, (uint8_t)(part - p->parts));
-    /* Treat a read-only script as a write. The script may access undeclared keys, and
-     * only PREPARE refuses that. */
+    /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
+     * The script may access undeclared keys, and only a PREPARE detects and refuses
+     * that. */
     p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
-    /* FENCE can refuse the whole transaction, and only PREPARE can report a refusal. */
+    /* Treat FENCE as a write too. It can make the whole transaction fail, and only the
+     * reply to a PREPARE can report that. */
     p->writes |= c->id == COMMAND_FENCE;
     p->locks |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
@@ -131,8 +136,8 @@ static void put_join(struct plan *p, enum joining how, uint32_t n)
     buf_put_u32(&p->joins, n);
 }
 
-/* Returns the part for a single-shard command. A command without keys joins the first
- * part. */
+/* Returns the plan's entry for the shard that executes a single-shard command. A command
+ * without keys goes to the plan's first shard. */
 static struct plan_part *part_of_all(struct plan *p, const struct command *c,
                                      const struct bytes *args, uint32_t n_args)
 {
@@ -152,7 +157,9 @@ static struct plan_part *put_args(struct plan *p, const struct bytes *args,
     return part;
 }
 
-/* Makes the plan depend on `reply` as the reply to the part's last command. */
+/* Records that the last command added to `part` must return `reply`. If the shard returns
+ * anything else, the plan must be made again. An empty `reply` means that it is not known
+ * yet. */
 static void put_rest(struct plan *p, struct plan_part *part, uint8_t flags,
                      struct bytes reply)
 {
@@ -319,9 +326,10 @@ enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
     return ERROR_NONE;
 }
 
-/* Checks the plan's limits and sets the client's position in each part. EXEC has already
- * cleared the client's watches, but the watched shards must still see the session's
- * position (client_ctx_in_session()). */
+/* Checks the plan's limits, and sets the log position that each shard must have reached
+ * for this client. A shard with watched keys must have reached all that the client has
+ * seen. client_ctx_must_see() no longer reports that position, because EXEC has already
+ * cleared the client's watches, so client_ctx_position() is used there. */
 static enum error_code look_over(struct plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;

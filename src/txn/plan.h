@@ -23,7 +23,7 @@
 
 #include "route/request_txn.h"
 
-struct plan_part { /* The work of one shard. */
+struct plan_part { /* The commands and watched keys that one shard executes. */
     struct group_id group;
     uint8_t database;
     struct buf watches, commands; /* Encoded as in struct forward. */
@@ -34,7 +34,8 @@ struct plan_part { /* The work of one shard. */
     struct buf origins; /* The value for shard_request.origins. */
     /* The log position that the shard must have reached for this client. */
     struct shard_position position;
-    /* The plan depends on a reply of this shard that has not been fetched yet. */
+    /* Other commands of the plan are derived from a reply of this shard, and that reply
+     * has not been fetched yet. */
     bool unknown;
 };
 
@@ -63,18 +64,20 @@ struct plan {
      * SELECT. */
     uint8_t database;
     bool writes;
-    /* The plan has a LOCK command. That is refused, because a trial run cannot undo lease
-     * changes. */
+    /* The transaction has a LOCK command. That is refused, because an aborted attempt
+     * cannot undo changes to the leader's lock timers. */
     bool locks;
-    /* Some part is `unknown`. The next attempt only fetches those parts' replies and
-     * prepares nothing. */
+    /* Some entry of `parts` has `unknown` set. The next attempt only fetches the replies
+     * of those shards and prepares nothing. */
     bool unknown;
     uint32_t n_parts;
     struct plan_part parts[TXN_GROUPS_MAX];
-    /* The replies that the plan depends on, in order. Each is u8 part (with REST_REQUIRED
-     * for plan_require()), u32 command index in that part, and the reply as a blob. */
+    /* The replies that the plan expects because other commands were derived from them, in
+     * order. Each is u8 index in `parts` (with REST_REQUIRED for plan_require()), u32
+     * command index in that part, and the reply as a blob. */
     struct buf rests;
-    /* The previous plan's `rests` that have not been consumed yet. */
+    /* While the plan is made again: the entries of the previous `rests` that have not
+     * been consumed yet. */
     struct cursor learned;
     /* How to build each client command's reply: u8 enum joining, u32 n, then n * u8
      * naming the part that has each sub-reply. For JOIN_TOLD, the planned reply follows
@@ -86,24 +89,26 @@ struct plan {
 struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec);
 /* Frees a plan. */
 void plan_free(struct plan *p);
-/* Computes the parts from the client's commands and the replies learned so far. Returns
- * ERROR_NONE, or the reason why the transaction cannot run. */
+/* Divides the client's commands among the shards, using the replies that plan_learn() has
+ * recorded so far. Returns ERROR_NONE, or the reason why the transaction cannot run. */
 MUST_USE enum error_code plan_make(struct plan *p, const struct client_ctx *c);
-/* Adds one watched key to its shard's part without making the plan again. */
+/* Adds one watched key to the plan's entry for its shard, without making the plan
+ * again. */
 MUST_USE enum error_code plan_watch(struct plan *p, const struct forward_watch *watch);
 /* Returns whether the command can run with keys in several shards. */
 bool plan_splits(const struct command *command);
 /* Returns a hash of the client's commands for deduplication, or 0 if the request has no
  * id. */
 uint64_t plan_hash(const struct plan *p);
-/* Appends the replies that a part must produce, in the format of
- * shard_request.expects. */
+/* Appends the replies that the plan expects from the shard p->parts[part], in the format
+ * of shard_request.expects. */
 void plan_expects(const struct plan *p, uint32_t part, struct buf *out);
-/* Records a part's actual replies, given concatenated. Returns true if any differs from
- * the expected reply; the plan must then be made again. */
+/* Records the actual replies of the shard p->parts[part], given concatenated. Returns
+ * true if any differs from the expected reply; the caller must then call plan_make()
+ * again. */
 bool plan_learn(struct plan *p, uint32_t part, struct bytes replies);
-/* Builds the client's reply. `replies` has the concatenated replies of each part. Returns
- * false if they do not match the plan's commands. */
+/* Builds the client's reply. replies[i] has the concatenated replies of the shard
+ * p->parts[i]. Returns false if they do not match the plan's commands. */
 MUST_USE bool plan_join(const struct plan *p, const struct bytes *replies,
                         struct buf *out);
 
@@ -114,23 +119,25 @@ struct plan_call { /* One command of the client. */
     const struct bytes *args;
     uint32_t n_args;
 };
-/* A planner adds the single-shard commands that implement a client command, and writes
- * the client's reply to `told`. If it writes none, the client gets the reply of the last
- * added command. A planner must call plan_ask() the same number of times whenever the
- * plan is made. */
+/* A function of this type adds to the plan the single-shard commands that implement one
+ * client command, and writes the client's reply to `told`. If it writes none, the client
+ * gets the reply of the last added command. The plan may be made several times, and
+ * learned replies are matched by their order. So the function must call plan_ask() the
+ * same number of times on each run. */
 typedef void plan_fn(struct plan *p, const struct plan_call *call, struct reply *told);
 
 #define PLAN_ARGS(...)                                                                   \
     (const struct bytes[]){__VA_ARGS__},                                                 \
         sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes)
 
-/* Adds a command to the part of its key's shard. */
+/* Adds a command to the plan, for the shard of the command's key. */
 void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args);
 /* Like plan_put(), but the whole transaction fails unless the command replies OK. */
 void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args);
-/* Like plan_put(), but makes the plan depend on the command's reply. Returns the expected
- * reply, which is the last learned one or else the guess `first`. An empty `first` means
- * that the reply must be fetched. */
+/* Like plan_put(), for a command whose reply determines later commands. Returns the
+ * expected reply: the one from the last attempt, or else the guess `first`. If the actual
+ * reply differs, the plan is made again. An empty `first` means that there is no guess,
+ * so the reply must be fetched first. */
 struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
                       uint32_t n_args);
 /* If `reply` is an error, copies it to `told` and returns true. */

@@ -60,8 +60,9 @@ static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t
     return first;
 }
 
-/* If a stream will return an error, only that stream is read. Otherwise the other streams
- * would deliver entries that the client never sees. */
+/* If reading one stream will return an error, only that stream is read. The client gets
+ * only the error, so XREADGROUP on the other streams would mark entries as delivered that
+ * the client never sees. */
 void streams_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     const uint32_t keys = command_next_key(call->command, 0, call->args, call->n_args);
@@ -96,8 +97,8 @@ void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out)
 {
     uint32_t found = 0;
 
-    /* Search backwards, so that the command's own error takes precedence over that of
-     * XPENDING. */
+    /* The first replies are from the XPENDING checks that first_refused() added. Search
+     * backwards, so that the error of the read itself takes precedence over theirs. */
     for (uint32_t i = n; i-- > 0;) {
         if (plan_tells_error(out, replies[i])) return;
         found += stream_of(replies[i], out->version).len > 0;

@@ -5,9 +5,10 @@
 
 #include "txn/plan.h"
 
-/* Returns whether this file plans the command. */
+/* Returns whether the command is XREAD or XREADGROUP. */
 bool streams_is(const struct command *command);
-/* Plans one read per stream. The planner writes no reply; streams_reply() does that. */
+/* Adds one read per stream to the plan. This function writes no reply; streams_reply()
+ * does that. */
 plan_fn streams_plan;
 /* Joins the `n` replies of the planned commands into the client's reply. */
 void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out);

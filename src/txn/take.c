@@ -4,8 +4,8 @@
 
 #include "store/workbench.h"
 
-/* When a planner below is called, `told` holds the command's reply for absent keys. The
- * planner replaces that reply if the source exists. */
+/* When take_plan() calls one of the functions below, `told` holds the command's reply for
+ * absent keys. The function replaces that reply if the source key exists. */
 
 static void move_member(struct plan *p, const struct plan_call *call, struct reply *told)
 {
@@ -50,7 +50,8 @@ static void move_element(struct plan *p, const struct plan_call *call, struct re
     plan_put(p, PLAN_ARGS(bytes_of_str(from_left ? "LPOP" : "RPOP"), source));
 }
 
-/* Plans the pop command itself, on only the first of its keys that exists. */
+/* Adds a multi-key pop such as LMPOP to the plan, restricted to the first of its keys
+ * that exists. */
 static void pop_first(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     enum { ARGS_MAX = 7 }; /* Name, timeout, numkeys, key, side, COUNT and count. */
@@ -99,8 +100,8 @@ bool take_is(const struct command *c)
     return planner_of(c) != NULL;
 }
 
-/* The command first runs on an empty workbench. That reports any invalid argument with
- * the command's own error text. */
+/* The command first runs on an empty temporary store (workbench). That reports any
+ * invalid argument with the command's own error text. */
 void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     struct workbench *w = workbench_new(p->server->mem, p->server->wall);

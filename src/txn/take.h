@@ -9,7 +9,8 @@
 
 #include "txn/plan.h"
 
-/* Returns whether this file plans the command. */
+/* Returns whether the command is SMOVE, a list move such as LMOVE, or a multi-key pop. */
 bool take_is(const struct command *command);
-/* Plans one of these commands. */
+/* Adds to the plan the single-shard commands that implement SMOVE, a list move or a
+ * multi-key pop. */
 plan_fn take_plan;

@@ -30,14 +30,15 @@ struct round {
     struct task *task;
     struct txn txn;
     enum forward_kind kind;
-    /* The transaction has abandoned this round, which is freed after the last reply. */
+    /* The transaction no longer waits for this attempt. call_done() frees the struct
+     * after the last reply. */
     bool left;
-    /* The decision to send to shards that vote yes late. TXN_COMMITS means that nothing
-     * is sent. */
+    /* The decision to send to shards that vote yes after `left` was set. TXN_COMMITS
+     * means that nothing is sent. */
     enum txn_end end;
     uint32_t n_out;
-    /* The shard that is asked first, so that the other parts can be adapted to its
-     * replies; 0 if none. */
+    /* The shard that is prepared first, so that the commands for the other shards can be
+     * derived from its replies; 0 if none. */
     struct group_id first;
     bool fitted; /* The plan has been adapted to the replies of `first`. */
     struct instant begun;
@@ -94,8 +95,9 @@ static bool is_uncertain(const struct call *c)
            error_is_reply(ERROR_UNCERTAIN_LATE, reply);
 }
 
-/* Sends an abandoned round's decision to one shard. A shard whose vote is uncertain may
- * have prepared, so it gets TXN_LEFT (X2 in transact.h). */
+/* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
+ * shard whose vote is unknown may have prepared. It gets TXN_LEFT, which makes it ask the
+ * other shards for the outcome (X2 in transact.h). */
 static void send_decision(struct server *s, const struct round *c,
                           const struct call *call)
 {
@@ -132,8 +134,9 @@ static void call_done(struct server *s, struct request *r,
     if (c->n_out == 0) round_free(s, c);
 }
 
-/* Detaches a round from its transaction and sends the decision `end` to the shards. Later
- * replies are handled without the transaction. */
+/* Detaches an attempt (`c`) from its transaction and sends the decision `end` to the
+ * shards. call_done() handles later replies and frees `c`; the caller must not use `c`
+ * again. */
 static void round_leave(struct server *s, struct round *c, enum txn_end end)
 {
     c->left = true;
@@ -149,12 +152,13 @@ struct transaction {
     struct task task; /* Must be the first member. */
     struct plan *plan;
     struct round *round; /* The current attempt; NULL between attempts. */
-    bool in_turn;        /* Ask the shards one at a time, and wait for claims. */
-    /* The shard that first refused because of claims, or NULL. */
+    bool in_turn;        /* Ask the shards one at a time, and wait for locked keys. */
+    /* The shard that first refused because another transaction had locked a key, or
+     * NULL. */
     struct group_state *busy;
     /* The last shard that returned an unexpected reply, or 0. */
     struct group_id restless;
-    uint32_t reads;       /* Number of failed read attempts without claims. */
+    uint32_t reads;       /* Number of failed attempts to read without locking keys. */
     uint32_t doubled;     /* Number of times that the retry delay has doubled. */
     enum error_code last; /* The reason why the last attempt failed. */
     struct instant begins, ends;
@@ -175,8 +179,9 @@ static uint64_t ms_left(const struct server *s, const struct transaction *x)
     return x->ends.ns > s->now.ns ? (x->ends.ns - s->now.ns) / MS_NS : 0;
 }
 
-/* Returns how long a PREPARE may wait for claims in this shard. A shard that is asked out
- * of group id order could deadlock, so that wait is short. */
+/* Returns how long a PREPARE may wait for locked keys in this shard. Transactions avoid
+ * deadlocks by locking shards in group id order. If a shard with a higher id was prepared
+ * first, that order is broken, so the wait is short. */
 static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x,
                               uint32_t group)
 {
@@ -189,7 +194,8 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     const struct plan_part *part = &x->plan->parts[i];
 
     buf_put(&r->body, part->watches.at, part->watches.len);
-    /* Watch each key with the change index that the first read (LOOK) returned. */
+    /* This is the second read of a read-only transaction. Watch each key with the log
+     * index of its last change, as the first read (FORWARD_LOOK) returned it. */
     if (r->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
         struct forward f = {.n_watches = part->n_keys, .watches = keys};
@@ -207,9 +213,10 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
 }
 
 /* Returns the latest time at which the shards may evaluate this attempt; 0 lets each
- * leader use its own clock. A fixed time makes replies repeatable, and keeps moved values
- * alive.  The time is sent only where one of these matters, because it shortens the TTLs
- * that the transaction sets if this server's clock is behind. */
+ * leader use its own clock. A fixed time makes replies the same in each attempt, and
+ * keeps a key that moves between shards from expiring on the way. The time is sent only
+ * where one of these matters, because it shortens the TTLs that the transaction sets if
+ * this server's clock is behind. */
 static int64_t evaluation_limit_ms(const struct transaction *x)
 {
     const struct plan *p = x->plan;
@@ -274,8 +281,9 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     r->by_sha = true;
     r->routed = x->plan->made;
     r->read = READ_LINEARIZABLE;
-    /* The second read passes the first read's position, because its change indexes are
-     * valid only in the same log history. */
+    /* The second read of a read-only transaction compares log indexes from the first
+     * read. They are valid only if no failover has discarded those entries, so pass the
+     * first read's log position for the shard to check. */
     r->position = c->kind == FORWARD_EXEC ? c->of[i].position : part->position;
     c->of[i].request = r;
     c->of[i].sent = true;
@@ -296,8 +304,8 @@ static bool know_terms(struct server *s, struct transaction *x, struct round *c)
     return true;
 }
 
-/* Returns the next shard's call, or NULL if all were sent. The shard `first` comes first,
- * and the rest follow in group id order. */
+/* Returns the entry of c->of for the next shard to ask, or NULL if all were asked. The
+ * shard c->first comes first, and the rest follow in group id order. */
 static const struct call *next_call(const struct round *c)
 {
     const struct call *next = NULL;
@@ -368,8 +376,9 @@ static bool is_good(const struct round *c, const struct call *call)
     return reply->len > TXN_LOOK_HEAD && reply->at[0] == TXN_YES;
 }
 
-/* Returns the verdict of a round, and for VERDICT_NO sets `no` to the refusing call. A
- * refusal takes precedence over an uncertain vote (X2 in transact.h). */
+/* Returns the combined result of the shards' votes in one attempt. For VERDICT_NO, sets
+ * `no` to the entry of the refusing shard. A refusal takes precedence over an unknown
+ * vote, because it guarantees that the transaction cannot commit (X2 in transact.h). */
 static enum verdict look(const struct round *c, const struct call **no)
 {
     bool silent = false;
@@ -557,8 +566,10 @@ static bool is_transient(const struct call *no)
     return false;
 }
 
-/* Switches to waiting for claims in order. While this transaction runs, this server's new
- * transactions on that shard do the same, because they would probably be refused too. */
+/* Makes the transaction ask the shards one at a time and wait for locked keys, after the
+ * shard `group` refused because of such keys. While this transaction runs, this server's
+ * new transactions on that shard start in the same way, because they would probably be
+ * refused too. */
 static void note_busy(struct server *s, struct transaction *x, struct group_id group)
 {
     x->in_turn = true;
@@ -614,11 +625,12 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
 
 /* ---- the task's steps ---- */
 
-/* Handles the replies to the first read (LOOK). If no key has changed since the read
- * began, all values existed together at that moment. This compares durations on different
- * servers' clocks, so it requires twice the elapsed time as a margin. Otherwise the keys
- * are read again under watches, which proves that the values existed together between the
- * two reads. */
+/* Handles the replies to the first read (FORWARD_LOOK) of a read-only transaction. Each
+ * shard reports how long its keys have been unchanged. If no key has changed since the
+ * read began, all values existed together at that moment, and the client gets them. The
+ * durations come from different servers' clocks, so twice the elapsed time is required as
+ * a margin. Otherwise the keys are read again as with WATCH. If they are still unchanged,
+ * the values existed together between the two reads. */
 static bool look_done(struct server *s, struct transaction *x)
 {
     struct round *c = x->round;
@@ -637,9 +649,9 @@ static bool look_done(struct server *s, struct transaction *x)
     return false;
 }
 
-/* Adapts the plan to the replies of the first shard, which is prepared while no other
- * shard has been asked. Returns false if the new plan has different shards, or different
- * commands for the first shard. */
+/* Makes the plan again with the replies of the first shard, which is prepared while no
+ * other shard has been asked. Returns false if the attempt cannot continue because the
+ * new plan has different shards, or different commands for the first shard. */
 static bool fit_to_first(struct transaction *x)
 {
     struct round *c = x->round;
@@ -668,8 +680,8 @@ static bool has_earlier(const struct pending_reply *own)
     const struct pending_reply *a = own->client_ctx != NULL ? own->client_ctx->answers
                                                             : own;
 
-    /* Skip the pending reply of an EXEC that runs in steps; it stays open in front of
-     * each step's reply. */
+    /* Skip pending replies with the same command number. An EXEC that is split into
+     * several steps keeps its own reply open in front of each step's reply. */
     while (a != own && (a->state == PENDING_REPLY_READY || a->command == own->command))
         a = a->next;
     return a != own;
@@ -681,14 +693,12 @@ static bool step(struct server *s, struct task *t)
     const struct call *no = NULL;
 
     if (x->round == NULL) {
-        /* The keyspaces have changed, so the watches' positions may belong to another
-         * shard's log. Treat the watched keys as changed. */
+        /* The keyspaces have changed, so a watched key may now be in another shard, where
+         * the log index from WATCH has no meaning. Treat the watched keys as changed. */
         if (x->plan->n_watches > 0 && x->plan->routed < s->meta.version_keyspaces)
             return is_changed(s, x);
-        const bool alone = t->answer->client_ctx ==
-                           /* The client has disconnected, so do not start another
-                            * attempt. */
-                           NULL;
+        /* If the client has disconnected, do not start another attempt. */
+        const bool alone = t->answer->client_ctx == NULL;
         if (alone || s->now.ns >= x->ends.ns) return task_fail(t, x->last);
         const enum error_code o = x->plan->made < s->meta.version_keyspaces
                                       ? plan_make(x->plan, t->answer->client_ctx)
@@ -701,10 +711,11 @@ static bool step(struct server *s, struct task *t)
         if (x->round == NULL) return false;
     }
     struct round *c = x->round;
-    /* A deliberate bug for the simulator. */
+    /* This mutant is a deliberate bug for the simulator: a missing vote aborts the
+     * transaction. */
     const bool bug = s->config.mutant == MUTANT_txn_silence_aborts;
-    /* While fetching unknown replies, wait for all shards, so that one round is
-     * enough. */
+    /* While the plan only fetches the replies that it needs, wait for all shards, so that
+     * one attempt learns all of them. */
     switch (x->plan->unknown && c->n_out > 0 ? VERDICT_OPEN : look(c, &no)) {
     case VERDICT_YES: return c->kind == FORWARD_LOOK ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);

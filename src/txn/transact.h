@@ -41,10 +41,11 @@ void doubt_sweep(struct server *s, struct group_state *gs);
 
 /* Statistics on prepared transactions in the shards that this server leads. */
 struct doubts {
-    uint32_t prepared; /* Transactions that hold claims. */
+    uint32_t prepared; /* Prepared transactions, which hold locks on keys. */
     uint32_t late;     /* Those that have been prepared for a second or more. */
     uint32_t n_groups;
-    /* Up to 8 of the shards whose replies the late transactions lack. */
+    /* Up to 8 of the shards that have not reported their state for the `late`
+     * transactions. */
     struct group_id groups[8];
 };
 /* Returns the current statistics on prepared transactions. */

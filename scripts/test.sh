@@ -158,14 +158,20 @@ run_model() {
 }
 
 # clang-tidy runs in the background during the models and the system tests, which leave processors idle.
+# The slow path analysis covers only src/.
 tidy_job=
+tidy_sources() {
+    find src tools tests/unit tests/fuzz -name '*.c' "$@"
+}
+
 begin_tidy() {
     [ -z "$tidy_job" ] && [ -e build-clang/compile_commands.json ] || return
     mkdir "$work/tidy"
     # shellcheck disable=SC2016
-    find src -name '*.c' -print0 | work=$work/tidy timeout "$tidy_seconds" nice -n 19 \
+    tidy_sources -print0 | work=$work/tidy timeout "$tidy_seconds" nice -n 19 \
         xargs -0 -r -P 2 -n 1 bash -c 'out=$work/${1//\//_}
-            if clang-tidy --quiet -p build-clang "$1" \
+            [[ $1 == src/* ]] || checks="--checks=-clang-analyzer-*"
+            if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$1" \
                 --extra-arg={-Xclang,-analyzer-config,-Xclang,max-nodes="$tidy_nodes"} \
                 >"$out.log" 2>/dev/null; then
                 touch "$out.ok"
@@ -184,7 +190,7 @@ run_tidy() {
     begin_tidy
     wait "$tidy_job"
     local all good
-    all=$(find src -name '*.c' | wc -l)
+    all=$(tidy_sources | wc -l)
     good=$(find "$work/tidy" -name '*.ok' | wc -l)
     find "$work/tidy" -name '*.bad' | while read -r file; do
         grep -vE '^(Suppressed|Use -)' "${file%.bad}.log" | head -n 40

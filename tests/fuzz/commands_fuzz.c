@@ -73,8 +73,8 @@ static const struct command *choose(struct cursor *in)
 {
     uint16_t id;
 
-    for (id = 1; id < COMMAND_MULTI; id++) {
-        const struct command *c = command_row((enum command_id)id);
+    for (uint32_t i = 1; i < COMMAND_MULTI; i++) {
+        const struct command *c = command_row((enum command_id)i);
         const struct bytes name = bytes_of_str(c->name);
         struct cursor after = *in;
         struct bytes word;

@@ -231,7 +231,7 @@ static void a_hostile_glob_ends_soon(void **state)
     static char pattern[2001], text[20001];
 
     for (size_t i = 0; i < sizeof pattern - 1; i += 2)
-        memcpy(&pattern[i], "*a", 2);
+        memcpy(&pattern[i], (char[]){'*', 'a'}, 2);
     pattern[sizeof pattern - 2] = 'b';
     memset(text, 'a', sizeof text - 1);
     assert_false(glob_match(bytes_of_str(pattern), bytes_of_str(text)));

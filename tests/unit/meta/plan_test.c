@@ -827,7 +827,7 @@ static void leaders_step(struct groups *g)
         struct meta_target target;
         meta_target_of(&w->meta, s, &target);
         if (next_config(&target, c, is_up, g, &next)) {
-            for (uint8_t v = 0; v < next.n_voters; v++)
+            for (uint32_t v = 0; v < next.n_voters; v++)
                 assert_true(has_member(c, next.voters[v]));
             /* Otherwise the group would be stuck. */
             assert_true(has_majority(g, next.voters, next.n_voters));

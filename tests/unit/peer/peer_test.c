@@ -574,8 +574,7 @@ static void strangers_do_not_use_up_the_descriptors(void **state)
         open_conn(l, conn);
     turn(l);
     for (uint64_t conn = 1; conn < CONNS_MAX; conn += 2)
-        n_open += (conn < 5 + 2 * 63 || conn >= 131) && conn != 249 && conn < 252 &&
-                  !l->closed[conn];
+        n_open += conn != 249 && conn < 252 && !l->closed[conn];
     assert_int_equal(n_open, 64 + 1);
     assert_false(l->closed[251]);
     assert_false(l->closed[3]);
@@ -616,7 +615,7 @@ static void client_says(struct lone *l, uint64_t conn, const char *text)
     uint8_t *at = server_client_space(l->server, (struct conn_id){conn}, &room);
 
     assert_true(room >= len);
-    memcpy(at, text, len);
+    memcpy(at, bytes_of_str(text).at, len);
     server_client_data(l->server, (struct conn_id){conn}, len);
 }
 

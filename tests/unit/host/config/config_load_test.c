@@ -136,7 +136,7 @@ static void save_text(const char *text, unsigned utf16)
         save(text, len);
         return;
     }
-    memcpy(wide, utf16 == 1 ? "\xff\xfe" : "\xfe\xff", 2);
+    memcpy(wide, utf16 == 1 ? (uint8_t[]){0xff, 0xfe} : (uint8_t[]){0xfe, 0xff}, 2);
     for (size_t i = 0; i < len; i++)
         wide[2 + 2 * i + (utf16 == 2)] = text[i];
     save(wide, 2 + 2 * len);

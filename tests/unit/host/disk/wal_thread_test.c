@@ -145,7 +145,7 @@ static void the_caller_writes_only_what_is_short_while_the_thread_rests(void **s
     const struct wal_thread_done *done;
     struct wal_op write = {.kind = WAL_OP_WRITE, .file = 1, .data = run_of(data, 4)};
 
-    memcpy(data, "here", 4);
+    memcpy(data, (char[]){'h', 'e', 'r', 'e'}, 4);
     assert_false(wal_thread_is_short(b->thread)); /* No operation is queued. */
     push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
     assert_false(wal_thread_is_short(b->thread));

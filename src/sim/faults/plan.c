@@ -367,12 +367,13 @@ const struct plan plans[] = {
     {
         .name = "exec-steps",
         .about = "MULTI with DBSIZE, KEYS, FLUSHDB and INFO, and scripts that list keys: "
-                 "kills and partitions",
+                 "kills, partitions and full disks",
         .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_exec_steps,
         .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 1000, .sync_us_high = 8000,
         .faults = {
             {FAULT_KILL, 3, 6, 50, 1000, 0, 0}, {FAULT_CUT_BOTH, 1, 2, 500, 4000, 0, 0},
-            {FAULT_CUT, 1, 3, 200, 2000, 0, 0}, {FAULT_BREAK, 2, 6, 0, 0, 0, 0},
+            {FAULT_CUT, 1, 3, 200, 2000, 0, 0}, {FAULT_BREAK, 10, 20, 0, 0, 0, 0},
+            {FAULT_DISK_FULL, 2, 3, 1000, 3000, 0, 0},
         },
         .marks = {MARK_listed, MARK_lists_refused, MARK_skipped, MARK_watches_broken,
                   MARK_open, MARK_kills},

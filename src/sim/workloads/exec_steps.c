@@ -16,7 +16,7 @@
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
-enum { KEYS_MAX = 2000, LIVE_MAX = 8, OPS_MAX = 7, TAGS = 4, ANY_TAG = TAGS };
+enum { KEYS_MAX = 2000, LIVE_MAX = 8, OPS_MAX = 14, TAGS = 4, ANY_TAG = TAGS };
 
 /* The database of each client. */
 static const struct database {
@@ -405,11 +405,13 @@ static void check_array(const struct workload_client *m, struct bytes replies)
         if (!reply_begins(reply, "-")) {
             expect(m, !write_failed, "a command ran after a failed write (XS3)");
             op_done(m, op, reply);
+        } else if (t->request == SENDS_SCRIPT && is_write(op)) {
+            expect_form(m, reply_begins(reply, "-FULL"));
         } else if (t->request == SENDS_SCRIPT) {
             expect_form(m, error_is_reply(t->database->is_paxos ? ERROR_LUA_LIST_SLOT
                                                                 : ERROR_LUA_LIST_APART,
                                           reply));
-            expect(m, !is_write(op) && t->database->is_split && op->n != t->tag,
+            expect(m, t->database->is_split && op->n != t->tag,
                    "a script may not list keys that only its shard can contain (XS5)");
             marks[MARK_lists_refused]++;
         } else {

@@ -211,7 +211,9 @@ struct command_call {
     const struct outbox *outbox;
     /* Receives keyspace events (event.h). NULL if no events are wanted. */
     struct events *events;
-    bool full; /* Memory or disk is full, so scripts may not call CF_DENYOOM commands. */
+    /* The FULL error that a script gets for a CF_DENYOOM command because memory or the disk
+     * is full, or ERROR_NONE. */
+    enum error_code full;
     /* If a script made this call, points to a counter of the command's work, which is
      * charged to the script's limit. The unit is bytes (see eval_spend()). NULL for a
      * client's call. */

@@ -166,6 +166,12 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     out->len -= at - start;
 }
 
+static enum error_code full_error(const struct shard *s, const struct shard_request *q)
+{
+    if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
+    return q->memory_full ? ERROR_FULL_MEMORY : ERROR_NONE;
+}
+
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
                              struct reply *reply, bool may_write_now)
 {
@@ -194,7 +200,7 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
             .scripts = s->config.scripts,
             .outbox = q->outbox,
             .events = s->events,
-            .full = q->memory_full || q->log_full || s->disk_full,
+            .full = full_error(s, q),
             .stopped = &stopped,
         };
         s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;

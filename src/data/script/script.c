@@ -180,8 +180,9 @@ static bool take_flags(struct script_run *r, uint8_t flags)
 {
     r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
     if (flags & (SCRIPT_NO_WRITES | SCRIPT_UNDECLARED)) return true;
-    if (!r->reads_only && (!r->call->full || (flags & SCRIPT_ALLOW_OOM))) return true;
-    eval_refuse(r->call, r->reads_only ? ERROR_LUA_MAY_WRITE : ERROR_FULL_MEMORY);
+    if (!r->reads_only && (r->call->full == ERROR_NONE || (flags & SCRIPT_ALLOW_OOM)))
+        return true;
+    eval_refuse(r->call, r->reads_only ? ERROR_LUA_MAY_WRITE : r->call->full);
     return false;
 }
 

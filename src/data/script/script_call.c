@@ -106,7 +106,7 @@ static enum error_code refusal(const struct script_run *r, const struct command 
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
         return ERROR_LUA_READS_ONLY;
-    if (r->call->full && (c->flags & CF_DENYOOM)) return ERROR_FULL_MEMORY;
+    if (r->call->full != ERROR_NONE && (c->flags & CF_DENYOOM)) return r->call->full;
     if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
         has_block_option(args, n_args))
         return ERROR_LUA_BLOCK;

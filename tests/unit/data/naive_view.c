@@ -486,7 +486,7 @@ void naive_run_args(struct naive *n, const struct bytes *args, uint32_t n_args)
             .may_write = !n->replica,
             .steps_max = n->steps_max,
             .many_write = n->many_write,
-            .full = n->full,
+            .full = n->full ? ERROR_FULL_DISK : ERROR_NONE,
             .scripts = n->scripts,
             .stopped = &n->stopped,
         };

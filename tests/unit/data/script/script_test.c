@@ -115,7 +115,7 @@ static void writes_are_refused_where_they_may_not_be(void **state)
     expect(n, "EVAL_RO \"return redis.pcall('SET', KEYS[1], 1).err\" 1 a",
            "$58 ERR Write commands are not allowed from read-only scripts.", "");
     n->full = true;
-    expect_error(n, "return redis.call('SET', KEYS[1], 1)", "FULL ");
+    expect_error(n, "return redis.call('SET', KEYS[1], 1)", "FULL the disk");
     expect_run(n, "return redis.call('DEL', KEYS[1])", ":0", "");
     n->replica = true;
     expect(n, "EVAL_RO \"return redis.call('EXISTS', KEYS[1])\" 1 a", ":0", "");
@@ -132,10 +132,11 @@ static void flags_decide_whether_a_function_begins(void **state)
         "add('plain', f)\n"
         "add{function_name = 'reads', callback = f, flags = {'no-writes'}}\n"
         "add{function_name = 'frees', callback = f, flags = {'allow-oom'}}\n");
-    const char *full =
-        "-FULL this server has reached its memory limit; reads and deletes still work";
+    const char *full = "-FULL the disk of this shard's leader is full; free some space "
+                       "there; reads still work";
+    reads and deletes still work ";
 
-    assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
+        assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
     expect(n, "FCALL plain 1 a INCR", ":1", "add a 1 1 new");
     n->full = true;
     expect(n, "FCALL plain 1 a GET", full, "");

@@ -27,7 +27,7 @@ struct backup_contents {
     uint32_t before; /* Number of keys collected from the backups of earlier shards. */
 };
 
-/* Discards all keys, to start a new backup. */
+/* Discards all keys and values collected in `c`, so that `c` can receive a new backup. */
 void backup_contents_clear(struct backup_contents *c);
 /* Starts the next shard's backup. `head` is the reply to BACKUP BEGIN. */
 void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head);
@@ -35,7 +35,7 @@ void backup_contents_begin(struct backup_contents *c, const struct parsed_reply 
  * Fails the run if the bytes are corrupt. */
 void backup_contents_take(struct backup_contents *c, struct bytes piece);
 /* Fails the run unless the current shard's backup has a trailer and as many keys as
- * BACKUP BEGIN announced (rule B1). */
+ * BACKUP BEGIN announced (rule B1 in the file header). */
 void backup_contents_end(struct backup_contents *c);
 /* Stores the key's value in `value`. Returns false if the backup lacks the key. */
 bool backup_contents_value(const struct backup_contents *c, struct bytes key,

@@ -25,7 +25,9 @@ enum {
 
 struct committed {
     struct term term;
-    /* The term that the first replica to learn of the commit was in at that time. */
+    /* The term in which the entry was committed: the current term of the first replica
+     * whose commit index included the entry. This can be later than `term`, in which the
+     * entry was created. */
     struct term in;
     /* Hash of the log entry's kind and payload, or 0 if the checker never saw the entry's
      * content. */
@@ -43,18 +45,22 @@ struct log_end {
     struct log_index index;
 };
 
-/* The committed log of one epoch. An epoch is a range of terms, and FAILOVER FORCE or
- * `sennit recover` begins a new epoch. The log starts with the committed entries that the
- * epoch's first leader had. Other entries that earlier epochs committed may be
- * discarded. */
+/* The checker's record of the committed Raft log in one epoch. An epoch is a range of
+ * terms, and FAILOVER FORCE or `sennit recover` begins a new epoch. The record starts
+ * with those committed entries of earlier epochs that this epoch's first leader had. The
+ * new epoch is allowed to discard the committed entries which that leader lacked. */
 struct history {
     uint32_t epoch;
-    bool own;    /* An entry that was created in this epoch has been committed. */
+    /* An entry that a leader of this epoch (range of terms) created has been
+     * committed. */
+    bool own;
     bool served; /* The epoch has had a leader that was ready to serve requests. */
-    /* When a newer epoch began, enough voters were unaware of the new epoch for this
-     * epoch's leader to keep committing with them. */
+    /* This epoch's leader may legitimately keep committing after FAILOVER FORCE has begun
+     * a newer epoch (range of terms), because a quorum of the leader's voters had not
+     * learned of the newer epoch. */
     bool outlives;
-    /* The last entry from an older epoch in the log of this epoch's first leader. */
+    /* Term and index of the last log entry that this epoch's first leader inherited from
+     * older epochs. An epoch is a range of terms. */
     struct log_end before;
     struct committed *entries; /* entries[i] is the entry at log index i + 1. */
     uint64_t n, cap;
@@ -74,8 +80,8 @@ struct group_check {
 struct replica_check {
     bool seen; /* The checker has inspected this replica since the server last started. */
     struct log_index commit, base, checked;
-    /* On a leader: each follower's match index, or 0 if that follower is unresponsive or
-     * cannot catch up from this log. */
+    /* If the replica is a leader, each follower's Raft match index, by machine. The index
+     * is 0 if the follower is unresponsive, or cannot catch up from the leader's log. */
     struct log_index held[PLAN_MACHINES_MAX];
     uint32_t epoch;        /* The replica's epoch at the previous check. */
     struct log_end last;   /* The end of the replica's log at the previous check. */
@@ -89,7 +95,8 @@ struct replica_check {
      * restarts. */
     bool needs_repair;
     /* Log index of the newest command that the replica had both applied and synced to
-     * disk. Kept across server restarts. */
+     * disk. The checker keeps this index across server restarts, to check that reads
+     * after a restart still include that command (invariant K14 in checks.h). */
     struct log_index shown;
     bool quiet;
     /* When the replica stopped being idle. Reset to 0 when the replica starts an election
@@ -202,10 +209,10 @@ static struct log_end end_before(uint32_t epoch, const struct raft *raft,
     return (struct log_end){raft_term_at(raft, at), at};
 }
 
-/* Returns the committed log from which `epoch` continues. `before` is the last entry of
- * an older epoch in the log of the first leader of `epoch`. The result belongs to the
- * newest known epoch that is not newer than that entry. Returns NULL if there is no such
- * epoch. */
+/* Returns the recorded committed log of the older epoch (range of terms) from which
+ * `epoch` continues, or NULL if there is none. `before` is the last log entry that the
+ * first leader of `epoch` inherited from older epochs. The result is the newest recorded
+ * epoch that is not newer than the epoch of that entry. */
 static const struct history *history_before(const struct group_check *g, uint32_t epoch,
                                             struct log_end before)
 {
@@ -246,9 +253,10 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
         const struct term term = raft_term_at(raft, (struct log_index){i});
         if (i > info->base.v && c->term.v != term.v) break;
         *committed_at(w, h, i) = *c;
-        /* `sennit recover` applies the log to the store and gives the log's base entry a
-         * term of the new epoch. Record the term that this leader has for the base
-         * entry. */
+        /* The base entry is the last entry that compaction has removed from the log.
+         * `sennit recover` applies the whole log to the store, and gives the base entry a
+         * term of the new epoch. Record the leader's term for that entry instead of the
+         * original term. */
         if (i == info->base.v)
             *committed_at(w, h,
                           i) = (struct committed){.term = term, .in = c->in, .by = c->by};
@@ -308,7 +316,9 @@ static void check_committed(struct world *w, uint32_t machine,
     const struct term term = raft_term_at(raft, at);
     uint64_t hash = 0;
 
-    if (term.v == 0) return; /* The entry is before the start of the log. */
+    /* The replica has compacted its log past this entry, so there is nothing to
+     * compare. */
+    if (term.v == 0) return;
     if (h == NULL)
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64
@@ -350,9 +360,10 @@ static void check_complete(struct world *w, uint32_t machine, struct group_check
     const struct history *h = history_of(g, term_epoch(info->term));
     uint64_t index = h->n;
 
-    /* The leader need not have entries that were committed in its own term or a later
-     * term, even if the entries are older. A later leader may have committed them before
-     * this leader learned its election result. */
+    /* A leader must have only the entries that were committed in earlier terms. Skip
+     * entries that were committed in the leader's term or later, even if they were
+     * created earlier. Another leader with a higher term may have committed them before
+     * this leader learned that it had won its election. */
     while (index > 0 && h->entries[index - 1].in.v >= info->term.v)
         index--;
     if (index == 0 || index < info->base.v) return;
@@ -439,8 +450,9 @@ static void note(struct world *w, uint32_t machine, const struct group_check *g,
         marks[info->quiet ? MARK_silences : MARK_wakes]++;
         r->woke_ns = info->quiet ? 0 : w->time.now_ns;
     }
-    /* Count the elections that an idle replica starts sooner after waking than a full
-     * election timeout. */
+    /* An idle replica runs no election timer. For test coverage, count the cases in which
+     * a replica leaves the idle state and starts an election before a full election
+     * timeout has passed. */
     if (r->woke_ns != 0 && info->role == RAFT_PRECANDIDATE) {
         marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * MS_NS;
         r->woke_ns = 0;
@@ -490,7 +502,7 @@ static bool leads_in(const struct world *w, struct server_id id, struct group_id
 /* Returns whether the group has a leader with a term higher than `term` in the same epoch
  * (range of terms). Leaders of later epochs do not count. After FAILOVER FORCE begins a
  * new epoch, a partitioned old leader may continue until it learns of that epoch
- * (invariant K13). */
+ * (invariant K13 in checks.h). */
 static bool is_deposed(const struct world *w, struct group_id group, struct term term)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
@@ -504,9 +516,10 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
     return false;
 }
 
-/* Checks that an idle replica has a leader (invariant K7, scenario R115). Fails the run
- * if an idle replica relies on a deposed or dead leader for much longer than an election
- * timeout. This includes an idle leader that has itself been deposed. */
+/* Checks that a replica of an idle shard, which exchanges no regular Raft heartbeats,
+ * still has a leader (invariant K7 in checks.h, scenario R115). Fails the run if the
+ * replica relies on a deposed or dead leader for much longer than an election timeout.
+ * This includes an idle leader that has itself been deposed. */
 static void check_silence(struct world *w, uint32_t machine, struct group_id group,
                           struct replica_check *r, const struct raft_info *info)
 {
@@ -573,8 +586,8 @@ static uint64_t committed_by(const struct group_check *g, uint64_t time_ns)
 }
 
 /* Checks that a replica that would serve reads has applied every entry that was committed
- * at least MAXLAG ago (invariant K9). The lag is measured with the simulator's time, so a
- * wrong clock on the replica cannot hide an error. */
+ * at least MAXLAG ago (invariant K9 in checks.h). The lag is measured with the
+ * simulator's time, so a wrong clock on the replica cannot hide an error. */
 static void check_lag(struct world *w, uint32_t machine, const struct group_check *g,
                       const struct shard *s)
 {
@@ -596,8 +609,9 @@ static void check_lag(struct world *w, uint32_t machine, const struct group_chec
 
 /* ---- K10: no unnecessary snapshots ---- */
 
-/* A leader must not send a snapshot to a follower that lacks fewer than wal_keep_bytes /
- * KEEP_PART / (number of groups) bytes of log (invariant K10). The margin is needed
+/* A safety margin for the check that leaders send no unnecessary snapshots (invariant K10
+ * in checks.h). A follower must catch up from the log if the follower lacks fewer than
+ * wal_keep_bytes / KEEP_PART / (number of Raft groups) bytes of log. The margin is needed
  * because the server estimates a log's size from the average entry, and because all
  * groups and other records share the WAL files. */
 enum { KEEP_PART = 2 };
@@ -653,10 +667,11 @@ static void check_snapshots(struct world *w, uint32_t machine,
 
 /* ---- K12: no stale entries from older epochs ---- */
 
-/* Checks invariant K12 (scenario P5). FAILOVER FORCE begins a new epoch (range of terms).
- * A replica that has learned of the new epoch must accept log entries only from that
- * epoch's leader. The replica may still install a snapshot that was already received,
- * because a snapshot holds only committed entries and counts towards no quorum. */
+/* Checks invariant K12 in checks.h (scenario P5). FAILOVER FORCE begins a new epoch
+ * (range of terms). A replica that has learned of the new epoch must accept log entries
+ * only from that epoch's leader. The replica may still install a snapshot that was
+ * already received, because a snapshot holds only committed entries and counts towards no
+ * quorum. */
 static void check_fence(struct world *w, uint32_t machine, struct group_check *g,
                         const struct replica_check *r, const struct raft_info *info)
 {
@@ -677,8 +692,9 @@ static void check_fence(struct world *w, uint32_t machine, struct group_check *g
 /* ---- K13: no leases from older epochs ---- */
 
 /* Returns whether the replica that `info` describes could still form a quorum from the
- * voters that have not learned of a newer epoch (range of terms). In that case FAILOVER
- * FORCE, which began the newer epoch, does not guarantee that no write was lost. */
+ * voters that have not learned of a newer epoch (range of terms). As leader, such a
+ * replica can keep committing writes after FAILOVER FORCE has begun the newer epoch, and
+ * those writes may be lost. */
 static bool may_lead_on(const struct world *w, struct group_id group,
                         const struct raft_info *info)
 {
@@ -752,9 +768,9 @@ static void check_shown(struct world *w, uint32_t machine, struct replica_check 
 
 /* ---- K15: uncommitted data that readers see matches the log ---- */
 
-/* Returns whether the store holds the value that the last change (effect) in the log
- * entry wrote. Only a write of a value to a user key is checked. For any other entry,
- * returns true. */
+/* Returns whether the shard's store holds the value that the last change (effect) in the
+ * log entry wrote, so that readers see that change. Returns true without checking unless
+ * that change writes a value to a client's key. */
 static bool is_shown(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);

@@ -37,10 +37,11 @@
 
 #include "sim/world/world.h"
 
-/* Allocates the state of these checks. */
+/* Allocates and returns the state of the checker for the replication invariants. */
 struct checks *checks_new(struct world *w);
-/* Checks the replication invariants K1 to K4 and K7 to K16, listed above, on the
- * machine's replicas. Call this after each event loop iteration of the machine. */
+/* Checks the replication invariants on the machine's replicas, such as one leader per
+ * term and unchanging committed entries (K1 to K4 and K7 to K16 at the top of this file).
+ * Call this after each event loop iteration of the machine. */
 void checks_after_iteration(struct world *w, uint32_t machine);
 /* Forgets the machine's server id and replicas, because the disk was replaced. */
 void checks_wiped(struct world *w, uint32_t machine);
@@ -55,18 +56,20 @@ void checks_incarnation_ends(struct world *w, uint32_t machine);
 void checks_log_line(struct world *w, uint32_t machine, const char *text);
 
 /* Returns whether the cluster has converged: every group has a leader and every member
- * has caught up (invariant K6). If not, writes the reason to `why`, which may be NULL. */
+ * has caught up (invariant K6 in the file header). If not, writes the reason to `why`,
+ * which may be NULL. */
 bool checks_converged(struct world *w, struct buf *why);
 /* Returns whether every data shard has a leader, and no data shard has this machine as a
  * member. */
 bool checks_holds_nothing(struct world *w, uint32_t machine);
-/* Returns whether every group has a leader. */
+/* Returns whether every Raft group has a leader. */
 bool checks_led(struct world *w);
 /* Returns the newest epoch in which the group has had a leader. FAILOVER FORCE and
  * `sennit recover` each begin a new epoch. */
 uint32_t checks_epoch(const struct world *w, struct group_id group);
-/* Checks that replicas with the same applied index hold the same state (invariant K5), by
- * comparing hashes of their stores. */
+/* Checks that replicas with the same applied index hold the same state (invariant K5 in
+ * the file header), by comparing hashes of their stores. */
 void checks_digests(struct world *w);
-/* Appends a status line for each server and each replica. */
+/* Appends to `out` a status line for each server and each replica, for use in a failure
+ * message. */
 void checks_describe(struct world *w, struct buf *out);

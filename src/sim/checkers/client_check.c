@@ -34,10 +34,10 @@ static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
         if (ops[i].kind == LINEAR_READ) ops[i].call -= lag_ns;
 }
 
-/* Checks the value that a MODE paxos backup holds for the key `o`. The backup is treated
- * as the read `copy`, after all other operations. The value must reflect every write that
- * completed before the backup began, and may reflect writes that overlapped the
- * backup. */
+/* Checks the value that a MODE paxos backup holds for the key `o`. `copy` represents the
+ * backup as a read of that key, and is added to the key's recorded operations for a
+ * linearizability check. The value must reflect every write that completed before the
+ * backup began, and may reflect writes that overlapped the backup. */
 static void check_copy(struct world *w, struct object *o, const struct linear_op *copy)
 {
     struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
@@ -131,8 +131,9 @@ static bool answers_async(const struct clients *cs)
 }
 
 /* Returns whether the loss of the acknowledged write of `value` is allowed. A server must
- * have saved the write in rollback/. In addition, either the keyspace has ACK async, or a
- * FAILOVER FORCE or recovery has begun a new epoch since the write. */
+ * have saved the write in its rollback/ directory, which holds discarded log entries. In
+ * addition, either the keyspace has ACK async, or FAILOVER FORCE or `sennit recover` has
+ * begun a new epoch (range of terms) since the write. */
 static bool was_given_up(struct world *w, struct bytes value)
 {
     struct term term;
@@ -143,10 +144,10 @@ static bool was_given_up(struct world *w, struct bytes value)
            term_epoch(term) < checks_epoch(w, world_first_group(w));
 }
 
-/* Checks that a write that WAIT confirmed on a majority was not discarded into rollback/.
- * The check is skipped once any replica has installed a snapshot. That replica cannot
- * know which of its log entries the snapshot contains, and so may also save writes in
- * rollback/ that were not lost. */
+/* Checks that a write that WAIT confirmed on a majority is not in any server's rollback/
+ * directory, which holds discarded log entries. The check is skipped once any replica has
+ * installed a snapshot. That replica cannot know which of its log entries the snapshot
+ * contains, and so may also save writes in rollback/ that were not lost. */
 static void check_wait(struct world *w, const struct object *o,
                        const struct linear_op *op)
 {
@@ -176,9 +177,10 @@ static void check_sight(struct world *w, const struct object *o,
                o->key, (double)read->call / 1e6, (int)value.len, (const char *)value.at);
 }
 
-/* Checks that no acknowledged write to the key `o` was lost without being saved in
- * rollback/. A write that is not in rollback/ must have taken effect. The key's final
- * value must then come from that write, or from a concurrent or later write. */
+/* Checks that each acknowledged write to the key `o` either took effect or was saved in a
+ * server's rollback/ directory, which holds discarded log entries. A write counts as
+ * having taken effect if the key's final value comes from that write, or from a
+ * concurrent or later write. */
 static void check_lossy(struct world *w, const struct object *o)
 {
     const struct linear_op *last = last_write(o);
@@ -190,8 +192,8 @@ static void check_lossy(struct world *w, const struct object *o)
         if (op->kind != LINEAR_WRITE) continue;
         check_wait(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-        /* Any loss is excused if a server has logged that it discarded writes without
-         * saving them in rollback/. */
+        /* The loss of any acknowledged write is allowed once a server has logged that it
+         * discarded writes without saving them in its rollback/ directory. */
         const bool told = w->report.marks[MARK_untold] > 0;
         const bool given_up = told || was_given_up(w, value) ||
                               disaster_lost(w, value, op->done);

@@ -17,7 +17,8 @@ enum { ENTRIES_KEPT = 20 };
  * prime, so that the fixed-size chunks in which the server stores a string differ from
  * each other. */
 enum { PERIOD = 89 };
-#define FAR_MS INT64_C(4000000000000) /* An expiry time that no run reaches. */
+/* A Unix time in ms, used as an expiry time that no simulator run reaches. */
+#define FAR_MS INT64_C(4000000000000)
 
 /* ---- turning numbers into names and values ---- */
 
@@ -155,8 +156,8 @@ static void count(const struct run *r)
     reply_int(r->reply, r->key->count);
 }
 
-/* Returns how many elements the collection has in the command's index range, which is `n`
- * positions starting at `from`. */
+/* Returns how many elements of the collection lie in the index range of the command being
+ * executed. That range has r->step->n positions and starts at r->step->from. */
 static uint32_t in_range(const struct run *r)
 {
     const uint32_t from = r->step->from;
@@ -364,9 +365,9 @@ static uint32_t length_of(const struct model_key *key)
     return len;
 }
 
-/* Records a write of a byte range to a long string. The array of writes does not
- * overflow, because the clients send DEL and SET often and both commands clear the
- * array. */
+/* Records in the model that a command wrote the byte range `piece` to a long string. In
+ * practice key->pieces does not fill up, because the clients often send DEL and SET, and
+ * both commands empty that array. */
 static void add_piece(struct model_key *key, struct model_piece piece)
 {
     check(key->count < MODEL_NAMES);
@@ -530,8 +531,8 @@ static uint32_t put_argument(struct reply *r, char letter, const struct model_st
     case 'x':
         put_pieces(r, (struct model_piece[]){piece_of(step, 0)}, 1, 0, step->n);
         return 1;
-    /* These letters expand to lists: m names, w values, p name-value pairs, z score-name
-     * pairs. */
+    /* The remaining placeholder letters expand to several arguments: m to element names,
+     * w to values, p to name-value pairs, and z to score-name pairs. */
     default: break;
     }
     for (uint32_t i = 0; i < step->n; i++) {
@@ -567,7 +568,7 @@ static uint32_t verb_named(const char *name)
     return verb;
 }
 
-/* A range of indexes in `verbs`. */
+/* A range of indexes in `verbs`, the table of command templates. `end` is exclusive. */
 struct span {
     uint32_t first, end;
 };
@@ -647,7 +648,8 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
     if (kind == MODEL_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
     if (kind == MODEL_SMALL_HASHES && verb->run == add_names) draw_short_fields(p, &step);
     if (verb->run == NULL &&
-        verb->type == ITEM_HASH) { /* Create the fields before setting their TTL. */
+        /* Send HSET first, so that the fields exist when their TTL is set. */
+        verb->type == ITEM_HASH) {
         out[n] = step;
         out[n++].verb = verb_named("HSET ");
     }

@@ -24,14 +24,16 @@ enum {
     MODEL_DRAWN_MAX = 3
 };
 
-/* Selects the commands that a test uses: those for collections, for long strings, or for
- * small hashes. */
+/* Selects the set of commands from which a test draws at random: commands on collections,
+ * commands on parts of long strings, or commands on small hashes. */
 enum model_kind { MODEL_COLLECTIONS = 0, MODEL_STRINGS, MODEL_SMALL_HASHES };
 
 /* A range of bytes that was written to a long string. */
 struct model_piece {
     uint32_t from, n;
-    uint8_t first; /* The first byte, from which the other bytes are computed. */
+    /* Value of the first byte in the range. The following bytes count up from this value
+     * in a repeating pattern. */
+    uint8_t first;
 };
 
 struct model_key {
@@ -43,7 +45,9 @@ struct model_key {
      * values by position. */
     uint32_t values[MODEL_NAMES];
     uint32_t deadlines[MODEL_NAMES]; /* Expiry times of hash fields. */
-    uint8_t order[MODEL_NAMES];      /* The names in a hash or set, in insertion order. */
+    /* The elements of a hash or set in insertion order. Each element is stored as the
+     * number that stands for its name. */
+    uint8_t order[MODEL_NAMES];
     uint32_t added; /* For a stream, the sequence number of the next entry. */
     /* For a long string, the writes so far, oldest first. */
     struct model_piece pieces[MODEL_NAMES];
@@ -55,7 +59,9 @@ struct collection_model {
 
 struct model_step {
     uint32_t verb, key, other;
-    uint32_t from, n; /* The range of names, ranks or bytes that the command uses. */
+    /* The command uses `n` consecutive element names, ranks or string bytes, starting at
+     * `from`. Element names are represented by numbers. */
+    uint32_t from, n;
     uint32_t value;
 };
 

@@ -61,8 +61,9 @@ static bool is_end(const struct cross_shard *x, const struct key *k, uint32_t ve
     return version > 0 && x->deeds[k->versions[version - 1].deed].form == FORM_END;
 }
 
-/* Checks the committed versions of one key (rule A1). Each version must come from a
- * different transaction, and must match that transaction's request and reply. */
+/* Checks that each transaction wrote the key with index `number` completely and at most
+ * once (rule A1 in cross_shard.h). Each committed value (version) of the key must come
+ * from a different transaction, and must match that transaction's request and reply. */
 static void check_key(struct cross_shard *x, uint32_t number)
 {
     struct key *k = &x->keys[number];
@@ -107,8 +108,9 @@ static void check_deed(struct cross_shard *x, uint32_t number)
                    tell(x, number, text), there, writes);
 }
 
-/* Returns the number of the key's version with this hash, or UINT32_MAX if the key never
- * had that value. Hash 0 (absent) gives version 0. */
+/* Returns the position, starting at 1, of the value with this hash among the key's
+ * committed values (versions). Returns 0 for hash 0, which means absent, and UINT32_MAX
+ * if the key never had that value. */
 static uint32_t version_of(const struct key *k, uint64_t hash)
 {
     uint32_t i = 0;
@@ -119,11 +121,13 @@ static uint32_t version_of(const struct key *k, uint64_t hash)
     return i < k->n ? i + 1 : UINT32_MAX;
 }
 
-/* Stores in `out` that transaction `deed` read the value with this `hash` from `key`.
- * Returns false if the version that was read cannot be identified. That happens for a
- * read of "absent" from a key that has expired, because such a key was absent more than
- * once. If the same transaction also wrote the key, the position of that write identifies
- * the version. */
+/* Stores in `out` which version of `key` the transaction number `deed` has read. `hash`
+ * is the hash of the value that was read.
+ *
+ * Returns false if the version cannot be identified. That happens if the transaction
+ * found the key absent and the key has ever expired, because such a key was absent more
+ * than once. If the same transaction also wrote the key, the position of that write among
+ * the key's versions still identifies the version that was read. */
 static bool put_read(struct cross_shard *x, uint32_t deed, uint32_t key, uint64_t hash,
                      struct serial_access *out)
 {
@@ -207,8 +211,9 @@ void cross_shard_record_backup(struct world *w, const struct backup_contents *co
     }
 }
 
-/* Checks that backup `b` has all writes of transaction `number` or none, and has all of
- * them if the transaction was acknowledged before the backup began (rule B4). */
+/* Checks that the backup `b` contains either all writes of the transaction with this
+ * `number` or none. The backup must contain all of them if the transaction was
+ * acknowledged before the backup began (rule B4 in cluster_backup.h). */
 static void check_copied(struct cross_shard *x, const struct backup *b, uint32_t number)
 {
     const struct deed *d = &x->deeds[number];

@@ -157,8 +157,8 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
     case LINEAR_WRITE_EQUAL:
         return conditional(op, s, s->value != 0 && s->value == op->a, op->b);
     case LINEAR_WRITE_WATCHED:
-        /* An aborted EXEC is valid in any state, because the watched value may have
-         * changed and then changed back. */
+        /* An EXEC that WATCH aborted is consistent with any value of the key, because the
+         * watched value may have changed and then changed back. */
         if (known && !op->yes) return true;
         if (s->value != op->a) return false;
         return wrote(s, op->b, false);
@@ -222,10 +222,10 @@ static bool seen_add(struct seen *seen, struct hash128 h)
 
 /* ---- the search ---- */
 
-static const uint32_t none = UINT32_MAX; /* The index value that means "no element". */
+static const uint32_t none = UINT32_MAX; /* An array index that refers to no element. */
 
-/* An event in the history: the start (call) or the end (reply) of an operation whose
- * outcome is known. */
+/* An event in the recorded history of client operations: the start (call) or the end
+ * (reply) of an operation whose outcome is known. */
 struct moment {
     uint64_t at;
     uint32_t op;
@@ -242,8 +242,12 @@ struct search {
      * doubly linked list whose head has the index n_moments. */
     struct moment *moments;
     uint32_t n_moments;
-    uint32_t *next, *previous; /* List links. Each array has n_moments + 1 elements. */
-    uint32_t *answer; /* For each operation, the index of the reply in `moments`. */
+    /* The links of the doubly linked list of `moments`, as array indexes. Each array has
+     * n_moments + 1 elements, the last of which is the list head. */
+    uint32_t *next, *previous;
+    /* For each operation, the index of the operation's reply event in the array
+     * `moments`. */
+    uint32_t *answer;
     /* Operations with unknown outcomes, sorted by call time. */
     uint32_t *unknown;
     uint32_t n_unknown;
@@ -258,9 +262,11 @@ struct search {
         /* Index of the operation's call in `moments`, or `none` if the operation's
          * outcome is unknown. */
         uint32_t moment;
-        uint32_t unknown; /* Index in search.unknown, if the outcome is unknown. */
-        /* 1 if the search assumes that the key expired just before the operation,
-         * otherwise 0. */
+        /* If the operation's outcome is unknown, the operation's index in search.unknown,
+         * the array of such operations. */
+        uint32_t unknown;
+        /* 1 if the search assumes that the key's TTL expired just before this operation,
+         * otherwise 0. The search tries both cases. */
         uint8_t variant;
         struct state before;
         struct hash128 set_before;
@@ -405,7 +411,9 @@ static void relink_moment(struct search *s, uint32_t m)
 /* The operation that the search will try next to append to the sequential order. */
 struct candidate {
     bool known;
-    uint32_t at; /* Index in `moments` if `known` is set, and otherwise in `unknown`. */
+    /* Identifies the operation. If the operation's outcome is `known`, this is the index
+     * of its call in search.moments. Otherwise this is an index in search.unknown. */
+    uint32_t at;
     uint8_t variant;
 };
 
@@ -467,9 +475,9 @@ static bool take_back(struct search *s, struct candidate *c)
     return true;
 }
 
-/* Moves `c` to the next choice that the search should try. Each operation is tried twice:
- * once as it is, and once assuming that the key expired just before. Always returns
- * true. */
+/* Moves `c` to the next choice of which operation to append to the sequential order being
+ * built. Each operation is tried twice: first with the key's current value, and then
+ * assuming that the key expired just before the operation. Always returns true. */
 static bool advance(const struct search *s, struct candidate *c)
 {
     if (c->variant == 0) {

@@ -27,7 +27,9 @@
 struct linear_values {
     struct mem *mem;
     struct buf store;
-    uint64_t *starts; /* Value i is store[starts[i - 1] .. starts[i]). */
+    /* Offsets in `store`. The value with id i is the bytes from starts[i - 1] up to, but
+     * excluding, starts[i]. */
+    uint64_t *starts;
     uint32_t count, cap;
     struct hmap by_hash; /* Maps the hash of a value to the value's number. */
 };
@@ -51,19 +53,28 @@ enum { LINEAR_ACCOUNTS = 4 };
 
 /* The kinds of operations. The comments refer to the fields of struct linear_op. */
 enum linear_kind {
-    LINEAR_READ = 1,    /* Returns the value in `out`. */
-    LINEAR_WRITE,       /* Writes `a`. */
+    /* Reads the key. The operation's field `out` identifies the value that was read. */
+    LINEAR_READ = 1,
+    /* Sets the key to the value that the operation's field `a` identifies. */
+    LINEAR_WRITE,
     LINEAR_WRITE_NEW,   /* Writes `a` if the key is absent. `yes` is set on success. */
     LINEAR_WRITE_EQUAL, /* Writes `b` if the value is `a`. `yes` is set on success. */
     /* Writes `b` in a transaction under WATCH. If `yes` is set, EXEC succeeded and the
      * old value must have been `a`. Otherwise EXEC aborted, which is valid for any old
      * value. */
     LINEAR_WRITE_WATCHED,
-    LINEAR_SWAP,   /* Writes `a`, and returns the old value in `out`. */
-    LINEAR_APPEND, /* Appends `a`, and returns the new length in `number`. */
-    LINEAR_ADD,    /* Adds `n`, and returns the sum in `number`. */
+    /* Sets the key to the value `a`. The operation's field `out` identifies the old
+     * value. */
+    LINEAR_SWAP,
+    /* Appends the value `a` to the key. The operation's field `number` holds the new
+     * length. */
+    LINEAR_APPEND,
+    /* Increments the key by `n`. The operation's field `number` holds the new value. */
+    LINEAR_ADD,
     LINEAR_REMOVE, /* Deletes the key. `yes` is set if the key existed. */
-    LINEAR_TOUCH,  /* Changes nothing. `yes` is set if the key existed. */
+    /* Tests whether the key exists, and changes nothing. The operation's field `yes` is
+     * set if the key existed. */
+    LINEAR_TOUCH,
     /* Moves `n` from account `from` to account `to`, and returns all new balances in
      * `out`. */
     LINEAR_TRANSFER,
@@ -79,9 +90,12 @@ struct linear_op {
     int64_t n;
     uint8_t from, to;
     uint32_t out; /* Id of the returned value, from linear_value(). */
-    bool yes;     /* Result of an operation that returns yes or no. */
+    /* The reply of a conditional write, delete or existence test: whether the write
+     * succeeded or the key existed. See enum linear_kind. */
+    bool yes;
     int64_t number;
-    /* WAIT confirmed this write on a majority. linear_check() ignores this field. */
+    /* WAIT confirmed that a majority of the replicas has this write, so the write must
+     * never be lost. Only client_check.c checks this field, not linear_check(). */
     bool held;
     uint32_t client; /* Index of the client. Used only for printing. */
     /* Identifies the connection, whose operations must take effect in the order sent. 0

@@ -14,9 +14,10 @@ struct entry {
 struct done {
     struct deed deed;
     uint32_t entry;
-    /* An index in `oracle.deeds`, the array of recorded changes. For a TTL change, the
-     * SET or first increment that gets the TTL. For an increment, the first increment of
-     * the same row (one writer's run of increments). */
+    /* The value or counter to which this change belongs, as an index in `oracle.deeds`,
+     * the array of recorded changes. For a TTL change, this is the SET or the first
+     * increment whose TTL changes. For an increment, this is the first increment of the
+     * same row. A row is a run of increments by one writer that share a TTL. */
     uint32_t part;
 };
 
@@ -147,7 +148,8 @@ static bool is_meant(const struct look *l, const struct deed *by, const struct d
     return false;
 }
 
-/* Returns whether the replica has seen a SET or DEL that supersedes the change `d`. */
+/* Returns whether the replica with the version vector l->seen has received a SET or DEL
+ * that overwrites the recorded change `d`. */
 static bool is_past(const struct look *l, const struct done *d)
 {
     for (uint32_t i = 0; i < l->key->n; i++) {
@@ -180,9 +182,10 @@ static int64_t last_ms(const struct done *d)
     return d->deed.deadline_ms == 0 ? INT64_MAX : d->deed.deadline_ms;
 }
 
-/* Returns the expiry time of the written value or run of increments that begins with
- * change number `part`. Of several concurrent TTL changes, the longest TTL wins, or the
- * latest change under last-writer-wins. */
+/* Returns the expiry time of one SET value, or of one writer's run of increments. `part`
+ * is the index in `oracle.deeds` of the SET or of the first increment. Of several
+ * concurrent TTL changes, the longest TTL wins. Under last-writer-wins, the latest change
+ * wins instead. */
 static int64_t own_until(const struct look *l, uint32_t part)
 {
     const struct done *last = NULL;
@@ -204,9 +207,10 @@ static int64_t own_until(const struct look *l, uint32_t part)
     return last_ms(last != NULL ? last : &l->o->deeds[part]);
 }
 
-/* Returns whether the increment `d` no longer counts because its row was replaced. A row
- * is one writer's run of increments. The writer replaces a row by beginning a new row
- * that does not list the old row as kept. */
+/* Returns whether the increment `d` is no longer part of the counter's value because its
+ * row was replaced. A row is a run of increments by one writer (replica incarnation).
+ * When a writer begins a new row, the write lists the older rows to keep, and the
+ * writer's other rows are replaced. */
 static bool is_old_row(const struct look *l, const struct done *d)
 {
     const uint32_t writer = l->o->entries[d->entry].write.writer;
@@ -252,9 +256,10 @@ static uint32_t part_of(const struct look *l, const struct done *d)
     return d->deed.kind == DEED_ADD ? d->part : (uint32_t)(d - l->o->deeds);
 }
 
-/* Returns the expiry time of a written value or counter row (one writer's run of
- * increments), like own_until(). A row may have inherited its TTL from another value or
- * row, and then lives at least as long as that value or row. */
+/* Returns the expiry time of the SET value or counter row whose first change has the
+ * index `part` in `oracle.deeds`. A row is a run of increments by one writer. A row may
+ * have inherited its TTL from another value or row, and then lives at least as long as
+ * that value or row. Unlike own_until(), this function includes such inherited TTLs. */
 static int64_t until(const struct look *l, uint32_t part)
 {
     const struct done *all[ORACLE_DEEDS_MAX], *d = &l->o->deeds[part];
@@ -328,9 +333,10 @@ static void put(struct oracle *o, const struct deed *deed, uint32_t part)
     key->at[key->n++] = number;
 }
 
-/* Returns the counter row (run of increments) that the writer's next increment continues.
- * This is the writer's newest row that is neither superseded nor expired, or NOWHERE if
- * there is none. */
+/* Returns the row to which the next increment by `writer` is added, as the index of the
+ * row's first increment in `oracle.deeds`. A row is a run of increments by one writer
+ * (replica incarnation). The result is the writer's newest row that is neither
+ * overwritten nor expired, or NOWHERE if there is none. */
 static uint32_t row_of(const struct look *l, uint32_t writer)
 {
     const struct done *all[ORACLE_DEEDS_MAX];
@@ -365,8 +371,10 @@ bool oracle_dropped_row(const struct oracle *o, int64_t from_ms)
     return false;
 }
 
-/* Records the TTL change `deed` for each of the key's concurrent values and counter rows
- * that has not expired. Returns false if the key has none. */
+/* Applies the TTL change `deed` in the model. A MODE multi key can hold several
+ * concurrent values and several counter rows (runs of increments by one writer), each
+ * with its own TTL. Records the change for each of those that has not expired, and
+ * returns false if there is none. */
 static bool put_deadlines(struct oracle *o, const struct look *l, const struct deed *deed)
 {
     const struct done *all[ORACLE_DEEDS_MAX];

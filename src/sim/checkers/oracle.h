@@ -1,23 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A reference model of MODE multi. The model computes the value that a site must hold
- * from the writes that the site has seen.
+/* A reference model (oracle) of MODE multi. The model computes the value that a replica
+ * must hold from the writes that the replica has seen. The code uses these terms:
  *
- * A site is one server's replica of a MODE multi shard, and a writer is one incarnation
- * of a site. An entry is one command or EXEC. A deed is one change that an entry makes to
- * a key. A row is a run of increments by one writer. A part is a written value or a row,
- * and has its own TTL.
+ *   site    one server's replica of a MODE multi shard
+ *   writer  one incarnation of a site
+ *   entry   one log entry, which holds a command or an EXEC
+ *   deed    one change that an entry makes to a key
+ *   row     a run of increments of one counter by one writer
+ *   part    a value that SET wrote, or a row; each part has its own TTL
  *
  * The model records each write once, with the writer, the time, the writes that the site
- * had seen, and the client's intent. The model never merges states or removes tombstones,
- * and does not use the merge code of src/crdt. The model is therefore slow, but does not
- * share that code's bugs. The rules are those of tests/model/multi/oracle.py.
+ * had seen, and the kind of change that the client requested. The model never merges
+ * states or removes tombstones, and does not use the merge code of src/crdt. The model is
+ * therefore slow, but does not share that code's bugs. The model follows the same rules
+ * as tests/model/multi/oracle.py.
  *
- *   entry = oracle_tell(o, &write);              record an entry
- *   oracle_deed(o, &deed, now_ms);               record each of its deeds
- *   oracle_item(o, key, &seen, now_ms, &item);   compute a key's value at a site
+ *     entry = oracle_tell(o, &write);              record an entry
+ *     oracle_deed(o, &deed, now_ms);               record each of its deeds
+ *     oracle_item(o, key, &seen, now_ms, &item);   compute a key's value at a site
  *
- * A key can have at most ORACLE_DEEDS_MAX deeds, so clients must move to a new key in
- * time. Nothing is freed, and values passed in must stay valid until the process ends. */
+ * A key can have at most ORACLE_DEEDS_MAX deeds, so clients must switch to a new key
+ * before reaching that limit. The model frees nothing, and values passed in must stay
+ * valid until the process ends. */
 #pragma once
 
 #include "base/mem.h"
@@ -33,7 +37,9 @@ struct sight {
 
 /* Describes one log entry (a command or an EXEC) of a MODE multi replica. */
 struct oracle_write {
-    uint32_t writer;  /* The writer's index from oracle_writer(). */
+    /* The replica incarnation (writer) that created the entry, as an index from
+     * oracle_writer(). */
+    uint32_t writer;
     uint32_t n, last; /* Sequence numbers of the entry's first and last change. */
     int64_t time_us;
     /* The writes that the replica had seen when it created this entry. */
@@ -53,10 +59,11 @@ struct deed {
      * all versions that the writing replica had seen. */
     const struct dot *context;
     uint32_t n_context;
-    /* The write as the server replicates it. The model reads only two choices from this
-     * write, which a replica is free to make at feature level 4. The first is which
-     * expired values and counter rows (runs of increments) the write keeps. The second is
-     * the value or row from which a new row inherits its TTL. */
+    /* The write in the form in which the server replicates it. The model reads from this
+     * only the two decisions that a replica is free to make at feature level (data format
+     * version) 4. The first is which expired values and counter rows (runs of increments
+     * by one writer) the write keeps. The second is the value or row from which a new row
+     * inherits its TTL. */
     const struct write *write;
 };
 
@@ -65,7 +72,9 @@ struct oracle_item {
     /* The key's concurrent values (siblings), in timestamp order. */
     struct bytes values[ORACLE_DEEDS_MAX];
     uint32_t n;
-    bool counts; /* The key has increments, whose total is `sum`. */
+    /* At least one increment of the key is in effect. `sum` is the total of those
+     * increments. */
+    bool counts;
     int64_t sum;
     /* Latest expiry time among the key's values and increments, or 0 for no TTL. */
     int64_t deadline_ms;
@@ -87,15 +96,17 @@ uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write);
 /* Records one change to a key as part of the entry that oracle_tell() recorded last.
  * Returns false if the change sets the TTL of a key that does not exist. */
 bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms);
-/* Checks the most recently recorded change, which must be an increment. Returns whether
- * the increment discarded a counter row (an earlier run of increments by the same writer)
- * that could have been kept, and whose expiry time is `from_ms` or later. */
+/* Checks the most recently recorded change, which must be an increment. Each writer's
+ * increments are grouped into runs (rows), and an increment that begins a new row may
+ * discard the writer's older rows. Returns whether this increment discarded a row whose
+ * expiry time is `from_ms` or later, although the limit on kept rows was not reached. */
 bool oracle_dropped_row(const struct oracle *o, int64_t from_ms);
 /* Returns whether `entry` has a later timestamp than `other`. If the timestamps are
  * equal, the entry with the lower writer id counts as later. */
 bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other);
-/* Marks an entry as lost or not lost. An entry is lost if no replica has the entry any
- * more, and the writer may then reuse the entry's sequence numbers. */
+/* Marks a recorded log entry as lost or not lost. An entry is lost if no replica has the
+ * entry any more. The replica that created a lost entry may reuse the entry's sequence
+ * numbers. */
 void oracle_lose(struct oracle *o, uint32_t entry, bool lost);
 /* Returns whether the entry is marked as lost. */
 bool oracle_is_lost(const struct oracle *o, uint32_t entry);

@@ -8,8 +8,9 @@
 #include "context/context.h"
 #include "wal/wal_state.h"
 
-/* Offsets in a WAL record header. The three bytes after the kind hold the low bits of the
- * segment's sequence number. */
+/* AT_LENGTH and AT_KIND are the offsets of the length and kind fields in a WAL record
+ * header. The three bytes after the kind hold the low bits of the segment's sequence
+ * number, and INCARNATION_MASK selects those bits. */
 enum { AT_LENGTH = 32, AT_KIND = 56, INCARNATION_MASK = 0xffffff };
 
 static bool head_read(struct machine *m, const struct wal_segment *segment, uint64_t lsn,

@@ -44,8 +44,9 @@ static int by_version(const void *a, const void *b)
 
 static void add_accesses(struct graph *g, struct serial_access *of, uint32_t n)
 {
-    /* Indexes in `of` of the first access to the key's current version, and of the first
-     * access to the previous version. */
+    /* The loop below visits the accesses sorted by key and version. `here` is the index
+     * in `of` of the first access to the version being visited. `last` is the same for
+     * the key's previous version. */
     uint32_t here = 0, last = 0;
 
     if (n > 0) qsort(of, n, sizeof *of, by_version);
@@ -77,7 +78,8 @@ static int by_time(const void *a, const void *b)
     return x->txn < y->txn ? -1 : x->txn > y->txn;
 }
 
-/* Returns the index of the first transaction sent after `at`, or `n` if there is none. */
+/* Returns the index in `sent` of the first transaction that was sent after the time `at`,
+ * or `n` if there is none. `sent` is sorted by time. */
 static uint32_t next_sent(const struct instant_sent *sent, uint32_t n, uint64_t at)
 {
     uint32_t low = 0, high = n;
@@ -125,7 +127,7 @@ static int by_from(const void *a, const void *b)
 static void place(struct graph *g, struct mem *mem)
 {
     uint32_t *ready = mem_alloc(mem, (g->n + 1) * sizeof *ready);
-    /* Index of each node's first edge. */
+    /* For each node, the index in g->edges of the node's first outgoing edge. */
     uint32_t *first = mem_zero(mem, (g->n + 1) * sizeof *first);
     uint32_t n = 0;
 

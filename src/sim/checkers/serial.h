@@ -23,7 +23,9 @@ struct serial_access {
     uint32_t txn, key;
     /* The key's versions are numbered from 1 without gaps. 0 is the initial state. */
     uint32_t version;
-    bool writes; /* Each version except 0 has exactly one access with `writes` set. */
+    /* The transaction wrote this version of the key instead of reading it. Each version
+     * except 0 must have exactly one such access. */
+    bool writes;
 };
 
 /* Returns 0 if the history is strictly serializable. Otherwise returns the length of a

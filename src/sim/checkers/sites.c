@@ -127,8 +127,8 @@ const struct write *sites_write_of(struct sites *s, uint32_t entry,
     return w;
 }
 
-/* Checks that no write uses a format of feature level 4 before every server supports that
- * level (rule Y15). */
+/* Checks that the logged change `e` uses no format of feature level (data format version)
+ * 4 while some server supports only an older level (rule Y15 in sites.h). */
 static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e)
 {
@@ -158,7 +158,8 @@ static void tell_effect(struct sites *s, uint32_t machine, uint32_t entry,
     struct sight seen = s->logs[machine].seen;
     struct oracle_item item;
 
-    /* The change (effect) also depends on the earlier changes in this log entry. */
+    /* The change `e` also depends on the earlier changes in the same log entry, so add
+     * that entry to the version vector. */
     seen.n[w->writer] = (uint16_t)w->n;
     if (s->keys[key].has_rules) {
         sites_tell_merge(s, key, entry, &seen, e);
@@ -243,8 +244,8 @@ static uint32_t learn(struct sites *s, uint32_t machine, const struct came *c,
     return entry;
 }
 
-/* Checks causal order (rule Y1): the machine's replica must already have received every
- * write that this entry depends on. */
+/* Checks causal order (rule Y1 in sites.h): the machine's replica must already have
+ * received every write that this entry depends on. */
 static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
 {
     const struct site_log *log = &s->logs[machine];
@@ -266,11 +267,13 @@ static void check_order(struct sites *s, uint32_t machine, uint32_t entry)
                        w->past->n[i], oracle_writer_id(s->oracle, i));
 }
 
-/* Checks a received write against the replica's causally stable point, up to which the
- * replica assumes that no concurrent write can still arrive (rule Y9). The write must not
- * be older than that point, and the write's origin must have seen every write up to that
- * point. The second condition is waived if the origin has lost writes and continues under
- * a new writer id. */
+/* Checks a write that the machine's replica has received against the replica's causally
+ * stable point (rule Y9 in sites.h). That point is a time and a log position, and the
+ * replica assumes that no write concurrent with the log up to there can still arrive. The
+ * write must not be older than that point, and the replica that created the write must
+ * have seen every write up to that point. The second condition is waived if the creating
+ * replica has ever lost log entries, because that replica continues under a new writer
+ * id. */
 static void check_late(struct sites *s, uint32_t machine, uint32_t entry)
 {
     const struct site_log *log = &s->logs[machine];
@@ -365,7 +368,8 @@ static bool has_another(const struct sites *s, uint32_t machine, uint32_t entry)
 
 /* Truncates the checker's record of the machine's log to `upto` entries. Marks each
  * removed entry as lost, unless another replica has the entry. `gone` means that a fault
- * excuses the loss, even of acknowledged writes. */
+ * such as a lost disk explains the loss, so the checker tolerates the loss even of
+ * acknowledged writes. */
 static void cut(struct sites *s, uint32_t machine, uint32_t upto, bool gone)
 {
     struct site_log *log = &s->logs[machine];
@@ -417,7 +421,8 @@ static void take_up(struct sites *s, uint32_t machine, const struct raft *raft,
 
     for (; n > info->base.v; n--) {
         const struct log_index at = {n};
-        /* Skip entries that were written after the restart. */
+        /* An entry of the current term was written after the restart, and so cannot match
+         * an entry that the checker recorded before the restart. */
         if (raft_term_at(raft, at).v == info->term.v) continue;
         if (!raft_entry_at(raft, at, &e)) break;
         const bool travels = read_entry(s, &e, &c);
@@ -441,9 +446,10 @@ static bool is_whole(const struct sites *s, const struct sight *seen)
     return true;
 }
 
-/* Clears the lost flag of the entries that a replica has just received in a full state
- * transfer, whose version vector is `seen`. The transfer may have been in transit when
- * the only replica with those entries lost them. */
+/* Marks entries in the reference model as no longer lost, if a replica has just received
+ * them in a full copy of another replica's data (state transfer). `seen` is the version
+ * vector of that copy. The copy may have been in transit when the only replica with those
+ * entries lost them. */
 static void find_again(struct sites *s, const struct sight *seen)
 {
     for (uint32_t entry = 0; entry < s->n_entries; entry++) {
@@ -458,8 +464,8 @@ static void find_again(struct sites *s, const struct sight *seen)
 }
 
 /* Checks that the version vector that the replica reports matches the writes in the
- * replica's log (rule Y1). The vector may include more writes only directly after a full
- * state transfer from another replica. */
+ * replica's log (rule Y1 in sites.h). The vector may include more writes only directly
+ * after a full state transfer from another replica. */
 static void check_vector(struct sites *s, uint32_t machine, const struct shard *shard)
 {
     const struct vector *v = causal_vector(shard->site->causal);
@@ -527,7 +533,8 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     const uint64_t process = s->world->machines[machine].process->number;
 
     if (log->process == process && log->shard == shard) return;
-    /* The replica was removed from this server and created again. */
+    /* The process is the same but the shard object is new, so the replica was removed
+     * from this server and created again. Discard the record of the old replica's log. */
     if (log->process == process) {
         log->taken = (struct sight){{0}};
         cut(s, machine, 0, false);
@@ -536,16 +543,18 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     log->shard = shard;
     take_up(s, machine, shard_raft(shard), info);
     log->process = process;
-    /* Record that the restarted replica does not serve yet. Session checks are skipped
-     * until it does, because a reply from before the restart may still be in transit. */
+    /* Record that the restarted replica does not serve requests yet. Until the replica
+     * does, sites_check_session() skips replies from this machine, because a reply from
+     * before the restart may still be in transit. */
     log->serves_ns = 0;
     log->clashes = 0;
     log->core = NULL;
 }
 
-/* Returns whether the log entry at `at` is the first entry of a term. The checker
- * tolerates missing such an entry, because the server may already have evicted the entry
- * from memory if a large entry arrived in the same event loop iteration. */
+/* Returns whether the log entry at index `at` is the first entry of a term. The checker
+ * must be able to read every other new entry. The server may already have evicted a
+ * term's first entry from memory, if a large entry arrived in the same event loop
+ * iteration. */
 static bool begins_term(const struct raft *raft, struct log_index at)
 {
     return raft_term_at(raft, at).v != raft_term_at(raft, (struct log_index){at.v - 1}).v;
@@ -567,8 +576,9 @@ static void read_log(struct sites *s, uint32_t machine, const struct shard *shar
             push(s, log, 0);
             continue;
         }
-        /* Use the later of the shard's two timestamps, because a client request may have
-         * run after the shard's last periodic step. */
+        /* The shard keeps the wall clock time of its last client request (`asked`) and of
+         * its last periodic step (`stepped`). Either may have run last, so the later time
+         * is the shard's current time. */
         take(s, machine, &e, asked.ms > stepped.ms ? asked.ms : stepped.ms);
     }
 }
@@ -605,7 +615,7 @@ static void look_halved(struct sites *s, uint32_t machine, struct shard *shard)
 
 /* Records when the server starts to serve requests from its own replica. Until then, the
  * server forwards requests although it has a replica. At that time the replica must have
- * every write that all other replicas had when it joined (rule Y11). */
+ * every write that all other replicas had when it joined (rule Y11 in sites.h). */
 static void look_serving(struct sites *s, uint32_t machine)
 {
     const struct server *server = s->world->machines[machine].process->server;
@@ -642,21 +652,23 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     /* MODE paxos needs no check here. That mode is checked only through the replies that
      * clients record. */
     if (shard_is_acceptor(shard)) return true;
-    /* The shard is not an active MODE multi replica. If the shard belongs to the MODE
-     * multi group, it is left over from a removed replica, and the Raft checks must skip
-     * it. */
+    /* The shard is not an active MODE multi replica, so normally return false to make the
+     * caller check the Raft invariants. The exception is a shard with the group id of the
+     * MODE multi shard. That shard is left over from a removed replica, and the Raft
+     * invariants do not apply. */
     if (!shard_is_site(shard))
         return s != NULL && s->group.v != 0 && s->group.v == shard_group(shard).v;
-    /* This test does not use this checker, because the workload checks its own
-     * replies. */
+    /* The test plan has a MODE multi shard but not PLAN_SITES. In such a plan the
+     * workload checks the replies itself, and this checker is not used. */
     if (s == NULL) return true;
     raft_info(shard_raft(shard), &info);
     /* The server is still reading the log after a restart. */
     if (!info.ready) return true;
     struct site_log *log = &s->logs[machine];
     s->group = shard_group(shard);
-    /* Compare the log with the checker's record now, before a checkpoint hides where a
-     * restart truncated the log. */
+    /* After a restart, compare the replica's log with the checker's record immediately. A
+     * later checkpoint would compact the log, and the checker could then no longer find
+     * which entries the restart lost. */
     begin_incarnation(s, machine, shard, &info);
     if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);

@@ -43,8 +43,8 @@ enum ask_kind {
     ASK_REMOVE,
     ASK_DEADLINE,
     ASK_PERSIST,
-    /* A SETRANGE at a high offset, which makes the value large. Clients send at most one
-     * per key. */
+    /* A SETRANGE at the high offset ASK_FAR_AT, which makes the key's value large.
+     * Clients send at most one such write per key. */
     ASK_FAR,
 };
 
@@ -57,10 +57,11 @@ enum ask_end {
 
 /* Each client write (struct ask) has a unique number n, starting at 1. The written value
  * contains n, so the checker can find the write in the logs. The key's name determines
- * whether the key holds text or a number:
+ * whether the key holds text or an integer:
  *
- *    text    "n." is set or appended. ASK_FAR writes ".n." at offset ASK_FAR_AT.
- *    number  The key is set to n * ASK_SETS, or incremented by n. */
+ *   text     SET and APPEND write "n.", such as "17.". The SETRANGE of ASK_FAR
+ *            writes ".n." at offset ASK_FAR_AT.
+ *   integer  SET writes n * ASK_SETS, and INCRBY adds n. */
 #define ASK_SETS INT64_C(1000000)
 enum { ASK_ANY = PLAN_MACHINES_MAX, ASK_FAR_AT = 1200000 };
 struct ask {
@@ -73,16 +74,18 @@ struct ask {
     bool by_context;     /* The command is VSET or VDEL. */
     struct dot *context;
     uint32_t n_context;
-    uint32_t exec; /* Number of the first write in the same EXEC, or 0 outside an EXEC. */
+    /* Identifies the EXEC that contains this write, by the unique number of that EXEC's
+     * first write. 0 outside an EXEC. */
+    uint32_t exec;
     enum ask_end end;
     /* 1 + the write's entry number in the reference model (oracle.h), or 0 if no replica
      * has logged the write. */
     uint32_t entry;
 };
 
-/* The increment that clients use in every ZINCRBY on a MODE multi sorted set. The
- * increment is constant, because the checker does not decode ZINCRBY increments from log
- * entries. */
+/* The increment that clients use in every ZINCRBY on a MODE multi sorted set. The checker
+ * does not decode ZINCRBY increments from log entries, and assumes this constant
+ * instead. */
 enum { SITES_SCORE_STEP = 7 };
 
 /* Creates the MODE multi checker. Returns NULL unless the test plan has the flag
@@ -92,9 +95,9 @@ struct sites *sites_new(struct world *w);
  * paxos shards, to which the Raft invariants of checks.h do not apply. */
 bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
 /* Checks the version vector of the machine's MODE multi replica after a storage engine
- * job has completed. The job may have installed a full state transfer. The check cannot
- * wait for the end of the event loop iteration, because the replica may accept new writes
- * before then. */
+ * job has completed. The job may have installed a full copy of another replica's data
+ * (state transfer), which changes the vector. The check cannot wait for the end of the
+ * event loop iteration, because the replica may accept new writes before then. */
 void sites_after_job(struct world *w, uint32_t machine);
 /* Records that the machine has lost its disk. */
 void sites_wiped(struct world *w, uint32_t machine);
@@ -108,7 +111,8 @@ void sites_give_up(struct world *w, uint32_t machine);
  * which the client must include in the written value. */
 uint32_t sites_ask(struct world *w, const struct ask *ask);
 /* Records the outcome of the client write with this number. Checks that an acknowledged
- * write is in a replica's log, and that a rejected write is not (rule Y4). */
+ * write is in a replica's log, and that a rejected write is not (rule Y4 in the file
+ * header). */
 void sites_end(struct world *w, uint32_t number, enum ask_end end);
 /* Returns whether the checker would be able to match this write with a log entry. Most
  * writes contain a unique number. A DEL or PERSIST does not, and so is ambiguous while a
@@ -118,21 +122,23 @@ bool sites_can_tell(const struct world *w, const struct ask *ask);
  * lists the key's versions as (writer, sequence number) pairs. */
 void sites_context(struct world *w, struct bytes text, struct ask *out);
 
-/* Adds the client write with this number, and all writes that it depends on, to the
- * version vector `session`. */
+/* Records that a client session has seen the write with this `number` from sites_ask().
+ * Adds that write, and all writes that it depends on, to the session's version vector
+ * `session`. */
 void sites_note(const struct world *w, struct sight *session, uint32_t number);
-/* Adds the write that produced `value` to the version vector `session`. */
+/* Records that a client session has read `value`. Adds the write that produced the value
+ * to the session's version vector `session`. */
 void sites_note_value(struct world *w, struct sight *session, struct bytes value);
 /* Checks that `machine`, which has replied to a request sent at `asked_ns`, has every
- * write in the client session's version vector `session` (rule Y7). */
+ * write in the client session's version vector `session` (rule Y7 in the file header). */
 void sites_check_session(struct world *w, const struct sight *session, uint32_t machine,
                          uint64_t asked_ns);
 /* Checks that at least `n` replicas other than `machine` have received the client write
- * with this number, as WAIT reported (rule Y8). */
+ * with this number, as WAIT reported (rule Y8 in the file header). */
 void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_t n);
 
 /* Returns whether all MODE multi replicas have the same writes and no tombstones (rule
- * Y10). If not, writes the reason to `why`, which may be NULL. */
+ * Y10 in the file header). If not, writes the reason to `why`, which may be NULL. */
 bool sites_converged(struct world *w, struct buf *why);
 /* Checks at the end of a run that every MODE multi replica has the expected value for
  * every key, and has every acknowledged write. */

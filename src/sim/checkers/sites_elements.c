@@ -23,19 +23,21 @@
 struct element_write {
     uint32_t entry;
     enum effect_kind kind;
-    /* The removal affects only the earlier writes that it lists explicitly, even under
-     * last-writer-wins. */
+    /* If this write is a removal, the removal deletes only the earlier writes whose ids
+     * it lists. Under last-writer-wins, an ordinary removal deletes every write with an
+     * older timestamp. */
     bool only_seen;
     struct buf text;
     /* For an increment, the amount. For a write of the collection's header record, the
      * collection's expiry time. */
     int64_t number;
     const struct write *write;
-    /* For an increment, the index of the first increment in the same row (one writer's
-     * run of increments). For other writes, this write's own index. */
+    /* An index in the element's array of writes. For an increment, this is the first
+     * increment of the same row, which is a run of increments by one writer. For other
+     * writes, this is the write's own index. */
     uint32_t part;
-    /* For a write that changes only the collection's TTL, the time when the collection
-     * was created. Otherwise -1. */
+    /* If the write changes only the collection's TTL, this is the creation time of the
+     * collection, which the write carries. Otherwise -1. */
     int64_t begun_us;
 };
 
@@ -50,8 +52,10 @@ struct site_element {
 
 /* ---- recording writes ---- */
 
-/* Returns the key's element with this type and field, and creates the element if needed.
- * Elements are sorted by field, which is also the order of a list. */
+/* Returns the checker's record of one element of the collection `k`, and creates the
+ * record if needed. `type` is the collection's type, and `field` is the element's storage
+ * name, such as a hash field. k->elements is kept sorted by `field`. For a Redis list,
+ * `field` encodes the element's position, so list elements are stored in list order. */
 static struct site_element *element_of(struct mem *mem, struct site_key *k,
                                        enum item_type type, struct bytes field)
 {
@@ -137,9 +141,10 @@ static bool is_head(const struct site_element *x)
     return x->type != ITEM_STRING && x->field.len == 0;
 }
 
-/* Returns whether write `k` discards the increment `i`. That is the case if `k` begins a
- * new row (run of increments) of the same writer, and does not list the row of `i` as
- * kept. */
+/* Returns whether the write x->at[k] discards the earlier increment x->at[i]. Each
+ * writer's increments are grouped into runs (rows). The increment is discarded if write
+ * `k` begins a new row of the same writer, and does not list the increment's row among
+ * the rows to keep. */
 static bool replaces_row(const struct site_element *x, uint32_t k, uint32_t i)
 {
     return x->at[i].kind == EFFECT_ADD && x->at[k].part == k && k > x->at[i].part &&
@@ -180,9 +185,10 @@ static bool sets_expiry(const struct look *l, const struct site_element *x, uint
            oracle_sees(l->s->oracle, &l->s->logs[l->machine].seen, x->at[k].entry);
 }
 
-/* Returns the write that marked the element's write `i` as expired, or NULL if there is
- * none or the element was restored. Of concurrent expiry times, the longest wins, or the
- * latest written under last-writer-wins. */
+/* Returns the write that marked x->at[i], a write to the collection element `x`, as
+ * expired. Returns NULL if the replica has seen no such write, or if the expiry was
+ * undone because of a TTL extension. Of concurrent expiry times, the latest time wins.
+ * Under last-writer-wins, the most recently written one wins instead. */
 static const struct write *hidden_by(const struct look *l, const struct site_element *x,
                                      uint32_t i)
 {
@@ -222,7 +228,9 @@ static bool value_of(const struct look *l, const struct site_element *x)
 
         if (!counts(l, x, i) || hidden_by(l, x, i) != NULL) continue;
         if (w->kind == EFFECT_ADD)
-            sum += w->number; /* Increments are always positive. */
+            /* Clients send only positive increments, so sum > 0 below means that the
+             * element has an increment. */
+            sum += w->number;
         else if (latest == NULL || oracle_is_later(l->s->oracle, w->entry, latest->entry))
             latest = w;
     }
@@ -239,9 +247,10 @@ static int64_t begun_us(const struct element_write *head)
     return head->begun_us >= 0 ? head->begun_us : head->write->time;
 }
 
-/* Returns whether the replica has seen an extension of the collection's TTL that should
- * restore an expired element. `hides` is the write that marked the element as expired.
- * The extended TTL must last at least until the time of that write. */
+/* Returns whether the replica has seen an extension of the collection's TTL, because of
+ * which an expired element should become visible again. `hides` is the write that marked
+ * the element as expired. The extension counts only if the extended TTL had not ended at
+ * the time of that write. */
 static bool is_extended(const struct look *l, enum item_type type,
                         const struct write *hides)
 {
@@ -267,8 +276,9 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
     for (uint32_t i = 0; w->kind == WRITE_REMOVE && i < x->n; i++) {
         const struct write *hides = counts(&l, x, i) ? hidden_by(&l, x, i) : NULL;
 
-        /* Skip the check under last-writer-wins. There the replica's cleanup also removes
-         * elements that are older than a DEL of the key, whatever their TTL. */
+        /* The replica's background cleanup must not remove an expired element whose TTL
+         * was extended. Skip that check under last-writer-wins, where the cleanup also
+         * removes elements that are older than a DEL of the key, whatever their TTL. */
         if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
             is_extended(&l, x->type, hides))
             world_fail(s->world,
@@ -337,7 +347,9 @@ static struct typed shown_of(const struct look *l)
     return shown;
 }
 
-/* Call this only at the end of a run, when every replica has received every write. */
+/* Checks that no element of the collection is older than a DEL of the key (rule Y12 in
+ * sites.h). Call this only at the end of a run, when every replica has received every
+ * write. */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
 {
     const struct look l = {s, &s->keys[key], machine, NULL};

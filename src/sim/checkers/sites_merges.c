@@ -20,7 +20,8 @@
 struct merge_write {
     uint32_t entry;
     struct buf value;
-    /* The bits that this write changed at the originating site. */
+    /* For a bitmap, a mask of the bits that this write changed on the replica that
+     * received the command from the client. */
     struct buf changed;
 };
 
@@ -53,7 +54,8 @@ static bool expected_bit(const struct sites *s, const struct site_key *k,
     return last != NULL && bit_at(&last->value, bit);
 }
 
-/* Puts the expected reply into s->text.  Returns false if the site has seen no write. */
+/* Stores in s->text the reply that a read of the key `k` must get at a replica with the
+ * version vector `seen`. Returns false if that replica has seen no write to the key. */
 static bool expect(struct sites *s, const struct site_key *k, const struct sight *seen)
 {
     struct hll sketch = {0};
@@ -92,7 +94,9 @@ void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
     struct merge_write w = {entry, buf_new(mem), buf_new(mem)};
 
     if (e->kind != EFFECT_PUT || e->type == ITEM_MARK)
-        return; /* Skip removals and the head record of a sorted set. */
+        /* Ignore removals, and writes to the record that holds a sorted set's type and
+         * TTL. */
+        return;
     const bool has_rule = write_rule(sites_write_of(s, entry, e)).len > 0;
     if (!has_rule && s->world->plan->first_feature == 0)
         sites_fail_effect(s, s->entries[entry].machine, e, "without a merge rule (Y3)");

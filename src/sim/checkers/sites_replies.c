@@ -154,8 +154,9 @@ bool sites_converged(struct world *w, struct buf *why)
     return first != NULL || tell(why, 0, "does not exist");
 }
 
-/* Returns whether no replica has the write `entry` any more, and a fault such as a lost
- * disk excuses the loss. */
+/* Returns whether the loss of a write is allowed. `entry` is the write's entry number in
+ * the reference model (oracle.h). No replica may still have the write, and a fault such
+ * as a lost disk must explain the loss. */
 static bool may_be_lost(const struct world *w, uint32_t entry)
 {
     const struct sites *s = w->sites;

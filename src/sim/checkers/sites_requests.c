@@ -12,7 +12,8 @@
 
 /* ---- matching effects with requests ---- */
 
-/* Returns the last number in a text such as "12.17.", or 0 if there is none. */
+/* Returns the number of the last client write in a key's value, or 0 if there is none.
+ * Each write appends its number and a dot, so the value "12.17." gives 17. */
 static int64_t last_number(struct bytes text)
 {
     int64_t n;
@@ -32,10 +33,10 @@ static bool may_remove(const struct ask *a)
     return a->kind == ASK_REMOVE || a->kind == ASK_DEADLINE;
 }
 
-/* Finds the client request that caused the logged deletion or TTL change `e`. Unlike
- * other writes, these changes have no value that contains the request's number. Returns
- * the number of the newest unmatched request that could cause `e` on this machine, or 0
- * if there is none. */
+/* Finds the client request that caused the logged deletion or TTL change `e`. Other
+ * writes are found by the unique request number in the written value, but these changes
+ * have no value. Returns the number of the newest request that could cause `e` on this
+ * machine and is not yet matched with a log entry. Returns 0 if there is none. */
 static int64_t unnumbered(const struct sites *s, const char *key, uint32_t machine,
                           const struct effect *e)
 {
@@ -84,8 +85,9 @@ static bool is_as_asked(const struct ask *a, int64_t number, const struct effect
     const size_t at = far ? ASK_FAR_AT : kept;
     char piece[24];
 
-    /* Increments, deletions and TTL changes need no further check, because they were
-     * matched to the request by their whole content. */
+    /* Increments, deletions and TTL changes need no further check. The caller found the
+     * request `a` by comparing the change's amount, kind or expiry time, and such a
+     * change has no other content. */
     if (e->kind != EFFECT_PUT || a->kind == ASK_ADD) return true;
     if (a->kind == ASK_SET && e->deadline_ms != a->deadline_ms) return false;
     const bool counts = strncmp(a->key, "own:n", 5) == 0;
@@ -207,8 +209,8 @@ bool sites_can_tell(const struct world *w, const struct ask *ask)
     const struct sites *s = w->sites;
     const bool persists = ask->kind == ASK_PERSIST;
 
-    /* Other writes are never ambiguous, because their value contains the request's unique
-     * number. */
+    /* Only PERSIST and writes that may delete the key can be ambiguous. The value of any
+     * other write contains the request's unique number. */
     if (!persists && !may_remove(ask)) return true;
     for (uint32_t i = s->n_asks; i-- > 0;) {
         const struct ask *a = &s->asks[i];
@@ -273,8 +275,9 @@ void sites_check_session(struct world *w, const struct sight *session, uint32_t 
     const struct process *process = w->machines[machine].process;
 
     if (process == NULL || process->number != s->logs[machine].process) return;
-    /* Skip the check if the server was not yet serving from its own replica, because the
-     * server may have forwarded the request. */
+    /* Skip the check if the request was sent before the server began to serve from its
+     * own replica. The server may have forwarded that request to another replica, whose
+     * writes can differ. */
     if (since_ns == 0 || asked_ns < since_ns) return;
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])
@@ -292,7 +295,9 @@ void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_
     const uint32_t entry = s->asks[number - 1].entry - 1;
     int64_t have = 0;
 
-    if (s->asks[number - 1].entry == 0) return; /* The write changed nothing. */
+    /* The write changed nothing and has no log entry, so there is no replica count to
+     * check. */
+    if (s->asks[number - 1].entry == 0) return;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         have += i != machine && oracle_sees(s->oracle, &s->logs[i].ever, entry);
     if (n > have)

@@ -36,13 +36,14 @@ struct site_log {
     /* The causally stable point that the replica reports: no write concurrent with the
      * log up to this point can still arrive. */
     struct settled settled;
-    /* Version vector of the writes in the log up to the point `settled`. */
+    /* Version vector of the writes in the replica's log up to the causally stable point
+     * `settled`, before which no concurrent write can still arrive. */
     struct sight settled_sight;
     /* The last two samples of `seen`, taken once per second, newest first. */
     struct sight lately[2];
     uint64_t lately_ns;
     /* Version vector of the writes that all other replicas had when this replica was
-     * created. */
+     * created. This replica must have those writes before serving requests. */
     struct sight birth;
     /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
     struct log_index halved;
@@ -72,8 +73,9 @@ struct site_key {
     /* Concurrent writes to this key are combined by a merge rule, such as the union for
      * PFADD. See sites_merges.c. */
     bool has_rules;
-    /* The key has a write in the format of feature level 3. Such a write has no merge
-     * rule, so a concurrent write can overwrite it. */
+    /* The key has a write from feature level (data format version) 3. That format has no
+     * rule for merging concurrent values, so a concurrent write can overwrite such a
+     * write. */
     bool may_lose;
     struct merge_write *merges;
     uint32_t n_merges, merges_cap;
@@ -85,10 +87,13 @@ struct sites {
     bool in_memory; /* DURABILITY memory: a power cut may lose acknowledged writes. */
     struct group_id group;
     struct oracle *oracle;
-    /* The writes, indexed by their entry number in the reference model (oracle.h). */
+    /* The checker's data on each replicated log entry, indexed by the entry's number in
+     * the reference model (oracle.h). */
     struct site_entry *entries;
     uint32_t n_entries, entries_cap;
-    struct hmap names; /* Maps (writer index, sequence number) to entry number + 1. */
+    /* Maps a write's id, which is a (writer index, sequence number) pair, to 1 + the
+     * write's index in `entries`. */
+    struct hmap names;
     struct site_key *keys;
     uint32_t n_keys, keys_cap;
     struct ask *asks;
@@ -112,8 +117,9 @@ struct sites {
 uint32_t sites_key(struct sites *s, struct bytes name);
 /* Returns the machine's replica of the MODE multi shard, or NULL. */
 struct shard *sites_replica(const struct world *w, uint32_t machine);
-/* Converts the logged change `e` of the model's entry number `entry` into a struct write.
- * The result is allocated and is never freed. */
+/* Converts the logged change `e` into the struct write that the CRDT code (src/crdt)
+ * uses. `entry` is the number that the change's log entry has in the reference model
+ * (oracle.h). The result is allocated and is never freed. */
 const struct write *sites_write_of(struct sites *s, uint32_t entry,
                                    const struct effect *e);
 /* Appends a version vector as text. */
@@ -135,15 +141,16 @@ static inline void sight_add(struct sight *seen, const struct sight *more)
 }
 
 /* ---- sites_requests.c ---- */
-/* Returns the client request that caused the logged change `e`. Checks that the request
- * is logged only once and was not rejected (rule Y4), and that an EXEC is one log entry
- * (rule Y5). `old` is the key's previous value. Returns NULL if clients do not register
- * writes to this key with sites_ask(). */
+/* Returns the client request that caused the logged change `e`, or NULL if clients do not
+ * register writes to this key with sites_ask(). `old` is the key's previous value. Also
+ * checks that the request is logged only once and was not rejected, and that an EXEC is
+ * one log entry (rules Y4 and Y5 in sites.h). */
 const struct ask *sites_claim(struct sites *s, uint32_t machine, uint32_t entry,
                               const struct effect *e, struct bytes old);
-/* Returns whether the logged change `e` comes from the replica itself instead of a
- * client. A replica writes the value of an earlier SETRANGE again in order to apply a
- * concurrent TTL extension (site_extend.c). */
+/* Returns whether the replica made the logged change `e` by itself, without a client
+ * request. This happens if a SETRANGE was concurrent with an extension of the key's TTL.
+ * The replica then writes the SETRANGE's value again, so that the extension applies to
+ * that value (site_extend.c). */
 bool sites_is_rewrite(const struct sites *s, const struct write *w,
                       const struct effect *e);
 /* Prints the logged change `e` if --verbose is set. */
@@ -159,7 +166,7 @@ _Noreturn void sites_fail_effect(struct sites *s, uint32_t machine,
 bool sites_shown(const struct sites *s, uint32_t key, const struct sight *seen,
                  int64_t now_ms, struct oracle_item *item, struct buf *out);
 /* Reads a key from the machine's replica, and fails the run if the replies differ from
- * the reference model (rule Y3). */
+ * the reference model (rule Y3 in sites.h). */
 void sites_look_at(struct sites *s, uint32_t machine, struct shard *shard, uint32_t key);
 /* Runs the read command `id` on `key` directly on a replica, without the network, and
  * parses the reply into `out`. `arg` is an extra argument after the key, or is empty.
@@ -176,7 +183,7 @@ void sites_fail_look(struct sites *s, uint32_t machine, const char *key,
 void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e);
 /* Checks a change from a cleanup entry, which a replica writes without a client request.
  * The change must not remove an expired element whose TTL another replica has extended
- * (rule Y13). */
+ * (rule Y13 in sites.h). */
 void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
                        const struct effect *e);
 /* Returns whether `e` is the removal of a collection element that still exists on this
@@ -184,7 +191,7 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
 bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
                         const struct effect *e);
 /* Checks that no element of the collection is older than a DEL of the key that the
- * replica has seen (rule Y12). */
+ * replica has seen (rule Y12 in sites.h). */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key);
 /* Reads a collection from the machine's replica and checks the replies against the model.
  * Returns whether the key exists there. */
@@ -192,15 +199,16 @@ bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *sha
                             uint32_t key);
 
 /* ---- sites_merges.c ---- */
-/* Records a write to a key that has a merge rule (PFADD, SETBIT or ZADD GT). `seen` is
- * the writing replica's version vector, including the earlier writes in the same log
- * entry. */
+/* Records the logged change `e` to a key whose concurrent writes are merged instead of
+ * overwritten (PFADD, SETBIT or ZADD GT). `seen` is the writing replica's version vector,
+ * including the earlier writes in the same log entry. */
 void sites_tell_merge(struct sites *s, uint32_t key, uint32_t entry,
                       const struct sight *seen, const struct effect *e);
 /* Reads a key that has a merge rule from the machine's replica, and checks the reply.
  * Returns whether the key exists there. */
 bool sites_look_at_merges(struct sites *s, uint32_t machine, struct shard *shard,
                           uint32_t key);
-/* Checks at the end of a run that the machine's replica has the same value for the key as
- * the replicas on lower-numbered machines. */
+/* Checks that all replicas agree on a key whose concurrent writes are merged, such as a
+ * HyperLogLog. Call this at the end of a run for each machine in order. The machine's
+ * replica is compared with the replicas on lower-numbered machines. */
 void sites_check_merges(struct sites *s, uint32_t machine, uint32_t key);

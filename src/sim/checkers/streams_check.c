@@ -26,8 +26,8 @@ struct course {
      * NEVER_NS if no XDEL can have taken effect. `deleted_by_ns` is NEVER_NS if no XDEL
      * is known to have taken effect. */
     uint64_t deleted_from_ns, deleted_by_ns;
-    /* The fields from here on refer to the consumer group being checked. That group had
-     * delivered the entry by `delivered_by_ns`. */
+    /* The consumer group being checked had delivered the stream entry to a consumer by
+     * this time at the latest. The remaining fields also refer only to that group. */
     uint64_t delivered_by_ns;
     /* Earliest and latest time at which an XACK removed the entry from the pending list,
      * or NEVER_NS. */
@@ -178,14 +178,16 @@ static void note_dry(const struct checker *j, const struct errand *e)
         lower(&j->courses[i].delivered_by_ns, e->told_ns);
 }
 
-/* Returns whether the entry may have been deleted before delivery to the group. */
+/* Returns whether XDEL may have deleted the stream entry before the consumer group
+ * delivered the entry to any consumer. */
 static bool may_be_skipped(const struct course *c)
 {
     return c->n_reads == 0 && c->deleted_from_ns != NEVER_NS;
 }
 
-/* Lowers `acked_from_ns` for an entry that may be missing from the pending list without
- * any XACK. The entry was never pending if a NOACK read delivered it, or if XDEL deleted
+/* Allows a stream entry to be missing from the consumer group's pending list without any
+ * XACK, by lowering c->acked_from_ns, the earliest time at which the entry may have left
+ * that list. The entry was never pending if a NOACK read delivered it, or if XDEL deleted
  * it before delivery. XCLAIM and XAUTOCLAIM also remove a deleted entry from the pending
  * list. `open_noack` means that some NOACK read has an unknown outcome. */
 static void note_unacked(struct course *c, bool open_noack)
@@ -282,20 +284,22 @@ static void check_absent(const struct checker *j, const struct errand *pending)
 }
 
 /* Checks the stream entries that the consumer group delivered but no client received
- * (rule G3). Each must have gone to an XREADGROUP with an unknown outcome, and each such
- * read accounts for at most COUNT consecutive entries. The entries are assigned greedily
- * to the oldest unused read, because no other assignment accounts for more entries. */
+ * (rule G3 in streams.h). Each must have gone to an XREADGROUP with an unknown outcome,
+ * and each such read accounts for at most COUNT consecutive entries. The entries are
+ * assigned greedily to the oldest unused read, because no other assignment accounts for
+ * more entries. */
 static void check_unheard(const struct checker *j)
 {
     const struct errand *e = j->errands;
-    /* Number of further entries that the current read of unknown outcome may have
+    /* The loop assigns entries that no client received to XREADGROUPs of unknown outcome.
+     * This is the number of further entries that the last such XREADGROUP may have
      * delivered. */
     uint32_t left = 0;
 
     for (uint32_t i = 0; i < j->n_entries; i++) {
         const struct course *c = &j->courses[i];
-        /* The entry was never delivered, which is allowed: an XADD with an unknown
-         * outcome added the entry after the last read. */
+        /* The consumer group never delivered this entry. That is allowed, because an XADD
+         * with an unknown outcome can add an entry after the last XREADGROUP. */
         if (c->delivered_by_ns == NEVER_NS) return;
         if (may_be_skipped(c)) continue;
         j->world->report.marks[c->n_reads > 0 ? MARK_consumed : MARK_unheard]++;

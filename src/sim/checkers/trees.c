@@ -121,7 +121,8 @@ static void compare(const struct audit *a, struct hmap *states)
 {
     const uint64_t at = (uint64_t)shard_group(a->shard).v << 32 |
                         shard_applied(a->shard).v;
-    /* NOLINT: the pointer holds a number. */
+    /* NOLINT: the map stores pointers, so the hash is cast to a pointer that is never
+     * dereferenced. */
     void *digest = (void *)(uintptr_t)(a->digest | 1);
     const void *other = hmap_put(states, at, digest);
 

@@ -12,8 +12,9 @@
 
 #include "sim/world/world.h"
 
-/* Checks the rules E4 to E7 above on every replica. Pass the same map `states`, initially
- * empty, to every call; the map keeps hashes for comparing replicas. Returns true if
- * every replica has freed the pages of all deleted collections, and no replica still has
- * the key `expiring_key`. */
+/* Checks on every replica that the page trees of collections are consistent and agree
+ * between replicas (rules E4 to E7 above). Pass the same map `states`, initially empty,
+ * to every call; the map keeps hashes for comparing replicas. Returns true if every
+ * replica has freed the pages of all deleted collections, and no replica still has the
+ * key `expiring_key`. */
 bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key);

@@ -23,7 +23,8 @@ static void on_lost(void *ctx, uint64_t was_cut, uint64_t unused)
     struct world *w = ctx;
 
     (void)unused;
-    /* Add a second, because replies from the lost servers may still be in transit. */
+    /* Writes that are acknowledged until `lost_ns` may be lost in the recovery. Add a
+     * second, because replies from the destroyed servers may still be in transit. */
     w->lost_ns = w->time.now_ns + SEC_NS;
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
@@ -45,8 +46,9 @@ void disaster_begins(struct world *w, uint64_t number)
     const uint64_t cuts = prng_below(&w->faults, 2);
     const uint64_t wait_ns = cuts * prng_range(&w->faults, 100 * MS_NS, 4500 * MS_NS);
 
-    /* Allow the loss of writes from the last 6 s too, because an earlier fault may
-     * already have partitioned the surviving server. */
+    /* Writes that are acknowledged from `cut_ns` on may be lost in the recovery. Include
+     * the last 6 s, because an earlier fault may already have partitioned the server that
+     * will survive. */
     w->cut_ns = w->time.now_ns - 6 * SEC_NS;
     w->survivor = some_survivor(w);
     w->old_returning = (uint32_t)w->schedule.faults[number].n;

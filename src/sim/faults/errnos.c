@@ -10,10 +10,11 @@
 
 enum {
     N_ERRNOS = 12,
-    FAULTS_PER_SEED = 6, /* The most FAULT_ERRNO faults that a plan draws for one seed. */
+    FAULTS_PER_SEED = 6, /* Maximum number of FAULT_ERRNO faults in one simulator run. */
     PAIRS = N_ERRNOS * PLACE_END,
-    /* Consecutive faults advance by this many positions in the list of (kind of write,
-     * errno) pairs, so that even a few seeds cover varied pairs. */
+    /* Each errno fault takes one pair from the list of all (kind of disk write, errno)
+     * pairs. The next fault takes the pair this many positions later, so that even a few
+     * seeds cover varied pairs. */
     STRIDE = 31,
     /* A server must exit within this time after a permanent disk error. */
     GOES_ON_MS = 1000,

@@ -14,8 +14,9 @@
 #include "wal/wal.h"
 
 enum errno_place {
-    /* The first value for WAL operations. Each kind of WAL operation has two values, for
-     * foreground and background operations. See errnos_place(). */
+    /* The values from PLACE_LOG up to PLACE_ENGINE stand for WAL operations. Each kind of
+     * WAL operation has two values, for foreground and background execution. See
+     * errnos_place(). */
     PLACE_LOG = 0,
     PLACE_ENGINE = 2 * WAL_OP_KINDS,
     PLACE_ROLLBACK,

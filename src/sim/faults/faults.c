@@ -100,9 +100,10 @@ static void flip(struct world *w, struct machine *m, const struct fault *f, bool
 {
     uint32_t flipped = 0;
 
-    /* Do not corrupt data from the last 8 syncs. At startup the WAL treats a bad record
-     * near the end as an incomplete write. The WAL detects corruption only before a
-     * position that a later record declares durable. */
+    /* Do not corrupt data from the last 8 disk syncs. At startup, the server treats a bad
+     * record near the end of the WAL as an incomplete write, and drops the record. The
+     * server recognizes corruption only if a later record states that the WAL was durable
+     * past that position. */
     for (int64_t i = 0; i < f->n; i++)
         flipped += disk_flip(&m->disk, 8, &w->disks);
     w->report.marks[MARK_flips] += flipped;
@@ -142,10 +143,11 @@ static void change_secret(struct world *w, struct machine *m, bool wrong)
 }
 
 /* Simulates an upgrade or downgrade by restarting the server with a different supported
- * feature level. For KNOWN_MS after a downgrade, the cluster may still raise its feature
- * level beyond what this server supports. Other servers may rely on the level reported on
- * an old connection, or the raise may already be waiting for a majority in the meta
- * shard. */
+ * feature level (data format version). For KNOWN_MS after a downgrade, the checker
+ * tolerates that the cluster raises its level beyond what this server supports. Other
+ * servers may still rely on the level that this server reported before the restart. The
+ * command that raises the level may also already be in the meta shard's log, waiting for
+ * a majority. */
 static void change_version(struct world *w, struct machine *m, uint32_t feature)
 {
     enum { KNOWN_MS = 20000 };
@@ -302,9 +304,10 @@ static void begin_trouble(struct world *w, uint64_t number, uint32_t leader)
                 w, number, 0);
 }
 
-/* Moves one more replica to the old leader's side of the partition, just after FAILOVER
- * FORCE has elected the new leader `leader`. The new leader's messages to that replica
- * are still in transit, so the partition delays them. */
+/* Extends a partition that isolates the old leader, just after FAILOVER FORCE has elected
+ * the new leader `leader`. One more replica moves to the old leader's side. The new
+ * leader's first messages to that replica are still in transit, so the partition delays
+ * them. */
 static void change_sides(struct world *w, struct fault *f, uint32_t leader)
 {
     cut(w, f, true, true);
@@ -357,10 +360,12 @@ static void on_hand_over(void *ctx, uint64_t machine, uint64_t unused)
     clients_failover(ctx, (uint32_t)machine);
 }
 
-/* Schedules two leadership transfers, to machines other than `besides`, while the
- * coordinator of a cross-shard transaction is paused. A leader remembers only for its
- * current term which transactions it has reported as unknown (C2 in shard/txn/txn.h). The
- * coordinator therefore resumes against leaders that no longer have that record. */
+/* Schedules two leadership transfers during the pause `f` of the machine `besides`, which
+ * coordinates a cross-shard transaction. A shard that has reported a transaction as
+ * unknown must never prepare that transaction, but the shard's leader remembers such
+ * reports only for the current term (C2 in shard/txn/txn.h). The transfers test this
+ * rule, because the coordinator resumes with leaders that no longer remember the
+ * report. */
 static void lead_in_turn(struct world *w, const struct fault *f, uint32_t besides)
 {
     for (uint32_t i = 1; i <= 2; i++)
@@ -400,12 +405,13 @@ void faults_moment(struct world *w, enum moment moment, uint32_t leader)
     switch (moment) {
     case MOMENT_TRANSFER: deafen(w, leader, false); break;
     case MOMENT_JOINT: cut(w, f, true, false); break;
-    /* These two events continue a FAULT_FORCE that has already begun. Return early,
-     * because the end of that fault is already scheduled. */
+    /* MOMENT_FENCE and MOMENT_EPOCH only change the partition of a FAULT_FORCE that has
+     * already begun. Return early, because the end of that fault is already scheduled. */
     case MOMENT_FENCE: cut_off(w, f, leader); return;
     case MOMENT_EPOCH: change_sides(w, f, leader); return;
-    /* The fault is delayed by up to 30 ms below, so that it can hit any step of the
-     * transaction. Each step takes a few milliseconds. */
+    /* For MOMENT_ASKED (a client has sent a cross-shard transaction), the code below
+     * delays the fault by up to 30 ms. Each step of two-phase commit takes a few
+     * milliseconds, so the fault can hit any step. */
     case MOMENT_ASKED:
     case MOMENT_PREPARED:
     case MOMENT_AGAIN:
@@ -640,8 +646,9 @@ void faults_plan(struct world *w)
     timeline_at(&w->time, w->faults_began_ns + 5 * SEC_NS, on_supervisor, w, 0, 0);
 }
 
-/* Every fault has a scheduled end, so run until the last end and then start the machines
- * that are still down. */
+/* Ends the fault phase. Every fault has a scheduled end, so this function runs the
+ * simulation until the last fault has ended, and then starts the machines that are still
+ * down. */
 void world_heal(struct world *w)
 {
     uint64_t last = w->time.now_ns;

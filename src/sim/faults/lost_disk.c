@@ -177,7 +177,9 @@ void lost_disk_begin(struct world *w, uint64_t number)
         f->a = leader < 0 ? 0 : (uint32_t)leader;
     }
     if ((w->plan->traits & PLAN_FOUND) != 0) f->a %= w->plan->machines - 1;
-    f->b = 0; /* `b` becomes 1 once the disk is lost. */
+    /* This fault uses the field `b` as a flag, which on_look() sets once the disk is
+     * lost. */
+    f->b = 0;
     on_look(w, number, 0);
 }
 

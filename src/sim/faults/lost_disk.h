@@ -23,5 +23,6 @@ void lost_disk_begin(struct world *w, uint64_t number);
 /* Returns whether every server that lost its disk is ready again. */
 bool lost_disk_all_back(struct world *w);
 /* Returns the number of machines that run a server from the start. With PLAN_FOUND, also
- * reserves the last machine as the spare. */
+ * reserves the last machine as a spare, which later starts a server from another
+ * machine's lost disk. */
 uint32_t lost_disk_members(struct world *w);

@@ -1298,8 +1298,9 @@ const struct plan plans[] = {
         .faults = {
             {FAULT_WALL_JUMP, 2, 8, 0, 0, -18000000, 18000000},
             {FAULT_CLOCK_RATE, 0, 4, 500, 10000, -200, 200},
-            /* No link is cut, because a server that reaches no majority within 3 s of
-             * starting trusts its own clock. */
+            /* This plan has no partitions. A server that reaches no majority within 3 s
+             * of starting trusts its own wall clock, which in this plan may be wrong by
+             * hours. */
             {FAULT_KILL, 0, 5, 50, 1000, 0, 0}, {FAULT_PAUSE, 0, 3, 200, 1000, 0, 0},
         },
         .marks = {MARK_answered, MARK_clock_changes, MARK_clashes},

@@ -19,21 +19,23 @@ enum {
     PLAN_MARKS_MAX = 10,
     PLAN_POLICIES_MAX = 6
 };
-/* In place of a machine index: the machine that leads the first shard when the fault
- * begins. */
+/* A special machine index in struct fault. The fault then hits the machine that leads the
+ * shard under test (world_first_group()) when the fault begins. */
 enum { MACHINE_LEADER = 100 };
 
 /* The kinds of faults. `a`, `b`, `n` and `lasts_ns` are fields of struct fault. Unless
  * stated otherwise, a fault affects machine `a` and ends after `lasts_ns`. */
 enum fault_kind {
-    /* Kills the process. If n is 1, the fault is skipped until the previous such kill is
-     * over. */
+    /* Kills the server process. If the fault's parameter n is 1, the fault is skipped
+     * while the server from an earlier kill with n = 1 is still down or reconnecting. */
     FAULT_KILL = 1,
     FAULT_POWER, /* Cuts the machine's power. */
     FAULT_POWER_ALL,
     /* Holds back traffic from the machines in mask `a` to those in mask `b`. */
     FAULT_CUT,
-    FAULT_CUT_BOTH,    /* Like FAULT_CUT, in both directions. */
+    /* Holds back traffic in both directions between the machines in bit masks `a` and
+     * `b`. */
+    FAULT_CUT_BOTH,
     FAULT_CUT_CLIENTS, /* Partitions the machine from all clients. */
     /* Partitions a leader from its followers only, and slows the leader's clock. */
     FAULT_DEPOSE,
@@ -49,25 +51,32 @@ enum fault_kind {
     FAULT_FLIP_LIVE,  /* Flips n bits in the WAL while the process keeps running. */
     FAULT_CLOCK_RATE, /* Makes the monotonic clock drift by n parts per million. */
     FAULT_WALL_JUMP,  /* Moves the wall clock by n milliseconds. */
-    /* Pauses the process. If n is 1 in the plan, the fault always hits the leader. */
+    /* Pauses the server process. If the plan gives the fault's parameter n as 1, the
+     * fault always hits the leader. */
     FAULT_PAUSE,
     FAULT_STOP,     /* Stops the server cleanly. The supervisor restarts the process. */
     FAULT_FAILOVER, /* Transfers leadership to the machine. */
-    /* Like FAULT_FAILOVER, but the old leader stops receiving from peers when the
-     * transfer begins. */
+    /* Transfers leadership to the machine, and cuts all links from other servers to the
+     * old leader as soon as the transfer begins. */
     FAULT_DEAF_AT_FAILOVER,
-    FAULT_REPLICAS, /* Sets REPLICAS of the keyspaces to n. */
-    FAULT_ALTER,    /* Changes the plan's keyspace to the plan's policies[n]. */
-    FAULT_START,    /* Starts the machine for the first time. */
+    /* Sets the replica count (option REPLICAS) of the keyspaces to the fault's parameter
+     * n. */
+    FAULT_REPLICAS,
+    /* Sends KEYSPACE ALTER, to give the keyspace under test the options in
+     * plan.policies[n]. */
+    FAULT_ALTER,
+    FAULT_START, /* Starts the machine for the first time. */
     /* Kills the next leader just after the election or, if n is 1, at the leader's first
      * commit. */
     FAULT_KILL_NEW_LEADER,
     /* Kills the coordinator of the next cross-shard transaction at a random step or, if n
      * is not 0, when a shard has prepared its part. */
     FAULT_KILL_ASKED,
-    /* Pauses the coordinator of the next cross-shard transaction at a random step. If n
-     * is not 0, the pause begins at the first prepare of a retry that goes shard by
-     * shard, and leadership is transferred twice during the pause. */
+    /* Pauses the server that coordinates the next cross-shard transaction, at a random
+     * step of two-phase commit. If the fault's parameter n is not 0, the fault instead
+     * waits for the retry of an aborted transaction, which prepares one shard at a time.
+     * The pause then begins after the first shard has prepared, and leadership is
+     * transferred twice during the pause. */
     FAULT_PAUSE_ASKED,
     /* Kills the next server that installs a snapshot, just after the installation. */
     FAULT_KILL_INSTALLED,
@@ -76,21 +85,25 @@ enum fault_kind {
     FAULT_KILL_HALVED,
     FAULT_SHORTEN, /* Kills the process and truncates a WAL file. */
     FAULT_SPOIL,   /* Makes n sectors of the WAL unreadable and restarts the process. */
-    FAULT_SPOIL_LIVE,   /* Like FAULT_SPOIL, but the process keeps running. */
+    /* Makes n sectors of the WAL unreadable while the server process keeps running. */
+    FAULT_SPOIL_LIVE,
     FAULT_ENGINE_ERROR, /* Makes the next commit of the storage engine fail. */
     FAULT_WRONG_SECRET, /* Restarts the server with the wrong cluster secret. */
-    FAULT_CUT_AT_JOINT, /* Like FAULT_CUT_BOTH, when the next joint consensus begins. */
-    /* Sends SERVER command n (enum server_meta_command) for machine `a`. `b` is the
-     * replacement. */
+    /* Partitions the machines in bit mask `a` from those in `b`, as soon as the next Raft
+     * membership change enters joint consensus. */
+    FAULT_CUT_AT_JOINT,
+    /* Sends a SERVER subcommand, such as DRAIN or REMOVE, for the server on machine `a`.
+     * The fault's parameter n is an enum server_meta_command. For SERVER REPLACE, `b` is
+     * the machine that replaces `a`. */
     FAULT_SERVER,
     /* Upgrades the server. If n is 1, the server is downgraded when the fault ends. */
     FAULT_UPGRADE,
     FAULT_AWAY, /* Turns the machine off for so long that the server may be replaced. */
-    /* Loses all machines but one. n of them return with their old disks. See
-     * disaster.h. */
+    /* Destroys all machines but one, and then runs `sennit recover` on the survivor. n of
+     * the destroyed machines later return with their old disks. See disaster.h. */
     FAULT_DISASTER,
-    /* Causes outage n (enum force_trouble), and sends FAILOVER FORCE during the
-     * outage. */
+    /* Kills or partitions the leader, and sends FAILOVER FORCE during that outage. The
+     * fault's parameter n is an enum force_trouble, which selects the kind of outage. */
     FAULT_FORCE,
     FAULT_LOST, /* Loses the machine's disk. See lost_disk.h. */
     /* Saves an image of the last machine's disk and restores the image later. See
@@ -123,12 +136,13 @@ enum force_trouble {
     TROUBLE_KILLED_TWO,
     /* Two replicas are partitioned from the rest, but still reach each other. */
     TROUBLE_CUT_TWO,
-    /* Like TROUBLE_CUT. When the new epoch's leader is elected, a replica that has not
-     * yet received that leader's messages moves to the old leader's side. */
+    /* The leader is partitioned from all other machines, as in TROUBLE_CUT. When FAILOVER
+     * FORCE has elected a new leader, one replica moves to the old leader's side of the
+     * partition before receiving the new leader's messages. */
     TROUBLE_RETURNS,
-    /* The leader is healthy until another replica is fenced. Before learning of that, the
-     * leader is partitioned from all machines and all connections to the leader are
-     * broken. */
+    /* There is no outage until FAILOVER FORCE makes another replica learn of the new
+     * epoch (range of terms). At that moment, before the old leader learns of the epoch,
+     * the old leader is partitioned from all machines and its connections are broken. */
     TROUBLE_LATE,
 };
 
@@ -159,11 +173,12 @@ enum plan_trait {
     /* The cluster starts as one server, and FAULT_START adds the others. */
     PLAN_START_ALONE = 1 << 6,
     PLAN_WILD_CLOCKS = 1 << 7, /* Wall clocks start up to an hour off. */
-    PLAN_MIDDLING = 1 << 8, /* Values are about half the size of a Raft append message. */
+    /* Clients write values of about half the maximum size of a Raft append message. */
+    PLAN_MIDDLING = 1 << 8,
     /* Power cuts hit only one machine, so a majority keeps all unsynced writes. */
     PLAN_POWER_VICTIM = 1 << 9,
-    /* Acknowledged writes may be lost with the primary, provided that they are in
-     * rollback/. */
+    /* A failover may lose acknowledged writes. The servers must then save each lost write
+     * in their rollback/ directory. */
     PLAN_LOSSY = 1 << 10,
     PLAN_SINGLE_ENTRIES = 1 << 11, /* Each log entry is sent in a separate message. */
     PLAN_SECRET = 1 << 12, /* Servers authenticate each other with a shared secret. */
@@ -173,17 +188,21 @@ enum plan_trait {
     PLAN_SESSIONS = 1 << 14,
     /* Adds clients that WATCH a key for a long time. See sessions.h. */
     PLAN_WATCHERS = 1 << 15,
-    /* The seed chooses which of the plan's policies the keyspace starts with. */
+    /* The seed chooses the initial options of the keyspace under test from plan.policies.
+     * Without this flag, the first element is used. */
     PLAN_ANY_POLICY = 1 << 16,
-    /* Logs are so long that the entries that a new epoch discards are still in them. */
+    /* Servers keep 64 MiB of WAL before compacting. When a forced failover discards log
+     * entries, those entries have therefore not been compacted yet. */
     PLAN_LONG_LOGS = 1 << 17,
-    /* A server that is down for a few seconds is replaced automatically. */
+    /* The cluster automatically replaces a server that has been down for a few
+     * seconds. */
     PLAN_REPLACES = 1 << 18,
-    /* The cluster starts with three machines and loses two. See disaster.h. */
+    /* Tests `sennit recover`. The cluster starts with three machines and loses two
+     * permanently. See disaster.h. */
     PLAN_RECOVERS = 1 << 19,
     PLAN_PIPELINES = 1 << 20, /* Clients pipeline several commands for the same key. */
-    /* One server is down from around the creation of the keyspaces until every shard has
-     * a leader. */
+    /* During setup, one server is down from about the time when the keyspaces are created
+     * until every shard has a leader. */
     PLAN_BEGIN_SHORT = 1 << 21,
     /* Adds a backup client. See shard_backup.h and cluster_backup.h. */
     PLAN_BACKUPS = 1 << 22,
@@ -191,7 +210,8 @@ enum plan_trait {
     PLAN_HALVES = 1 << 23,
     /* Adds a client at each server that times the replies. See outage_probe.h. */
     PLAN_OUTAGE_PROBES = 1 << 28,
-    /* The last machine is a spare that starts lost disks again. See lost_disk.h. */
+    /* The last machine is a spare. After another machine's disk is lost, the spare starts
+     * a server from that old disk. See lost_disk.h. */
     PLAN_FOUND = 1 << 24,
     PLAN_WRONG_CLOCK = 1 << 25, /* One wall clock is wrong by hours. See expiry.h. */
     /* The plan's keyspace is MODE multi. See multi_master.h and sites.h. */
@@ -221,12 +241,15 @@ struct plan {
     /* Adds clients that write collections at every MODE multi replica. See
      * multi_collections.h. */
     bool crdt_clients;
-    /* The crdt_clients also send PFADD, SETBIT and ZADD GT, and set more TTLs. */
+    /* The clients that write MODE multi collections (`crdt_clients`) also send PFADD,
+     * SETBIT and ZADD GT, whose concurrent results are merged. These clients also set
+     * TTLs more often. */
     bool merges;
     /* Feature level of the servers before FAULT_UPGRADE. 0 means META_FEATURE. */
     uint32_t first_feature;
     struct plan_fault faults[PLAN_FAULTS_MAX];
-    /* Marks that at least one seed of this plan must reach. */
+    /* The coverage counters (marks, see report.h) that must be above 0 for at least one
+     * seed of this plan. */
     enum mark marks[PLAN_MARKS_MAX];
     uint32_t n_marks;
     /* Options for the plan's keyspace, which is named "own". If any are given, clients
@@ -243,8 +266,11 @@ struct plan {
     /* Adds collection clients, which are the only users of the keyspace "own". See
      * collections.h. */
     bool collection_clients;
-    bool long_strings; /* The collection clients change parts of long strings instead. */
-    /* The collection clients check the field order of small hashes instead. */
+    /* The clients of collections.h change parts of long strings instead of writing
+     * collections. */
+    bool long_strings;
+    /* The clients of collections.h use only small hashes, and check the order of the
+     * fields. */
     bool small_hashes;
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
@@ -253,7 +279,9 @@ extern const struct plan plans[];
 extern const uint32_t n_plans;
 /* Returns the plan with this name, or NULL. */
 const struct plan *plan_named(const char *name);
-/* Returns true if a special workload has the keyspace "own" to itself. */
+/* Returns whether the keyspace under test ("own") is reserved for the collection clients
+ * or for an open-loop workload, so that the basic clients (client.h) must not use that
+ * keyspace. */
 bool plan_reserves_keyspace(const struct plan *plan);
 
 struct schedule {
@@ -271,7 +299,9 @@ enum prng_concern {
     PRNG_DISK,
     PRNG_SERVERS,
     PRNG_FAULTS,
-    PRNG_CLIENTS, /* Each client adds a different offset to this value. */
+    /* The first of the clients' random number streams. Each client adds a different
+     * offset to this value to get a separate stream. */
+    PRNG_CLIENTS,
 };
 /* Returns the random number stream of a seed for one part of the simulator. */
 struct prng prng_for(uint64_t seed, uint64_t concern);

@@ -72,7 +72,7 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
         if (f.n != 0) f.a = MACHINE_LEADER;
         f.n = 0;
         break;
-    /* Round to an odd number: 1, 3 or 5. */
+    /* Round the new replica count to an odd number: 1, 3 or 5. */
     case FAULT_REPLICAS: f.n = f.n / 2 * 2 + 1; break;
     case FAULT_SERVER:
         f.a = (uint32_t)prng_below(p, plan->machines);
@@ -121,10 +121,11 @@ static void schedule_put(struct schedule *schedule, const struct fault *f)
     schedule->n++;
 }
 
-/* Adjusts the time of fault `f` in a test of `sennit recover`. The loss of the majority
- * moves towards the middle of the run, and partitions and pauses move to the start. They
- * must not hinder the later phase, in which returning old servers must learn of the
- * recovery and the other servers should stay busy. */
+/* Adjusts the time of fault `f` in a test of `sennit recover`. Moves the loss of the
+ * majority towards the middle of the run, and moves partitions and pauses to the start.
+ * Partitions and pauses must not disturb the phase after the recovery. In that phase, old
+ * servers that return must learn of the recovery, and the other servers should keep
+ * executing requests. */
 static void place_around_disaster(const struct plan *plan, struct fault *f)
 {
     const uint64_t faults_ns = plan->faults_ms * MS_NS;

@@ -28,8 +28,8 @@ enum {
     /* The network counts as stable this long after a fault begins or ends. A server needs
      * 5 s to close a dead connection, and 3 s more to notice a lost quorum. */
     STABLE_MS = 10000,
-    /* This long after a fault begins or ends, the controller has finished balancing the
-     * leaders across the servers. */
+    /* This long after a fault begins or ends, the cluster is assumed to have finished
+     * moving shard leaders to balance them across the servers. */
     BALANCED_MS = 15000,
     PROMPT_MS = 1000,
     RELEASED_MS = 6000,
@@ -51,7 +51,9 @@ struct links_state {
     uint64_t received_ns;   /* When the subscriber last received anything. */
     /* When a message was published that the subscriber has not received yet, or 0. */
     uint64_t owed_ns;
-    uint64_t terms; /* Sum of all replicas' terms at the last check, or 0 if unknown. */
+    /* Sum of the Raft terms of all replicas at the last check, or 0 if unknown. A changed
+     * sum reveals an election. */
+    uint64_t terms;
 };
 
 /* ---- the network ---- */
@@ -201,7 +203,8 @@ static void subscriber_received(struct workload_client *m)
     all->received_ns = m->run->world->time.now_ns;
     all->owed_ns = 0;
     if (all->subscribed_ns == 0) all->subscribed_ns = all->received_ns;
-    m->waits = m->sleeps = true; /* Keep waiting for the next message. */
+    /* The subscriber keeps waiting for the next pub/sub message, without a timeout. */
+    m->waits = m->sleeps = true;
 }
 
 static void check_reply(struct workload_client *m, struct bytes reply)

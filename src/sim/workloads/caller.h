@@ -20,8 +20,9 @@ struct caller {
      * even if no reply was outstanding. */
     void (*answered)(void *ctx, const struct parsed_reply *a);
     void (*gone)(void *ctx);
-    /* If not NULL, this is called instead of `answered`, with the raw bytes of a reply of
-     * any length. */
+    /* An alternative to the callback `answered`, which gets a parsed reply of limited
+     * size. If `replied` is not NULL, each reply is instead passed to `replied` as raw
+     * bytes, and may have any length. */
     void (*replied)(void *ctx, struct bytes reply);
     void *ctx;
 };

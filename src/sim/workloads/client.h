@@ -32,7 +32,7 @@ void clients_stop(struct world *w);
 void clients_finish(struct world *w);
 /* Returns whether all final reads that clients_finish() requested have succeeded. */
 bool clients_finished(struct world *w);
-/* Returns whether no reply is outstanding. */
+/* Returns whether none of the simulated clients is waiting for a reply. */
 bool clients_quiet(struct world *w);
 /* Adds the completed backup `copy` to the operation history of every tested key. The
  * backup counts as a read at some time between `from_ns` and `until_ns`. */

@@ -17,8 +17,8 @@ enum {
     /* Number of keys for testing keyspace events (own:E0, own:E1, ...). Each key is
      * written once. */
     WRITES = 4096,
-    /* Clients read this many of the most recent keys from the server again, even if the
-     * keys are cached, to detect stale values in the cache. */
+    /* The caching clients read this many of the most recently written keys from the
+     * server again, even if the keys are cached, to detect stale values in the cache. */
     AUDITED = 40,
     /* Longest time that a cached value may stay stale. The limit is long enough for a
      * partitioned old leader to step down. */
@@ -49,8 +49,9 @@ struct caching_clients {
     struct world *world;
     struct caching_client list[CLIENTS + WRITERS];
     uint64_t begun_ns;
-    /* `writes` is the number of writes sent. `found` is the index of the next write that
-     * the final reads must find, if a client received that write's keyspace event. */
+    /* `writes` is the number of keys that have been written to test keyspace events. At
+     * the end of the run, a client reads each such key whose event was received, to check
+     * that the write was not lost. `found` is the index of the next key to read. */
     uint32_t writes, found;
     bool announced[WRITES];
     bool ends;
@@ -119,9 +120,9 @@ static void written(const struct caching_client *writer)
     }
 }
 
-/* Fails the run if a cached value has been stale for longer than STALE_MS (rule E3). Call
- * this only when a reply arrives. A reply proves that the server is running and could
- * have sent an invalidation. */
+/* Fails the run if a cached value has been stale for longer than STALE_MS (rule E3 in
+ * client_caching.h). Call this only when a reply arrives. A reply proves that the server
+ * is running and could have sent an invalidation. */
 static void check_results(const struct caching_client *c)
 {
     struct world *w = c->all->world;

@@ -20,5 +20,5 @@ void caching_clients_begin(struct world *w);
  * received, to check that the write was not lost. */
 void caching_clients_finish(struct world *w);
 /* Returns whether the final reads have found every write for which a keyspace event was
- * received (rule E2). */
+ * received (rule E2 in the file header). */
 bool caching_clients_finished(struct world *w);

@@ -193,7 +193,8 @@ static void ask_register(struct client *c, struct object *o)
     const bool large = (c->all->world->plan->traits & (PLAN_LARGE | PLAN_MIDDLING)) != 0;
     const bool absent_often = (c->all->world->plan->traits & PLAN_KEYSPACES) != 0 &&
                               prng_chance(&c->prng, 200);
-    /* Setting `what` to 90 selects the DEL branch below. */
+    /* `what` selects the command below, and 90 selects DEL. Tests of KEYSPACE CREATE need
+     * extra deletes, because that command succeeds only while the key is absent. */
     const uint64_t what = absent_often ? 90 : prng_below(&c->prng, 100);
     const struct bytes long_time = BYTES_OF("1000000");
     struct buf value = buf_new(&c->all->world->mem);

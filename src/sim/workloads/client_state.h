@@ -24,8 +24,9 @@ enum op_state {
     OP_TOLD,
     OP_UNKNOWN,
     OP_DROPPED,
-    /* The operation is a read from a MODE paxos backup. Such a backup may contain writes
-     * that are not known to be committed. */
+    /* The operation is not a real request, but represents the key's value in a MODE paxos
+     * backup as a read. Such a backup may contain writes that are not known to be
+     * committed. */
     OP_COPIED,
 };
 
@@ -36,20 +37,26 @@ struct object {
     enum op_state *states;
     uint32_t n_ops, cap;
     bool usable, read_finally, read_asked;
-    /* No other object uses this key's prefix, so the test may create and drop a keyspace
-     * for that prefix. */
+    /* No other tested key has this key's prefix, so the test may create and drop a
+     * keyspace for that prefix. */
     bool own_space;
     uint32_t n_space; /* Length of the key's prefix, without the colon. */
-    /* The replies so far suggest that the keyspace for the key's prefix exists. */
+    /* Judging by the replies to KEYSPACE CREATE and DROP so far, a keyspace for this
+     * key's prefix probably exists. */
     bool made;
 };
 
 enum pending_kind {
-    PENDING_SINGLE = 1, /* A single command. */
+    PENDING_SINGLE = 1, /* The client waits for the reply to a single command. */
     PENDING_WAIT,
-    PENDING_WATCH,    /* WATCH and MGET. */
-    PENDING_WATCHED,  /* MULTI, SET, SET and EXEC, after a WATCH. */
-    PENDING_TRANSFER, /* MULTI, INCRBY, INCRBY, MGET and EXEC. */
+    /* The client has sent WATCH and MGET to read the bank account balances. */
+    PENDING_WATCH,
+    /* After a WATCH, the client has sent MULTI, SET, SET and EXEC to write two new
+     * account balances. */
+    PENDING_WATCHED,
+    /* The client has sent MULTI, INCRBY, INCRBY, MGET and EXEC to move money between two
+     * bank accounts. */
+    PENDING_TRANSFER,
     PENDING_UNWATCH,
     PENDING_META_COMMAND,
 };
@@ -91,7 +98,8 @@ struct client {
 struct operator_command {
     char text[META_COMMAND_BYTES_MAX]; /* The arguments, separated by spaces. */
     int target; /* The machine to send the command to, or -1 for any. */
-    bool once;  /* Do not retry after an error or a lost reply. */
+    /* The operator must not retry this command after an error or a lost reply. */
+    bool once;
     bool is_failover, is_force;
     /* For KEYSPACE CREATE or DROP, the object (key) that belongs to that keyspace.
      * Otherwise NULL. */
@@ -140,7 +148,8 @@ void client_put_str(struct buf *out, const char *text);
 void client_put_words(struct buf *out, const char *text);
 /* Sends as much buffered output as the connection accepts. */
 void client_send_output(struct client *c);
-/* Records that the client waits for `replies` replies to operation `op` of object `o`. */
+/* Records that the client waits for `replies` replies to the operation o->ops[op]. `o` is
+ * the tested key or set of bank accounts. */
 void client_expect(struct client *c, enum pending_kind kind, struct object *o,
                    uint32_t op, uint32_t replies);
 /* Closes the connection. Writes without a reply are recorded as having an unknown
@@ -154,7 +163,8 @@ void client_dial(struct client *c, uint32_t target);
 /* Appends `op` to the recorded operations of object `o`, with the current time as the
  * start time. Returns the index of the new operation in o->ops. */
 uint32_t client_op_add(struct clients *cs, struct object *o, const struct linear_op *op);
-/* Returns a new operation of this kind for the client's current connection. */
+/* Returns a new record of an operation for the linearizability check, with this kind and
+ * the client's current connection. */
 struct linear_op client_op_of(const struct client *c, enum linear_kind kind);
 /* Queues a GET of the object's key, or an MGET if the object is a set of bank
  * accounts. */
@@ -171,7 +181,8 @@ bool client_text_begins(struct bytes b, const char *word);
  * have been applied, and OP_DROPPED if not. Fails the run if the error code is
  * unexpected. */
 enum op_state client_state_of_error(struct clients *cs, struct bytes text);
-/* Records the outcome and the end time of an operation. */
+/* Records the outcome `state` and the end time of the operation o->ops[op], for the
+ * linearizability check. */
 void client_op_end(struct clients *cs, struct object *o, uint32_t op,
                    enum op_state state);
 /* Fails the run because a reply has an unexpected type. */

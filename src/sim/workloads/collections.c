@@ -14,8 +14,8 @@
 enum {
     CLIENTS = 3,
     STEPS_MAX = 16,
-    /* The first transaction number. Each writing transaction appends its number to the
-     * key TRAIL, and starting at 10000 gives every number five digits. */
+    /* The first transaction number. Each writing transaction appends its number to one
+     * shared string key (TRAIL). Starting at 10000 gives every number five digits. */
     NUMBER_FIRST = 10000,
     NUMBER_BYTES = 5,
     AUDIT_MS = 400,
@@ -36,8 +36,9 @@ static const struct {
     [ENDS_FAILING] = {"redis.call('GET')", "-ERR Wrong number of args"},
     /* The key "elsewhere" belongs to another shard, so the server aborts the script. */
     [ENDS_ASTRAY] = {"redis.call('GET', 'elsewhere')", "-ERR Script attempted"},
-    /* This call exceeds the script's instruction limit immediately. Reaching the limit
-     * with a loop would take 0.2 s. */
+    /* string.rep with this count makes the server stop the script immediately for
+     * exceeding the instruction limit. Reaching the limit with a Lua loop would take 0.2
+     * s. */
     [ENDS_SPENT] = {"pcall(string.rep, '', 1e9) return told",
                     "-ERR the script was stopped"},
 };
@@ -57,12 +58,14 @@ static const struct {
     "end "                                                                               \
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(2)) end"
 
-/* One transaction. */
+/* One transaction of this workload: up to STEPS_MAX commands, sent as an EXEC or as one
+ * script. */
 struct deed {
     struct model_step steps[STEPS_MAX];
     uint32_t n;
-    /* The transaction's number, which the transaction appends to the key TRAIL. 0 for a
-     * read-only transaction. */
+    /* The transaction's number, or 0 for a read-only transaction. The transaction appends
+     * this number to the string key TRAIL, which therefore lists the applied transactions
+     * in order. */
     uint32_t number;
     bool scripted; /* The whole transaction is one script instead of an EXEC. */
     /* Whether the transaction's script succeeds, raises an error or is aborted. If the
@@ -79,10 +82,11 @@ struct collection_client {
      * transaction. */
     struct deed deed;
     struct collection_model model;
-    /* The numbers of the transactions that `model` has applied, in order. */
+    /* The numbers of the transactions that this client has replayed in its reference
+     * model `model`, in order and as text. */
     struct buf trail;
-    /* The number of an acknowledged transaction that the next read of the key TRAIL on
-     * this connection must show, or 0. */
+    /* The number of an acknowledged transaction that this connection's next read must
+     * include, or 0. The string key TRAIL shows which transactions a read includes. */
     uint32_t owed;
     bool surveys; /* The current transaction is one of the reads at the end of the run. */
     /* Number of keys that this client has read completely at the end of the run. */
@@ -107,7 +111,9 @@ static bool is_stopped(const struct deed *d)
     return d->ending == ENDS_ASTRAY || d->ending == ENDS_SPENT;
 }
 
-/* Appends two arguments: EVAL or EVAL_RO, and the script. */
+/* Appends the first two arguments of a script command: EVAL (or EVAL_RO if the
+ * transaction `d` only reads), and the Lua text. The text is `script` followed by the
+ * last line for `ending`. */
 static void put_eval(struct reply *r, const struct deed *d, const char *script,
                      enum ending ending)
 {
@@ -149,13 +155,14 @@ static void put_exec(struct collection_client *c)
     c->waits = 3 + d->n + (d->number != 0);
 }
 
-/* Appends the whole transaction to the request as one script. The script's reply starts
- * like the reply to the equivalent EXEC.
+/* Appends the client's whole transaction to the request as one Lua script. The script's
+ * reply has the same leading elements as the reply to the equivalent EXEC.
  *
- * The script always declares the key TRAIL, and declares the other keys only some of the
- * time. A script that will be aborted declares all keys. The deliberate bug script_halves
- * (mutant.def) affects only undeclared keys, so that bug is then detected only by finding
- * a partly applied script. */
+ * The script always declares the key TRAIL, which lists the applied transactions, in
+ * KEYS. The script declares its other keys only some of the time, but always if the
+ * script is meant to be aborted. The reason is the deliberate bug script_halves
+ * (mutant.def), which affects only undeclared keys. The checker should detect that bug
+ * only by finding a partly applied script. */
 static void put_script(struct collection_client *c)
 {
     const struct deed *d = &c->deed;
@@ -203,8 +210,9 @@ static bool has_tag_of_trail(const struct model_step *step)
 
 static void act(struct collection_client *c)
 {
-    /* FLUSH and scripts need extra care if the keyspace has several shards: KEYSPACE
-     * FLUSH is not atomic across shards, and these scripts can access only one shard. */
+    /* If the keyspace has several shards, the client sends no KEYSPACE FLUSH, which is
+     * not atomic across shards. The client also limits each script to the keys of one
+     * shard. */
     const bool one_shard = strstr(clients_policy(c->all->world), "SHARDS") == NULL;
     struct deed *d = &c->deed;
 
@@ -233,8 +241,9 @@ static void act(struct collection_client *c)
         d->n += n;
         left--;
     }
-    /* In an EXEC, the script that fails or aborts wraps the last command and declares
-     * only one key. If that command has two keys, let the transaction succeed instead. */
+    /* To make an EXEC fail or abort, the client wraps the last command in a script, which
+     * declares only one key. That is not possible for a command with two keys, so let
+     * such a transaction succeed instead. */
     const struct model_step *last = &d->steps[d->n - 1];
     if (!d->scripted && last->key != last->other) d->ending = ENDS_WELL;
     ask(c);
@@ -278,8 +287,9 @@ static void follow(struct collection_client *c, struct bytes trail)
         !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len})) {
         c->model = (struct collection_model){0};
         c->trail.len = 0;
-        /* The server's list of applied transactions does not extend the previous list, so
-         * the keyspace was flushed or writes were lost. */
+        /* The server's list of applied transactions does not start with the list that
+         * this client saw before. The keyspace was flushed or writes were lost, so no
+         * longer require the client's last write to be in the list. */
         c->owed = 0;
     }
     while (c->trail.len < trail.len) {
@@ -337,9 +347,10 @@ static void check_results(struct collection_client *c, struct cursor in)
     check(bytes_equal(told, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
     follow(c, trail);
 
-    /* Run this transaction in the model only to compute the expected replies, and restore
-     * the model afterwards. The transaction may still be lost, so the model applies it
-     * permanently only when a later read of the key TRAIL lists it. */
+    /* Run this transaction in the reference model only to compute the expected replies,
+     * and restore the model afterwards. The transaction may still be lost. The model
+     * applies the transaction permanently only when a later read finds its number in the
+     * key TRAIL, which lists the applied transactions. */
     const struct collection_model before = c->model;
     for (uint32_t i = 0; i < c->deed.n; i++) {
         struct bytes expected = run(c, &c->deed.steps[i]);
@@ -356,9 +367,10 @@ static void check_results(struct collection_client *c, struct cursor in)
     c->all->world->report.marks[MARK_collected]++;
 }
 
-/* Records that the next read of the key TRAIL on this connection must list the
- * transaction just acknowledged (rule E4). The check is skipped if TRAIL was empty,
- * because the client could then not distinguish a later flush from a lost write. */
+/* Records that the next read on this connection must include the transaction that was
+ * just acknowledged (rule E4 in collections.h). The key TRAIL lists the applied
+ * transactions. The check is skipped if that list was empty, because the client could
+ * then not distinguish a later KEYSPACE FLUSH from a lost write. */
 static void owe(struct collection_client *c)
 {
     if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
@@ -375,7 +387,8 @@ static void answered(void *ctx, struct bytes reply)
 
     if (--c->waits > 0) return;
     if (d->n == 0) {
-        /* This is the reply to STRLEN. */
+        /* The request was no transaction, but STRLEN or KEYSPACE FLUSH. An integer is the
+         * reply to STRLEN of the key TRAIL. */
         if (reply_read_int(reply, &n)) check_length(c, (size_t)n);
         return;
     }

@@ -1,23 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload whose clients share a few collections or long strings in the plan's
- * keyspace, and write them with EXEC and scripts.
+/* A workload whose clients share a few collections or long strings in the keyspace under
+ * test, and write them with EXEC and scripts.
  *
  * Each transaction reads a string key called the trail, and each writing transaction
  * appends its number to the trail. Every reply therefore shows which writes the replica
  * has applied and in which order, even after lost or uncertain writes. The client replays
- * those writes in the model (collection_model.h). The basic clients (client.h) test the
- * guarantees for plain strings, on which this workload relies.
+ * those writes in a reference model (collection_model.h). This method relies on plain
+ * strings being correct, which the basic clients (client.h) test.
  *
- * A transaction is either one script or an EXEC with scripts around some commands. Some
- * scripts write and then fail, and their writes stay. Other scripts write and are then
- * aborted, by the step limit or by a key of another shard.
+ * A transaction is either one script, or an EXEC in which some commands are wrapped in
+ * scripts. Some scripts write and then raise an error, and their writes stay. Other
+ * scripts write and then exceed the instruction limit or access a key of another shard.
+ * The server aborts those scripts and discards their writes.
  *
  *   E1  Every reply matches the model.
- *   E2  No trail contains an aborted transaction or a part of a script.
- *   E3  In the quiet period all keys can be read, and eventually nothing is left
- *       to expire or sweep.
- *   E4  The next trail on a connection contains the write acknowledged before it,
- *       even if its script failed. Plans that may lose writes are exempt. */
+ *   E2  No trail contains an aborted transaction or a partly applied script.
+ *   E3  After the faults have ended, all keys can be read. Eventually all short
+ *       TTLs have expired and the pages of all deleted collections are freed.
+ *   E4  After a write is acknowledged, the next read of the trail on the same
+ *       connection lists that write, even if its script raised an error. Test
+ *       plans that may lose writes are exempt. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -19,8 +19,9 @@ struct reader {
     uint32_t connection;
     uint32_t counter; /* Index of the counter that the pending request uses. */
     bool increments;
-    /* `finishing` means that the current request was sent after all faults ended.
-     * `finished` means that such a request has succeeded. */
+    /* `finishing` means that the client's current request was sent after all faults
+     * ended. `finished` means that such a request has succeeded, so this client is
+     * done. */
     bool finishing, finished;
 };
 

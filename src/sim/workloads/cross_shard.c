@@ -131,10 +131,11 @@ static void put_keys(struct buf *out, const char *name, const struct deed *d,
     buf_putf(out, "\r\n");
 }
 
-/* Adds to `out` an APPEND of the number `word` to the key of `t`, wrapped in a script if
- * t->calls is set. `alone` means that the command is not part of an EXEC. Inside an EXEC,
- * the script declares the key. With `alone`, the script computes the key name itself and
- * declares a different key of the same shard. */
+/* Adds to `out` a command that appends the transaction number `word` to the key t->key.
+ * The APPEND is wrapped in a script if t->calls is set. Inside an EXEC, that script
+ * declares the key in KEYS. `alone` means that the command is not part of an EXEC. The
+ * script then declares a different key of the same shard, and builds the real key name
+ * from ARGV. */
 static void put_append(struct buf *out, const struct touch *t, uint32_t word, bool alone)
 {
     const uint32_t key = t->key;
@@ -323,7 +324,8 @@ static uint64_t take_length(struct one *c, const struct parsed_part *p)
 }
 
 /* Checks the reply to a RENAME or COPY inside an EXEC, and advances `*p` past that reply.
- * Records that the destination key now has the source key's length. */
+ * Records the expected length of the destination key's value, which is the length of the
+ * source key's value. */
 static void take_moved(struct one *c, struct deed *d, const struct parsed_part **p)
 {
     const bool copies = d->moves == FORM_COPY;
@@ -362,7 +364,9 @@ static void take_replies(struct one *c, struct deed *d, const struct parsed_part
         take_exec(c, d, p);
         return;
     }
-    p += d->in_multi && form_moves(d->form); /* Skip the reply to SET. */
+    /* If MULTI wraps a RENAME or COPY, the first reply is that of the SET that creates
+     * the source key. Skip that reply. */
+    p += d->in_multi && form_moves(d->form);
     for (uint32_t i = 0; i < d->n; i++)
         if (d->of[i].reads) take_read(&d->of[i], p++);
     if (d->form == FORM_APPEND) d->of[0].length = take_length(c, p);
@@ -403,8 +407,9 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
     if (d->form == FORM_WATCH && c->answers_left == 2 && p->type == '-')
         c->watches = false;
     if (--c->answers_left > 0) {
-        /* If an earlier command failed, that may have been the SET that creates the
-         * source key of a RENAME or COPY. */
+        /* This is not the last reply of the request. An error here may mean that the SET
+         * that creates the source key of a RENAME or COPY failed, so allow a later "no
+         * such key" error. */
         d->lacks |= p->type == '-';
         return;
     }
@@ -540,10 +545,10 @@ static void add_version(struct cross_shard *x, uint32_t number, struct version v
     struct key *k = &x->keys[number];
 
     check(number < x->n_keys && v.deed < x->n_deeds);
-    /* If a transaction writes a key twice, only the last write is visible. That write
-     * therefore replaces the version recorded for the same log entry. Standalone APPEND
-     * commands can share a log entry too, but each is a transaction and keeps its own
-     * version. */
+    /* If a transaction writes a key twice in one log entry, clients see only the last
+     * value. Replace the value (version) that was recorded for the first write.
+     * Standalone APPEND commands can share a log entry too, but each is a separate
+     * transaction and keeps its own version. */
     if (k->n > 0 && k->versions[k->n - 1].index == v.index &&
         k->versions[k->n - 1].hash != 0 && x->deeds[v.deed].form != FORM_APPEND)
         k->n--;
@@ -580,10 +585,11 @@ static void note_end(struct cross_shard *x, uint32_t number, uint64_t index)
     add_version(x, number, (struct version){.index = index, .deed = deed_new(x, d)});
 }
 
-/* Handles a committed change to a shard's two-phase commit record. If the shard has just
- * prepared a transaction, triggers the faults that wait for that event, before the
- * coordinator learns the shard's vote. MOMENT_AGAIN is the same event in the retry of an
- * aborted transaction, where the coordinator prepares one shard at a time. */
+/* Handles the committed change `e` to a shard's record of a two-phase commit. If the
+ * shard has just prepared a transaction, triggers the faults that wait for
+ * MOMENT_PREPARED, before the coordinator learns the shard's vote. Also triggers
+ * MOMENT_AGAIN if the coordinator is retrying an aborted transaction. Such a retry
+ * prepares one shard at a time. */
 static void note_part(struct world *w, const struct effect *e)
 {
     const uint32_t server = load_u32le(e->key.at + 1);
@@ -615,8 +621,9 @@ static bool is_numbered(struct bytes key, const char *prefix, uint32_t *number)
     return true;
 }
 
-/* Records one change (effect) from a committed log entry. A deletion of a shared key is
- * recorded only if the key expired. Other deletions are invisible, because every
+/* Records one change (effect) from a committed log entry in the history of the workload's
+ * keys. For the keys that all transactions share (own:k...), a deletion is recorded only
+ * if the key expired. Clients never see other deletions of those keys, because a
  * transaction that deletes such a key writes the key again in the same log entry. */
 static void note_effect(struct cross_shard *x, uint64_t index, const struct effect *e)
 {

@@ -33,7 +33,7 @@ void cross_shard_finish(struct world *w);
 /* Returns whether no reply is outstanding. */
 bool cross_shard_finished(struct world *w);
 /* Returns whether every shard has finished all cross-shard transactions and removed their
- * records (rule A4). */
+ * records (rule A4 in the file header). */
 bool cross_shard_forgotten(struct world *w);
 /* Records the writes in `e`, the newly committed entry at `index` in the Raft group's
  * log. `e` is NULL if the server has already evicted the entry from memory. The final
@@ -46,6 +46,7 @@ struct backup_contents;
  * (rule B4 of cluster_backup.h). */
 void cross_shard_record_backup(struct world *w, const struct backup_contents *copy,
                                uint64_t begun_ns);
-/* Checks at the end of a run that the transactions were atomic and strictly serializable,
- * also in backups (rules A1 to A3 and B4). Fails the run if not. */
+/* Checks at the end of a run that the transactions were atomic and strictly serializable
+ * (rules A1 to A3 in the file header), and that no backup has only part of a transaction
+ * (rule B4 in cluster_backup.h). Fails the run if not. */
 void cross_shard_check(struct world *w);

@@ -15,7 +15,7 @@ enum {
     /* Number of clients. Their node numbers in the simulated network start at
      * WORKLOAD_NODE. */
     CALLERS = WORKLOAD_CLIENTS_MAX,
-    PLACES = 6, /* Number of keys in use at a time. */
+    PLACES = 6, /* Number of keys that the transactions share at any one time. */
     /* After this many writes to a key, the clients switch to a new key. */
     WRITES_PER_KEY = 40,
     TOUCHED_MAX = 4,
@@ -29,8 +29,9 @@ enum form {
     FORM_APPEND,
     FORM_WATCH,
     FORM_MSETNX,
-    /* For RENAME, RENAMENX and COPY, the client first sets a source key that no other
-     * transaction uses. The moved value therefore identifies the transaction. */
+    /* For RENAME, RENAMENX and COPY, the client first writes the transaction's number to
+     * a source key that no other transaction uses. The value that reaches the destination
+     * key therefore identifies the transaction. */
     FORM_RENAME,
     FORM_RENAMENX,
     FORM_COPY,
@@ -49,15 +50,16 @@ struct touch {
     uint32_t key;
     bool reads, writes;
     bool deletes; /* The transaction deletes the key before the write. */
-    bool calls;   /* The write is done by a script. */
-    /* The key whose old value is the prefix of the written value: the same key for
-     * APPEND, or the source key for RENAME and COPY. NO_KEY if the write replaces the
-     * value. */
+    /* The transaction writes the key through a Lua script instead of a plain command. */
+    bool calls;
+    /* The index of the key whose old value forms the start of the written value. That is
+     * the same key for APPEND, and the source key for RENAME and COPY. NO_KEY if the
+     * written value contains no old value, as with SET. */
     uint32_t under;
     uint64_t read;   /* Hash of the value that was read, or 0 if the key was absent. */
     uint64_t length; /* The length that APPEND returned, or 0 if unknown. */
-    /* Position of this write among the key's committed versions, starting at 1. 0 if no
-     * log contains the write. */
+    /* Position of this write among all committed writes to the key, starting at 1. 0 if
+     * no Raft log contains this write. */
     uint32_t version;
 };
 
@@ -66,7 +68,9 @@ struct deed {
     enum deed_state state;
     /* This EXEC follows WATCH and MGET, and the MGET did the transaction's reads. */
     bool watched;
-    bool in_multi; /* A single command is wrapped in MULTI and EXEC. */
+    /* The transaction is a single command, such as MSET, that the client wraps in MULTI
+     * and EXEC. */
+    bool in_multi;
     /* FORM_RENAME or FORM_COPY if this EXEC renames or copies its first key to its second
      * key. Otherwise 0. */
     enum form moves;
@@ -81,8 +85,9 @@ struct deed {
     /* The transaction also writes to the keyspace "stray", which the test repeatedly
      * creates and drops. */
     bool strays;
-    /* Number of this transaction's committed writes to keys that are not listed in `of`:
-     * the deletion of a RENAME's source key, and a write to the keyspace "stray". */
+    /* Number of this transaction's committed writes that the array `of` does not
+     * describe. There are two such writes: the deletion of a RENAME's source key, and a
+     * write to the keyspace "stray", which the test repeatedly creates and drops. */
     uint32_t besides;
     uint32_t client, n;
     uint64_t call, done;
@@ -91,7 +96,9 @@ struct deed {
 
 struct version {
     uint64_t index; /* Log index of the write. */
-    uint32_t nth;   /* Orders the versions within one log entry. */
+    /* A tie-breaker for sorting the key's versions (written values) that have the same
+     * log index. */
+    uint32_t nth;
     uint32_t deed;
     /* `hash` is the hash of the value. `before` is the hash of the value without the text
      * that this write appended. A hash of 0 means absent or empty. */
@@ -121,14 +128,17 @@ struct one {
     struct caller caller;
     uint32_t answers_left; /* Number of outstanding replies. */
     uint32_t deed;
-    bool watches; /* The last request was a WATCH, so an EXEC comes next. */
+    /* The client's last request was a WATCH, so the client's next request is an EXEC. */
+    bool watches;
 };
 
 /* The two-phase commit attempts that one machine coordinates. */
 struct tries {
     /* Number of the newest two-phase commit attempt that any shard has prepared. */
     uint64_t newest;
-    bool again; /* Attempt `newest` was aborted, so the next attempt is a retry. */
+    /* The two-phase commit attempt with the number `newest` was aborted, so the
+     * coordinator's next attempt is a retry. */
+    bool again;
 };
 
 struct cross_shard {

@@ -31,7 +31,9 @@ struct chore {
 /* One possible state of a client's databases. */
 struct possible {
     int64_t values[SIDES]; /* The key's value in each database, or 0 if absent. */
-    uint32_t spent; /* One bit for each write of unknown outcome that has taken effect. */
+    /* Which of the client's writes with an unknown outcome have taken effect in this
+     * state. Bit i stands for database_client.open[i]. */
+    uint32_t spent;
 };
 
 struct database_client {
@@ -39,8 +41,8 @@ struct database_client {
     uint32_t n_open;
     struct buf cases; /* All states that fit the replies so far (struct possible). */
     uint32_t side;
-    /* Number of the connection on which the client has SELECTed the database `side`, or
-     * 0. */
+    /* The connection on which the client has sent SELECT for the database `side`, or 0. A
+     * client numbers its connections from 1, and must send SELECT again on each. */
     uint32_t selected_on;
     /* How many of the client's two databases have been read since the faults ended. */
     uint32_t last_reads;

@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for transactions that are executed in steps
- * (src/client/exec_order.h), and for scripts that list keys (src/shard/listing.c). Each
- * client is the only user of a numbered database, so the client's own writes determine its
- * replies. Each key is written once, and may later be deleted.
+/* A workload (workload.h) for two features. The first is transactions that the server
+ * splits into steps, because a command such as DBSIZE needs several shards
+ * (src/client/exec_order.h). The second is scripts that list keys (src/shard/listing.c).
+ *
+ * Each client is the only user of a numbered database, so the client's own writes
+ * determine its replies. Each key is written once, and may later be deleted.
  *
  *   XS1  EXEC returns one reply for each command, in the order of the commands.
  *   XS2  If a watched key has changed, no command runs, not even CLIENT SETNAME.
  *   XS3  No command runs after a write of the transaction has failed.
- *   XS4  DBSIZE, KEYS and SCAN show exactly the earlier writes, including those of the same
- *        transaction or script. A write of unknown outcome may take effect at any later time.
- *   XS5  A script's listing is refused only if another shard or, in MODE paxos, another
- *        hash slot may contain a match. */
+ *   XS4  DBSIZE, KEYS and SCAN show exactly the earlier writes, including those of
+ *        the same transaction or script. A write of unknown outcome may take effect
+ *        at any later time.
+ *   XS5  DBSIZE, KEYS or SCAN in a script is rejected only if another shard or, in
+ *        MODE paxos, another hash slot may contain a matching key. */
 #include "base/text.h"
 #include "data/error_code.h"
 #include "resp/reply.h"
@@ -18,13 +21,16 @@
 
 enum { KEYS_MAX = 2000, LIVE_MAX = 8, OPS_MAX = 14, TAGS = 4, ANY_TAG = TAGS };
 
-/* The database of each client. */
+/* The configuration of each client's numbered database. `policy` holds the options for
+ * KEYSPACE CREATE. */
 static const struct database {
     const char *policy;
-    bool is_split; /* The keys are in several shards or Paxos instances. */
+    /* The database's keys are spread over several shards or, in MODE paxos, several
+     * independently replicated hash slots. */
+    bool is_split;
     bool is_paxos;
-    /* Only some clients send FLUSHDB, because one of unknown outcome excuses every missing
-     * key for the rest of the run. */
+    /* The client sends FLUSHDB. Only some clients do, because after a FLUSHDB of unknown
+     * outcome the checker must accept any missing key for the rest of the run. */
     bool flushes;
 } databases[WORKLOAD_CLIENTS] = {
     {"MODE raft", .flushes = true},
@@ -49,8 +55,9 @@ enum op_kind {
 
 struct op {
     enum op_kind kind;
-    /* The key's number for SET and DEL, the pattern's hash tag for a listing, and otherwise
-     * a unique number. */
+    /* The command's argument. For SET and DEL, this is the key's number. For KEYS and
+     * SCAN, this is the index of the hash tag in the pattern, or ANY_TAG. For ECHO and
+     * CLIENT SETNAME, this is a unique number. */
     uint32_t n;
 };
 
@@ -60,7 +67,9 @@ enum key_state { KEY_ABSENT = 0, KEY_SET_OPEN, KEY_PRESENT };
 struct key {
     enum key_state state;
     uint32_t tag;
-    bool del_sent, del_open; /* `del_open` means that the DEL has an unknown outcome. */
+    /* `del_sent` means that the client has sent a DEL of this key. `del_open` means that
+     * this DEL has an unknown outcome. */
+    bool del_sent, del_open;
 };
 
 enum request { CREATES = 0, SELECTS, WATCHES, SENDS_ONE, SENDS_SCRIPT, SENDS_MULTI };
@@ -71,17 +80,22 @@ struct client_model {
     struct key keys[KEYS_MAX];
     uint32_t n_keys, n_unique;
     bool created, flush_open, finished;
-    bool script_follows; /* The next request is a script. */
+    /* Forces the client's next request to be a Lua script instead of a random request. */
+    bool script_follows;
 
     /* The pending request. */
     enum request request;
     struct op ops[OPS_MAX];
     uint32_t n_ops;
     uint32_t acks_due; /* Number of OK and QUEUED replies before the reply to EXEC. */
-    uint32_t tag; /* The hash tag of a script's key, and of all keys in MODE paxos. */
+    /* Index of the hash tag of the key that the pending script declares. In MODE paxos,
+     * all keys of the request have this tag. */
+    uint32_t tag;
 
-    /* The connection. */
-    uint32_t selected_on; /* The connection that has selected the database. */
+    /* The remaining fields describe the client's current connection. */
+    /* Number of the connection on which SELECT has succeeded. The client sends SELECT
+     * again on each new connection. */
+    uint32_t selected_on;
     enum watch watch;
     uint32_t watched_key;
     int64_t name; /* The connection's name: 0 for none, and -1 if unknown. */
@@ -110,7 +124,8 @@ static uint32_t key_new(struct client_model *t, uint32_t tag)
     return t->n_keys++;
 }
 
-/* Returns a SET of a new key or, if the database has enough keys, a DEL of the oldest. */
+/* Returns a SET of a new key. If the database already has enough keys, returns a DEL of
+ * the oldest key instead. */
 static struct op draw_write(struct workload_client *m, struct client_model *t)
 {
     const bool one_tag = t->database->is_paxos;
@@ -139,7 +154,8 @@ static struct op draw_op(struct workload_client *m, struct client_model *t)
     return (struct op){kind, kind <= OP_SCAN ? ANY_TAG : ++t->n_unique};
 }
 
-/* Appends a command. Each word is written between `quote`s and followed by `separator`. */
+/* Appends the command `op` to `out`, as an inline command or as Lua arguments. Each word
+ * is enclosed in `quote`, and `separator` is put between the words. */
 static void put_op(struct buf *out, const struct client_model *t, const struct op *op,
                    const char *quote, const char *separator)
 {
@@ -187,7 +203,8 @@ static void put_multi(struct buf *out, struct workload_client *m, struct client_
     buf_putf(out, "MULTI\r\n");
     for (struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
         *op = draw_op(m, t);
-        /* A client's SCAN may stop at the end of a shard, so its reply is not complete. */
+        /* Outside a script, one SCAN call may stop at the end of a shard and so omit
+         * keys. Send DBSIZE instead if the database has several shards. */
         if (op->kind == OP_SCAN && t->database->is_split) op->kind = OP_DBSIZE;
         put_op(out, t, op, "", " ");
         buf_putf(out, "\r\n");
@@ -261,7 +278,8 @@ static void ask(struct workload_client *m)
     const struct client_model *t = model_of(m);
 
     if (t->finished) return;
-    /* Change the server sometimes, so that a listing runs where writes may be missing. */
+    /* Sometimes move to another server, so that KEYS, SCAN and DBSIZE also run on servers
+     * that may lack the client's latest writes. */
     if (t->watch == WATCH_NONE && prng_chance(&m->prng, 50)) {
         caller_next(&m->caller);
         caller_give_up(&m->caller);
@@ -346,7 +364,8 @@ static int64_t number_of(const struct workload_client *m, struct bytes reply)
     return n;
 }
 
-/* Checks the reply to a command that has succeeded, and applies the command to the model. */
+/* Checks the reply to the successful command `op`, and applies the command to the
+ * client's model of its database. */
 static void op_done(const struct workload_client *m, const struct op *op,
                     struct bytes reply)
 {
@@ -423,8 +442,11 @@ static void check_array(const struct workload_client *m, struct bytes replies)
     }
 }
 
-/* Records that the outcome of the request is unknown. If the server replied UNCERTAIN, the
- * transaction has stopped at the first step that writes (XS3). */
+/* Records that the writes of the pending request have an unknown outcome. `has_reply`
+ * means that the server replied UNCERTAIN. If the database has several shards, the server
+ * splits a transaction into steps, and runs nothing after a failed write (rule XS3 in the
+ * file header). With an UNCERTAIN reply, only the writes of the first step that writes
+ * can therefore have been applied. */
 static void request_open(struct client_model *t, bool has_reply)
 {
     const bool stops = has_reply && t->database->is_split;
@@ -444,7 +466,9 @@ static void multi_ended(const struct workload_client *m, enum fate fate,
     struct client_model *t = model_of(m);
 
     if (fate != FATE_DONE) {
-        t->name = -1; /* CLIENT SETNAME may have run before the step that failed. */
+        /* The connection's name is now unknown, because a CLIENT SETNAME in the
+         * transaction may have run before the failure. */
+        t->name = -1;
     } else if (reply_begins(reply, "*-1")) {
         expect(m, t->watch != WATCH_NONE, "EXEC replied nil without WATCH (XS1)");
         m->run->world->report.marks[MARK_watches_broken]++;
@@ -491,7 +515,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     case SENDS_ONE: single_ended(m, fate, reply); break;
     case SENDS_MULTI:
         multi_ended(m, fate, reply);
-        /* Send a script immediately, while a shard may still hold the transaction's locks. */
+        /* Often send a script immediately after a successful EXEC, while a shard may
+         * still hold that transaction's locks on keys. */
         t->script_follows = fate == FATE_DONE && prng_chance(&m->prng, 600);
         if (t->script_follows) send_request(m);
         t->script_follows = false;

@@ -20,7 +20,9 @@ struct minded {
     int64_t lives_ms;
     /* The server executed the SET, and so started the TTL, between these two times. */
     uint64_t from_ns, upto_ns;
-    bool until; /* The key was set with PXAT, so `from_ns` equals `upto_ns`. */
+    /* The key was set with an absolute expiry time (PXAT). The start of the TTL is then
+     * known exactly, so `from_ns` equals `upto_ns`. */
+    bool until;
 };
 
 struct expiry_client {

@@ -19,6 +19,6 @@ struct expiry_client *expiry_client_new(struct world *w);
 void expiry_client_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the client, if the plan uses this workload. */
 void expiry_client_begin(struct world *w);
-/* Fails the run if a leader still stores a key that expired long ago (rule D3). Call this
- * at the end of a run. */
+/* Fails the run if a leader still stores a key that expired long ago (rule D3 in the file
+ * header). Call this at the end of a run. */
 void expiry_client_check(struct world *w);

@@ -26,15 +26,16 @@ struct function_clients {
     struct buf versions;
     /* `newest` is the last library version sent with FUNCTION LOAD. `promised` is the
      * last version that was acknowledged while all servers were reachable, so that later
-     * FCALLs must not run an older version (rule F2). 0 means none. */
+     * FCALLs must not run an older version (rule F2 in the file header). 0 means none. */
     int64_t newest, promised;
-    /* The value of `promised` when each client sent FCALL. */
+    /* For each client, the oldest library version that the pending FCALL may run. This is
+     * the value of `promised` when the client sent the FCALL. */
     int64_t owed[WORKLOAD_CLIENTS];
-    /* Version `promised` was loaded after the faults ended, and no further FUNCTION LOAD
-     * follows. */
+    /* A FUNCTION LOAD has been acknowledged after the faults ended, so no further library
+     * version is loaded. */
     bool is_last;
-    /* One bit for each client that has sent FCALL after the last FUNCTION LOAD and got a
-     * result. */
+    /* One bit for each client that is done. Such a client has sent an FCALL after the
+     * run's final FUNCTION LOAD, and has received a result. */
     uint32_t finished;
 };
 

@@ -10,8 +10,8 @@
 enum {
     CLIENTS = WORKLOAD_CLIENTS_MAX - 1,
     PUSHED_MAX = 3,
-    /* An upper limit on the time for all messages and disk syncs needed to deliver one
-     * job. */
+    /* The time allowed for delivering one pushed job to a blocked worker, including all
+     * messages and disk syncs. */
     SLACK_MS = 60,
     /* The clients wait this long before their first request, so that the cluster has
      * reached a feature level that supports lists. */
@@ -29,8 +29,9 @@ enum task {
 /* An entry of the Redis stream that workers read with XREAD. Entries are numbered from 1,
  * and XADD uses that number as the stream id. */
 struct notice {
-    /* JOB_PUSHED if a reply showed that the entry exists. JOB_REFUSED if a reply showed
-     * that the entry does not exist. JOB_SENT until then. */
+    /* What the clients know about the stream entry: JOB_PUSHED if a reply showed that the
+     * entry exists, JOB_REFUSED if a reply showed that the entry does not exist, and
+     * JOB_SENT until either reply arrives. */
     enum job state;
     uint64_t sent_ns;
 };
@@ -46,14 +47,16 @@ struct queue_client {
     uint64_t next_ns;
     uint64_t timeout_ns;  /* Timeout of the blocking command, or 0 for none. */
     uint64_t hangs_up_ns; /* When the worker will close the connection, or 0 for never. */
-    /* When this blocked worker should have been served: a worker that blocked later got a
-     * job, or an entry was added for this worker's XREAD. 0 if neither has happened. */
+    /* The time from which this blocked worker should no longer be blocked, or 0. That is
+     * when a worker that blocked later got a job, or when a stream entry became available
+     * for this worker's XREAD. */
     uint64_t passed_ns;
     /* The stream id after which the worker's XREAD starts. If the worker sent `$` as the
      * id, this is the lowest id that `$` can have stood for. */
     uint32_t read;
-    /* If the worker sent XREAD with the id `$`, the reply may omit entries whose XADD was
-     * sent before this time. */
+    /* The XREAD id `$` stands for the newest entry when the command reaches the server.
+     * If the worker sent `$`, the reply may therefore omit entries whose XADD was sent
+     * before this time. */
     uint64_t reads_from_ns;
 };
 
@@ -62,9 +65,11 @@ struct queue_clients {
     struct queue_client list[CLIENTS + 1];
     struct buf jobs; /* One byte (enum job) for each job. */
     size_t pushing; /* Number of the first job in the producer's pending RPUSH or ZADD. */
-    uint32_t n_pushed; /* Number of jobs in state JOB_PUSHED. */
+    /* Number of jobs whose push was acknowledged and that no worker has popped yet. */
+    uint32_t n_pushed;
     uint32_t n_unsure; /* Number of pops with an unknown outcome. */
-    /* When a job was last popped, or pushed while the lists were empty. */
+    /* When a worker last got a job, or the producer last pushed a job to empty queues.
+     * This time is used to detect workers that stay blocked while jobs are available. */
     uint64_t moved_ns;
     struct buf news;
     uint32_t newest; /* The highest stream id that any client has seen. */
@@ -123,8 +128,9 @@ static void note_stream_entry(struct queue_clients *all, uint32_t id, enum job s
 }
 
 /* Chooses the id argument of the worker's next XREAD, either `$` or a number, and writes
- * that id to `from`. The server resolves `$` when the command arrives. Only in tests
- * without faults is there an upper limit on that arrival time. */
+ * that id to `from`. The server replaces `$` with the newest stream id when the command
+ * arrives, so the reply may omit entries that were added until then. In a test without
+ * faults, the command arrives within SLACK_MS. With faults, any entry may be omitted. */
 static void choose_read_id(struct queue_client *p, char *from, size_t size)
 {
     const struct queue_clients *all = p->all;
@@ -141,9 +147,9 @@ static void choose_read_id(struct queue_client *p, char *from, size_t size)
     if (p->read < all->newest) p->passed_ns = now_ns;
 }
 
-/* Checks that an XREAD reply has only new entries, in order and without gaps (rule Q7).
- * The flattened reply has four header parts, followed by five parts per entry. The
- * producer stores each entry's id as the entry's field name. */
+/* Checks that an XREAD reply has only new entries, in order and without gaps (rule Q7 in
+ * job_queues.h). The flattened reply has four header parts, followed by five parts per
+ * entry. The producer stores each entry's id as the entry's field name. */
 static void check_stream_reply(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -223,8 +229,8 @@ static void pop(struct queue_client *p)
 }
 
 /* Checks that a job that a worker has popped or moved was pushed, and is not popped twice
- * (rule Q1). A job that BLMOVE moves stays in a list. Another worker may pop that job
- * before the reply to BLMOVE arrives. */
+ * (rule Q1 in job_queues.h). A job that BLMOVE moves stays in a list. Another worker may
+ * pop that job before the reply to BLMOVE arrives. */
 static void got(struct queue_client *p, const struct parsed_reply *a)
 {
     struct queue_clients *all = p->all;
@@ -274,9 +280,9 @@ static void popped(struct queue_client *p, const struct parsed_reply *a)
 }
 
 /* Fails the run if this blocked worker should have been served or timed out by now (rules
- * Q5 and Q6). Also disconnects the worker once `hangs_up_ns` is reached. Only the sending
- * direction is closed, so the worker still receives a job that the server has already
- * sent. */
+ * Q5 and Q6 in job_queues.h). Also disconnects the worker once `hangs_up_ns` is reached.
+ * Only the sending direction is closed, so the worker still receives a job that the
+ * server has already sent. */
 static void wait_on(struct queue_client *p)
 {
     const struct queue_clients *all = p->all;

@@ -32,7 +32,7 @@ void queue_clients_stream(struct world *w, struct net_stream *s, enum input_kind
 void queue_clients_begin(struct world *w);
 /* Makes the workers stop sending blocking commands. The producer pushes jobs until no
  * worker is blocked, and then pops all remaining jobs to check that none was lost (rule
- * Q2). */
+ * Q2 in the file header). */
 void queue_clients_finish(struct world *w);
 /* Returns whether the queues have been drained. */
 bool queue_clients_finished(struct world *w);

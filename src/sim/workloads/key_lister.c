@@ -25,7 +25,7 @@ enum action { SELECTS = 1, SETS, DELETES, FLUSHES, LISTS, SCANS, COUNTS, PICKS, 
 struct key {
     uint64_t present_at, deleted_at;
     bool may_be_deleted, refused;
-    char name[24]; /* The name has the form {tag}number. */
+    char name[24]; /* The key's name: a hash tag in braces, followed by a number. */
 };
 
 struct lister {
@@ -34,7 +34,9 @@ struct lister {
     uint64_t asked_at;
     /* Number of the connection on which the client has sent SELECT 1. */
     uint32_t selected_on;
-    bool may_wait; /* The previous command was a SET that may have been applied. */
+    /* The client may send WAIT next, because its previous command was a SET that may have
+     * been applied. */
+    bool may_wait;
 };
 
 struct listers {
@@ -193,8 +195,8 @@ static void check_count(struct workload_client *m, int64_t n)
 }
 
 /* Checks that the `n` replicas that WAIT reported, plus the writing server, really have
- * the key (rule KL3). A server that is down counts as having the key, because that server
- * may have crashed after confirming the write. */
+ * the key (rule KL3 in the file header). A server that is down counts as having the key,
+ * because that server may have crashed after confirming the write. */
 static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
 {
     const struct listers *all = m->run->state;

@@ -12,8 +12,9 @@ enum {
     CLIENTS = 4,
     DRIFT = 1000, /* Clock rates differ by less than 1 part in DRIFT. */
     ABANDONED_TTL_MS = 6000,
-    /* How long after its TTL an abandoned lock may still be held (rule K5). The delay
-     * allows for leadership transfers, including a transfer that ends in an election. */
+    /* How long after its TTL an abandoned lock may still be held (rule K5 in locks.h).
+     * The delay allows for leadership transfers, including a transfer that ends in an
+     * election. */
     ABANDONED_LATE_MS = 4000,
 };
 
@@ -35,12 +36,16 @@ struct lock_client {
     struct prng prng;
     struct caller caller;
     enum lock_client_state state;
-    /* Number of outstanding replies. The last reply holds the result. */
+    /* Number of replies that the client still expects for its pipelined request. The last
+     * reply holds the request's result. */
     uint32_t answers;
-    uint64_t ttl_ms; /* The requested TTL. */
+    /* The lock TTL that the client requested in LOCK ACQUIRE or LOCK RENEW. */
+    uint64_t ttl_ms;
     bool waits;
-    /* The highest fencing token that any client had received when the request was sent.
-     * In state TRIES, the last token that this client received. */
+    /* The next fencing token that this client receives must be higher than this value.
+     * This is the highest token that any client had received when the request was sent.
+     * If the request acquires two locks (state TRIES), the first lock's token replaces
+     * this value. */
     uint64_t newest;
     uint64_t token;    /* The client's fencing token, or 0 without a lock. */
     uint64_t until_ns; /* The client relies on holding the lock until this time. */
@@ -113,9 +118,10 @@ static void take_token(struct lock_client *l, uint64_t token)
     l->token = token;
     l->until_ns = 0;
     l->passed_ns = token < all->newest ? now_of(l) : 0;
-    /* Without WAIT, the client counts the lease's TTL from the time of its request. With
-     * WAIT, the lease may have begun at any time since the request, so the client does
-     * not rely on the lease yet. */
+    /* Without the WAIT option of LOCK ACQUIRE, the client relies on holding the lock for
+     * the TTL, counted from the time of the request. With WAIT, the server may have
+     * granted the lock at any time since the request, so the client does not rely on the
+     * lock until a renewal succeeds. */
     if (!l->waits) count_on(l);
     if (token > all->newest) all->newest = token;
     pass(all, l, token);
@@ -131,7 +137,7 @@ static void succeed(struct lock_client *l, const char *what)
 }
 
 /* Checks that the writes that FENCE guarded took effect in the order of their fencing
- * tokens (rule K4). Each write appended its token and a dot to `text`. */
+ * tokens (rule K4 in locks.h). Each write appended its token and a dot to `text`. */
 static void check_writes(struct lock_clients *all, struct bytes text)
 {
     int64_t last = 0, token;
@@ -150,8 +156,8 @@ static void check_writes(struct lock_clients *all, struct bytes text)
 }
 
 /* Checks a reply to LOCK ACQUIRE for the lock that is never renewed or released. The lock
- * must not be granted again before its TTL ends (rule K2), and must be free soon
- * afterwards (rule K5). `type` is the RESP type of the reply. */
+ * must not be granted again before its TTL ends (rule K2 in locks.h), and must be free
+ * soon afterwards (rule K5). `type` is the RESP type of the reply. */
 static void check_abandoned(struct lock_client *l, char type)
 {
     struct lock_clients *all = l->all;
@@ -167,8 +173,8 @@ static void check_abandoned(struct lock_client *l, char type)
     if (type == ':')
         all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
     else if (type == '-')
-        /* Despite the error, the request may have acquired the lock, so the expiry time
-         * is unknown. */
+        /* Despite the error reply, LOCK ACQUIRE may have acquired the lock, so the time
+         * by which the lock must expire is unknown. */
         all->free_by_ns = 0;
 }
 
@@ -183,7 +189,7 @@ static void ask(struct lock_client *l, enum lock_client_state state, const char 
 }
 
 /* Acquires two uncontended locks in one pipeline, to check that their fencing tokens
- * increase (rule K1). */
+ * increase (rule K1 in locks.h). */
 static void try_tokens(struct lock_client *l)
 {
     const unsigned number = (unsigned)(l - l->all->list);
@@ -194,9 +200,10 @@ static void try_tokens(struct lock_client *l)
     ask(l, TRIES, text);
 }
 
-/* Returns whether this client tests expiry by acquiring a lock and never releasing it. A
- * lock expires on time (rule K5) only if all leader changes are planned, so no client
- * does this if the test has other faults. */
+/* Returns whether this client tests lock expiry by acquiring a lock and never releasing
+ * it. Such a lock is guaranteed to expire soon after its TTL only if all leader changes
+ * are planned (rule K5 in locks.h). No client therefore does this if the test has faults
+ * other than leadership transfers and clean shutdowns. */
 static bool abandons(const struct lock_client *l)
 {
     const struct plan_fault *faults = l->all->world->plan->faults;
@@ -299,7 +306,8 @@ static void lose_reply(void *ctx)
 {
     struct lock_client *l = ctx;
 
-    /* The lock may have been granted or released although the reply was lost. */
+    /* The server may have granted or released the lock although the reply was lost, so
+     * the client no longer relies on holding the lock. */
     if (l->state == ACQUIRES || l->state == RELEASES) l->until_ns = 0;
     if (l->state == ABANDONS) l->all->free_by_ns = 0;
     l->state = RESTS;

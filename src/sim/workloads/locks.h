@@ -25,5 +25,5 @@ void lock_clients_begin(struct world *w);
  * appended its fencing token. */
 void lock_clients_finish(struct world *w);
 /* Returns whether the fencing tokens that the lock holders wrote have been read back and
- * found to be in order (rule K4). */
+ * found to be in order (rule K4 in the file header). */
 bool lock_clients_finished(struct world *w);

@@ -15,8 +15,9 @@ enum {
      * grows with the number of writes per key. */
     KEY_ASKS = 400,
     NAMES = 8,
-    /* The length of each element name is a multiple of this number, so that a few
-     * elements fill a storage page. */
+    /* The length in bytes of each hash field or set member is a multiple of this number.
+     * The names are long so that a few elements fill one page of the stored
+     * collection. */
     NAME_BYTES = 90,
     LARGE_BYTES = 1100,
 };

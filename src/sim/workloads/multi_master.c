@@ -9,16 +9,21 @@
 #include "sim/workloads/client.h"
 
 enum {
-    /* These clients use the network nodes that start at WORKLOAD_NODE. */
+    /* Number of clients. Their node numbers in the simulated network start at
+     * WORKLOAD_NODE. */
     CLIENTS = WORKLOAD_CLIENTS_MAX,
     HOT = 4,
     /* Number of keys in use. Text keys and number keys alternate, and the first HOT keys
      * get most requests. */
     PLACES = 20,
-    ASKS_PER_KEY = 40, /* After this many requests, a new key replaces the key. */
+    /* After this many requests for one key, the clients switch to a key with a new
+     * name. */
+    ASKS_PER_KEY = 40,
     /* Number of VGET contexts that are kept for later VSET and VDEL commands. */
     CONTEXTS = 6,
-    CONTEXT_MAX = 1000, /* Maximum length of a context, in hex digits. */
+    /* Maximum length, in hex digits, of a stored causal context (the list of versions
+     * that VGET returns). */
+    CONTEXT_MAX = 1000,
     EXEC_MAX = 3,
 };
 
@@ -37,12 +42,15 @@ struct one {
     enum doing doing;
     uint32_t answers_left;
     char key[24]; /* The key of the pending read. */
-    /* The first number and the count of the pending writes (sites_ask()). */
+    /* The pending request has `n` writes. Their unique numbers from sites_ask() are
+     * consecutive and start at `first`. */
     uint32_t first, n;
     uint32_t wrote; /* Number of the last acknowledged write on this connection, or 0. */
-    struct sight session;      /* The writes that this connection has seen. */
-    struct sight token_covers; /* The value of `session` when the token was taken. */
-    struct buf token;          /* The session token, or empty if there is none. */
+    struct sight session; /* The writes that this connection has seen. */
+    /* Version vector of the writes that the connection had seen when the client received
+     * `token` from SESSION TOKEN. */
+    struct sight token_covers;
+    struct buf token; /* The session token, or empty if there is none. */
     bool resumed;
 };
 
@@ -50,7 +58,9 @@ struct multi_clients {
     struct world *world;
     struct one list[CLIENTS];
     uint32_t asked[PLACES], generation[PLACES];
-    bool large[PLACES]; /* An ASK_FAR write has been sent for the key. */
+    /* For each key in use, whether a client has already made the value large with a
+     * SETRANGE at a high offset (ASK_FAR). */
+    bool large[PLACES];
     uint32_t n_asked;
     struct read_context contexts[CONTEXTS];
     uint32_t n_contexts;
@@ -176,8 +186,9 @@ static void write_by_context(struct one *c, struct buf *out)
     ask_one(c, out, &a, r->text);
 }
 
-/* Appends an EXEC with several writes. Each uses a different key, because an EXEC is one
- * log entry and may not show separate writes to the same key. */
+/* Appends to `out` a transaction (MULTI to EXEC) with several writes. Each write uses a
+ * different key. The transaction becomes one log entry, in which the checker might not be
+ * able to distinguish two writes to the same key. */
 static void write_several(struct one *c, struct buf *out)
 {
     const uint32_t exec = c->all->n_asked + 1;
@@ -262,8 +273,9 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
                                      "CLOCKSKEW ", "EXECABORT "};
 
     if (starts(text, "UNCERTAIN ")) return ASK_UNKNOWN;
-    /* The merge script concatenates numbers, and the result may be too long for an
-     * integer. */
+    /* Under CONFLICT merge, the test's Lua script concatenates concurrent values. The
+     * resulting number may be too large for INCRBY, which then reports that the value is
+     * not an integer. */
     if (starts(text, error_row(ERROR_NOT_INT)->text) &&
         strstr(clients_policy(c->all->world), "merge") != NULL)
         return ASK_REFUSED;
@@ -335,8 +347,9 @@ static void handle_reply(void *ctx, const struct parsed_reply *a)
         end_writes(c, a);
     } else if (p->type == '-') {
         (void)end_of_error(c, p->b);
-        /* The session may be waiting for a write that was lost with a disk, so sometimes
-         * start a new session. */
+        /* A resumed session gets errors until the replica has all of the session's
+         * writes. Such a write may have been lost with a disk, so sometimes drop the
+         * token and start a new session. */
         if (prng_chance(&c->prng, 300)) c->token.len = 0;
         return;
     }

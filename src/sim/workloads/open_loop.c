@@ -21,10 +21,11 @@ enum {
     KEYS = 1024,
     HOT_KEYS = 4,
     OUTSTANDING_MAX = 4096, /* A client with this many open requests stops sending. */
-    /* Number of network round trips that a request may take. The slowest path is in MODE
-     * paxos, through a server without a replica. That path takes one round trip from the
-     * client to that server, one from there to a replica, two for waiting on earlier
-     * reads, two to acquire ownership of the hash slot, and one to write. */
+    /* In a run without faults, each request must complete within this many network round
+     * trips. The slowest path is in MODE paxos, through a server without a replica. That
+     * path takes one round trip from the client to that server, one from there to a
+     * replica, two for waiting on earlier reads, two to acquire ownership of the hash
+     * slot, and one to write. */
     ROUND_TRIPS_MAX = 8,
 };
 
@@ -47,7 +48,8 @@ enum reply_kind { REPLY_OTHER, REPLY_READ, REPLY_INCREMENT };
 struct expected {
     enum reply_kind kind;
     uint32_t key;
-    /* Number of increments of the key that the client had sent, up to and including this
+    /* The highest counter value that the reply may contain. This is the number of
+     * increments of the key that the client had sent, up to and including this
      * request. */
     uint32_t most;
     uint64_t sent_ns;
@@ -69,8 +71,8 @@ static struct sender *sender_of(const struct workload_client *m)
 
 /* Chooses the hash tags of each client's keys. In a run without faults, no two clients
  * share a hash slot. In MODE paxos the ownership of a shared slot would move between
- * servers, and the latency limit (rule O1) does not allow time for that. In a run with
- * faults, all clients use the same slots. */
+ * servers, and the latency limit (rule O1 in the file header) does not allow time for
+ * that. In a run with faults, all clients use the same slots. */
 static void choose_tags(struct workload_run *run)
 {
     const bool shared = run->world->schedule.n > 0;

@@ -40,8 +40,9 @@ static void order_some_keyspace(struct client *c)
     struct object *o = c->all->active[prng_below(&c->prng, OBJECTS_ACTIVE)];
     struct object *other = c->all->active[prng_below(&c->prng, OBJECTS_ACTIVE)];
 
-    /* Prefer the key with fewer operations, so that KEYSPACE CREATE may race with the
-     * key's first write. */
+    /* Of two random keys, prefer the one with fewer recorded operations. The KEYSPACE
+     * CREATE for that key's prefix is then more likely to race with the key's first
+     * write. */
     if (o != NULL && other != NULL && other->n_ops < o->n_ops) o = other;
     if (o == NULL || !o->own_space || o->n_ops >= OPS_PER_OBJECT) return;
     if (o->made && prng_chance(&c->prng, 500)) return;
@@ -53,7 +54,8 @@ static void keyspace_asked(struct client *c, struct operator_command *o)
     struct linear_op op = client_op_of(
         c, strncmp(o->text, "KEYSPACE DROP", 13) == 0 ? LINEAR_WRITE : LINEAR_TOUCH);
 
-    /* KEYSPACE DROP deletes the key, which is recorded as a write of value 0 (absent). */
+    /* KEYSPACE DROP deletes the tested key in that keyspace. The linearizability check
+     * records this as a write of the value id 0, which means absent. */
     op.a = 0;
     o->op = client_op_add(c->all, o->object, &op);
 }
@@ -77,8 +79,8 @@ static void keyspace_told(struct clients *cs, const struct operator_command *o,
         o->object->made = !o->object->made;
         client_op_end(cs, o->object, o->op, OP_UNKNOWN);
     } else {
-        /* The command did nothing. Either the keyspace already exists, or it does not
-         * exist, or there is no leader. */
+        /* The command changed nothing. KEYSPACE CREATE found an existing keyspace,
+         * KEYSPACE DROP found no keyspace, or there is no leader. */
         if (client_text_begins(p->b, "ERR ")) o->object->made = true;
         if (client_text_begins(p->b, "NOKEYSPACE ")) o->object->made = false;
         client_op_end(cs, o->object, o->op, OP_DROPPED);
@@ -225,9 +227,13 @@ void clients_server(struct world *w, enum server_meta_command order, uint32_t ma
                     uint32_t other)
 {
     static const char *const words[] = {
-        [META_COMMAND_DRAIN] = "DRAIN",   [META_COMMAND_ACTIVATE] = "ACTIVATE",
-        [META_COMMAND_REMOVE] = "REMOVE", [META_COMMAND_REPLACE] = "REPLACE",
-        [META_COMMAND_RENEW] = "REPLACE", /* SERVER REPLACE without a second name. */
+        [META_COMMAND_DRAIN] = "DRAIN",
+        [META_COMMAND_ACTIVATE] = "ACTIVATE",
+        [META_COMMAND_REMOVE] = "REMOVE",
+        [META_COMMAND_REPLACE] = "REPLACE",
+        /* SERVER REPLACE with only one name, for a server that returns under that
+         * name. */
+        [META_COMMAND_RENEW] = "REPLACE",
     };
     char text[META_COMMAND_BYTES_MAX];
     const bool replaces = order == META_COMMAND_REPLACE;

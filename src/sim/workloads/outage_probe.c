@@ -11,21 +11,22 @@
 enum {
     SAMPLE_MS = 5,
     SOON_MS = 100,
-    /* If the majority has been down for longer than this, a server may reject requests
-     * quickly instead of waiting for a failover (rule P3). */
+    /* If a majority of the replicas has been down for longer than this, a server may
+     * reject requests quickly instead of waiting for a failover (rule P3 in
+     * outage_probe.h). */
     FAILOVER_MS = 950,
     /* Unless the majority is known to be down, a server must wait at least this long for
-     * a new leader before rejecting requests (rule P3). */
+     * a new leader before rejecting requests (rule P3 in outage_probe.h). */
     PATIENCE_MS = 4500,
-    /* A rejection that takes less time than this counts as quick, meaning that the server
-     * did not wait for a failover (rule P3). */
+    /* If a server rejects a request in less time than this, the checker concludes that
+     * the server did not wait for a failover (rule P3 in outage_probe.h). */
     QUICK_MS = 1000,
     /* A server that started less than this long ago may know nothing about the
      * cluster. */
     YOUNG_MS = 10000,
     DIAL_MS = 3000,
-    /* A server without a replica of the shard stops forwarding requests to a peer that
-     * has been unreachable for this long. */
+    /* A server that has no replica of the shard forwards requests to other servers. The
+     * server stops trying a peer that has been unreachable for this long. */
     ASKED_MS = 1600,
     /* Time that a server without a replica of the shard needs to find the leader and
      * connect to the leader. */
@@ -42,8 +43,8 @@ struct outage_probe {
     struct buf in;
     enum probe probe;
     uint64_t asked_ns, next_ns;
-    /* The last time before the pending request at which this client's server could have
-     * known a leader. */
+    /* The last time before the pending request at which the shard had a leader that this
+     * client's server could have known. */
     uint64_t led_ns;
     uint64_t value;      /* The last value that this client has sent in a SET. */
     bool unsure;         /* The last SET got UNCERTAIN, so WAIT comes next. */
@@ -64,13 +65,16 @@ struct outage_probes {
     uint64_t changed_ns; /* When `running` last changed. */
     /* When the majority of the replicas went down, or 0 if a majority is running. */
     uint64_t lost_ns;
-    /* The last time when the majority had been down for more than FAILOVER_MS. */
+    /* The last time at which a majority of the replicas had already been down for more
+     * than FAILOVER_MS, so that servers could know of the outage. */
     uint64_t known_ns;
-    uint64_t led_ns;   /* The last time when a leader was seen. */
-    uint64_t found_ns; /* The last time when a leader had been stable for KNOWN_MS. */
-    struct term term;  /* Term of the newest leader. */
-    uint64_t term_ns;  /* When the newest leader became ready. */
-    int leader;        /* The current leader's machine, or -1. */
+    uint64_t led_ns; /* The last time at which the tested shard had a running leader. */
+    /* The last time at which the shard had kept the same leader for KNOWN_MS, so that
+     * even servers without a replica could have found that leader. */
+    uint64_t found_ns;
+    struct term term; /* Term of the newest leader. */
+    uint64_t term_ns; /* When the newest leader became ready. */
+    int leader;       /* The current leader's machine, or -1. */
 };
 
 /* ---- observing the cluster ---- */
@@ -125,8 +129,10 @@ static void look(struct outage_probes *p)
         if (is_running(m))
             running |= 1U << i;
         else
-            /* Remember that the server is down or paused. A request that was sent before
-             * this time does not start the check for quick rejections (rule P1). */
+            /* Remember when the server was last down or paused. Once a server has
+             * rejected a request, the server must reject later requests quickly (rule P1
+             * in outage_probe.h). A rejection counts for that rule only if the request
+             * was sent after this time. */
             o->stood_ns = now_ns;
         if (o->stood_ns == now_ns) o->refused_ns = 0;
         if (m->process != NULL && m->process->number != o->process) {
@@ -167,7 +173,9 @@ static void ask(struct outage_probes *p, struct outage_probe *o, enum probe prob
     else
         snprintf(text, sizeof text, "WAIT 2 300\r\n");
     const size_t sent = net_send(&p->world->net, o->stream, 0, bytes_of_str(text));
-    check(sent == strlen(text)); /* No other request is in transit, so this one fits. */
+    /* No other request is in transit, so the simulated TCP window has room for the whole
+     * request. */
+    check(sent == strlen(text));
     o->probe = probe;
     o->asked_ns = p->world->time.now_ns;
     o->led_ns = (p->voters & 1U << o->machine) != 0 ? p->led_ns : p->found_ns;
@@ -188,16 +196,17 @@ static bool starts(struct bytes b, const char *word)
     return b.len >= len && memcmp(b.at, word, len) == 0;
 }
 
-/* Checks rule P1: a server that has already rejected a request in this outage must reject
- * later requests within SOON_MS. This runs when a reply arrives, and periodically while a
- * reply is outstanding. */
+/* Checks rule P1 in outage_probe.h: a server that has already rejected a request in this
+ * outage must reject later requests within SOON_MS. This runs when a reply arrives, and
+ * periodically while a reply is outstanding. */
 static void check_outage(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
 
     if (o->probe == WAITS || p->lost_ns == 0 || o->refused_ns == 0) return;
     /* A server without a replica of the shard forwards requests to peers, and may still
-     * try a peer that has just stopped. Allow extra time for that attempt. */
+     * try a peer that has just stopped. For such a server, check only requests sent more
+     * than ASKED_MS after any server last stopped or started. */
     const bool holds = (p->voters & 1U << o->machine) != 0;
     const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
     if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
@@ -208,8 +217,8 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
                o->machine + 1, (now_ns - o->asked_ns) / MS_NS);
 }
 
-/* Checks rule P2: once the server knows the new leader, each request must complete within
- * SOON_MS. */
+/* Checks rule P2 in outage_probe.h: once the server knows the new leader, each request
+ * must complete within SOON_MS. */
 static void check_return(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -218,8 +227,8 @@ static void check_return(struct outage_probes *p, const struct outage_probe *o)
 
     if (o->probe == WAITS || o->knows_ns == 0 || p->leader < 0) return;
     if (p->changed_ns + SAMPLE_MS * MS_NS >= p->term_ns)
-        /* Skip the check. Servers have started or stopped since the election, so the
-         * leader may lack a majority. */
+        /* Servers have started or stopped since the election, so the leader may lack a
+         * majority. Do not require a quick reply. */
         return;
     if (o->asked_ns < from_ns) return;
     if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
@@ -236,9 +245,10 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
     const bool young = now_ns < o->life_ns + YOUNG_MS * MS_NS;
 
     w->report.marks[MARK_refusals]++;
-    /* After rejecting a SET, the server must reject later requests quickly (rule P1). A
-     * rejected read does not start that check, because a server also rejects reads when
-     * the leader steps down in an ordinary failover. */
+    /* Once a server has rejected a SET while the majority is down, the server must reject
+     * later requests quickly (rule P1 in outage_probe.h). A rejected WAIT does not count,
+     * because a server also rejects commands that only read when the leader steps down in
+     * an ordinary failover. */
     if (o->refused_ns == 0 && p->lost_ns != 0 && o->probe == SETS &&
         o->asked_ns > o->stood_ns)
         o->refused_ns = now_ns;
@@ -253,9 +263,10 @@ static void refused(struct outage_probes *p, struct outage_probe *o)
                    (o->asked_ns - o->led_ns) / MS_NS);
 }
 
-/* Handles an UNCERTAIN reply. A server that was the leader when the majority went down
- * knows about the outage. That server must therefore reject later requests quickly (rule
- * P1), as if this reply had been a rejection. */
+/* Handles an UNCERTAIN reply, which means that the write may or may not be applied. If
+ * the server was the leader when the request was sent and a majority of the replicas is
+ * down, the server now knows about the outage. The server must then reject later requests
+ * quickly, as after a rejection (rule P1 in outage_probe.h). */
 static void uncertain(struct outage_probes *p, struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -272,7 +283,8 @@ static void take_wait(struct outage_probes *p, struct outage_probe *o, int64_t n
         world_fail(p->world,
                    "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
                    o->machine + 1, n);
-    /* Choose at random whether the next request is another WAIT or a SET. */
+    /* Choose at random whether the probing client's next request is another WAIT
+     * (`unsure` set) or a SET. */
     o->unsure = prng_chance(&p->prng, 500);
     p->world->report.marks[MARK_counted_none]++;
 }
@@ -322,7 +334,9 @@ static void take_bytes(struct outage_probes *p, struct outage_probe *o)
 static void give_up(struct outage_probe *o)
 {
     o->stream = NULL;
-    o->up = o->unsure = false; /* WAIT refers only to writes on the same connection. */
+    /* WAIT refers only to writes on the same connection, so clear `unsure`, which would
+     * make the client send WAIT on the next connection. */
+    o->up = o->unsure = false;
     o->in.len = 0;
     o->probe = RESTS;
     o->leaves = false;

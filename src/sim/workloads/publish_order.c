@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for deferred messages (src/route/publish.h). Publishers pipeline
- * pairs of SET and PUBLISH, where the message is the number of the key. A subscriber reads
- * that key as soon as the message arrives.
+/* A workload (workload.h) that checks that a pub/sub message is not delivered before the
+ * publisher's earlier writes (src/route/publish.h). Publishers pipeline pairs of SET and
+ * PUBLISH, where the message is the number in the key's name. A subscriber reads that key
+ * as soon as the message arrives.
  *
  *   PO1  A subscriber that has received a message finds the key, unless the SET failed.
  *   PO2  The messages of one connection arrive in order, and at most once. */
@@ -15,22 +16,32 @@ enum { PUBLISHERS = 3, PAIRS_MAX = 3, WRITES_MAX = 8000 };
 struct pair {
     uint32_t publisher, connection;
     bool acknowledged; /* The SET has succeeded. */
-    bool missed;       /* A subscriber has received the message, but not found the key. */
+    /* A subscriber received this PUBLISH message, and then did not find the key that the
+     * preceding SET writes. */
+    bool missed;
 };
 
 struct publisher {
-    uint32_t pair;        /* The pair to which the next reply belongs. */
-    uint32_t replies_due; /* An even number means that the next reply is that of SET. */
+    /* Number of the pipelined SET and PUBLISH pair whose SET gets its reply next. */
+    uint32_t pair;
+    /* Number of outstanding replies. SET and PUBLISH alternate, so an even number means
+     * that the next reply is that of a SET. */
+    uint32_t replies_due;
 };
 
 struct subscriber {
-    uint32_t subscribed_on;    /* The connection on which SUBSCRIBE was sent. */
-    uint32_t reading;          /* The pair whose key is being read, or 0. */
-    uint32_t last[PUBLISHERS]; /* The last pair received from each publisher, or 0. */
+    uint32_t subscribed_on; /* The connection on which SUBSCRIBE was sent. */
+    /* Number of the SET and PUBLISH pair whose key the subscriber is reading, or 0. */
+    uint32_t reading;
+    /* For each publisher, the number in the last message that this subscriber received,
+     * or 0. */
+    uint32_t last[PUBLISHERS];
 };
 
 struct publish_order {
-    struct pair pairs[WRITES_MAX + 1]; /* Pairs are numbered from 1. */
+    /* Every SET and PUBLISH pair sent so far, indexed by the pair's number, starting at
+     * 1. */
+    struct pair pairs[WRITES_MAX + 1];
     uint32_t n_pairs;
     struct publisher publishers[PUBLISHERS];
     struct subscriber subscribers[WORKLOAD_CLIENTS - PUBLISHERS];
@@ -62,7 +73,8 @@ static void ask(struct workload_client *m)
     if (!all->created) {
         if (m->number == 0) workload_send(m, "KEYSPACE CREATE news MODE raft SHARDS 2");
     } else if (m->number < PUBLISHERS) {
-        /* The last pairs are kept for the quiet period, whenever that begins. */
+        /* While faults are injected, use only half of the array `pairs`. The other half
+         * is reserved for publishing after the faults have ended. */
         if (all->n_pairs < (m->run->ends ? WRITES_MAX - PAIRS_MAX : WRITES_MAX / 2))
             publish(m, all);
     } else if (all->subscribers[m->number - PUBLISHERS].subscribed_on !=
@@ -73,7 +85,10 @@ static void ask(struct workload_client *m)
     }
 }
 
-/* Checks PO1. The reply to SET and the subscriber's read may arrive in either order. */
+/* Checks that the subscriber found the key after receiving the message with this
+ * `number`, if the key's SET succeeded (rule PO1 in the file header). The reply to SET
+ * and the subscriber's read may arrive in either order, so both events call this
+ * function. */
 static void check_pair(struct workload_run *run, uint32_t number)
 {
     const struct pair *p = &((const struct publish_order *)run->state)->pairs[number];

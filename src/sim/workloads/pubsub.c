@@ -22,9 +22,13 @@ enum {
 
 /* The messages that a subscriber has received from one publisher since subscribing. */
 struct heard_of {
-    uint32_t next; /* Number of the next expected message. */
-    /* A message from this publisher has arrived, so the next message must have exactly
-     * the number `next`. Before the first message, any number up to `next` is allowed. */
+    /* Sequence number of the next message that the subscriber expects from this
+     * publisher. */
+    uint32_t next;
+    /* The subscriber has received a message from this publisher since subscribing, so the
+     * next message must have exactly the number `next`. The first message may have any
+     * number up to `next`, because a message published before the subscription may still
+     * arrive. */
     bool begun;
 };
 
@@ -38,7 +42,9 @@ struct speaker {
     /* Only subscribers use the fields from here to `final`. `hears` means that the client
      * is subscribed, and `by_pattern` means that the client uses PSUBSCRIBE. */
     bool hears, by_pattern;
-    /* Maps each publisher connection to 1 + the number of the last received message. */
+    /* For each publisher connection, 1 + the number of the last message that this
+     * subscriber received from that connection. Used to detect duplicates and
+     * reordering. */
     struct hmap last;
     struct heard_of sayers[SAYERS];
     /* Number of the last message received in the final check, after the faults have
@@ -55,7 +61,9 @@ struct pubsub_clients {
     /* Number of the newest message published in the final check, after the faults have
      * ended. */
     uint32_t final;
-    int64_t counted; /* The subscriber count that PUBLISH returned for message `final`. */
+    /* The subscriber count that PUBLISH returned for the newest message of the final
+     * check, which runs after the faults have ended. */
+    int64_t counted;
     /* Number of servers through which the final check has published a message that
      * reached all subscribers. */
     uint32_t passed;
@@ -86,7 +94,8 @@ static void check_results(struct speaker *p, uint32_t sayer, uint32_t conn, uint
                    " after "
                    "message %" PRIuPTR " (H1)",
                    number_of(p), n, sayer, last - 1);
-    /* NOLINT: the pointer holds a number. */
+    /* NOLINT: the map stores pointers, so the number is cast to a pointer that is never
+     * dereferenced. */
     hmap_put(&p->last, key, (void *)((uintptr_t)n + 1));
     if (nothing_fails(p->all) && (of->begun ? n != of->next : n > of->next))
         world_fail(
@@ -129,8 +138,9 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
                    number_of(p));
     p->waits--;
     if (bytes_equal(what, BYTES_OF("pong"))) return;
-    /* The reply type is "subscribe" or "unsubscribe", with a leading "p" for patterns. An
-     * "s" after that prefix means that the client is now subscribed. */
+    /* The first element of the reply is "subscribe" or "unsubscribe", or "psubscribe" or
+     * "punsubscribe" for a pattern. The letter after the optional "p" is therefore "s" if
+     * the client is now subscribed. */
     p->hears = what.at[p->by_pattern] == 's';
     for (uint32_t i = 0; i < SAYERS; i++)
         p->sayers[i] = (struct heard_of){p->all->list[SUBSCRIBERS + i].said, false};
@@ -139,7 +149,8 @@ static void subscriber_replied(struct speaker *p, const struct parsed_reply *a)
 
 static void subscriber_tick(struct speaker *p)
 {
-    /* Send PING to detect a connection that broke unnoticed. */
+    /* After the faults have ended, a subscriber stays subscribed, and sends PING to
+     * detect a connection that broke unnoticed. */
     if (p->hears && p->all->ends) {
         p->next_ns = p->all->world->time.now_ns + SEC_NS;
         p->waits = 1;
@@ -176,8 +187,8 @@ static bool all_have_heard(const struct pubsub_clients *all)
     return all->counted == SUBSCRIBERS;
 }
 
-/* Checks that a message from any server reaches all subscribers (rule H3). Publishes
- * through one server until that happens, and then moves to the next server. */
+/* Checks that a message from any server reaches all subscribers (rule H3 in pubsub.h).
+ * Publishes through one server until that happens, and then moves to the next server. */
 static void say_last(struct speaker *p)
 {
     struct pubsub_clients *all = p->all;
@@ -185,8 +196,8 @@ static void say_last(struct speaker *p)
 
     if (all->final > 0 && all_have_heard(all)) {
         all->passed++;
-        /* No subscriber has received this new number, so all_have_heard() is false
-         * again. */
+        /* Advance to a message number that no subscriber has received. all_have_heard()
+         * then stays false until a message published through the next server arrives. */
         all->final++;
         caller_next(&p->caller);
         caller_give_up(&p->caller);

@@ -18,9 +18,9 @@ struct pubsub_clients *pubsub_clients_new(struct world *w);
 void pubsub_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void pubsub_clients_begin(struct world *w);
-/* Starts the final check (rule H3), which publishes through each server in turn and waits
- * until all subscribers receive the message. */
+/* Starts the final check (rule H3 in the file header), which publishes through each
+ * server in turn and waits until all subscribers receive the message. */
 void pubsub_clients_finish(struct world *w);
 /* Returns whether a message published through each server has reached all subscribers
- * (rule H3). */
+ * (rule H3 in the file header). */
 bool pubsub_clients_finished(struct world *w);

@@ -22,7 +22,7 @@ enum {
 };
 
 enum wait_kind {
-    WAIT_OK = 1,  /* +OK, +QUEUED or an error. */
+    WAIT_OK = 1,  /* The client expects +OK, +QUEUED or an error. */
     WAIT_APPEND,  /* The reply to an APPEND that has a request id (CLIENT REQUEST). */
     WAIT_TEXT,    /* The reply to the final GET of a key that the clients appended to. */
     WAIT_COUNT,   /* The reply to INCR. */
@@ -97,7 +97,8 @@ struct session_clients {
     struct text **texts;
     uint32_t n_texts, texts_cap;
     bool asking, finishing;
-    uint64_t patience_ns; /* A request is retried for at most this long. */
+    /* A client retries an APPEND with the same request id for at most this long. */
+    uint64_t patience_ns;
     struct {
         char by[WORD_MAX]; /* Id of the last committed write to the watched key. */
         bool known;
@@ -111,9 +112,10 @@ static bool watches(const struct session_clients *rs)
     return (rs->world->plan->traits & PLAN_WATCHERS) != 0;
 }
 
-/* Returns the prefix of the keys to which the deduplication test appends. If the test
- * plan creates the keyspace "own", those keys are stored there, and the clients that test
- * sessions send no INCR or GET. */
+/* Returns the prefix of the keys to which the clients append in order to test request
+ * deduplication. The prefix is "own:" if the test plan creates that keyspace, and
+ * otherwise empty. In a plan with that keyspace, the clients that test sessions send no
+ * INCR or GET. */
 static const char *texts_prefix(const struct session_clients *rs)
 {
     return rs->world->plan->policies[0] != NULL ? "own:" : "";
@@ -248,7 +250,9 @@ static void tick_repeater(struct session_client *r)
 static void begin_session(struct session_client *r)
 {
     if (r->token[0] == 0) {
-        buf_putf(&r->out, "SESSION TOKEN\r\n"); /* SESSION TOKEN also begins a session. */
+        /* The client has no token to resume. SESSION TOKEN begins a new session and
+         * returns a token. */
+        buf_putf(&r->out, "SESSION TOKEN\r\n");
         expect(r, WAIT_TOKEN, 0);
         return;
     }
@@ -426,7 +430,9 @@ static void take_text(struct session_client *r, const struct parsed_part *p)
     struct text *t = r->all->texts[r->reads];
 
     if (p->type == '-') {
-        t->read_asked = false; /* The GET failed, so a client must read this key again. */
+        /* The final GET of the key failed, so clear the flag to make a client send the
+         * GET again. */
+        t->read_asked = false;
         take_error(r, p->b);
         return;
     }
@@ -528,8 +534,9 @@ static void take_bytes(struct session_client *r)
 /* ---- connections ---- */
 
 /* Closes the connection. Outstanding requests have an unknown outcome. The client will
- * resume the session from the last session token, so the session is now only guaranteed
- * the counter values seen before that token. */
+ * resume its session from the last SESSION TOKEN reply, which covers only what the
+ * session had seen until then. The lowest counter values that later reads may return
+ * (`seen`) are therefore reset to the values from that time. */
 static void give_up(struct session_client *r)
 {
     for (uint32_t i = 0; i < r->n_waits; i++)
@@ -580,8 +587,9 @@ static void dial(struct session_client *r)
 
     r->target = (r->target + 1 + (uint32_t)prng_below(&r->prng, w->plan->machines - 1)) %
                 w->plan->machines;
-    /* Clients that test WATCH prefer the leader. A partitioned leader is the server most
-     * likely to return writes that are later lost. */
+    /* Clients that test WATCH often connect to the leader. If that leader is then
+     * partitioned, it is the server most likely to return values whose writes are later
+     * lost. */
     const int leader = world_leader(w, world_first_group(w));
     if (watches(r->all) && leader >= 0 && prng_chance(&r->prng, 500))
         r->target = (uint32_t)leader;

@@ -41,8 +41,9 @@ void session_clients_finish(struct world *w);
  * appended to has been read. */
 bool session_clients_finished(struct world *w);
 /* Checks at the end of a run that each retried APPEND was applied at most once, and
- * exactly once if acknowledged (rule O1). */
+ * exactly once if acknowledged (rule O1 in the file header). */
 void session_clients_check(struct world *w);
 /* Checks that no EXEC in the newly committed log entry `e` missed a change to a watched
- * key (rule O4). `e` is NULL if the server has already evicted the entry from memory. */
+ * key (rule O4 in the file header). `e` is NULL if the server has already evicted the
+ * entry from memory. */
 void session_clients_committed(struct world *w, const struct raft_entry *e);

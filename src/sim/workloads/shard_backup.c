@@ -17,7 +17,8 @@ struct shard_backup_client {
     /* The client is pausing, and sends the next BACKUP NEXT when its timer fires. */
     bool idles;
     enum { RESTS = 0, BEGINS, TAKES } state;
-    uint64_t begun_ns, told_ns; /* Times of BACKUP BEGIN and of the reply. */
+    /* When the client sent BACKUP BEGIN, and when the reply to that command arrived. */
+    uint64_t begun_ns, told_ns;
     struct backup_contents copy;
 };
 

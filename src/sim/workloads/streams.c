@@ -11,8 +11,9 @@ enum {
      * groups and makes the final reads, and never sends a blocking read. */
     FOREMAN = WORKLOAD_CLIENTS - 1,
     RECENT = 8,
-    /* Time allowed for blocked readers to wake after an XADD. A leader keeps the blocked
-     * readers of an unreachable server in its wait queue for half this time. */
+    /* Time allowed for clients blocked in XREADGROUP to wake after an XADD. The time is
+     * long because a leader keeps the blocked clients of an unreachable server in its
+     * wait queue for half this time. */
     WAKES_MS = 10000,
 };
 
@@ -26,8 +27,8 @@ static const struct step {
     {ERRAND_CREATE, 0},
     {ERRAND_CREATE, 1},
     /* After the faults have ended, the next three requests repeat for as long as any
-     * client is blocked. They read both consumer groups to the end, and add an entry to
-     * wake the blocked readers. */
+     * client is blocked in XREADGROUP. The two reads consume all undelivered entries of
+     * both consumer groups. The XADD then adds an entry to wake the blocked clients. */
     {ERRAND_READ, 0},
     {ERRAND_READ, 1},
     {ERRAND_ADD, 0},
@@ -56,15 +57,15 @@ struct consumers {
      * are 0. */
     uint64_t recent[GROUPS][RECENT];
     uint64_t newest; /* The highest id that an XADD has returned. */
-    /* The value of `newest` when the coordinating client last paused to let blocked
-     * readers wake, or 0. After that pause, no reader may be blocked while an entry up to
-     * this id is undelivered. */
+    /* The highest stream id that had been added when the client that coordinates the test
+     * last paused for WAKES_MS, or 0. The pause lets blocked readers wake. After the
+     * pause, no reader may be blocked while an entry up to this id is undelivered. */
     uint64_t offered;
     uint32_t step;
     /* The faults have ended, and the coordinating client has begun its final requests. */
     bool winds_up;
-    /* The coordinating client has already paused for blocked readers before its current
-     * request. */
+    /* The client that coordinates the test has already waited WAKES_MS for blocked
+     * readers to wake, and so can send its next request without another pause. */
     bool paused;
 };
 

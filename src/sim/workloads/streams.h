@@ -71,8 +71,8 @@ struct errand {
     uint32_t consumer;
     uint64_t asked_ns;
     uint64_t told_ns; /* Time of the reply, or NEVER_NS if the request did not succeed. */
-    /* The stream entries that this request or its reply names: `n` elements of
-     * `history.mentions`, starting at `first`. */
+    /* The stream entries that appear in this request or in its reply. They are stored as
+     * `n` elements of the array `history.mentions`, starting at index `first`. */
     uint32_t first, n;
     bool noack;   /* The request is a read with NOACK. */
     bool removed; /* XACK returned 1. */

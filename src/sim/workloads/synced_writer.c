@@ -10,7 +10,8 @@
 struct writer {
     bool created, waits;
     /* Number of the connection on which the last INCR succeeded, or 0 if the client has
-     * sent another command since. */
+     * sent another command since. WAITAOF covers only the writes of its own
+     * connection. */
     uint32_t wrote_on;
     int64_t written, synced;
 };

@@ -1,17 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for TTL extensions of merged values in MODE multi
- * (src/shard/multi/site_extend.c). Clients create bitmaps and HyperLogLogs with a short TTL,
- * and add items to them at all replicas. An item is a bit or an element. For most keys, one
- * client sends PEXPIRE or PERSIST meanwhile. A key is never created a second time.
+ * (src/shard/multi/site_extend.c). Clients create bitmaps and HyperLogLogs with a short
+ * TTL, and add items to them at all replicas. An item is a bit or an element. For most
+ * keys, one client concurrently extends the TTL with PEXPIRE or PERSIST. A key is never
+ * created a second time.
  *
- *   TE1  If the extension was acknowledged, all replicas finally have every acknowledged
- *        item, including items that were added concurrently under the short TTL.
+ *   TE1  If the extension was acknowledged, all replicas finally have every
+ *        acknowledged item, including items that were added concurrently under the
+ *        short TTL.
  *   TE2  If no extension was applied, the key finally expires at all replicas.
  *
- * TE1 has two exceptions. It does not hold across a state transfer, so
- * the plan must have PLAN_LONG_LOGS. It also does not cover an item that a replica adds under
- * the short TTL after that replica has received the extension. To detect this case, the
- * extension also sets the marker key "ttl:N.seen". */
+ * TE1 has two exceptions. First, TE1 does not hold if a replica catches up from a full
+ * copy of another replica's data, so the test plan must have PLAN_LONG_LOGS. Second, TE1
+ * does not cover an item that a replica adds under the short TTL after that replica has
+ * received the extension. To detect this case, the extension also sets the marker key
+ * "ttl:N.seen". */
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
@@ -30,7 +33,9 @@ enum action { CREATES = 1, ADDS, EXTENDS, CHECKS };
 /* Keys with an even number are bitmaps, and the others are HyperLogLogs. */
 struct key {
     uint32_t n_items; /* Number of items that have been sent. */
-    /* One bit for each item that was acknowledged, and for each item that may be applied. */
+    /* Bit masks of the items (bitmap bits or HyperLogLog elements) added to the key.
+     * `acknowledged` has the items that must survive a TTL extension. `possible` has
+     * every item whose write may have been applied. */
     uint32_t acknowledged, possible;
     bool extension_sent;
     enum fate extension;
@@ -58,8 +63,11 @@ static bool is_bitmap(uint32_t key)
     return key % 2 == 0;
 }
 
-/* Sends a script that adds the key's next item. Only the first item creates the key. The script
- * returns 0 if the key is absent, 2 if TE1 does not cover the item, and otherwise 1. */
+/* Sends a script that adds the next item (a bit or a HyperLogLog element) to the key.
+ * Only the first item creates the key. The script returns 0 if the key is absent, and
+ * normally 1 otherwise. The script returns 2 if the replica has received the TTL
+ * extension but the key still has the short TTL. Such an item is allowed to expire (an
+ * exception to rule TE1 in the file header). */
 static void send_item(struct workload_client *m, struct extender *e, struct key *k)
 {
     const char *command = is_bitmap(e->key) ? "SETBIT" : "PFADD";
@@ -117,7 +125,8 @@ static void send_check(struct workload_client *m, struct extenders *all,
 {
     const uint64_t now_ns = m->run->world->time.now_ns;
 
-    /* The checks begin when every write has an outcome and every short TTL has ended. */
+    /* The final reads begin only when no write is outstanding and every TTL that was not
+     * extended has ended. */
     if (all->deadline_ns == 0) {
         if (workload_waits(m->run)) return;
         all->check_ns = now_ns + 2 * TTL_MS * MS_NS;
@@ -145,8 +154,9 @@ static void ask(struct workload_client *m)
     }
 }
 
-/* Returns whether the reply to GET or PFCOUNT shows all items in the mask `least`, and only
- * items in the mask `most`. */
+/* Returns whether the reply to GET or PFCOUNT shows all items in the bit mask `least`,
+ * and only items in the bit mask `most`. An item is a bit of a bitmap, or an element of a
+ * HyperLogLog. */
 static bool shows(struct bytes reply, uint32_t least, uint32_t most)
 {
     struct cursor in = cursor_of(reply);
@@ -162,7 +172,10 @@ static bool shows(struct bytes reply, uint32_t least, uint32_t most)
     return (least & ~items) == 0 && (items & ~most) == 0;
 }
 
-/* Checks TE1 and TE2. A key with an unexpected value is read again until the deadline. */
+/* Checks the reply to a final read. A key whose TTL was extended must have every
+ * acknowledged item, and a key without an extension must have expired (rules TE1 and TE2
+ * in the file header). The replicas may still be converging, so an unexpected value fails
+ * the run only after `deadline_ns`. Until then the key is read again. */
 static void check_key(struct workload_client *m, struct extender *e, struct bytes reply)
 {
     struct extenders *all = m->run->state;
@@ -197,7 +210,9 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         if (fate == FATE_DONE) check_key(m, e, reply);
         return;
     }
-    if (reply_begins(reply, ":0")) fate = FATE_REFUSED; /* The replica lacks the key. */
+    /* The script returns 0 if the key does not exist on this replica, and then adds or
+     * extends nothing. */
+    if (reply_begins(reply, ":0")) fate = FATE_REFUSED;
     if (e->action == EXTENDS) {
         k->extension = fate;
         return;

@@ -34,13 +34,16 @@ struct workload_run {
     struct world *world;
     void *state; /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
-    bool ends; /* The quiet period has begun, so the workload should finish. */
+    /* All faults have ended, so the workload should make its final checks and set
+     * `done`. */
+    bool ends;
     bool done; /* The workload sets this when finished. */
 };
 
 struct workload {
     size_t state_bytes;
-    /* Initializes the state, which starts zeroed. May be NULL. */
+    /* Initializes the workload's private state run->state, which starts zeroed. This
+     * callback may be NULL. */
     void (*begin)(struct workload_run *run);
     /* Called when a client may send a request. Sending is optional. */
     void (*ask)(struct workload_client *m);
@@ -51,13 +54,16 @@ struct workload {
     void (*pushed)(struct workload_client *m, struct bytes message);
     uint32_t pause_ms; /* Maximum pause between a reply and the next request. */
     /* Clients send without waiting for replies, and are the only users of the keyspace
-     * "own". `told` must set `waits` again while replies are outstanding. */
+     * under test ("own"). The framework clears the client's `waits` flag at each reply,
+     * so the callback `told` must set that flag again while more replies are
+     * outstanding. */
     bool open_loop;
     const char *stuck; /* The failure message if the workload does not finish. */
 };
 
-/* Sends a command in inline form. The line ending is added. To pipeline commands, separate
- * them with "\r\n", and set `waits` again in `told` while replies are outstanding. */
+/* Sends a command in RESP inline form, and adds the line ending. To pipeline commands,
+ * separate them with "\r\n". The workload's `told` callback must then set m->waits again
+ * after each reply except the last. */
 void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Returns whether the reply starts with `text`. */
 bool reply_begins(struct bytes reply, const char *text);
@@ -71,14 +77,26 @@ void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind
 /* Returns whether the workload has finished. */
 bool workload_finished(struct world *w);
 
-extern const struct workload workload_streams;       /* See streams.h. */
-extern const struct workload workload_functions;     /* See functions.c. */
-extern const struct workload workload_links;         /* See broken_links.c. */
-extern const struct workload workload_databases;     /* See databases.c. */
-extern const struct workload workload_open_loop;     /* See open_loop.c. */
-extern const struct workload workload_counters;      /* See counter_reader.c. */
-extern const struct workload workload_key_lists;     /* See key_lister.c. */
-extern const struct workload workload_synced_writes; /* See synced_writer.c. */
-extern const struct workload workload_exec_steps;    /* See exec_steps.c. */
-extern const struct workload workload_publish_order; /* See publish_order.c. */
-extern const struct workload workload_ttl_extension; /* See ttl_extension.c. */
+/* Tests streams and consumer groups. See streams.h. */
+extern const struct workload workload_streams;
+/* Tests FUNCTION LOAD and FCALL. See functions.c. */
+extern const struct workload workload_functions;
+/* Tests partial and complete partitions. See broken_links.c. */
+extern const struct workload workload_links;
+/* Tests numbered databases. See databases.c. */
+extern const struct workload workload_databases;
+/* Tests clients that do not wait for replies. See open_loop.c. */
+extern const struct workload workload_open_loop;
+/* Tests MODE multi counters on servers without a replica. See counter_reader.c. */
+extern const struct workload workload_counters;
+/* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See key_lister.c. */
+extern const struct workload workload_key_lists;
+/* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */
+extern const struct workload workload_synced_writes;
+/* Tests transactions that the server splits into steps. See exec_steps.c. */
+extern const struct workload workload_exec_steps;
+/* Tests that PUBLISH does not overtake earlier writes. See publish_order.c. */
+extern const struct workload workload_publish_order;
+/* Tests TTL extensions that are concurrent with MODE multi writes. See
+ * ttl_extension.c. */
+extern const struct workload workload_ttl_extension;

@@ -236,7 +236,8 @@ void disk_sync_failed(struct disk *d, uint32_t file, struct prng *prng)
         struct disk_write *w = &d->writes[i];
         if (w->file != file) continue;
         if (prng_chance(prng, 500)) write_durable(d, w, 0, w->len);
-        /* Later syncs skip this write, whether or not the data reached the disk. */
+        /* After a failed sync, later syncs no longer make this write durable, whether or
+         * not the data reached the disk. */
         w->lost = true;
     }
 }
@@ -293,8 +294,9 @@ struct disk_loss disk_power_cut(struct disk *d, struct prng *prng)
     return loss;
 }
 
-/* Returns whether the byte range `e` overlaps an unsynced write, or overlaps data that
- * was synced later than sync number `newest`. */
+/* Returns whether the byte range `e` of a file was written recently. That is the case if
+ * the range overlaps an unsynced write, or data that a sync after sync number `newest`
+ * made durable. */
 static bool is_young(const struct disk *d, const struct disk_extent *e, uint64_t newest)
 {
     const uint64_t end = e->offset + e->len;
@@ -370,8 +372,9 @@ bool disk_shorten(struct disk *d, struct prng *prng)
     struct disk_file *f = some_place(d, prng, &at);
 
     if (f == NULL) return false;
-    /* Often truncate the file within the WAL segment header. Keep at least one byte,
-     * because the server cannot recognize that an empty file once held a segment. */
+    /* In a third of the cases, cut the file so short that even the WAL segment header is
+     * incomplete. Keep at least one byte, because the server cannot recognize that an
+     * empty file once held a segment. */
     if (prng_below(prng, 3) == 0) at %= WAL_SEGMENT_HEAD;
     if (at == 0) at = 1;
     writes_forget(d, f->id);

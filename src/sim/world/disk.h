@@ -56,7 +56,7 @@ struct disk {
     /* Sectors that are unreadable until they are overwritten or disk_mend() is called. */
     struct disk_spoiled {
         uint32_t file;
-        uint64_t offset; /* Start of the sector. */
+        uint64_t offset; /* Offset in the file at which the unreadable sector starts. */
     } spoiled[DISK_SPOILED_MAX];
     uint32_t n_spoiled;
 };
@@ -92,8 +92,8 @@ void disk_sync_failed(struct disk *d, uint32_t file, struct prng *prng);
 
 /* Keeps, drops or tears each unsynced write, and returns the counts. */
 struct disk_loss disk_power_cut(struct disk *d, struct prng *prng);
-/* Flips one bit in data that was synced before the last `spare` syncs. Returns false if
- * no such data was found. */
+/* Simulates corruption by flipping one bit in synced data. Data from the most recent
+ * `spare` syncs is left intact. Returns false if no older data was found. */
 bool disk_flip(struct disk *d, uint64_t spare, struct prng *prng);
 /* Makes reads of one recently synced sector fail with EIO. Returns false if no sector was
  * made unreadable. */

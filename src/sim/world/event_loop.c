@@ -102,7 +102,9 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
                               : server_client_space(l->server, conn, &room);
         size_t len = in->len < room ? in->len : room;
         if (len > budget) len = budget;
-        if (room == 0 || to == NULL) return; /* The server is closing the connection. */
+        /* The server offers no buffer for the received bytes, because the server is
+         * closing the connection. */
+        if (room == 0 || to == NULL) return;
         memcpy(to, in->at, len);
         world_trace(w, s->id * 2 + (uint64_t)side, hash64((struct bytes){in->at, len}));
         if (s->peer)
@@ -269,8 +271,8 @@ static void perform_send(struct machine *m, const struct server_action *a)
     struct process *l = m->process;
     struct net_stream *s = hmap_find(&l->streams, a->conn.v);
 
-    /* The other side closed the connection in this iteration, so the bytes are
-     * dropped. */
+    /* The other end closed the connection earlier in this event loop iteration, so drop
+     * the bytes that the server wants to send. */
     if (s == NULL) return;
     const size_t taken = net_send(&m->world->net, s, side_of(m, s, a->conn), a->bytes);
     const bool soon = server_sent(l->server, a->conn, taken);

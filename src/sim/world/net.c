@@ -377,7 +377,9 @@ static void on_dialer_opened(void *ctx, uint64_t id, uint64_t unused)
     struct net_stream *s = stream_of(n, id);
 
     (void)unused;
-    if (s->pipes[0].ended) return; /* The connection ended in the meantime. */
+    /* The connection ended before the dialing side learned that it was open, so do not
+     * report the connection as opened. */
+    if (s->pipes[0].ended) return;
     s->ends[0].open = true;
     n->user.opened(n->user.ctx, s, 0);
     if (s->pipes[1].readable.len > 0) n->user.readable(n->user.ctx, s, 0);
@@ -462,7 +464,8 @@ void net_mend(struct net *n, uint32_t from, uint32_t to)
                 net_break(n, s);
                 continue;
             }
-            /* The bytes arrive with the sender's next TCP retransmission. */
+            /* The link works again. The bytes that were held back arrive after a random
+             * delay, which stands for the sender's next TCP retransmission. */
             const uint64_t at = n->time->now_ns + prng_below(&n->prng, 400 * MS_NS);
             for (struct net_chunk *c = p->head; c != NULL; c = c->next) {
                 if (c->arrives_ns < at) c->arrives_ns = at;

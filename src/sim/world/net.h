@@ -23,7 +23,8 @@ struct net_chunk;
 
 struct net_pipe {
     struct net_chunk *head, *tail; /* Chunks in transit, oldest first. */
-    /* Bytes in transit, and the arrival time of the newest chunk. */
+    /* `on_way` is the number of bytes in transit. `arrival_ns` is when the most recently
+     * sent bytes will arrive. */
     uint64_t on_way, arrival_ns;
     /* When the first chunk began to wait because the link is cut. */
     uint64_t held_since_ns;
@@ -37,7 +38,8 @@ struct net_pipe {
     /* The bytes of an incomplete frame, kept until the sender writes the rest. */
     struct buf frames;
     struct buf late; /* A frame that is held back so that later frames overtake it. */
-    /* Number of frames that will still be delivered before the held-back frame `late`. */
+    /* To simulate reordering, one frame is held back in `late`. This many more frames are
+     * delivered before that frame. */
     uint32_t late_by;
 };
 
@@ -51,7 +53,7 @@ struct net_end {
 };
 
 struct net_stream {
-    uint64_t id;              /* Ids start at 1. */
+    uint64_t id;              /* Identifies the simulated connection. Ids start at 1. */
     bool peer;                /* True if both ends are servers. */
     struct net_end ends[2];   /* ends[0] is the end that dialed. */
     struct net_pipe pipes[2]; /* pipes[i] carries the bytes that ends[i] sends. */
@@ -63,8 +65,9 @@ enum net_accept_result { NET_ACCEPTED = 1, NET_REFUSED, NET_NOBODY };
  * event. */
 struct net_user {
     void *ctx;
-    /* Handles an incoming connection. To accept, fill in `process` and `conn` of
-     * s->ends[1] and return NET_ACCEPTED. NET_NOBODY lets the attempt time out. */
+    /* Handles an incoming connection. To accept, the callback fills in `process` and
+     * `conn` of s->ends[1] and returns NET_ACCEPTED. Returning NET_NOBODY means that no
+     * machine responds, so the connection attempt times out. */
     enum net_accept_result (*accept)(void *ctx, struct net_stream *s);
     void (*opened)(void *ctx, struct net_stream *s, int side);
     /* Reports a failed connection attempt to the end that dialed. */

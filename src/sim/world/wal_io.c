@@ -23,7 +23,8 @@ static uint64_t op_latency(struct machine *m, const struct wal_op *op)
         ns = (a < b ? a : b) * 1000;
     }
     ns *= m->disk_factor;
-    /* Limit the latency, because overlapping slow-disk faults multiply their factors. */
+    /* Limit the disk latency. Each active slow-disk fault multiplies disk_factor, so
+     * overlapping faults could make the latency extreme. */
     if (ns > DISK_SLOWEST_NS) ns = DISK_SLOWEST_NS;
     if (m->disk_stalled_until_ns > w->time.now_ns)
         ns += m->disk_stalled_until_ns - w->time.now_ns;

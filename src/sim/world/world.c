@@ -167,8 +167,9 @@ static void draw_limits(struct world *w, struct machine *m)
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
     if ((w->plan->traits & PLAN_WILD_CLOCKS) != 0)
         m->wall_offset_ms = (int64_t)prng_below(&p, 7200000) - 3600000;
-    /* Never give machine 0 the wrong wall clock at the start. Machine 0 creates the
-     * cluster, so its clock alone defines the cluster's time until other servers join. */
+    /* With PLAN_WRONG_CLOCK, one machine starts with a wall clock that is wrong by hours,
+     * but never machine 0. Machine 0 creates the cluster, so its clock alone defines the
+     * cluster's time until other servers join. */
     const bool wrong = (w->plan->traits & PLAN_WRONG_CLOCK) != 0 && m->index != 0 &&
                        m->index == plan_victim(w->plan, w->seed);
     if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;

@@ -59,16 +59,18 @@ enum moment {
     MOMENT_LEADS,        /* A leader is elected. */
     MOMENT_COMMITS,      /* A leader commits for the first time in its term. */
     MOMENT_INSTALLED,    /* A replica has installed a snapshot. */
-    MOMENT_HALVED,       /* Part of a checkpoint is written, and more will follow. */
-    MOMENT_JOINT,        /* A joint consensus begins. */
-    /* A replica learns that FAILOVER FORCE has begun a new epoch, before the old leader
-     * does. */
+    /* A server has written part of a checkpoint to the storage engine, and more parts
+     * will follow. */
+    MOMENT_HALVED,
+    MOMENT_JOINT, /* A Raft membership change enters joint consensus. */
+    /* A replica learns that FAILOVER FORCE has begun a new epoch (range of terms), while
+     * the old leader does not know that yet. */
     MOMENT_FENCE,
     MOMENT_ASKED, /* A client sends a cross-shard transaction. */
     /* A shard has prepared its part of a cross-shard transaction (two-phase commit). */
     MOMENT_PREPARED,
-    /* The first shard has prepared its part of a retried cross-shard transaction. A retry
-     * prepares the shards one at a time. */
+    /* The coordinator is retrying an aborted cross-shard transaction, and the first shard
+     * has prepared its part. Such a retry prepares the shards one at a time. */
     MOMENT_AGAIN,
     MOMENT_EPOCH, /* The first leader after a FAILOVER FORCE is elected. */
     MOMENT_END,
@@ -85,9 +87,9 @@ enum input_kind {
     INPUT_ROLLBACK_DONE,
 };
 
-/* Limit on queued background WAL operations (flag `beside`). A server needs one sync of
- * the log, plus one write and one sync of the note that marks a segment as retired
- * (wal.h). */
+/* Maximum number of queued background WAL operations (wal_op.beside). A server needs at
+ * most three: one sync of the log, and one write and one sync of a retirement note. That
+ * note marks a WAL segment whose file is about to be reused (wal.h). */
 enum { BESIDES_MAX = 4 };
 
 struct input {
@@ -129,7 +131,9 @@ struct process {
      * concurrently with `ops`. */
     struct wal_op besides[BESIDES_MAX];
     uint32_t n_besides;
-    uint64_t beside_from; /* Value of disk.written when besides[0] started. */
+    /* Number of disk writes that had been made when the running background WAL operation
+     * started. A background sync makes only those writes durable. */
+    uint64_t beside_from;
     struct kv_job **jobs;
     uint32_t n_jobs, jobs_cap;
 };
@@ -145,20 +149,25 @@ struct machine {
     struct process *process; /* NULL while no process is running. */
     bool removal_asked;      /* The operator has asked to remove this server. */
     bool removed;            /* The server is out of the cluster and is not restarted. */
-    uint32_t away; /* Number of active faults that keep the machine powered off. */
+    /* Number of active faults that keep the machine powered off. The machine is not
+     * restarted until this is 0. */
+    uint32_t away;
     /* The id that this machine's server had before the machine last lost its disk
      * (lost_disk.h). */
     struct server_id lost_id;
-    /* Used only on the spare machine, which starts from a disk that another machine has
-     * lost (lost_disk.h): 1 + the index of the fault that lost the disk. */
+    /* Used only on the spare machine, which starts a server from a disk that another
+     * machine has lost (lost_disk.h). This is 1 + the index in the fault schedule of the
+     * fault that took that disk away. */
     uint64_t lost_number;
     bool recovering; /* The next process runs `sennit recover`. */
     bool outcast;    /* `sennit recover` has rebuilt the cluster without this server. */
-    /* If `wanted` is set, the simulated service manager restarts the process after an
-     * exit. */
+    /* `power` means that the machine has power. `started` means that a server has been
+     * started on the machine. `wanted` means that the simulated service manager restarts
+     * the server process after an exit. */
     bool power, started, wanted;
     struct server_limits limits;
-    /* If not 0, each event loop iteration handles only one input. */
+    /* If not 0, each event loop iteration of the server handles only one input, such as
+     * one network read, instead of all queued inputs. */
     uint32_t one_input_at_once;
 
     /* The monotonic clock is anchor_local_ns + (now - anchor_ns) * (1e6 + rate_ppm) /
@@ -201,8 +210,9 @@ struct world {
     uint64_t incarnations;
     uint64_t faults_began_ns; /* When the fault phase began. */
     bool calm;
-    /* A FAULT_KILL with n = 1 is skipped before this time, because the server that the
-     * previous such fault killed has not yet restarted and reconnected. */
+    /* Kill faults with the parameter n = 1 must not overlap. Such a FAULT_KILL is skipped
+     * before this time, at which the previously killed server has restarted and
+     * reconnected. */
     uint64_t well_ns;
     uint32_t founder; /* The machine that new servers contact to join. */
     /* Number of servers that lost their disk and have not rejoined (lost_disk.h). */
@@ -211,13 +221,16 @@ struct world {
      * (disaster.c). `survivor` is the machine that is not lost. `old_returning` is the
      * number of lost machines that will return with their old disks. */
     uint32_t survivor, old_returning;
-    uint64_t cut_ns, lost_ns; /* Writes acknowledged between these times may be lost. */
-    uint64_t recovered_ns;    /* When the recovery finished, or 0. */
+    /* In a test of `sennit recover`, writes that were acknowledged between these times
+     * are allowed to be lost. */
+    uint64_t cut_ns, lost_ns;
+    uint64_t recovered_ns; /* When the recovery finished, or 0. */
     /* The values in the surviving machine's stores and logs before `sennit recover`. */
     struct buf survived;
     struct buf rolled_back; /* Everything that servers have written to rollback/. */
-    /* For each enum moment value, 1 + the index of the fault that waits for that event,
-     * or 0. */
+    /* Some faults begin only when an event such as an election happens. For each such
+     * event (enum moment), this is 1 + the index in the fault schedule of the waiting
+     * fault, or 0. */
     uint64_t waiting[MOMENT_END];
     struct clients *clients;
     /* Each pointer from here to `workload_run` is NULL if the test plan does not use that
@@ -287,9 +300,10 @@ struct instant world_instant(const struct machine *m);
 int world_leader(struct world *w, struct group_id group);
 /* Returns the machine's replica of the group, or NULL. */
 struct shard *world_replica(const struct machine *m, struct group_id group);
-/* Returns the Raft group that faults and clients should target. If the test plan creates
- * its own keyspace, this is the group with the highest id. Otherwise this is the group
- * with the lowest id, excluding the meta shard. */
+/* Returns the Raft group under test, which faults and clients should target. If the test
+ * plan creates its own keyspace, this is the group with the highest id. Otherwise this is
+ * the group with the lowest id, excluding the meta shard, which stores the cluster
+ * metadata. */
 struct group_id world_first_group(struct world *w);
 
 /* Schedules all faults of the run, starting now. Also starts the simulated service

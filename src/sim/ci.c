@@ -257,8 +257,8 @@ struct hunt {
     const struct tally *tally;
     enum mutant mutant;
     uint32_t n_plans;
-    /* Number of seeds before the seed that detected this bug in the past. These seeds are
-     * tried last. */
+    /* Number of seeds to skip, so that the search starts at the seed that detected this
+     * deliberate bug (mutant) in the past. The skipped seeds are tried last. */
     uint64_t seeds_skipped;
     bool caught;
     const struct plan *plan;

@@ -11,9 +11,9 @@
 
 enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
 
-/* A mark counts how often an event happens in a run. Each plan lists the marks that the
- * seeds must reach. If no seed reaches a listed mark, the faults are too mild or a code
- * path is dead. */
+/* A mark is a coverage counter, which counts how often an event happens in a run. Each
+ * test plan lists the marks that must be above 0 for at least one seed. If a listed mark
+ * stays 0 for all seeds, the faults are too mild or a code path is dead. */
 #define MARKS                                                                            \
     MARK(answered, "operations that got a result")                                       \
     MARK(refused, "operations rejected and not applied")                                 \
@@ -156,5 +156,5 @@ struct report {
 
 /* Writes the report and exits the process. */
 _Noreturn void report_end(const struct report *report);
-/* Returns the description of a mark. */
+/* Returns the description of a coverage counter (mark), such as "leaders elected". */
 const char *mark_text(enum mark mark);

@@ -38,8 +38,8 @@ static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS,
 
 static bool converged(struct world *w)
 {
-    /* Test for convergence only after every 64th event, because the test is slower than
-     * processing an event. */
+    /* Test whether the replicas have converged only after every 64th simulation event,
+     * because the test is slower than processing an event. */
     return w->time.happened % 64 == 0 && checks_converged(w, NULL) &&
            sites_converged(w, NULL);
 }

@@ -21,5 +21,7 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
     if (s->route->going_on == NULL) s->route->going_on_end = &s->route->going_on;
     *s->route->going_on_end = c;
     s->route->going_on_end = &c->going_next;
-    client_ctx_touch(s, c); /* Reading from the socket may have to resume too. */
+    /* Also schedule the client's processing at the end of this event loop iteration,
+     * which resumes reading from the socket if reading was paused. */
+    client_ctx_touch(s, c);
 }

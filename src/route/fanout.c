@@ -50,7 +50,8 @@ enum fanout_kind {
 
 struct fanout_shard {
     struct group_id group;
-    uint32_t ordinal; /* Identifies the shard's keyspace in a SCAN cursor. */
+    /* Number of the shard's keyspace, as stored in the upper bits of a SCAN cursor. */
+    uint32_t ordinal;
     enum policy_read read;
     uint64_t maxlag_ms;
 };
@@ -60,12 +61,13 @@ struct fanout {
     enum command_id command;
     enum fanout_kind kind;
     uint8_t database; /* The client's database. */
-    struct buf text;  /* Storage for the copied arguments. */
+    /* Holds a copy of the command's arguments. `args` points into this buffer. */
+    struct buf text;
     struct bytes *args;
     uint32_t n_args;
     struct fanout_shard *shards;
-    /* `at` is the current index in `shards`. `first` is the index at which RANDOMKEY
-     * starts. */
+    /* `at` is the index in `shards` of the shard being visited. `first` is the index of
+     * the shard at which RANDOMKEY starts to look for a key. */
     uint32_t n_shards, at, first;
     struct slot_range slots; /* Only keys in these hash slots are reported. */
     uint64_t place, count;
@@ -125,9 +127,10 @@ static uint64_t place_of_slot(uint32_t slot)
     return (uint64_t)slot << PLACE_SLOT_SHIFT;
 }
 
-/* Fills f->shards with the shards that overlap f->slots. Skips keyspaces whose number in
- * a SCAN cursor (ordinal_of()) is below `from`. If `only` is not NULL, only that keyspace
- * is used. Commands that report keys use only the client's database. */
+/* Fills f->shards with the shards that the command must visit: those with hash slots in
+ * f->slots. Skips keyspaces whose number, as stored in a SCAN cursor (ordinal_of()), is
+ * below `from`. If `only` is not NULL, only that keyspace is used. Commands that report
+ * keys use only the client's database. */
 static void shards_list(struct server *s, struct fanout *f, uint32_t from,
                         const struct meta_keyspace *only)
 {
@@ -206,8 +209,8 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
     task_call(s, &f->task, r);
 }
 
-/* Sends a SCAN from f->place to the current shard, with the largest COUNT that a shard
- * processes in one call. */
+/* Sends a SCAN to the shard being visited, starting at position f->place in the key
+ * order. COUNT is the largest that a shard processes in one call. */
 static void walk_submit(struct server *s, struct fanout *f, struct bytes pattern)
 {
     char place[I64_TEXT_MAX];
@@ -275,7 +278,9 @@ static void part_begin(struct server *s, struct fanout *f)
 
 struct walk_part {
     bool end;
-    uint64_t place; /* Position at which the scan continues, unless `end` is set. */
+    /* Position in the shard's key order at which the scan continues. Not used if `end` is
+     * set. */
+    uint64_t place;
     uint64_t n_keys;
     struct bytes keys; /* The keys, as RESP bulk strings. */
 };
@@ -297,8 +302,9 @@ static bool walk_read(struct bytes part, struct walk_part *out)
     return true;
 }
 
-/* Drops the keys after the last hash slot in f->slots, and ends the scan of this shard
- * once that slot is passed. Returns false if the reply is malformed. */
+/* Removes from a shard's SCAN result (`part`) the keys that come after the last hash slot
+ * in f->slots, and ends the scan of this shard once that slot is passed. Returns false if
+ * the result is malformed. */
 static bool walk_cut(const struct fanout *f, struct walk_part *part)
 {
     struct cursor in = cursor_of(part->keys);
@@ -409,10 +415,11 @@ static uint64_t keys_before(const struct meta_shard *shard, uint64_t n, uint32_t
     return n * (slot - shard->slot_first) / (1u + shard->slot_last - shard->slot_first);
 }
 
-/* Adds a shard's `n` keys to the DBSIZE result. A shard knows only its total, not the
- * count per hash slot. So for a slot range, a small shard is scanned. Scanning a large
- * shard would take seconds, so the count is estimated from an even distribution. In both
- * cases the results of all cluster nodes add up to the true total. */
+/* Adds a shard's `n` keys to the DBSIZE result. When this server acts as a Redis Cluster
+ * node, DBSIZE counts only the node's range of hash slots, but a shard knows only its
+ * total. So a small shard is scanned. Scanning a large shard would take seconds, so its
+ * count is estimated by assuming evenly distributed keys. In both cases the results of
+ * all nodes add up to the true total. */
 static void dbsize_count(struct server *s, struct fanout *f, uint64_t n)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->at].group);
@@ -488,7 +495,9 @@ static bool cursor_parse(struct bytes text, uint64_t *out)
     return true;
 }
 
-/* Skips the shards that come before the cursor's position. */
+/* Skips the shards that a SCAN has already covered according to its cursor. `ordinal` is
+ * the cursor's keyspace number, and `place` is its position in that keyspace's key
+ * order. */
 static void scan_skip(struct server *s, struct fanout *f, uint32_t ordinal,
                       uint64_t place)
 {
@@ -565,7 +574,9 @@ static bool keys_begin(struct server *s, struct fanout *f)
 static bool flush_begin(struct server *s, struct fanout *f)
 {
     const bool named = f->command == COMMAND_KEYSPACE_FLUSH;
-    const uint32_t n = named ? 3 : 1; /* Arguments before the option. */
+    /* Number of arguments, including the command name, before the optional ASYNC or
+     * SYNC. */
+    const uint32_t n = named ? 3 : 1;
     const struct meta_keyspace *only = NULL;
 
     if (f->n_args > n + 1 ||
@@ -658,8 +669,9 @@ static bool failed(struct fanout *f)
                      last->outcome == ERROR_NONE ? ERROR_NOLEADER : last->outcome);
 }
 
-/* Continues a flush. A multi-master shard is emptied in batches: an integer reply is the
- * position at which to continue. */
+/* Continues FLUSHALL or FLUSHDB after a shard has replied. A MODE multi shard is emptied
+ * in batches, and replies with an integer while keys remain. That integer is the position
+ * in the key order at which the next batch starts. */
 static bool flush_step(struct server *s, struct fanout *f)
 {
     struct cursor in = cursor_of(f->task.last.bytes);

@@ -112,7 +112,8 @@ bool outage_is_cut_off(const struct server *s, struct group_id group)
 
     if (shard == NULL || has_quorum(s, shard, outage_responds)) return false;
     if (s->config.mutant == MUTANT_cut_off_unnoticed) return false;
-    /* A leader in MODE primary may need fewer replicas than a majority. */
+    /* A majority of the voters is unreachable. A known leader may still serve the shard,
+     * because MODE primary may need fewer replicas than a majority. */
     return gs == NULL || meta_has_acceptors(&s->meta, shard) || !is_led(s, gs);
 }
 
@@ -169,8 +170,9 @@ void outage_waited(const struct server *s, struct group_state *gs)
         gs->route->leaderless.ns = s->now.ns - timeout_ns;
 }
 
-/* Followers send several messages per election timeout, so a voter that sent none in the
- * last half timeout counts as unreachable. */
+/* Records since when the majority has been unreachable. Followers send several messages
+ * per election timeout, so a voter that sent none in the last half of a timeout counts as
+ * unreachable. */
 void outage_deposed(struct server *s, struct group_state *gs)
 {
     gs->route->alone.ns = s->now.ns - s->config.limits.election_ns / 2;
@@ -194,8 +196,9 @@ bool outage_lasts(const struct server *s, const struct group_state *gs)
 
     if (gs->route->leaderless.ns == 0) return false;
     if (s->config.mutant == MUTANT_outage_never)
-        return false; /* This mutant of the simulator never detects an outage. */
-    /* This mutant of the simulator reports an outage immediately. */
+        /* This mutant, a deliberate bug for the simulator, never detects an outage. */
+        return false;
+    /* This mutant, a deliberate bug for the simulator, reports an outage immediately. */
     if (s->config.mutant == MUTANT_outage_at_once) return true;
     return is_long(s, gs) ||
            (shard != NULL && (is_alone(s, gs, shard) || !outage_has_majority(s, shard)));
@@ -288,8 +291,8 @@ void outage_on_iteration(struct server *s)
     if (s->now.ns < s->route->looked_at.ns + LOOK_MS * MS_NS) return;
     s->route->awake.ns = awake_since_ns(s);
     s->route->looked_at = s->now;
-    /* Shortly after a start or suspension, all servers count as reachable, so there is
-     * nothing to log. */
+    /* Shortly after this process has started or resumed from a suspension, it cannot know
+     * yet which servers are unreachable, so it logs nothing. */
     const bool knows = s->now.ns >= s->route->awake.ns + silent_ns(s);
     if (s->meta.founded && knows) note_majority(s, note_servers(s));
     notices_on_iteration(s);

@@ -10,8 +10,11 @@
 
 enum {
     FREE_ANSWERS_MAX = 4096,
-    FREE_ANSWER_BYTES_MAX = 4096, /* A larger buffer is freed instead of reused. */
-    /* No more replies are appended to a pending reply of this size. */
+    /* When a pending reply is kept for reuse, its buffer is freed if it is larger than
+     * this. */
+    FREE_ANSWER_BYTES_MAX = 4096,
+    /* One pending reply can hold the replies to several commands. Once it has reached
+     * this size, further replies go into a new pending reply. */
     ANSWER_EXTEND_BYTES_MAX = 256 * 1024,
 };
 
@@ -114,8 +117,8 @@ static void count(struct pending_reply *a)
     a->counted = answer_len(a);
 }
 
-/* Updates the client's counters when a pending reply leaves the state
- * PENDING_REPLY_FILLING. */
+/* Called when `a` gets its content. Removes `a` from the client's counters of unanswered
+ * commands and their bytes, which control backpressure. */
 static void filled(struct server *s, struct pending_reply *a)
 {
     struct client_ctx *c = a->client_ctx;
@@ -168,7 +171,8 @@ void pending_reply_ready(struct server *s, struct pending_reply *a)
     filled(s, a);
     a->state = PENDING_REPLY_READY;
     if (a->client_ctx == NULL) {
-        /* The client has disconnected, so undo the pop (B3 in blocking/blocked.h). */
+        /* The client has disconnected. If this is the reply to a blocking pop, push the
+         * popped elements back (B3 in blocking/blocked.h). */
         if (a->popped.type != ITEM_NONE)
             undo_pop(s, a->gs->group, a->popped, buf_bytes(&a->bytes));
         pending_reply_free(s, a);
@@ -278,9 +282,9 @@ void pending_reply_pushed(struct server *s, struct pending_reply *a)
 
 /* ---- reply conditions ---- */
 
-/* Returns whether a new reply from group `gs` may be appended to `a` and be released
- * together with it. That requires `a` to wait on the same group, and only since this
- * event loop iteration. */
+/* Returns whether a new reply from group `gs` may be appended to `a`, so that both are
+ * sent after the same commit. `a` must be waiting on the same group, and must have begun
+ * to wait in this event loop iteration. */
 static bool may_share_condition(const struct server *s, const struct pending_reply *a,
                                 const struct group_state *gs)
 {
@@ -344,7 +348,8 @@ static void lost(struct server *s, struct pending_reply *a)
     refuse(s, a, ERROR_UNCERTAIN, ERROR_NOLEADER);
 }
 
-/* Records the log position that this reply reveals to the client. */
+/* Records the log position that the reply reflects as seen by the client. Session
+ * guarantees and WAIT use that position. */
 static void note(struct pending_reply *a, const struct group_state *gs,
                  const struct shard_reply_condition *condition)
 {
@@ -457,10 +462,11 @@ static struct pending_reply *condition_take(struct group_state *gs,
     return a;
 }
 
-/* Returns the state of the condition that `a` is waiting for. In MODE paxos, the reads of
- * one connection may be confirmed in any order, but they finish in order. If a read must
- * be evaluated again, so must all later reads, or the client would see a newer state
- * before an older one. */
+/* Returns whether the event that `a` waits for, such as a commit, has happened, is still
+ * pending or can no longer happen. In MODE paxos, a majority may confirm the reads of one
+ * connection in any order, but the reads finish in order. If a read must be evaluated
+ * again, so must all later reads, or the client would see a newer state before an older
+ * one. */
 static enum shard_condition_state awaiting_state(const struct pending_reply *a,
                                                  const struct group_state *gs)
 {
@@ -468,8 +474,9 @@ static enum shard_condition_state awaiting_state(const struct pending_reply *a,
 
     if (r != NULL && r->state == REQUEST_ASKS && gs->shard != NULL) {
         if (r->early)
-            /* The read was evaluated too early. Report it as complete, so that
-             * request_condition_result() discards the reply and retries the read. */
+            /* The read was evaluated before an earlier request of the same client had
+             * finished. Report the condition as met, so that request_condition_result()
+             * discards the reply and retries the read. */
             return CONDITION_MET;
         if (follows_open_read(a)) return CONDITION_PENDING;
     }

@@ -39,10 +39,11 @@ struct request;
 enum pending_reply_state {
     /* No content yet. A request or task will supply the content. */
     PENDING_REPLY_FILLING = 0,
-    /* The content is there, but the reply condition is not met yet. More replies from the
-     * same event loop iteration may be appended. */
+    /* The reply has been written, but may not be sent until an event such as the commit
+     * of a log entry (the reply condition). More replies from the same event loop
+     * iteration may be appended. */
     PENDING_REPLY_AWAITING,
-    PENDING_REPLY_READY, /* May be sent. */
+    PENDING_REPLY_READY, /* The reply is complete and may be sent. */
 };
 
 struct pending_reply {
@@ -53,38 +54,56 @@ struct pending_reply {
     /* A large value that belongs in the middle of `bytes`, but is sent from its own
      * buffer to avoid a copy. */
     struct far far;
-    uint64_t sent;  /* Bytes of `bytes` and `far` already sent. */
-    uint64_t given; /* Bytes passed to the I/O layer in the send that is in progress. */
-    /* Bytes of this reply that are included in client_ctx.owed_bytes. */
+    /* Number of bytes of the reply, including the large value `far`, that are already
+     * sent. */
+    uint64_t sent;
+    /* Offset in the reply up to which bytes have been passed to the I/O layer. The bytes
+     * from `sent` to this offset are being sent. */
+    uint64_t given;
+    /* Number of bytes that this reply has added to client_ctx.owed_bytes, the total size
+     * of the client's unsent replies. */
     uint64_t counted;
-    /* Size of the command. Included in client_ctx.asked_bytes while FILLING. */
+    /* Size in bytes of the command that this reply belongs to. The size counts toward
+     * client_ctx.asked_bytes until the reply has content. */
     uint64_t asked;
     /* Offset in `bytes` at which the most recent reply begins. */
     uint64_t mark;
-    /* Number (client_ctx.commands_total) of the first command that this replies to. */
+    /* Sequence number, on the client's connection, of the first command whose reply is in
+     * `bytes`. See client_ctx.commands_total. */
     uint64_t command;
-    bool mute;     /* CLIENT REPLY OFF or SKIP: the content is discarded. */
-    bool hangs_up; /* The connection is closed instead of sending this reply. */
+    bool mute; /* CLIENT REPLY OFF or SKIP: the content is discarded. */
+    /* The reply is an error that reports an outage, and --disconnect-on-outage is set.
+     * The server closes the connection instead of sending the reply. */
+    bool hangs_up;
     /* The I/O layer is sending `bytes`, so the buffer must not grow or move. */
     bool in_flight;
     struct shard_reply_condition condition;
-    struct group_state *gs;               /* Group that `condition` refers to. */
-    struct pending_reply *condition_next; /* Next in route_group.awaiting. */
-    struct instant deadline;              /* Time by which `condition` must be met. */
+    /* The Raft group in which the awaited event (`condition`), such as a commit, must
+     * happen. */
+    struct group_state *gs;
+    /* Next in route_group.awaiting, the group's list of replies that wait for an event
+     * such as a commit. */
+    struct pending_reply *condition_next;
+    /* The reply fails if the awaited event (`condition`), such as a commit, has not
+     * happened by this time. */
+    struct instant deadline;
     struct instant awaiting_at; /* When the state became PENDING_REPLY_AWAITING. */
-    /* The owner is either `client_ctx` or `request`. Both are NULL if the client has
-     * disconnected. */
+    /* A pending reply is owned either by a client (`client_ctx`) or by a request
+     * (`request`). Both fields are NULL if the owning client has disconnected. */
     struct client_ctx *client_ctx; /* Client whose `answers` list contains this reply. */
     /* The request that owns this reply and passes it on to the request's creator, such as
      * another server or a task. */
     struct request *request;
     /* Statistics of the commands, kept until the reply is ready (stats/calls.c). */
     struct call_wait *waits;
-    /* The client's request that will fill this reply, or NULL. */
+    /* The unfinished request whose result will become this reply's content, or NULL. */
     struct request *pending;
-    struct buf said; /* Pub/sub messages to publish when `condition` is met. */
-    /* Describes a blocking pop, whose elements are pushed back if the client disconnects
-     * before `condition` is met. */
+    /* Pub/sub messages that the command produced. They are published only when the reply
+     * may be sent, for example after the commit. */
+    struct buf said;
+    /* Set if this is the reply to a blocking pop such as BLPOP. If the client disconnects
+     * before the pop is committed, the server uses this field to push the elements
+     * back. */
     struct popped popped;
     struct pending_reply *next; /* The client's next pending reply. */
     /* The client has disconnected. The server frees the reply once no request or list
@@ -99,9 +118,10 @@ enum { CLIENT_NAME_MAX = 64, CLIENTS_EXTRA_MAX = 16 };
 /* The log positions that a client has observed in one group. */
 struct client_ctx_seen {
     struct group_id group;
-    /* Newest position written or read. The index is 0 if there is none. */
+    /* Newest log position that the client has written or read. The index is 0 if there is
+     * none. */
     struct shard_position seen;
-    /* Position of the last write. The index is 0 if there is none. */
+    /* Log position of the client's last write. The index is 0 if there is none. */
     struct shard_position wrote;
 };
 
@@ -133,8 +153,8 @@ struct client_ctx {
     /* Parsing is paused because too many bytes of commands or replies are outstanding.
      * Parsing resumes at half the limit. */
     bool choked;
-    /* The client was removed. The struct stays allocated while the I/O layer or a list
-     * refers to it. */
+    /* The client has been disconnected. The struct stays allocated while a send is in
+     * progress or one of the lists route.dirty and route.going_on contains the client. */
     bool gone;
     bool reply_off, reply_skip;
     bool failed; /* A command has failed. MULTI uses this to abort the transaction. */
@@ -142,7 +162,8 @@ struct client_ctx {
     char name[CLIENT_NAME_MAX + 1], lib_name[CLIENT_NAME_MAX + 1];
     enum client_shown shown;
     uint64_t commands_total;
-    uint64_t nodes_asked; /* Value of `commands_total` at the last CLUSTER NODES. */
+    /* Sequence number (`commands_total`) of the client's last CLUSTER NODES command. */
+    uint64_t nodes_asked;
     /* The client is `sennit status` of version 0.1.0, which expects server names in
      * CLUSTER NODES (admin/cluster.c). */
     bool reads_names;
@@ -155,11 +176,13 @@ struct client_ctx {
     uint64_t asked_bytes;
     uint64_t owed_bytes; /* Total size of all pending replies. */
 
-    /* Unfinished requests, and the log positions that the client has observed. */
+    /* The next fields track the client's unfinished requests, and the log positions that
+     * the client has observed. */
     /* Version of the cluster metadata with which the last command was routed. */
     uint64_t routed;
-    /* A version of the keyspace configuration (meta.version_keyspaces). None of the
-     * client's unfinished requests was routed with an older version. */
+    /* A cached lower limit: each unfinished request of the client chose its shard using
+     * at least this version of the keyspace configuration (meta.version_keyspaces).
+     * request_is_too_soon() uses the value to avoid scanning those requests. */
     uint64_t none_older;
     /* One request queue for each group with unfinished requests. */
     struct request_queue *request_queues;
@@ -168,13 +191,16 @@ struct client_ctx {
     /* The value of `commands_total` when a write last ended with UNCERTAIN. Reset to 0
      * once a later write is acknowledged. */
     uint64_t uncertain_at;
-    /* SESSION is on: if a failover discarded a write, reads fail instead of returning
-     * older data. */
+    /* The client uses session guarantees (the SESSION command). If a failover discarded a
+     * write that the client has seen, its reads fail instead of returning older data. */
     bool session;
     uint32_t n_watches;
-    /* Group of the watched keys and of the keys that MULTI has queued. */
+    /* The Raft group (shard) that holds the client's watched keys and the keys of the
+     * commands queued after MULTI. */
     struct group_id queue_group;
-    bool watches_apart; /* Some watched keys are in other groups than `queue_group`. */
+    /* The watched keys are in several shards, so `queue_group` holds only some of
+     * them. */
+    bool watches_apart;
 
     /* CLIENT REQUEST: the id of the next command, or of the EXEC of a MULTI. */
     uint8_t dedup[FORWARD_DEDUP_MAX];
@@ -191,7 +217,8 @@ struct client_ctx {
 
     /* The blocking command that the client is waiting in, or NULL. */
     struct blocked *blocked;
-    /* The last blocking command ended without receiving an element. */
+    /* The client's last blocking command, such as BLPOP, ended without receiving an
+     * element. */
     bool waited_in_vain;
 
     struct backup *backup; /* The backup that this client is taking, or NULL. */
@@ -201,7 +228,9 @@ struct client_ctx {
     /* Client-side caching state (pubsub/tracking.h), or NULL if tracking is off. */
     struct tracker *tracker;
     bool is_target; /* The client is or was the REDIRECT target of CLIENT TRACKING. */
-    /* Collects push messages until EXEC has replied. NULL otherwise. */
+    /* While an EXEC runs in several steps (client/exec_steps.c), push messages such as
+     * pub/sub messages are collected here and sent after the reply to EXEC. NULL at other
+     * times. */
     struct pending_reply *held_pushes;
     /* A push message did not fit into the output limit, so the client will be
      * disconnected. */
@@ -305,8 +334,8 @@ void client_ctx_forget_seen(struct client_ctx *c);
  * gone. For a MODE multi shard without SESSION, clears the client's position in `group`.
  * The client thus gets the error once, and then continues with the data that exists. */
 void client_ctx_forget_lost(struct client_ctx *c, struct group_id group);
-/* Returns the newest position that the client has observed in `group`. The index is 0 if
- * there is none. */
+/* Returns the newest log position that the client has read or written in `group`. The
+ * index is 0 if there is none. */
 struct shard_position client_ctx_position(const struct client_ctx *c,
                                           struct group_id group);
 /* Returns whether the client has session guarantees for `group`, through SESSION or

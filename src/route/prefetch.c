@@ -38,10 +38,11 @@ static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
     return shard_prefetch(gs->shard, key, s->now);
 }
 
-/* Sets `logged` on the waiting requests from the previous write up to, but not including,
- * `write`. They are then executed as writes, so that `write` need not wait for a majority
- * to confirm them. The previous write is included because it may turn out to change
- * nothing, and would then need confirmation like a read. */
+/* Marks the waiting requests that precede `write` in its queue, back to and including the
+ * previous write, to be replicated like writes (request.logged). An ordinary MODE paxos
+ * read needs a majority to confirm its result, and `write` would have to wait for that.
+ * The previous write is included because it may turn out to change nothing, and would
+ * then need confirmation like a read. */
 static void log_earlier(struct server *s, struct group_state *gs,
                         const struct request *write)
 {

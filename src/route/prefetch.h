@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keeps the request queue of one connection moving in MODE paxos.
+/* Reduces the round trips that a connection's pipelined requests wait for in MODE paxos.
  *
- * The requests of a connection take effect in order. Without this file, two kinds of
- * request would each stop the queue for a round trip or more, and a client that keeps
- * sending would wait longer and longer.
+ * The requests of a connection take effect in order. Without this module, two kinds of
+ * request would each stop the connection's request queue for a round trip or more, and a
+ * client that keeps sending would wait longer and longer.
  *
- * First, a write must acquire its hash slot before it runs. So the server starts to
- * acquire the slot as soon as the write is queued, concurrently with the slots of the
- * other queued writes.
+ * First, a write can run only after the server has acquired the Paxos ownership of the
+ * key's hash slot. So the server starts to acquire the slot as soon as the write is
+ * queued, concurrently with the slots of the other queued writes.
  *
  * Second, a read is evaluated again if a majority does not confirm it, so the next write
  * must wait for that confirmation. So a queued read that has a write queued after it is
@@ -19,6 +19,7 @@
 
 #include "route/request.h"
 
-/* Starts to acquire the hash slots that `r` will need, if `r` is a write. `r` has just
- * been queued for a MODE paxos replica on this server. */
+/* If `r` is a write, starts to acquire the Paxos ownership of the hash slots that `r`
+ * will need, so that `r` waits less when it is executed. `r` has just been queued for a
+ * MODE paxos replica on this server. */
 void prefetch_queued(struct server *s, struct group_state *gs, struct request *r);

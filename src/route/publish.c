@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Defers published messages as described in publish.h. Each entry of client_ctx.deferred
- * is the number of the PUBLISH command on its connection (u64), followed by the message
- * as a blob in the format of struct outbox. */
+/* Delays the message of a PUBLISH until the client's earlier commands have finished, as
+ * described in publish.h. Each entry of client_ctx.deferred is the sequence number of the
+ * PUBLISH command on its connection (u64), followed by the message as a blob in the
+ * format of struct outbox. */
 #include "route/publish.h"
 
 #include "route/route.h"
@@ -17,7 +18,9 @@ bool publish_blocks(struct server *s, struct client_ctx *c, const struct command
     if (command == NULL) return false;
     if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)
         return c->deferred.len >= DEFERRED_BYTES_MAX;
-    /* Scripts and transactions can publish, and other commands can subscribe. */
+    /* A command must wait for the client's delayed PUBLISH messages if it could overtake
+     * them. Scripts and transactions may publish messages of their own, and other
+     * commands without keys may subscribe. */
     return command_is_script(command) ||
            (!(command->flags & CF_SHARD) && command->id != COMMAND_PING);
 }

@@ -18,10 +18,13 @@ struct replica_report {
 
 struct replica {
     struct server_id id;
-    /* Incarnation of the process that reported `report.end`. */
+    /* The run of the replica's server process (incarnation) that reported the write-ahead
+     * log position `report.end`. */
     struct incarnation incarnation;
     bool replied;
-    /* The latest report, except that `end` is from the first report with HAS_WRITE. */
+    /* The replica's latest reply. `report.end` is not updated once the replica has
+     * reported that it has the write (HAS_WRITE): the write is on disk when the
+     * write-ahead log is synced up to that position. */
     struct replica_report report;
 };
 
@@ -136,7 +139,8 @@ static void send_request(struct server *s, const struct copies_poll *poll,
     peer_said(s, to, start);
 }
 
-/* Updates the list of replicas from the shard's record, because replicas may move. */
+/* Updates the poll's list of replicas from the cluster metadata, because replicas may
+ * move to other servers during the poll. */
 static void list_replicas(const struct server *s, struct copies_poll *poll)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, poll->group);

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Counts the replicas that have a client's write by asking each replica directly.
  *
- * WAITAOF needs this because a leader does not learn when its followers sync under
- * DURABILITY memory. WAIT needs this in MODE paxos, which has no leader to ask.
+ * WAITAOF needs this because, with the keyspace option `DURABILITY memory`, a leader does
+ * not learn when its followers sync. WAIT needs this in MODE paxos, which has no leader
+ * to ask.
  *
  * A replica replies immediately and keeps no state, so the client's server polls. A reply
- * says whether the write is in the replica's write-ahead log, where the shard's last
- * record ends, and how far the log is synced. The write is on disk once the synced part
- * reaches the end that was first reported together with the write. */
+ * says whether the write is in the replica's write-ahead log (WAL), the WAL position at
+ * which the shard's last record ends, and how far the WAL is synced. The client's server
+ * remembers the end position from the first reply that reports the write. The write is on
+ * disk once the WAL is synced up to that position. */
 #pragma once
 
 #include "peer/peer.h"
@@ -16,8 +18,8 @@ struct copies_poll;
 
 struct copies {
     uint32_t n; /* Number of replicas that have the write. */
-    /* A leader is among those replicas. In MODE multi and paxos, every replica counts as
-     * a leader. */
+    /* The shard's leader is among the replicas that have the write. In MODE multi and
+     * MODE paxos, every replica counts as a leader. */
     bool at_leader;
     bool lost;             /* The leader reports that a failover discarded the write. */
     bool all_replied;      /* Every reachable replica has replied at least once. */

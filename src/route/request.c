@@ -232,7 +232,9 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         if (*refusal == SHARD_PARKED) park(s, gs, r);
         if (r->logged && r->reads_only &&
             request_refusal_error(s, *refusal) != ERROR_NONE) {
-            r->logged = false; /* An ordinary read works even if the log is full. */
+            /* The shard refused to replicate this read like a write, for example because
+             * the log is full. Retry it as an ordinary read, which needs no log space. */
+            r->logged = false;
             group_state_retry(s, gs);
             return false;
         }
@@ -316,13 +318,14 @@ void request_try_next_replica(struct server *s, struct group_state *gs,
     enum { PAUSE_MS = 1, DOUBLED_MAX = 6 };
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    /* Do nothing if `asked` is no longer the current choice: the refusal of another
-     * request has already advanced `tries`. */
+    /* Do not advance to the next replica if `asked` is no longer the replica being tried.
+     * Its refusal of another request has then already advanced `tries`. */
     if (next_replica_to_ask(s, gs).v != asked.v) return;
     gs->route->tries++;
     if (shard == NULL || gs->route->tries % shard->n_voters != 0) return;
     const uint32_t rounds = gs->route->tries / shard->n_voters;
-    /* The simulator's mutant lets the backoff grow too long. */
+    /* The mutant, a deliberate bug that tests the simulator's checkers, lets the backoff
+     * grow too long. */
     const uint32_t most = s->config.mutant == MUTANT_asked_ever_less ? 14 : DOUBLED_MAX;
     gs->route->ask_at.ns = s->now.ns +
                            (PAUSE_MS * MS_NS << (rounds < most ? rounds : most));
@@ -456,7 +459,8 @@ enum shard_position_state request_check_position(struct server *s,
     r->stale = state == POSITION_AHEAD;
     if (state != POSITION_LOST) return state;
     if (c != NULL && !client_ctx_in_session(c, r->group))
-        /* Outside a session, the client may read data that lacks the lost write. */
+        /* A failover has lost data that the client has seen. Only a session (SESSION or
+         * WATCH) turns that into an error, so this client may read the older state. */
         return POSITION_HERE;
     request_finish(s, r, NULL, ERROR_LOST);
     return state;
@@ -477,7 +481,9 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
         if (r->origin == FROM_CLIENT) q.far = &far;
         open = shard_read_here(gs->shard, &q, &reply);
         if (open) route_publish(s);
-        group_state_touch(s, gs); /* The shard may have to read a large value. */
+        /* The read may need a large value from disk, so schedule the shard to do its
+         * pending work at the end of this event loop iteration. */
+        group_state_touch(s, gs);
     } else {
         reply_error(&reply,
                     "ERR cannot execute the command: this server could not decode it");
@@ -505,11 +511,13 @@ static bool has_awaiting_reply(const struct client_ctx *c, const struct group_st
     return false;
 }
 
-/* Returns the time that is used to measure a replica's lag. */
+/* Returns the current time for measuring how far the local replica lags the leader. This
+ * is the monotonic clock, so that a change of the wall clock has no effect. */
 static struct instant lag_now(const struct server *s)
 {
     if (s->config.mutant != MUTANT_lag_by_wall) return s->now;
-    /* The simulator's mutant uses the wall-clock time that has elapsed since startup. */
+    /* The mutant, a deliberate bug that tests the simulator's checkers, uses the
+     * wall-clock time that has elapsed since startup. */
     const int64_t passed_ms = clocks_own_ms(s) - s->started_wall.ms;
     return (struct instant){s->started.ns +
                             (passed_ms > 0 ? (uint64_t)passed_ms : 0) * MS_NS};
@@ -539,14 +547,18 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
     if (shard_applied(gs->shard).v == 0) return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
-        /* Clients with key tracking read at the leader: TR1 in pubsub/tracking.h. */
+        /* A client with CLIENT TRACKING reads at the leader, because a follower could
+         * return the old value after the invalidation was sent (TR1 in
+         * pubsub/tracking.h). */
         return false;
     if (r->read == READ_ANY) {
         if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;
         switch (request_check_position(s, gs, r)) {
         case POSITION_HERE: break;
-        case POSITION_AHEAD: return false; /* The request is forwarded or waits. */
+        /* The client has seen newer data than this replica has, so the request is
+         * forwarded to the leader or waits. */
+        case POSITION_AHEAD: return false;
         case POSITION_LOST: return true;
         }
         r->stale = !has_regained(s, gs) ||
@@ -627,7 +639,8 @@ bool request_reroute(struct server *s, struct request *r)
     const bool stays = together && group.v == r->group.v;
     if (stays && !request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_EXEC && f.n_watches > 0) {
-        /* Abort the EXEC: the WATCH positions refer to the previous shard's log. */
+        /* Abort the EXEC. Its keys have moved to another shard, so the log indexes that
+         * WATCH recorded in the old shard cannot show whether the keys have changed. */
         null_reply(s, r);
         return true;
     }
@@ -644,7 +657,8 @@ bool request_reroute(struct server *s, struct request *r)
     }
     request_queue_leave(s, r);
     r->group = group;
-    /* The position referred to the previous shard's log. */
+    /* Drop the log position that the replica must have reached, because that position
+     * belongs to the log of the request's old shard. */
     r->position = (struct shard_position){0};
     r->read = policy_of_group(s, group)->read;
     r->maxlag_ms = policy_of_group(s, group)->maxlag_ms;
@@ -717,8 +731,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     if (request_reroute(s, r)) return true;
     if (r->routed != s->meta.version && r->origin != FROM_PEER &&
         request_is_swapped(s, r)) {
-        /* SWAPDB moved the shard to another database. The request cannot follow, because
-         * it has no keys to reroute by. */
+        /* SWAPDB has moved the request's shard to another database. The request fails,
+         * because it has no keys from which to find its new shard. */
         request_finish(s, r, NULL, ERROR_CLOSED);
         return true;
     }
@@ -744,10 +758,10 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     }
     if (gs->shard != NULL) {
         const struct raft_info info = shard_status(gs->shard);
-        /* The only replica of a shard still serves reads when its log is corrupt. This
-         * does not apply to a replica that was removed and placed here again: that
-         * replica's old membership may list one voter, although other replicas have
-         * continued independently. */
+        /* A shard with only one replica still serves reads when that replica's log is
+         * corrupt. The exception is a replica that was removed from this server and later
+         * created here again. Its old Raft configuration may list one voter, although
+         * other replicas have continued independently. */
         if (info.needs_repair && info.config.n_voters == 1 &&
             info.config.voters[0].v == s->identity.server.v &&
             !tombstone_find(s, gs->group, NULL) && seems_alone(s)) {

@@ -35,7 +35,9 @@ struct request_queue;
 enum request_state {
     /* Waits in a request queue until there is a leader that accepts the request. */
     REQUEST_WAITING = 1,
-    REQUEST_SENT, /* Forwarded to `target`. The request is in route.sent. */
+    /* Forwarded to server `target` and awaiting its reply. The request is in the map
+     * route.sent. */
+    REQUEST_SENT,
     /* A linearizable read at a follower waits for the leader to confirm that the follower
      * is up to date (Raft ReadIndex). The request is in route_group.rounds. */
     REQUEST_ROUND,
@@ -54,13 +56,14 @@ enum request_state {
     /* MODE paxos: a read that waits for a majority to confirm the result. The read is
      * evaluated again if other replicas have newer data. */
     REQUEST_ASKS,
-    /* Refused with nothing applied. The error is sent after a short delay, to slow down
-     * retries. */
+    /* The request was refused with nothing applied. The error is sent to the client after
+     * a short delay, to slow down the client's retries. */
     REQUEST_REFUSED,
 };
 
-/* Placeholder for the connection id in `request.way` while a request is in state
- * REQUEST_ASKS. */
+/* A dummy connection id that marks MODE paxos reads that are evaluated on this server
+ * (REQUEST_ASKS). A client's requests run concurrently only if their connection ids are
+ * equal, so the dummy id makes a write wait for earlier reads. */
 #define WAY_ASKS UINT64_MAX
 
 /* Who created a request and receives the result. */
@@ -79,7 +82,8 @@ struct request {
     struct block *shared;
     enum forward_kind kind;
     uint8_t resp;
-    /* Database that the group belonged to when the request was created. */
+    /* Number of the database (as in SELECT) that the shard belonged to when the request
+     * was created. SWAPDB can move the shard to another database. */
     uint8_t database;
     bool writes, reads_only;
     /* MODE paxos: number of times that a majority did not confirm this read's result. */
@@ -87,18 +91,20 @@ struct request {
     /* MODE paxos: this read was evaluated before an earlier request of the same client
      * had finished, and must be evaluated again. */
     bool early;
-    /* MODE paxos: the request is executed as a write even if it changes nothing, so it is
-     * never evaluated again (prefetch.h). */
+    /* MODE paxos: the request is replicated like a write even if it changes nothing.
+     * Unlike an ordinary read, it then never has to be executed a second time
+     * (prefetch.h). */
     bool logged;
     /* This read must go to the leader, not to the local follower replica. */
     bool at_leader;
-    /* REQUEST_WAITING: the shard currently refuses one of the keys because keyspaces are
-     * changing. */
+    /* In state REQUEST_WAITING: the shard currently refuses one of the request's keys,
+     * because a keyspace change may be moving the key to another shard. */
     bool closed;
     /* REQUEST_WAITING: a cross-shard transaction has or had locked one of the keys. */
     bool claimed;
-    /* FORWARD_PREPARE: the only term in which the request may be executed. Such a request
-     * is not retried, except while it waits for locked keys. 0 for other kinds. */
+    /* For the PREPARE of a two-phase commit: the only Raft term in which the request may
+     * be executed. Such a request is not retried, except while it waits for locked keys.
+     * 0 for other kinds of request. */
     struct term only;
     /* REQUEST_WAITING: id of the resource, such as a lock, that the request waits for, or
      * 0. Equal to `serial` if the request waits for keys that a transaction has
@@ -110,47 +116,60 @@ struct request {
     /* The request may name scripts by SHA1 (EVALSHA). This server must send those scripts
      * to the leader before the request (script_cache.c). */
     bool by_sha;
-    /* Version of the cluster metadata that was used to choose `group`. */
+    /* Version of the cluster metadata that was used to map the request's keys to
+     * `group`. */
     uint64_t routed;
-    /* The reply must reflect the log at least up to this position. Set for FROM_PEER,
-     * WATCH, and EXEC with watched keys. Other requests take the position from their
-     * client when they are sent. */
+    /* The replica that executes the request must have reached this log position. The
+     * field is set for requests from other servers, for WATCH, and for EXEC with watched
+     * keys. Other requests use the newest position that their client has seen at the time
+     * of sending. */
     struct shard_position position;
     enum policy_read read;
-    uint64_t maxlag_ms; /* READ any: maximum lag of the replica. 0 means unlimited. */
+    /* With the keyspace option `READ any`: how far a replica may lag the leader and still
+     * serve the read. 0 means unlimited. */
+    uint64_t maxlag_ms;
     /* The local replica lags by more than `maxlag_ms` or has not reached the required
      * position, so the request must go to the leader or wait. */
     bool stale;
-    /* The request waits until its deadline even during a known outage (outage.h). */
+    /* The request waits for a leader until its deadline. Without this flag, a request may
+     * fail early when the shard is known to have an outage (outage.h). */
     bool patient;
     enum error_code refusal; /* REQUEST_REFUSED: the error to send. */
     struct instant born;
-    /* Shortened deadline for finding a leader during an outage, or 0. */
+    /* An earlier deadline that replaces the normal one while the shard has an outage, so
+     * that the request fails quickly if no leader appears. 0 if the deadline was not
+     * shortened. */
     struct instant hurried;
     struct pending_reply *answer; /* FROM_CLIENT: the pending reply to fill. */
     struct task *task;            /* FROM_TASK: the task that receives the result. */
     /* FROM_PEER: the sender. `peer_id` is the sender's id for the request. */
     struct server_id peer;
     uint64_t peer_id;
-    /* FROM_SERVER: called with the result. May be NULL. */
+    /* For a request that this server created for its own use (FROM_SERVER): the callback
+     * that receives the result. May be NULL. */
     void (*done)(struct server *s, struct request *r, const struct forward_reply *reply,
                  enum error_code outcome);
-    void *ctx;             /* Context for `done`. */
-    struct conn_id client; /* Connection that `done` replies to, or 0. */
+    void *ctx; /* Context for `done`. */
+    /* The connection to which the `done` callback sends its reply, or 0 if there is
+     * none. */
+    struct conn_id client;
     /* REQUEST_SENT: the receiving server. REQUEST_LEAD: the intended new leader. */
     struct server_id target;
-    /* REQUEST_SENT: the leader's expected term. REQUEST_LEAD: the term in which the
-     * transfer began. */
+    /* In state REQUEST_SENT: the term in which `target` is believed to lead. In state
+     * REQUEST_LEAD: the term in which the leadership transfer began. */
     struct term term;
     struct conn_id way; /* REQUEST_SENT: the peer connection that was used. */
     uint64_t round;     /* REQUEST_ROUND: number of the ReadIndex round to wait for. */
-    /* REQUEST_APPLY: log index that this server must apply. `done` can read this field
-     * too. */
+    /* For a change of the cluster metadata: the change's index in the meta shard's log.
+     * In state REQUEST_APPLY, the request waits until this server has applied that index.
+     * The `done` callback may read the field. */
     struct log_index index;
-    uint32_t copies; /* REQUEST_COPIES: number of replicas to wait for. */
+    /* In state REQUEST_COPIES: the number of replicas whose acknowledgement WAIT is
+     * waiting for. */
+    uint32_t copies;
     struct instant deadline;
-    /* Latest deadline to which the timeout is extended while large transfers or a log
-     * backlog delay the reply. 0 until the request first times out. */
+    /* The request's timeout is extended while large transfers or a log backlog delay the
+     * reply, but not beyond this time. 0 until the request first times out. */
     struct instant given_up;
     struct heap_node timer;
     struct request_queue *queue; /* Request queue that contains the request, or NULL. */
@@ -197,13 +216,15 @@ MUST_USE bool request_term(struct server *s, struct group_id group, struct term 
  * for later callers. A server without a replica learns the leader only from replies. Does
  * nothing if this server has a replica. */
 void request_ask_leader(struct server *s, struct group_id group);
-/* These handle MESSAGE_FORWARD and MESSAGE_FORWARD_REPLY from a peer. They return false
- * if the message is malformed. */
+/* request_forwarded() handles a request that another server has forwarded to this server.
+ * request_reply() handles the reply to a request that this server has forwarded. Both
+ * return false if the message is malformed. */
 heard_fn request_forwarded, request_reply;
 /* Checks the group's requests that wait for the local replica (follower reads, WAIT,
  * leadership transfers), and retries the requests that wait for a leader. */
 void requests_group_on_iteration(struct server *s, struct group_state *gs);
-/* Retries the requests that wait for locks or keys that the shard has just released. */
+/* Retries the requests that were waiting for a resource that the shard has just released:
+ * a lock (LOCK ACQUIRE), or keys that a transaction had locked. */
 void requests_freed(struct server *s, struct group_state *gs);
 
 /* Returns a new request with the default deadline. The caller sets `body` and
@@ -226,8 +247,8 @@ void requests_term_changed(struct server *s, struct group_state *gs);
 /* Handles the loss of the peer connection `way`. Reads in flight on that connection are
  * retried, and writes finish with UNCERTAIN. */
 void requests_conn_lost(struct server *s, struct conn_id way);
-/* Schedules a retry of the group's waiting requests because a peer connection is now
- * available. */
+/* Schedules a retry of the group's waiting requests. Called when a connection to another
+ * server has come up, because that server may be the group's leader. */
 void requests_way(struct server *s, struct group_state *gs);
 /* Handles the expired timer of `r` by extending the timer, or by retrying or finishing
  * the request. */

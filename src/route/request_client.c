@@ -65,7 +65,7 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
 }
 
 /* Replies with the error `o`. The error passes through a temporary request, because
- * request_finish() decides whether to delay the error. */
+ * request_finish() delays some errors to slow down clients that retry immediately. */
 static void refuse_command(struct server *s, const struct group_state *gs,
                            struct pending_reply *a, enum error_code o)
 {

@@ -5,10 +5,11 @@
 
 #include "route/request_wait.h"
 
-/* Returns the path (struct way) of a request that is evaluated on this server. A client's
- * requests run concurrently only if their paths are equal. MODE paxos reads get a
- * different path than writes. Reads thus run concurrently with each other, but a write
- * waits for earlier reads, which may have to be evaluated again. */
+/* Returns the path (server, term and connection) to record for a request that is executed
+ * on this server. A client's requests run concurrently only if their paths are equal.
+ * MODE paxos reads get a different path than writes. Reads thus run concurrently with
+ * each other, but a write waits for earlier reads, which are executed again if a majority
+ * does not confirm their result. */
 static inline struct way request_way_here(const struct server *s,
                                           const struct group_state *gs, bool reads_only)
 {
@@ -44,8 +45,9 @@ bool request_reroute(struct server *s, struct request *r);
  * have no reachable leader for a long time. */
 void request_try_next_replica(struct server *s, struct group_state *gs,
                               struct server_id asked);
-/* Returns whether this server still regards the server that just refused `r` as the
- * leader of the same term. Retrying is pointless until that changes. */
+/* Returns whether r->target, which has just refused `r`, is still the presumed leader and
+ * the term is unchanged. If so, a retry would go to the same server and be refused
+ * again. */
 bool request_target_still_leads(struct server *s, struct group_state *gs,
                                 const struct request *r);
 /* Returns whether this server has a replica of the group that is not being removed. A

@@ -97,7 +97,8 @@ static void take_reply(struct server *s, struct server_id from,
                        const struct forward_reply *reply, struct block *block)
 {
     struct request *r = hmap_find(&s->route->sent, reply->id);
-    /* The request has already timed out. */
+    /* Ignore the reply if no request is waiting for it from this server, for example
+     * because the request has timed out. */
     if (r == NULL || r->target.v != from.v) return;
     struct group_state *gs = server_group_state(s, r->group);
     if (reply->status != FORWARD_DONE && r->only.v != 0) {
@@ -132,7 +133,8 @@ static void take_reply(struct server *s, struct server_id from,
     outage_ends(s, gs);
     if (r->kind == FORWARD_META && gs->shard != NULL &&
         shard_applied(gs->shard).v < reply->position.index.v) {
-        /* Delay the reply until this server has applied the metadata change too. */
+        /* The leader has changed the cluster metadata. Delay the reply until this
+         * server's replica of the metadata has applied that change too. */
         request_leave(s, r);
         r->body.len = 0;
         buf_put(&r->body, reply->bytes.at, reply->bytes.len);

@@ -165,8 +165,9 @@ static void pass_next(struct server *s, struct request_queue *queue)
     set_next(s, queue, r);
 }
 
-/* Inserts `r` into its queue in order of serial numbers, which nearly always means at the
- * end. Returns the queue. */
+/* Inserts `r` into its client's request queue, which is sorted by order of creation
+ * (serial number). A request therefore nearly always goes at the end. Returns the
+ * queue. */
 static struct request_queue *join(struct server *s, struct request *r)
 {
     if (r->queue != NULL) return r->queue;
@@ -209,7 +210,8 @@ void request_queue_comes_back(struct server *s, struct request *r, bool bulky)
 
     queue->n_out--;
     queue->n_bulky -= bulky;
-    /* The queue's next request may have been waiting for `r`. */
+    /* No request of this queue is in flight any more, so the first waiting request may be
+     * able to go now. */
     if (queue->n_out == 0 && queue->next != NULL)
         group_state_retry(s, server_group_state(s, queue->group));
 }

@@ -35,39 +35,55 @@
 /* The path that a request takes to the server that executes it. */
 struct way {
     struct server_id target;
-    /* The leader's term, or 0 if unknown. With 0, only one request may be in flight. */
+    /* The term in which `target` leads, or 0 if unknown. While the term is unknown, a
+     * client may have only one request in flight to the group. */
     struct term term;
     struct conn_id conn;
 };
 
-/* The request queues that wait for one resource. */
+/* A wait list: the request queues whose next request waits at the leader for the same
+ * resource, such as a lock. */
 struct line {
-    struct shard_line told; /* The part that the shard reads. Must be the first member. */
-    /* Id of the resource. */
+    /* The number of waiting requests, which the shard reads. This must be the first
+     * member, because the shard treats the whole struct as a struct shard_line. */
+    struct shard_line told;
+    /* Id of the awaited resource: the hash of a lock, or the serial number of a request
+     * that waits for keys that a transaction has locked. */
     uint64_t what;
     struct request_queue *first, **end;
 };
 
 struct request_queue {
     struct group_id group;
-    /* Key in route.peer_request_queues for another server's client, else 0. */
+    /* If the queue belongs to a client of another server: the queue's key in the map
+     * route.peer_request_queues. Otherwise 0. */
     uint64_t key;
-    /* The local client. NULL if there is none or it has disconnected. */
+    /* The client of this server that owns the queue. NULL if the requests have no client
+     * on this server, or the client has disconnected. */
     struct client_ctx *client_ctx;
     struct request *first, *last;
-    struct request *next; /* The first waiting request, or NULL. */
-    struct way way;       /* Path of the in-flight requests. */
+    /* The queue's first request that is waiting rather than in flight, or NULL. */
+    struct request *next;
+    /* The server, term and connection to which the queue's in-flight requests were
+     * sent. */
+    struct way way;
     /* Number of in-flight requests. `n_bulky` counts those that later requests could
-     * overtake, because they are sent in pieces or may wait for a lock (L2). */
+     * overtake, because they are sent in pieces or may wait for a lock. No further
+     * request is sent while there is such a request (rule L2 at the top of this file). */
     uint32_t n_out, n_bulky;
     bool tried; /* The queue is being retried right now and must not be freed. */
-    /* Highest serial number of a forwarded request that has finished (L3). */
+    /* Highest serial number among the queue's forwarded requests that were or may have
+     * been executed. Earlier requests must not be retried, because they could see the
+     * effects of that request (rule L3 at the top of this file). */
     uint64_t answered;
-    struct request_queue *sibling; /* Next queue of the same client. */
-    /* Links in the group's list of queues with a waiting request, or in the list of
-     * `line`. */
+    /* The same client's next request queue. A client has one queue per Raft group. */
+    struct request_queue *sibling;
+    /* Links of the list that contains this queue. That is either the Raft group's list of
+     * queues with a waiting request, or the wait list `line`. */
     struct request_queue *later, **place;
-    /* The wait list for a resource, such as a lock, that this queue is in, or NULL. */
+    /* The wait list that contains this queue, or NULL. A queue is in a wait list while
+     * its next request waits for a resource, such as a lock, that another client
+     * holds. */
     struct line *line;
 };
 
@@ -75,8 +91,10 @@ struct request_queue {
  * for that group. */
 struct request_queue *request_queue_find(const struct client_ctx *c,
                                          struct group_id group);
-/* Returns whether `r` may be sent now on the path `way` without overtaking an earlier
- * request in `queue` (L1, L2). `r` is NULL for a new request, and `queue` may be NULL. */
+/* Returns whether `r` may be sent now without overtaking an earlier request in `queue`.
+ * Requests may be in flight together only if they use the same `way`: the same leader,
+ * term and connection (rules L1 and L2 at the top of this file). `r` is NULL for a new
+ * request, and `queue` may be NULL. */
 bool request_queue_may_go(const struct request_queue *queue, const struct request *r,
                           struct way way);
 /* Returns whether `queue` has another request that must finish before `r`. `r` is NULL
@@ -92,22 +110,27 @@ bool request_queue_waits(const struct server *s, const struct request *r);
 /* Marks `r` as waiting, and enqueues `r` if necessary. A request stays in its queue until
  * request_queue_leave(). */
 void request_queue_put_waiting(struct server *s, struct request *r);
-/* Marks `r` as in flight, and enqueues `r` if necessary. With `bulky`, the queue sends no
- * later request until `r` has returned (L2). */
+/* Marks `r` as in flight, and enqueues `r` if necessary. `bulky` means that later
+ * requests could overtake `r`, because `r` is large or may wait for a lock. The queue
+ * then sends no later request until `r` has returned (rule L2 at the top of this
+ * file). */
 void request_queue_put_out(struct server *s, struct request *r, bool bulky);
-/* Marks `r` as no longer in flight. The request keeps its place until it waits, is sent
- * again or leaves the queue. */
+/* Marks `r` as no longer in flight. `r` stays in its request queue; the caller then makes
+ * it wait, sends it again or removes it. `bulky` must have the value that was passed to
+ * request_queue_put_out(). */
 void request_queue_comes_back(struct server *s, struct request *r, bool bulky);
 /* Removes `r` from its queue, and frees the queue if that is now empty. */
 void request_queue_leave(struct server *s, struct request *r);
-/* Records that `r` has been or may have been executed, so that earlier requests are no
- * longer retried (L3). */
+/* Records that `r` has been or may have been executed. Earlier requests of the same queue
+ * are then no longer retried, because they could see the effects of `r` (rule L3 at the
+ * top of this file). */
 void request_queue_answered(struct request *r);
 /* Returns whether `r` is in the wait list (struct line) of a resource such as a lock.
  * Waiting for keys that a transaction has locked does not count. */
 bool request_queue_in_line(const struct request *r);
 /* Returns whether a later request in the queue of `r` has already finished. Then `r` must
- * not be retried, because `r` could see the effects of that later request (L3). */
+ * not be retried, because `r` could see the effects of that later request (rule L3 at the
+ * top of this file). */
 bool request_queue_has_passed(const struct request *r);
 
 /* Detaches the queues from a disconnected client, and cancels the client's requests that

@@ -28,8 +28,8 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
     case CONDITION_MET:
         switch (request_check_position(s, gs, r)) {
         case POSITION_LOST: return;
-        /* The required position is not committed yet, so only the leader can serve the
-         * read. */
+        /* The client has seen a log position that is not committed yet, so only the
+         * leader can serve the read. */
         case POSITION_AHEAD: break;
         case POSITION_HERE:
             if (!request_reads_expired_key(s, gs, r) && request_read_local(s, gs, r))

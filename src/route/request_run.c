@@ -112,7 +112,8 @@ bool keys_group(const struct server *s, uint8_t database, const struct decoded *
 
 bool request_is_swapped(const struct server *s, const struct request *r)
 {
-    /* These requests address a group, regardless of which database it belongs to. */
+    /* The request kinds listed here address a Raft group directly, so SWAPDB does not
+     * affect them. */
     switch ((int)r->kind) {
     case FORWARD_WAIT:
     case FORWARD_LEAD:

@@ -53,7 +53,8 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
     if (!take_head(&f, head, TXN_HEAD_ARGS) || !txn_decode(head[0], &txn) ||
         !parse_i64(head[1], &wait_ms) || head[2].len != 2 * sizeof(uint64_t))
         return SHARD_NOT_LEADER;
-    /* The coordinator sets how long a PREPARE may wait for locked keys. */
+    /* The transaction's coordinator sets how long this PREPARE may wait for keys that
+     * other transactions have locked. */
     if (wait_ms > 0 && !r->claimed)
         r->deadline.ns = s->now.ns + (uint64_t)wait_ms * MS_NS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
@@ -89,8 +90,9 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
     return SHARD_TAKEN;
 }
 
-/* Writes the start of a LOOK reply: how long all keys have been unchanged, and the log
- * index of each key's last change. */
+/* Writes the start of the reply to LOOK, the request with which a cross-shard transaction
+ * reads keys without locking them. Writes how long all keys have been unchanged, and the
+ * log index of each key's last change. */
 static enum shard_refusal look_at_keys(struct group_state *gs,
                                        const struct shard_request *q, struct buf *out,
                                        struct shard_reply_condition *condition)
@@ -129,8 +131,9 @@ enum shard_refusal run_look(struct server *s, struct group_state *gs, struct req
                       ? look_at_keys(gs, &q, &a->bytes, condition)
                       : SHARD_CLOSED;
         q.n_watches = 0;
-        /* shard_run() sees the same state as look_at_keys(), so shard_run()'s reply
-         * condition covers both. */
+        /* shard_run() reads the same state as look_at_keys() did. So the condition that
+         * shard_run() sets for sending the reply, such as the commit of a log entry,
+         * covers the output of both calls. */
         if (refusal == SHARD_TAKEN) refusal = shard_run(gs->shard, &q, &reply, condition);
         if (refusal != SHARD_TAKEN) a->bytes.len = 0;
     }

@@ -1,22 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Evaluates the requests of cross-shard transactions (shard/txn/txn.h) at a shard that
- * this server leads. The requests have these formats:
+ * this server leads. There are four requests:
  *
- *    PREPARE  The first command is a header with five arguments:
- *               1. the transaction
- *               2. ms to wait for keys that other transactions have locked; may be 0
- *               3. u64 shard_request.asked, u64 evaluation time in ms
- *                  (0: the shard's time)
- *               4. shard_request.expects
- *               5. shard_request.origins
- *             Watched keys and commands follow, as for EXEC. The reply is a vote,
- *             followed by the replies of the commands.
- *    LOOK     Keys, encoded as watched keys, and commands that read them. The reply is
- *             TXN_YES, u64 minimum ns since any of the keys changed, u64 log index of
- *             each key's last change, and the reply that EXEC would give.
- *    SETTLE   The transaction, and its outcome (enum txn_end) as a digit.
- *    TELL     Each argument is a transaction followed by u8: whether the sender has it in
- *             state PREPARED. The reply is one state byte per transaction.
+ *     PREPARE  The first phase of two-phase commit. The first command is a header with
+ *              five arguments:
+ *                1. the transaction
+ *                2. ms to wait for keys that other transactions have locked; may be 0
+ *                3. u64 hash of the whole transaction (shard_request.asked), and u64
+ *                   evaluation time in ms (0: the shard's time)
+ *                4. the replies that the coordinator expects (shard_request.expects)
+ *                5. the client's command names, for keyspace events
+ *                   (shard_request.origins)
+ *              Watched keys and commands follow, as for EXEC. The reply is a vote,
+ *              followed by the replies of the commands.
+ *     LOOK     Reads keys without locking them. Carries the keys, encoded as watched
+ *              keys, and the commands that read them. The reply is TXN_YES, u64 minimum
+ *              ns since any of the keys changed, u64 log index of each key's last
+ *              change, and the reply that EXEC would give.
+ *     SETTLE   The second phase of two-phase commit. Carries the transaction, and its
+ *              outcome (enum txn_end) as a digit.
+ *     TELL     Asks for the state of in-doubt transactions. Each argument is a
+ *              transaction followed by u8: whether the sender has it in state PREPARED.
+ *              The reply is one state byte per transaction.
  *
  * A transaction is encoded as u32 server, u64 incarnation, u64 number. In PREPARE, the
  * participating groups follow as u32 each. */
@@ -25,10 +30,12 @@
 #include "route/request_run.h"
 #include "shard/txn/txn.h"
 
-enum { TXN_LOOK_HEAD = 1 + 8 }; /* Size of a LOOK reply before the per-key log indexes. */
+/* Size of the fixed start of the reply to LOOK, a transaction's read without locks: a u8
+ * vote and a u64 time. The log index of each key follows. */
+enum { TXN_LOOK_HEAD = 1 + 8 };
 enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 5 };
 
-/* Appends the transaction's id and groups to `out`. */
+/* Appends the transaction's id and the ids of its participating Raft groups to `out`. */
 void txn_encode(struct buf *out, const struct txn *txn);
 /* Decodes the output of txn_encode(). Returns false if `in` is malformed. */
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);

@@ -233,7 +233,8 @@ static void reply_to_peer(struct server *s, struct request *r,
     }
     size_t start;
     struct buf *body = peer_say(s, r->peer, r->group, MESSAGE_FORWARD_REPLY, &start);
-    /* The peer will time out and report a write as UNCERTAIN. */
+    /* The reply cannot be sent. The server that forwarded the request will time out, and
+     * will report UNCERTAIN if the request was a write. */
     if (body == NULL) return;
     struct far far = out.far;
     far.at += body->len + FORWARD_REPLY_HEAD;
@@ -414,8 +415,9 @@ void request_condition_result(struct server *s, struct request *r,
 
     if (r->state == REQUEST_ASKS) {
         if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns) o = ERROR_NOQUORUM;
-        /* Discard the result of this read if an earlier read of the client is evaluated
-         * after it. Otherwise the client would see a newer state before an older one. */
+        /* Discard the result of this read if an earlier read of the same client may still
+         * be evaluated after it. Otherwise the client would see a newer state before an
+         * older one. */
         const bool too_early = o == ERROR_NONE &&
                                (r->early || !request_queue_is_first(r));
         const bool again = o == ERROR_NOLEADER ||
@@ -469,7 +471,8 @@ void requests_conn_lost(struct server *s, struct conn_id way)
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
         if (r->way.v != way.v) continue;
-        /* The write may have been applied, so an earlier read must not be sent again (L3
+        /* A write on the lost connection may have been applied. The client's earlier
+         * reads must then not be sent again, because they could see that later write (L3
          * in request_queue.h). */
         if (!r->reads_only && s->config.mutant != MUTANT_read_after_lost_write)
             request_queue_answered(r);
@@ -633,7 +636,9 @@ void request_timeout(struct server *s, struct request *r)
         return;
     case REQUEST_ASKS:
         heap_set(&s->route->timers, &r->timer, s->now.ns + SEC_NS);
-        return; /* The pending reply has its own deadline. */
+        /* The request does not time out here. Its pending reply, which waits for a
+         * majority to confirm the read, has a separate deadline. */
+        return;
     case REQUEST_ROUND: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
     case REQUEST_COPIES:
         request_count_reply(s, r, shard_copies(gs->shard, &r->position));
@@ -645,7 +650,9 @@ void request_timeout(struct server *s, struct request *r)
         request_finish(s, r, &done, ERROR_NONE);
         return;
     }
-    case REQUEST_AWAITING: return; /* The pending reply has its own deadline. */
+    /* The request does not time out here. Its pending reply, which waits for an event
+     * such as the commit, has a separate deadline. */
+    case REQUEST_AWAITING: return;
     case REQUEST_REFUSED: request_finish(s, r, NULL, r->refusal); return;
     }
 }
@@ -672,7 +679,8 @@ void requests_free(struct server *s)
 
     while ((node = heap_min(&s->route->timers)) != NULL) {
         struct request *r = of_timer(node);
-        /* The callback frees `ctx`. */
+        /* Call the request's `done` callback with an error, so that the callback frees
+         * r->ctx. */
         if (r->ctx != NULL) r->done(s, r, NULL, ERROR_NOLEADER);
         request_free(s, r);
     }

@@ -70,7 +70,8 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r);
 void undo_request(struct server *s, const struct request *r, struct bytes reply);
 
 /* ---- request.c ---- */
-/* Tries to evaluate or forward a request whose r->state is 0. Returns true if the request
- * is now in flight or finished; the caller must not use `r` again. Returns false if the
- * request must wait. */
+/* Tries to execute the request on this server or to forward it to the leader. r->state
+ * must be 0, which means that the request is not in any state yet. Returns true if the
+ * request is now in flight or finished; the caller must not use `r` again. Returns false
+ * if the request must wait. */
 bool request_go(struct server *s, struct group_state *gs, struct request *r);

@@ -29,15 +29,20 @@ struct route_group {
     struct term hint_term;
     /* When request_ask_leader() last sent a request, or 0. */
     struct instant leader_asked;
-    uint32_t tries; /* Number of replicas tried in turn while the leader is unknown. */
-    struct instant ask_at; /* End of the backoff after all replicas have refused. */
+    /* Number of replicas that requests were sent to, one after another, in search of the
+     * group's unknown leader. The count selects the next replica to try. */
+    uint32_t tries;
+    /* After all replicas have refused requests without naming a leader, this server backs
+     * off and sends the next request at this time. */
+    struct instant ask_at;
     /* `leaderless` is the time since which the group has had no leader, or 0 if it has
      * one. `looked_at` is the time of the last outage_look(). */
     struct instant leaderless, looked_at;
     /* The term in which this server led the group. Reset to 0 once the server has
      * processed its loss of leadership. */
     struct term led;
-    /* Set by outage_deposed(): most voters have been unreachable since this time. 0 if
+    /* Set when this server stepped down as leader for lack of a majority
+     * (outage_deposed()): the time since which most voters had been unreachable. 0 if
      * that never happened. */
     struct instant alone;
     /* MODE multi: a position that covers all data that the local replica had when it
@@ -47,19 +52,21 @@ struct route_group {
     struct pending_reply *awaiting, **awaiting_end;
     /* List of request queues that have a waiting request. */
     struct request_queue *request_queues, **request_queues_end;
-    struct request_queue *upcoming; /* The queue that request_queues_try() visits next. */
+    /* While request_queues_try() iterates over `request_queues`: the queue that it visits
+     * next. */
+    struct request_queue *upcoming;
     /* The requests that wait for a resource such as a lock: one struct line
      * (request_queue.h) per resource id. */
     struct hmap lines;
-    /* List of requests that wait for progress of the local replica (see enum
-     * request_state). */
+    /* List of requests that wait for progress of the local replica: follower reads, WAIT
+     * and leadership transfers (see enum request_state). */
     struct request *rounds, **rounds_end;
     /* This server's blocked clients for the shard (blocked.c), or NULL. */
     struct blocked_shard *blocked;
     /* At the leader: the queues of blocked commands (waiters.c), or NULL. */
     struct queues *queues;
-    /* Number of this server's transactions that wait for keys that other transactions
-     * have locked in this shard. */
+    /* Number of cross-shard transactions coordinated by this server that wait because
+     * another transaction has locked some of their keys in this shard. */
     uint32_t n_refused;
 };
 
@@ -78,7 +85,9 @@ struct route {
     struct client_ctx *going_on, **going_on_end;
     struct heap timers; /* Timers of all requests. */
     struct hmap sent;   /* Forwarded requests, by request id. */
-    struct hmap polls;  /* Each struct copies_poll, by poll id. */
+    /* Maps a poll id to its struct copies_poll. A poll asks the replicas whether they
+     * have a write, for WAIT or WAITAOF. */
+    struct hmap polls;
     /* Request queues of other servers' clients, by request_queue.key. */
     struct hmap peer_request_queues;
     uint32_t n_parked; /* Number of request queues whose next request waits for a lock. */
@@ -86,10 +95,10 @@ struct route {
     /* The reference-counted receive buffer that holds the current command if the command
      * is large, else NULL. */
     struct block *lent;
-    size_t lent_at; /* Offset of the current command in `lent`. */
+    size_t lent_at; /* Offset of the current command in the receive buffer `lent`. */
     /* Group of the last client command that was executed immediately, or 0. */
     struct group_id served;
-    /* Free list of pending replies with small buffers. */
+    /* List of unused pending replies that are kept for reuse. */
     struct pending_reply *free_answers;
     uint32_t n_free_answers;
     struct tasks tasks;
@@ -97,25 +106,34 @@ struct route {
     struct waiters waiters;
     /* Running collections of server reports (stats/report.h), oldest first. */
     struct gather *gathers;
-    struct digests *digests; /* Digest computations that other servers are waiting for. */
+    /* Running computations of replica checksums (KEYSPACE DIGEST) that other servers have
+     * requested. */
+    struct digests *digests;
     /* When another server last forwarded a request to this server. */
     struct instant forwarded_at;
-    /* Earliest route_group.ask_at that a request is waiting for, or 0. */
+    /* Earliest time at which a request that found no leader ends its backoff and tries a
+     * replica again (route_group.ask_at), or 0. */
     struct instant ask_at;
     /* `looked_at` is the last periodic check in outage_on_iteration(). `awake` is the
      * time since which the process has run without being suspended. */
     struct instant looked_at, awake;
-    bool any_site_left; /* Whether `site_left` has ever been set for a group. */
+    /* Whether any MODE multi replica on this server has ever stopped serving clients,
+     * which sets route_group.site_left. While this is false, commands skip the check of
+     * that field. */
+    bool any_site_left;
     struct calls calls;
-    /* Which scripts were sent on which peer connections (script_cache.c). */
+    /* Records which Lua scripts were already sent on which peer connections, so that a
+     * forwarded EVALSHA need not send its script again (script_cache.c). */
     struct hmap told;
 
     /* Pub/sub messages that the request being evaluated has produced. */
     struct buf said;
-    /* `outbox` collects messages in `said`. `counts` only counts the subscribers and
-     * discards the messages. */
+    /* Two destinations for the pub/sub messages that a command produces. `outbox`
+     * collects the messages in the buffer `said`. `counts` discards them, and only counts
+     * the subscribers. */
     struct outbox outbox, counts;
-    /* Delivers collected pub/sub messages to their subscribers. */
+    /* Callback that delivers the pub/sub messages in `said`, which commands have
+     * produced, to their subscribers. */
     void (*publish)(struct server *s, struct bytes said);
 };
 
@@ -143,8 +161,8 @@ void script_cache_begin(struct server *s);
 /* Returns whether this server has an up-to-date definition of the function `name`. If
  * not, FCALL_RO must go to the leader. */
 bool script_cache_has_function(const struct server *s, struct bytes name);
-/* Sends r->target the scripts that `r` names by SHA1. Must be called before `r` is
- * sent. */
+/* Sends the Lua scripts that request `r` names by SHA1 (EVALSHA) to the server that will
+ * execute `r`. Must be called before `r` is forwarded. */
 void script_cache_tell(struct server *s, const struct request *r);
 /* Passes a SCRIPT LOAD or SCRIPT FLUSH that was executed here on to all other servers. */
 void script_cache_command(struct server *s, const struct command *command,
@@ -159,9 +177,9 @@ struct slot_range {
  * `slots`. The other commands ignore `slots`. */
 void fanout_begin(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, struct slot_range slots);
-/* Converts a client's SCAN cursor to a position (`place`) in the key order of the
- * keyspace of `group`. Returns false if the cursor is invalid or belongs to another
- * keyspace. */
+/* Decodes a client's SCAN cursor into `place`, the position in the key order at which the
+ * scan continues. Returns false if the cursor is invalid or belongs to another keyspace
+ * than that of shard `group`. */
 MUST_USE bool fanout_cursor_read(const struct meta *m, struct group_id group,
                                  struct bytes cursor, uint64_t *place);
 /* Converts `part`, the reply of shard `group` to SCAN, into the reply for a client and

@@ -44,13 +44,15 @@ static void tell(struct server *s, struct server_id to, const struct script *scr
     if (body == NULL) return;
     buf_put(body, script->text.at, script->text.len);
     peer_said(s, to, start);
-    /* Clearing the table is safe: scripts are merely sent again. */
+    /* Limit the size of the table of scripts already sent. Clearing the table is safe,
+     * because the scripts are then merely sent again. */
     if (s->route->told.count == TOLD_MAX) hmap_free(&s->route->told);
     hmap_put(&s->route->told, key, s);
 }
 
-/* Sends server `to` the script that an EVALSHA names. The text of a forwarded EVAL is
- * cached here instead, because a later EVALSHA may have to send the script to a new
+/* Handles one script command of a request that is about to be forwarded to server `to`.
+ * For EVALSHA, sends the script's text to `to`. EVAL carries its own text, so the script
+ * is only cached on this server, because a later EVALSHA may have to send it to a new
  * leader. */
 static void prepare(struct server *s, struct server_id to, const struct command *c,
                     struct bytes script)

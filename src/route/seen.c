@@ -39,10 +39,10 @@ static bool is_further(const struct shard_position *a, const struct shard_positi
     return a->term.v != b->term.v || a->index.v > b->index.v;
 }
 
-/* Returns whether the group is replicated as in MODE multi. There a position's term
- * identifies one incarnation of a replica, so terms have no order. The last reply has the
- * newest position, because a replica serves a connection only if it has all that the
- * connection has seen. */
+/* Returns whether the group is a MODE multi shard. In that mode the term of a log
+ * position identifies one incarnation of one replica, so terms cannot be ordered.
+ * Instead, the last reply always has the newest position, because a replica serves a
+ * connection only if the replica has all data that the connection has seen. */
 static bool is_sites(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
@@ -76,8 +76,9 @@ void client_ctx_note(struct client_ctx *c, struct group_id group,
     struct client_ctx_seen *p = position_get(c, group);
     const bool other = seen.term.v != p->seen.term.v;
     if (UNLIKELY(other) && is_paxos(c, group)) {
-        /* In MODE paxos only writes have a position. Positions in different hash slots
-         * cannot be compared, so keep the latest one. */
+        /* In MODE paxos only writes have a log position, and positions in different hash
+         * slots cannot be compared. So store the position of the most recently
+         * acknowledged write. */
         p->wrote = seen;
         note_write_acknowledged(c);
         return;
@@ -114,13 +115,14 @@ struct shard_position client_ctx_position(const struct client_ctx *c,
     return (struct shard_position){0};
 }
 
-/* Without SESSION, a connection reads data at least as new as before only as long as some
- * replica has that data. In a session, a read fails if that data was lost.
+/* In a session, a read fails if data that the connection has seen was lost, for example
+ * in a failover. Outside a session, such a read returns older data. The SESSION command
+ * turns a session on.
  *
- * A connection is also in a session from WATCH to EXEC. Its reads, and the check that
- * EXEC makes, then use a log that extends the log that WATCH saw. WATCH reads the
- * leader's latest state, so its position is later than all positions that the connection
- * saw before. */
+ * A connection is also in a session from WATCH to EXEC. Its reads, and EXEC's check of
+ * the watched keys, then use a log that extends the log that WATCH saw. WATCH reads the
+ * leader's latest state, so its log position is later than all positions that the
+ * connection saw before. */
 bool client_ctx_in_session(const struct client_ctx *c, struct group_id group)
 {
     const bool watches = c->n_watches > 0 &&
@@ -136,10 +138,10 @@ void client_ctx_forget_lost(struct client_ctx *c, struct group_id group)
         position_get(c, group)->seen = (struct shard_position){0};
 }
 
-/* Returns the position that the connection has seen in a MODE multi shard, given the
- * recorded position `seen`. Reads from the local replica are not recorded. So once that
- * replica has stopped serving, a connection that may have read from it counts as having
- * seen all of the replica's data (route_group.site_left). */
+/* Returns the log position that the connection has seen in a MODE multi shard, given the
+ * recorded position `seen`. Reads from this server's own replica are not recorded. So
+ * once that replica has stopped serving, a connection that may have read from it counts
+ * as having seen all of the replica's data (route_group.site_left). */
 static struct shard_position after_local_site(const struct client_ctx *c,
                                               struct group_id group,
                                               struct shard_position seen)
@@ -153,9 +155,11 @@ static struct shard_position after_local_site(const struct client_ctx *c,
     return read_here ? gs->route->site_left : seen;
 }
 
-/* If no replica has reached the returned position, a command fails and an EXEC returns
- * nil. In MODE multi a position is returned even without SESSION, because the next
- * replica may lack data that the connection wrote or read at the previous replica. */
+/* The result is the log position that a replica must have reached to serve the client. If
+ * no replica has reached it, a command fails and an EXEC returns nil. In MODE multi a
+ * position is returned even without SESSION. A connection may switch replicas there, and
+ * the next replica may lack data that the connection wrote or read at the previous
+ * one. */
 struct shard_position client_ctx_must_see(const struct client_ctx *c,
                                           struct group_id group)
 {

@@ -124,7 +124,8 @@ static bool step(struct server *s, struct task *t)
 {
     if (t->state == TASK_DUE) move(s, t, TASK_NEW);
     if (t->answer->client_ctx == NULL && !t->kind->outlives) {
-        /* The client has disconnected, so this error is never sent. */
+        /* The client has disconnected, so end the task. The error code is arbitrary,
+         * because no reply is sent. */
         (void)task_fail(t, ERROR_NOLEADER);
     } else if (!t->kind->step(s, t)) {
         if (t->state == TASK_CALLS || t->state == TASK_DUE) return true;

@@ -42,11 +42,14 @@
 struct task;
 
 struct task_kind {
-    size_t size; /* Size of the struct that begins with struct task. */
+    /* Number of bytes to allocate for a task of this kind: the size of the struct that
+     * has struct task as its first member. */
+    size_t size;
     /* The task continues after its client disconnects, as FLUSHALL does. */
     bool outlives;
-    /* The task's requests scan keys, so only a few of its steps run per event loop
-     * iteration (T3). */
+    /* The task's requests scan keys. Only a few steps of such tasks run per event loop
+     * iteration, so that a long scan does not block the loop (T3 at the top of this
+     * file). */
     bool walks;
     /* Does a limited amount of work. Returns true when the task is done and has written
      * its reply. */
@@ -63,10 +66,12 @@ struct task_result {
     /* The reply, if `outcome` is ERROR_NONE. Valid until the next task_call(). */
     struct bytes bytes;
     struct group_id group;
-    /* Version of the cluster metadata that was used to choose `group`. */
+    /* Version of the cluster metadata that was used to map the request's keys to
+     * `group`. */
     uint64_t routed;
     struct shard_position seen;
-    /* Log index of the change, if the request changed the cluster metadata. */
+    /* If the request changed the cluster metadata: the index of that change in the meta
+     * shard's log. */
     struct log_index index;
     struct instant deadline; /* The request's deadline. */
 };
@@ -85,7 +90,8 @@ struct task {
     struct task_result last;
     struct buf reply; /* Storage for last.bytes. */
     enum task_state { TASK_NEW = 0, TASK_CALLS, TASK_DUE, TASK_WAITS } state;
-    struct task *next, **prev_next; /* Links in the list for `state`. */
+    /* Links of the list in struct tasks that holds the tasks with this `state`. */
+    struct task *next, **prev_next;
 };
 
 struct task_list {
@@ -94,9 +100,12 @@ struct task_list {
 
 struct tasks {
     struct task_list calling; /* Tasks that have a request in flight or are sleeping. */
-    struct task_list due;     /* Tasks that have received a result or were woken. */
+    /* Tasks whose next step is ready to run, because a result has arrived or task_wake()
+     * was called. */
+    struct task_list due;
     struct task_list waiting; /* Tasks that are stepped in every event loop iteration. */
-    /* Time by which a task needs another event loop iteration, or 0. */
+    /* Earliest time at which a task that called task_pause() must be stepped again, or
+     * 0. */
     struct instant wake;
 };
 

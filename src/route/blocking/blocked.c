@@ -17,14 +17,18 @@ enum {
 struct blocked_shard {
     struct chain_link link;
     struct group_state *gs;
-    struct chain legs; /* The waiting commands (struct leg), oldest first. */
+    /* The blocking commands that wait at this shard, oldest first. Each entry is a struct
+     * leg: a command, or one key of a command that spans shards. */
+    struct chain legs;
     uint64_t n_legs;
     uint64_t lease;
-    /* Some commands may be missing from the leader's queues, or be queued under another
-     * lease than `lease`. */
+    /* Some of this server's blocked commands may be missing from the leader's queues, or
+     * may be queued under an older lease. The next lease renewal therefore checks each
+     * command. */
     bool unsure;
-    /* The leader's term as known when the lease renewal was last sent (at time
-     * `renewed`). */
+    /* This server periodically renews the lease that keeps its blocked commands queued at
+     * the leader. `renewed` is the time of the last renewal request, and `term` is the
+     * leader's term as known at that time. */
     struct term term;
     struct instant renewed;
     struct request *renewal; /* The lease renewal that is in flight, or NULL. */
@@ -40,14 +44,18 @@ struct leg {
     struct chain_link link;
     struct blocked *of;
     struct blocked_shard *shard;
-    /* Version of the cluster metadata that was used to choose `shard`. */
+    /* Version of the cluster metadata that was used to map the command's keys to
+     * `shard`. */
     uint64_t routed;
     uint64_t ticket;
     struct buf command; /* The command in forward_put_command() format. */
     enum leg_next next;
-    bool placed;    /* The command is or was queued at a leader. */
-    uint64_t lease; /* The lease under which the command is queued, or 0 if unknown. */
-    /* The server that may have queued the command, or 0. */
+    bool placed; /* The blocking command has been queued at a leader at least once. */
+    /* Id of the lease under which the leader keeps the command in its queues, or 0 if
+     * unknown. */
+    uint64_t lease;
+    /* The leader that may still have the blocking command in its queues, or 0 if there is
+     * none. */
     struct server_id leader;
 };
 
@@ -60,17 +68,24 @@ struct blocked {
      * arguments into `legs`. */
     struct blocking call;
     uint8_t resp, database;
-    bool dedup; /* The command has a CLIENT REQUEST id. */
+    /* The client gave the command a request id for deduplication (CLIENT REQUEST). */
+    bool dedup;
     /* The request to the leader that is in flight, or NULL. There is at most one (B1 in
      * blocked.h). */
     struct request *out;
-    struct leg *tried; /* The entry of `legs` for which the latest request was sent. */
-    /* `slept`: a first request has been sent for each entry of `legs`. `late`: the
-     * command's timeout has expired. */
+    /* A command has one part (an entry of `legs`) for each place where it waits. This is
+     * the part for which the latest request was sent to a leader. */
+    struct leg *tried;
+    /* `slept`: each part of the command (`legs`) has sent its first request to a leader,
+     * so every key has been checked for an element. `late`: the command's timeout has
+     * expired. */
     bool slept, late;
-    /* The server reads the client's further commands again (B2 in blocked.h). */
+    /* The server has resumed reading the client's later commands. That happens when the
+     * blocking command ends or its pop has been evaluated on this server (B2 in
+     * blocked.h). */
     bool passed;
-    bool answered; /* The reply has been written to `answer`. */
+    /* The command's reply has been written to the pending reply `answer`. */
+    bool answered;
     enum unblock unblock;
     /* The error that has so far kept the command from being queued at a leader. */
     enum error_code failure;
@@ -258,7 +273,8 @@ static void on_tried(struct server *s, struct request *r,
         return;
     }
     if (c != NULL) client_ctx_note(c, r->group, position_in(&reply->position), r->writes);
-    /* The leader has served and dequeued the command. */
+    /* A reply that is not an error means that the leader has executed the blocking
+     * command and removed it from its queues. */
     if (reply->bytes.len > 0 && reply->bytes.at[0] != '-') leg->leader.v = 0;
     buf_put(&b->answer->bytes, reply->bytes.at, reply->bytes.len);
     b->answered = true;
@@ -289,8 +305,9 @@ static void try_leg(struct server *s, struct blocked *b, struct leg *leg)
 
     leg->next = LEG_SLEEPS;
     if (s->meta.databases[b->database] == NULL) {
-        /* After SWAPDB the database has no keyspace. The command sleeps until a write
-         * creates one. */
+        /* SWAPDB has left the client's database without a keyspace, and so without a
+         * shard to wait at. The command stays blocked until a write creates the
+         * keyspace. */
         leg_unqueue(s, leg);
         return;
     }
@@ -353,7 +370,9 @@ static void finish(struct server *s, struct blocked *b)
             refuse(b, b->failure);
         else
             reply_null_array(&(struct reply){&a->bytes, b->resp});
-    } else if (gone && b->call.pops && !b->dedup) { /* See B3 in blocked.h. */
+    } else if (gone && b->call.pops && !b->dedup) {
+        /* The client has disconnected, so push the popped elements back (B3 in
+         * blocked.h). */
         undo_pop(s, b->tried->shard->gs->group,
                  (struct popped){b->call.type, b->call.low}, buf_bytes(&a->bytes));
     }
@@ -402,8 +421,8 @@ static bool step(struct server *s, struct blocked *b)
         finish(s, b);
         return false;
     }
-    /* Resume the client before the pop commits, so that pipelined pops share one log
-     * write. */
+    /* Resume reading the client's later commands before the pop is committed, so that
+     * pipelined pops share one log write. */
     if (b->out != NULL && b->out->state == REQUEST_AWAITING && b->call.pops) let_go(s, b);
     return true;
 }
@@ -431,10 +450,10 @@ static uint32_t count_legs(struct server *s, const struct client_ctx *c,
     return call->n_keys;
 }
 
-/* Initializes b->legs[nth]. A client whose last blocking command got no element will
- * probably find none now. For such a client the first request is a read-only check.
- * Unlike a pop, a check can be repeated, so it does not end with UNCERTAIN if the leader
- * fails at that moment. */
+/* Initializes b->legs[nth], the part of a blocking command that waits at one leader. A
+ * client whose last blocking command got no element will probably find none now. For such
+ * a client the first request is a read-only check. Unlike a pop, a check can be repeated,
+ * so it does not end with UNCERTAIN if the leader fails at that moment. */
 static void leg_begin(struct server *s, struct blocked *b, uint32_t nth)
 {
     const struct client_ctx *c = b->answer->client_ctx;
@@ -466,9 +485,10 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
-        /* The cluster's feature level does not allow these data types yet. Refuse here
-         * instead of forwarding: the leader may already know a newer feature level, and
-         * would then reply null immediately. */
+        /* The cluster's feature level (protocol version) does not allow the data types of
+         * blocking commands yet. Refuse the command here instead of forwarding it: the
+         * leader may already know a newer feature level, and would then reply null
+         * immediately. */
         client_ctx_error_code(s, c, ERROR_TYPES_VERSION);
         return true;
     }
@@ -515,9 +535,10 @@ static void on_renewed(struct server *s, struct request *r,
                        const struct forward_reply *reply, enum error_code o)
 {
     struct blocked_shard *shard = r->ctx;
-    /* If the leader refuses the lease renewal, p.lease stays NEVER, which matches no
-     * command's lease. The loop below then makes every waiting command contact the leader
-     * and receive the error itself. */
+    /* The lease keeps this server's blocked commands queued at the leader. If the leader
+     * refuses to renew it, p.lease stays NEVER, which matches no command's lease. The
+     * loop below then makes every blocked command contact the leader and receive the
+     * error itself. */
     struct placed p = {.lease = NEVER};
 
     shard->renewal = NULL;
@@ -581,8 +602,9 @@ static void route_anew(struct server *s, const struct blocked_shard *shard)
     }
 }
 
-/* Ends all commands that wait at a shard from which this server is partitioned (B4). A
- * pop that is in flight still gets its own reply, which may be UNCERTAIN. */
+/* Ends all blocking commands that wait at `shard` with NOQUORUM, because this server is
+ * partitioned from the shard (B4 in blocked.h). A pop that is in flight still gets its
+ * own reply, which may be UNCERTAIN. */
 static void release_all(struct server *s, const struct blocked_shard *shard)
 {
     for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {

@@ -39,14 +39,19 @@
 
 /* The blocking commands of this server's clients. */
 struct blocked_room {
-    /* The waiting parts of commands (struct leg), by their id (`ticket`). */
+    /* Maps an id (`ticket`) to a struct leg, the part of a blocking command that waits at
+     * one leader. */
     struct hmap legs;
     /* One struct blocked_shard for each shard at which commands wait. */
     struct chain shards;
-    struct chain due; /* Commands (struct blocked) that have an event to process. */
-    struct heap ends; /* All commands, ordered by timeout. */
-    /* Version of the cluster metadata (meta.version_others) at the last check for moved
-     * keys. */
+    /* Blocking commands (struct blocked) that blocked_turn() must process, for example
+     * because the leader has replied or the client has disconnected. */
+    struct chain due;
+    /* The blocking commands, ordered by the time at which they time out. */
+    struct heap ends;
+    /* The value of meta.version_others when the blocked commands were last checked for
+     * keys that have moved to another shard. A different value triggers the next
+     * check. */
     uint64_t keyspaces;
 };
 
@@ -63,14 +68,16 @@ enum unblock {
     UNBLOCK_TIMEOUT,
     UNBLOCK_ERROR,
     UNBLOCK_GONE,
-    UNBLOCK_CUT_OFF, /* This server is partitioned from the shard (B4). */
+    /* This server is partitioned from the shard. The command fails with NOQUORUM, so that
+     * its client can wait on another server (B4 at the top of this file). */
+    UNBLOCK_CUT_OFF,
 };
 /* Ends the client's blocking command for the reason `why`. Returns false if the client is
  * not blocked. A pop that is already in flight still gets a reply. */
 bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why);
 
-/* Handles the leader's notification that an element is available for the waiting command
- * with this ticket. */
+/* Handles the leader's notification that an element is available for a blocked command.
+ * `ticket` is the id under which the leader has queued the command. */
 void blocked_call(struct server *s, uint64_t ticket);
 
 /* Initializes the state for blocking commands and registers the handler for
@@ -82,8 +89,9 @@ bool blocked_turn(struct server *s);
 /* Returns the time at which blocked_turn() must run next, or 0 if there is no such
  * time. */
 struct instant blocked_wake(const struct server *s);
-/* Does the periodic work: renews leases, reroutes commands after keyspace changes, and
- * fails commands at partitioned shards. */
+/* Does the periodic work for blocked commands. Renews the leases that keep the commands
+ * queued at the leaders, reroutes commands whose keys have moved to another shard, and
+ * fails commands if this server is partitioned from their shard. */
 void blocked_sweep(struct server *s);
 /* Frees all blocking commands and waiter queues at shutdown. */
 void blocked_free(struct server *s);

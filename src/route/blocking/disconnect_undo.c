@@ -5,7 +5,9 @@
  * TTL expires, because the client may reconnect and claim the lock. */
 #include "route/request_wait.h"
 
-enum { ARGS_MAX = 8 }; /* Length of "LOCK ACQUIRE name ttl-ms OWNER id WAIT ms". */
+/* Number of arguments in the longest form of the command: "LOCK ACQUIRE name ttl-ms OWNER
+ * id WAIT ms". */
+enum { ARGS_MAX = 8 };
 
 static struct request *write_of(struct server *s, struct group_id group,
                                 const struct bytes *args, uint32_t n_args)

@@ -11,15 +11,17 @@ enum {
     /* Maximum number of blocked commands in one queue that the leader notifies at a time.
      * This limits the cost of each pass over a queue. */
     CALLED_MAX = 64,
-    /* Time within which a notified server must repeat the blocked command. */
+    /* After the leader has notified a server that an element is available for its blocked
+     * command, that server must send the command again within this time. */
     CALL_MS = 1000,
     LEASE_MS = 5 * WAITERS_RENEW_MS,
-    /* A command with more keys is checked against the memory limit before being
-     * queued. */
+    /* A blocking command with more than this many keys is queued only if the memory limit
+     * leaves space for its queues. */
     FEW_KEYS = 64,
 };
 
-/* All waiter queues of one shard during one term. */
+/* The leader's queues of blocked commands, such as BLPOP, for one shard during one Raft
+ * term. */
 struct queues {
     struct chain_link link;
     struct server *server;
@@ -28,8 +30,11 @@ struct queues {
     /* Random hash seed. The tables below identify a key, or what a command waits for
      * (struct demand), by its hash alone, without comparing bytes. */
     uint64_t seed;
-    struct hmap keys;      /* Each struct awaited, by key hash. */
-    struct hmap by_demand; /* Each struct queue, by demand hash. */
+    /* Maps the hash of a key that commands are blocked on to its struct awaited. */
+    struct hmap keys;
+    /* Maps the hash of what commands wait for (struct demand) to the queue of those
+     * commands. */
+    struct hmap by_demand;
     struct chain leases;
 };
 
@@ -48,13 +53,16 @@ struct queue {
     struct awaited *key;
     uint64_t hash;
     struct chain places;
-    struct demand demand; /* What the waiters need. The strings are stored in `bytes`. */
+    /* What the blocked commands in this queue wait for, such as an element of one list.
+     * The strings of `demand` are stored in `bytes`. */
+    struct demand demand;
     uint8_t bytes[];
 };
 
 struct place {
     struct chain_link link;
-    /* NULL if the same key appears earlier in the command's arguments. */
+    /* The queue in which the blocked command waits for this key. NULL if the same key
+     * appears earlier in the command's arguments. */
     struct queue *queue;
     struct waiter *waiter;
 };
@@ -63,8 +71,8 @@ struct waiter {
     struct chain_link link, called;
     struct server_lease *lease;
     uint64_t ticket;
-    /* Serial number of the command's request that waits here for earlier commands to pop
-     * first, or 0. */
+    /* A request to pop for this command may be waiting on this server until commands that
+     * blocked earlier have popped. This field is that request's serial number, or 0. */
     uint64_t parked;
     struct instant called_at;
     uint32_t n_places;
@@ -163,8 +171,9 @@ static struct waiter *waiter_at(struct chain_link *place)
     return OWNER_OF(place, struct place, link)->waiter;
 }
 
-/* Returns the number of waiters ahead of `w` in the queue for `d`, at most CALLED_MAX.
- * `w` is NULL for a command that is not queued yet. */
+/* Returns how many blocked commands are ahead of `w` in the queue of commands that wait
+ * for `d`, such as an element of one list. Counts at most CALLED_MAX. `w` is NULL for a
+ * command that is not queued yet. */
 static uint32_t rank_of(const struct queues *all, const struct demand *d,
                         const struct waiter *w)
 {
@@ -426,7 +435,9 @@ bool waiters_may_pass(const struct server *s, const struct group_state *gs,
 struct attempt {
     struct group_state *gs;
     struct server_lease *lease;
-    struct waiter *waiter; /* NULL if the command is not queued yet. */
+    /* The blocking command's entry in the leader's queues, or NULL if the command is not
+     * queued yet. */
+    struct waiter *waiter;
     uint64_t ticket;
     uint8_t flags;
     struct blocking call;
@@ -439,8 +450,11 @@ struct attempt {
 /* Whether a blocking command can be served now. */
 enum turn {
     TURN_EMPTY = 1, /* The command's keys have no elements. */
-    TURN_LATER,     /* All available elements are for earlier waiters. */
-    TURN_SOON, /* An element is available once the earlier waiters have been served. */
+    /* All available elements are reserved for commands that blocked earlier. */
+    TURN_LATER,
+    /* There is an element for this command, but commands that blocked earlier must pop
+     * first. */
+    TURN_SOON,
     TURN_NOW,
 };
 
@@ -459,15 +473,18 @@ static enum turn turn_of(const struct server *s, const struct attempt *t, uint32
         if (supply == 0) continue;
         if (supply == SUPPLY_ALL) return TURN_NOW;
         const uint32_t rank = rank_of(t->lease->all, &d, t->waiter);
-        if (rank == 0) return TURN_NOW; /* No other waiter is ahead (W1 in waiters.h). */
+        /* No command that blocked earlier is ahead in the key's queue, so this command
+         * may pop (W1 in waiters.h). */
+        if (rank == 0) return TURN_NOW;
         if (rank < supply && rank < CALLED_MAX) return TURN_SOON;
         turn = TURN_LATER;
     }
     return turn;
 }
 
-/* Executes the command. A pop is restricted to key number `nth`, because earlier keys may
- * have elements that are reserved for other waiters. */
+/* Executes a blocking command without blocking. A pop is restricted to the command's
+ * `nth` key, because the earlier keys may have elements that are reserved for other
+ * blocked commands. */
 static enum shard_refusal take(struct server *s, struct attempt *t, uint32_t nth)
 {
     struct bytes narrow[BLOCKING_NARROW_ARGS];
@@ -526,8 +543,8 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
     if (refusal != SHARD_TAKEN || out->at[0] == '-') return refusal;
     out->len = 0;
     t->waiter = NULL;
-    /* Creating the consumer is idempotent, so the request is safe to repeat and need not
-     * count as a write. */
+    /* XREADGROUP may have created its consumer. That is idempotent, so the request is
+     * safe to repeat and need not count as a write. */
     t->condition->wrote = false;
     if (t->call.command->flags & CF_WRITE) return stand(s, t, false);
 
@@ -558,10 +575,11 @@ static enum shard_refusal try_command(struct server *s, struct attempt *t)
     return stand(s, t, turn >= TURN_SOON);
 }
 
-/* Handles a lease renewal from a server that reports `n` blocked commands at this shard.
- * If the leader has queued more for that server, the server has restarted or a
- * WAITER_LEAVE was lost. The leader then drops those commands and issues a new lease,
- * which makes the server queue its commands again. */
+/* Handles the periodic request with which another server keeps its blocked commands
+ * queued at this leader (a lease renewal). The server reports that it has `n` such
+ * commands. If the leader has queued more for that server, the server has restarted or a
+ * WAITER_LEAVE message was lost. The leader then drops all commands of that server and
+ * issues a new lease, which makes the server queue its commands again. */
 static void compare_counts(struct server *s, struct attempt *t, const struct request *r,
                            uint64_t n)
 {

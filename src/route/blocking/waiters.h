@@ -1,32 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Queues blocking commands such as BLPOP at the shard's leader, which is the only server
- * that knows their order of arrival. blocked.h describes the protocol and defines "try",
- * "call" and "ticket".
+ * that knows their order of arrival. blocked.h describes the protocol.
  *
- * A waiter is a queued command. A waiter has a place in one queue per key. The leader
+ * A "waiter" is a queued command, and a "ticket" is its id. A waiter is in one queue for
+ * each of its keys. A "try" is a request from the client's server that executes the
+ * command if an element is available, and otherwise queues the command. The leader
  * executes nothing for a waiter until the client's server sends another try. When a key
- * has n elements, the first n waiters in that key's queue are called. A try that arrives
- * before the tries of earlier waiters is parked in its request queue (request_queue.h),
- * like a request for a key that a transaction has locked.
+ * has n elements, the leader "calls" the first n waiters in that key's queue: it asks
+ * their servers for another try. A try that arrives before the tries of earlier waiters
+ * waits in its request queue (request_queue.h), like a request for a key that a
+ * transaction has locked.
  *
  * All waiters of one server belong to that server's lease and are removed when the lease
  * ends. The lease ends if the server does not respond to a call or does not renew the
  * lease. So a lost message or a failed server blocks a queue for only a second.
  *
- *  W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
- *  W2  A waiter sleeps only while its keys have no element for it, or are in the
- *      `changed` list.
+ *   W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
+ *   W2  A waiter sleeps only while its keys have no element for it, or are in the list
+ *       of changed keys that are still to be checked (waiters.changed).
  *
  * Wire formats:
  *
- *    FORWARD_BLOCK   Has one watch entry, whose key is a u8 of enum try_flag. With a
- *                    command, the entry's `change` is the waiter's ticket. Without a
- *                    command, the request renews the lease, and `change` is the number of
- *                    the sender's waiters.
- *    Its reply       Either the command's reply, or u8 enum try_result, u32 leader, u64
- *                    lease, optionally followed by a request with the command to use in
- *                    later tries.
- *    MESSAGE_WAITER  u8 enum waiter_word, u64 ticket. */
+ *     FORWARD_BLOCK   A try. Its parameters are stored in one entry of the request's list
+ *                     of watched keys. The entry's key is a u8 of enum try_flag. With a
+ *                     command, the entry's `change` is the waiter's ticket. Without a
+ *                     command, the request renews the lease, and `change` is the number
+ *                     of the sender's waiters.
+ *     Its reply       Either the command's reply, or u8 enum try_result, u32 leader, u64
+ *                     lease, optionally followed by a request with the command to use in
+ *                     later tries.
+ *     MESSAGE_WAITER  u8 enum waiter_word, u64 ticket. */
 #pragma once
 
 #include "base/chain.h"
@@ -35,7 +38,8 @@
 enum try_flag {
     /* The request only checks for an element and pops nothing, so resending is safe. */
     TRY_LOOKS = 1,
-    TRY_AGAIN = 2, /* The command has been queued before. */
+    /* The blocking command was already queued at a leader by an earlier request. */
+    TRY_AGAIN = 2,
 };
 /* The leader's reply to a blocking command that it did not execute. TRY_SLEEP: wait for a
  * notification. TRY_COME: send the command again now. No RESP reply begins with these
@@ -50,8 +54,11 @@ enum { WAITERS_RENEW_MS = 1000 };
 
 /* The blocked commands (waiters) in all shards that this server leads. */
 struct waiters {
-    struct chain shards; /* One struct queues for each shard with waiters. */
-    /* Keys (struct awaited) that have changed, so that their queues must be checked. */
+    /* List of struct queues, with one entry for each shard at which commands are
+     * blocked. */
+    struct chain shards;
+    /* Keys (struct awaited) that have been written to, and whose blocked commands must
+     * therefore be checked for available elements. */
     struct chain changed;
     /* Blocked commands whose server was notified of an element and has not sent the
      * command again yet, oldest notification first. */
@@ -67,7 +74,8 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
                              struct pending_reply *a,
                              struct shard_reply_condition *condition);
 /* Returns whether the new command `b` can pop an element immediately without overtaking a
- * command that is already blocked on the key (W1). */
+ * command that is already blocked on the key. Commands pop in order of arrival (W1 at the
+ * top of this file). */
 bool waiters_may_pass(const struct server *s, const struct group_state *gs,
                       const struct blocking *b);
 /* Sends a MESSAGE_WAITER to server `to`, or handles the message directly if `to` is this

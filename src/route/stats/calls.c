@@ -6,7 +6,9 @@
 
 enum {
     FREE_WAITS_MAX = 4096,
-    FREE_WORDS_BYTES_MAX = 1024, /* A larger buffer is freed instead of reused. */
+    /* When a struct call_wait is kept for reuse, each of its buffers is freed if it is
+     * larger than this. */
+    FREE_WORDS_BYTES_MAX = 1024,
     /* A command whose execution takes this long enters the slow log with its execution
      * time alone, without the time that it then waits for a commit. */
     WORK_MS = 1,
@@ -21,13 +23,17 @@ struct call_run {
 };
 
 struct call_wait {
-    struct call_wait *next; /* Next in calls.free_waits. */
-    struct buf runs;        /* Array of struct call_run, in order of arrival. */
-    /* Arguments of the first call, for the slow log. Empty if that call is not to be
-     * logged. */
+    /* Next in calls.free_waits, the list of unused structs that are kept for reuse. */
+    struct call_wait *next;
+    /* Array of struct call_run: the commands that wait for the pending reply, in order of
+     * arrival. */
+    struct buf runs;
+    /* Arguments of the first command that waits for the pending reply, kept for the slow
+     * log. Empty if that command is not to be logged. */
     struct buf words;
-    /* The reply had no content when the call was recorded, so the reply must be checked
-     * for an error later. */
+    /* The pending reply had no content yet when the command was recorded. So
+     * calls_ended() must check whether the reply is an error, for the error
+     * statistics. */
     bool filling;
 };
 
@@ -98,8 +104,8 @@ void calls_end_iteration(struct server *s)
     struct calls *calls = &s->route->calls;
 
     if (calls->n_answered == 0) return;
-    /* The host updates s->now once more before it ends an iteration. If the calls began
-     * after that update, read the clock instead. */
+    /* The calls end at s->now, which the host updates just before it ends an event loop
+     * iteration. If the calls began after that update, read the clock instead. */
     const struct instant end = s->now.ns > calls->since.ns ? s->now : calls_clock(s);
     const uint64_t ns = end.ns - calls->since.ns;
     for (uint32_t i = 0; i < calls->n_answered; i++) {
@@ -164,9 +170,9 @@ static bool is_rejected(const struct client_ctx *c, const struct command *comman
 
 /* ---- executing a command ---- */
 
-/* Returns whether the call is timed individually. Two clock reads cost as much as
- * processing a few keys, so cheap calls are not timed, unless the slow log threshold is
- * below WORK_MS. */
+/* Returns whether the command's execution is timed by reading the clock before and after
+ * it. Two clock reads cost as much as processing a few keys, so cheap commands are not
+ * timed, unless the slow log threshold is below WORK_MS. */
 static bool is_timed(const struct server *s, const struct command *command,
                      uint32_t n_args)
 {
@@ -195,8 +201,8 @@ static void tell(struct server *s, const struct client_ctx *c, struct bytes word
         slowlog_add(s, c, words, ns);
 }
 
-/* Reports a call whose execution alone was slow to the slow log and the latency monitor.
- * Returns true if the call was reported. */
+/* Reports a command to the slow log and the latency monitor if its execution was slow,
+ * not counting any wait for a commit. Returns true if the command was reported. */
 static bool timed(struct server *s, const struct client_ctx *c,
                   const struct command *command, const struct bytes *args,
                   uint32_t n_args, bool waits)
@@ -205,7 +211,8 @@ static bool timed(struct server *s, const struct client_ctx *c,
     const uint64_t ns = calls_clock(s).ns - s->route->calls.began.ns;
     const struct server_limits *l = &s->config.limits;
     if (ns < l->slow_ns && (l->latency_ns == 0 || ns < l->latency_ns)) return false;
-    /* calls_ended() will report the call, including its waiting time. */
+    /* The execution was short and the reply is not ready yet. calls_ended() will report
+     * the command later, with its waiting time included. */
     if (waits && ns < WORK_MS * MS_NS) return false;
 
     struct buf words = buf_new(s->mem);
@@ -257,8 +264,9 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
         const struct bytes error = error_of(a);
         if (UNLIKELY(error.len > 0)) {
             code_count(&s->route->calls, error, 1);
-            /* Move a->mark past this error, so that a later command without a reply does
-             * not count the error again. */
+            /* a->mark is the offset of the latest reply in the buffer. Move it past this
+             * error, so that a later command that writes no reply does not count the
+             * error again. */
             a->mark = a->bytes.len;
             if (command == NULL) return;
             if (is_rejected(c, command, n_args)) {
@@ -309,8 +317,10 @@ void calls_forget(struct server *s, struct pending_reply *a)
     calls->n_free_waits++;
 }
 
-/* Returns whether the slow log already has a call of this client that arrived in the same
- * event loop iteration and waited more than half as long. If not, remembers this call. */
+/* Returns whether a slow command should be left out of the slow log, so that one pipeline
+ * cannot fill the log. That is so if the log already has a command of this client that
+ * arrived in the same event loop iteration and waited more than half as long. Otherwise
+ * remembers this command for the next comparison. */
 static bool is_told(struct client_ctx *c, struct instant began, uint64_t ns)
 {
     if (c == NULL) return false;

@@ -55,20 +55,26 @@ struct call_code {
     uint64_t n;
 };
 
-struct call_wait; /* The calls that belong to a pending reply that is not ready yet. */
+/* The start times of the commands that share one unfinished pending reply. The commands
+ * are counted in the statistics when that reply is ready. */
+struct call_wait;
 struct slow_call;
 
 struct calls {
     struct call_stats of[COMMAND_END];
-    /* Per command: calls that arrived and finished in this event loop iteration. */
+    /* For each command, the number of calls that arrived and finished in this event loop
+     * iteration. calls_end_iteration() adds them to the statistics. */
     uint32_t now[COMMAND_END];
     uint16_t answered[COMMAND_END];
-    /* Length of `answered`, which lists the commands whose entry in `now` is not 0. */
+    /* Number of entries in `answered`, which lists the commands that have a nonzero count
+     * in the array `now`. */
     uint32_t n_answered;
-    struct instant since; /* When the first call counted in `now` was read. */
+    /* Arrival time of the first call that is counted in the array `now`. */
+    struct instant since;
     struct call_code codes[CALL_CODES_MAX];
     uint64_t errors;
-    /* Start time of the current command, if that command is timed individually. */
+    /* Start time of the command being executed. Set only for commands that may run long,
+     * because reading the clock for every command would cost too much. */
     struct instant began;
 
     struct call_wait *free_waits;
@@ -104,12 +110,14 @@ void calls_restart(const struct server *s, struct pending_reply *a);
 /* Counts the calls attached to `a`, whose reply is now ready. a->waits must not be
  * NULL. */
 void calls_ended(struct server *s, struct pending_reply *a);
-/* Detaches the calls from `a` without counting them. */
+/* Discards the timing records of the commands that wait for the reply `a`, without adding
+ * those commands to the statistics. */
 void calls_forget(struct server *s, struct pending_reply *a);
 /* Counts `n` error replies that calls_note() does not see: errors that replace replies
  * already written, or that belong to no command. */
 void calls_failed(struct server *s, const char *error, uint32_t n);
-/* Counts the calls that arrived and finished in this event loop iteration. */
+/* Adds the commands that arrived and finished in this event loop iteration to the
+ * statistics. They all get the same duration, which ends now. */
 void calls_end_iteration(struct server *s);
 /* Samples the throughput and the peak memory use. Called periodically. */
 void calls_sweep(struct server *s);

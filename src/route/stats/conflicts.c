@@ -15,8 +15,9 @@ enum { COUNT = 10, COUNT_MAX = 1000 };
 
 struct conflict {
     int64_t ms;
-    /* Offset and length of the record in conflicts.told, and length of the error text
-     * that follows the record. */
+    /* `at` and `len` are the offset and length of this conflict's encoded record in the
+     * buffer conflicts.told. `error` is the length of the error text that follows the
+     * record. */
     size_t at, len, error;
 };
 
@@ -25,8 +26,10 @@ struct conflicts {
     struct group_id *groups;
     uint32_t n_groups, cap, at;
     int64_t count;
-    struct buf told;  /* The conflict records as received from the shards. */
-    struct buf found; /* Array of struct conflict. */
+    /* The encoded records of concurrent writes (conflicts), as received from the
+     * shards. */
+    struct buf told;
+    struct buf found; /* Array of struct conflict, which locates each record in `told`. */
 };
 
 static void end(struct server *s, struct task *t)
@@ -110,7 +113,8 @@ static uint32_t values_in(struct cursor in)
     return n;
 }
 
-/* Writes a map field whose value is an array of the next `n` values of `in`. */
+/* Writes one field of a RESP map: `name`, and an array of the next `n` conflicting values
+ * that are encoded in `in`. */
 static void put_values(const struct server *s, struct reply *r, const char *name,
                        struct cursor in, uint32_t n)
 {
@@ -145,7 +149,8 @@ static void put_conflict(const struct server *s, const struct conflicts *c,
     put_values(s, r, "aside", in, n_others);
     reply_bulk_str(r, "error");
     reply_bulk(r, (struct bytes){c->told.at + one->at + one->len, one->error});
-    /* "other-values" repeats the field "aside" under its standard name. */
+    /* The reply has the same values under two names: the standard name "other-values",
+     * and the older name "aside" above. */
     put_values(s, r, "other-values", in, n_others);
 }
 

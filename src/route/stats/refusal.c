@@ -4,11 +4,13 @@
 #include "route/route.h"
 #include "route/stats/report.h"
 
-/* `why` is part of the protocol between servers: a server's report on a replica carries
- * only this text, and the receiver looks the text up to find `help`. A new text therefore
- * needs a new feature level. `released` is the older wording of `why`, which servers
- * below feature level 4 send and recognize. For SHARD_DAMAGED, `why` and `released` must
- * be equal, because admin/health.c compares reported texts with refusal_text(). */
+/* For each reason why a shard refuses writes, `why` explains the reason and `help`
+ * advises the operator. `why` is part of the protocol between servers: a server's report
+ * on a replica carries only this text, and the receiver looks the text up to find `help`.
+ * A new text therefore needs a new feature level (protocol version). `released` is the
+ * older wording of `why`, which servers below feature level 4 send and recognize. For
+ * SHARD_DAMAGED, `why` and `released` must be equal, because admin/health.c compares
+ * reported texts with refusal_text(). */
 static const struct {
     enum shard_refusal refusal;
     const char *why, *released, *help;

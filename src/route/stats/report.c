@@ -10,14 +10,15 @@
 
 enum {
     DIGESTS_WAIT_MS = 60000,
-    /* MODE multi: maximum number of tombstones counted for one report, over all local
-     * replicas. */
+    /* A status report counts the tombstones (records of deleted keys) in this server's
+     * MODE multi replicas. Counting stops at this total over all replicas. */
     TO_FORGET_COUNTED = 100000,
 };
 
 struct digest_one {
     struct group_id group;
-    /* The digest must cover the log at least up to this index. */
+    /* The hash of the replica's data (digest) is accepted only if it includes the log
+     * entries up to this index. */
     struct log_index wanted;
     struct report_row row;
     bool known;
@@ -28,8 +29,8 @@ struct digests {
     struct digest_one *all;
     uint32_t n, cap;
     struct instant deadline;
-    /* The server that asked for the digests. Set only for entries of route.digests;
-     * gather.c keeps this server's own computations. */
+    /* The server that requested these hashes of replica data (digests). Not set if this
+     * server computes them for its own clients (gather.c). */
     struct server_id peer;
     uint64_t peer_id;
     struct digests *next;
@@ -73,8 +74,9 @@ static enum report_role role_of(const struct raft_info *info, struct server_id s
     return raft_members_has_voter(&info->config, self) ? REPORT_FOLLOWER : REPORT_LEARNER;
 }
 
-/* Returns the reason why this replica would refuse a write, or NULL. Health checks rely
- * on the leader's reason. A follower whose write-ahead log is full reports that too. */
+/* Returns the reason why this replica would refuse a write, or NULL. Health checks use
+ * the reason that the shard's leader reports. A follower also reports a reason if its
+ * write-ahead log is full. */
 static const char *refusal_here(const struct server *s, const struct group_state *gs)
 {
     static const struct bytes set[] = {{(const uint8_t *)"SET", 3},
@@ -201,7 +203,8 @@ uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row 
     }
     check(n == cap);
     size_t at = 0;
-    /* Set the pointers only now, because `more` may have been reallocated above. */
+    /* Point each entry at its details only now, because appending to the buffer `more` in
+     * the loop above may have reallocated it. */
     for (uint32_t i = 0; i < n && more->len > 0; i++) {
         (*rows)[i].more.at = more->at + at;
         at += (*rows)[i].more.len;
@@ -241,8 +244,9 @@ struct digests *digests_begin(struct server *s, uint32_t keyspace)
     return d;
 }
 
-/* Checks whether one replica's digest has been computed. Returns true if it has, or if
- * the replica is gone. */
+/* Checks whether the shard has finished hashing the replica's data (its digest), and
+ * stores the result in `one`. Returns true if the digest is known or the replica is
+ * gone. */
 static bool digest_look(struct server *s, struct digest_one *one)
 {
     struct group_state *gs = group_state_kept(s, one->group);
@@ -253,7 +257,8 @@ static bool digest_look(struct server *s, struct digest_one *one)
     one->known = d.index.v >= one->wanted.v;
     one->row = (struct report_row){
         .group = one->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
-    /* The digest is from an earlier request and too old, so ask for a new one. */
+    /* The shard's hash of its data was computed for an earlier request and lacks log
+     * entries that this request needs. Ask the shard for a new hash. */
     if (!one->known) digest_want(s, gs);
     return one->known;
 }
@@ -294,7 +299,8 @@ static void say(struct server *s, struct server_id to, const struct report *head
     struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
                                 &start);
 
-    if (body == NULL) return; /* The server that asked will time out. */
+    /* The report cannot be sent, so the server that requested it will time out. */
+    if (body == NULL) return;
     report_encode(body, head);
     for (uint32_t i = 0; i < head->n_rows; i++)
         report_put_row(body, head->kind, &rows[i]);
@@ -323,9 +329,10 @@ static void say_digests(struct server *s, const struct digests *d)
     report_rows_free(s, rows, n);
 }
 
-/* Starts computing digests for server `from`. A server asks about a keyspace only once at
- * a time. So an older request from that server is dropped: the server has abandoned that
- * request or has restarted. */
+/* Starts to hash the data of this server's replicas at the request of server `from`. A
+ * server has at most one such request per keyspace at a time. So an older request from
+ * `from` for the same keyspace is dropped: that server has abandoned it or has
+ * restarted. */
 static void take_digests(struct server *s, struct server_id from,
                          const struct report *ask)
 {

@@ -30,43 +30,52 @@
 #include "wire/report.h"
 
 /* ---- report.c: this server's report ---- */
-struct digests; /* A running computation of the digests of a keyspace's local replicas. */
-/* Starts computing the digests of the local replicas of `keyspace`. */
+/* A running computation of digests for a keyspace's replicas on this server. A digest is
+ * a hash of a replica's data, by which KEYSPACE DIGEST compares replicas. */
+struct digests;
+/* Starts computing a hash of the data (digest) of each replica of `keyspace` on this
+ * server. */
 struct digests *digests_begin(struct server *s, uint32_t keyspace);
-/* Returns true once all digests are computed or the time limit has passed. Call this at
- * the end of each event loop iteration until then. */
+/* Returns true once the hash of the data (digest) of every replica in `d` is computed, or
+ * the time limit has passed. Call this at the end of each event loop iteration until
+ * then. */
 bool digests_ready(struct server *s, struct digests *d);
-/* Sets `*rows` to the digests computed so far and returns their number. The caller frees
- * the rows with report_rows_free(). */
+/* Sets `*rows` to an array with one entry per replica whose data hash (digest) has been
+ * computed so far, and returns the number of entries. The caller frees the array with
+ * report_rows_free(). */
 uint32_t digests_rows(struct server *s, const struct digests *d,
                       struct report_row **rows);
-/* Frees a digest computation. */
+/* Frees the state that digests_begin() returned. */
 void digests_free(struct server *s, struct digests *d);
-/* Sets `*rows` to one row per local replica of `keyspace`, ordered by group, and returns
- * their number. A row's `problem` points to a string literal. The row's mode-specific
- * details point into `more`, which must be empty on entry. */
+/* Sets `*rows` to an array with the status of each local replica of `keyspace`, ordered
+ * by group, and returns the number of entries. An entry's `problem` points to a string
+ * literal. Its mode-specific details point into `more`, which must be empty when the
+ * function is called. */
 uint32_t report_replicas(struct server *s, uint32_t keyspace, struct report_row **rows,
                          struct buf *more);
-/* Returns the statistics of a local MODE paxos replica, without the list of reachable
- * peers. */
+/* Returns the statistics of this server's MODE paxos replica of the group, for its status
+ * report. The result does not include which other servers the replica can reach. */
 struct report_acceptor report_agreement(const struct server *s,
                                         const struct group_state *gs);
 /* Frees the rows from report_replicas() or digests_rows(). */
 void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
-/* Sends finished digests to the servers that asked for them. */
+/* Sends the finished hashes of replica data (digests) to the servers that requested
+ * them. */
 void reports_on_iteration(struct server *s);
-/* Frees the digest computations that were running for other servers. */
+/* Frees the computations of replica data hashes (digests) that other servers had
+ * requested. */
 void reports_free(struct server *s);
 /* Handles MESSAGE_REPORT. Returns false if the message is malformed. */
 heard_fn report_message;
 
 /* ---- refusal.c ---- */
 /* Returns a text that explains why a shard's leader refuses writes, or NULL if `refusal`
- * needs no explanation. Report rows carry the text rather than a number, because version
- * 0.1.0 understands nothing else. */
+ * needs no explanation. The status reports between servers carry this text rather than a
+ * number, because version 0.1.0 understands only the text. */
 const char *refusal_text(enum shard_refusal refusal);
-/* Returns refusal_text() in the wording that all servers of a cluster at feature level
- * `feature` recognize. */
+/* Returns the text that explains a write refusal in a status report for other servers.
+ * This is refusal_text(), or an older wording if the cluster's feature level (protocol
+ * version) `feature` requires that. */
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
 /* Returns advice for the operator on the refusal that `text` describes. */
 const char *refusal_help(struct bytes text);
@@ -74,17 +83,22 @@ const char *refusal_help(struct bytes text);
 /* ---- gather.c ---- */
 enum part_state {
     PART_ASKED = 1,
-    PART_TAKEN, /* The server has acknowledged the request and is computing digests. */
+    /* The other server has acknowledged the request, and is still computing the hashes of
+     * its replicas' data (digests). */
+    PART_TAKEN,
     PART_ANSWERED,
-    PART_SILENT, /* The server did not reply in time. */
-    PART_LOST,   /* The request could not be sent, or the connection was lost. */
+    PART_SILENT, /* The other server did not send its report in time. */
+    /* The request for the report could not be sent, or the connection was lost before the
+     * report arrived. */
+    PART_LOST,
 };
 
 /* The report that is expected or was received from one server. */
 struct gather_part {
     struct server_id server;
     enum part_state state;
-    /* Incarnation of the server process that was asked. */
+    /* The run of the other server's process (incarnation) to which the request for the
+     * report was sent. */
     struct incarnation incarnation;
     struct instant deadline;
     struct buf body; /* Storage for the strings in `rows`. */
@@ -98,12 +112,17 @@ typedef void gather_reply_fn(struct server *s, const struct gather *g, struct re
 
 struct gather {
     enum report_kind ask;
-    uint32_t keyspace; /* Id of the keyspace, or REPORT_ALL for all keyspaces. */
+    /* Id of the keyspace that the reports are about, or REPORT_ALL for all keyspaces. */
+    uint32_t keyspace;
     bool begun;
     uint32_t wanted; /* Reference count, which gather_close() decrements. */
     uint64_t id;
-    struct digests *own; /* REPORT_ASK_DIGESTS: the computation of the local digests. */
-    struct gather_part *parts; /* One part per server. parts[0] is this server's. */
+    /* If the servers were asked for hashes of their replicas' data (REPORT_ASK_DIGESTS):
+     * this server's own computation of those hashes. */
+    struct digests *own;
+    /* The report of each server, expected or received. parts[0] is this server's own
+     * report. */
+    struct gather_part *parts;
     uint32_t n_parts;
     struct gather *next;
 };
@@ -113,23 +132,26 @@ struct gather {
  * reflect the client's earlier writes. */
 void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
                 uint32_t keyspace, gather_reply_fn *reply);
-/* Runs gather_ask() for the replica reports of the keyspace that a command names in its
- * optional last argument, or of all keyspaces. */
+/* Asks all servers for the status of their replicas, and then calls `reply` to write the
+ * reply to client `c`. The command's optional last argument names the keyspace; the
+ * default is all keyspaces. */
 void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                         uint32_t n_args, gather_reply_fn *reply);
 /* Asks all servers for a report of kind `ask` on `keyspace`, for the server's own use.
  * The caller polls the returned object with gather_ended(), reads the result and calls
  * gather_close(). */
 struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keyspace);
-/* Returns whether every server has replied, timed out or been disconnected. */
+/* Returns whether the collection of reports `g` is complete: every server has replied,
+ * timed out or been disconnected. */
 bool gather_ended(struct server *s, const struct gather *g);
-/* Releases a reference to `g`, and frees the gather if that was the last reference. */
+/* Releases a reference to the collection of reports `g`, and frees `g` if that was the
+ * last reference. */
 void gather_close(struct server *s, struct gather *g);
 /* Stores the report `r` from server `from` in the struct gather that requested it. */
 void gather_answer(struct server *s, struct server_id from, const struct report *r);
 /* Returns the report of server `id` in `g`, or NULL if that server was not asked. */
 const struct gather_part *gather_part(const struct gather *g, struct server_id id);
-/* Returns the row for `group` in `part`. Returns NULL if there is no such row or `part`
- * is NULL. */
+/* Returns the entry for the replica of `group` in one server's report (`part`). Returns
+ * NULL if there is no such entry or `part` is NULL. */
 const struct report_row *gather_row(const struct gather_part *part,
                                     struct group_id group);

@@ -6,8 +6,8 @@
 #include "base/text.h"
 #include "route/route.h"
 
-/* As in Redis: the number of arguments and of bytes per argument that are stored, and the
- * default number of entries for SLOWLOG GET. */
+/* A slow log entry stores at most WORDS_MAX arguments and WORD_BYTES_MAX bytes of each.
+ * SLOWLOG GET returns TOLD_MAX entries by default. The values are those of Redis. */
 enum { WORDS_MAX = 32, WORD_BYTES_MAX = 128, TOLD_MAX = 10 };
 
 struct slow_call {

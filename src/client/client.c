@@ -29,12 +29,15 @@
 enum {
     RECEIVE_BYTES = 64 * 1024,
     SPACE_MIN_BYTES = 16 * 1024,
-    /* The buffer for a value up to this size is reserved in one step. */
+    /* If at most this many bytes of a large argument are still to arrive, the input
+     * buffer reserves space for all of them immediately. */
     SPACE_WHOLE_BYTES = 16 << 20,
     IN_KEPT_BYTES = 64 * 1024,
     ITERATION_COMMANDS_MAX = 2000,
     ITERATION_BYTES_MAX = 4 << 20,
-    SEND_JOIN_BYTES = 64 * 1024, /* Replies are copied into one send up to this size. */
+    /* Consecutive replies are joined into one send until the total would exceed this
+     * size. */
+    SEND_JOIN_BYTES = 64 * 1024,
     FILLING_MAX = 1024, /* The maximum number of unfinished requests of one client. */
     /* Maximum total size of one client's unfinished requests. The last request may take
      * the total above this limit. */
@@ -70,7 +73,8 @@ static void client_free(struct server *s, struct client *c)
     mem_free(s->mem, c, sizeof *c);
 }
 
-/* Frees a removed client if nothing refers to it any more (invariant C2). */
+/* Frees a disconnected client once no send is in progress and no list refers to the
+ * client (invariant C2 in client.h). */
 static void client_release(struct server *s, struct client *c)
 {
     if (c->client_ctx.gone && !c->send_busy && !c->client_ctx.dirty &&
@@ -223,7 +227,8 @@ void clients_free(struct server *s)
             client_release(s, c);
         else
             client_remove(s, c);
-        at = 0; /* The map has changed, so restart the iteration. */
+        /* Removing a client has modified the hash table, so restart the iteration. */
+        at = 0;
     }
     if (s->client->receive != NULL) mem_free(s->mem, s->client->receive, RECEIVE_BYTES);
     pending_replies_free(s);
@@ -570,7 +575,8 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
             s->route->lent_at = (size_t)(rest.at - s->route->lent->bytes.at);
-        /* session_command() sets this for a known command. */
+        /* Stays NULL if the command is unknown. Otherwise session_command() stores the
+         * command here. */
         c->client_ctx.last_command = NULL;
         session_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
@@ -672,14 +678,16 @@ static bool is_ready(const struct pending_reply *a)
     return a != NULL && a->state == PENDING_REPLY_READY && !a->hangs_up;
 }
 
-/* Returns whether the oldest reply demands that the connection be closed. All earlier
- * replies have been sent by then, so the client retries as few commands as possible. */
+/* Returns whether the client's oldest unsent reply is an outage error for which
+ * --disconnect-on-outage closes the connection instead. All earlier replies have been
+ * sent by then, so the client retries as few commands as possible. */
 static bool is_to_hang_up(const struct client *c)
 {
     return c->client_ctx.answers != NULL && c->client_ctx.answers->hangs_up;
 }
 
-/* Appends the following ready replies to the first reply, up to SEND_JOIN_BYTES. */
+/* Appends the client's next ready replies to its oldest reply, so that one send carries
+ * them all. The result has at most SEND_JOIN_BYTES. */
 static void join(struct server *s, struct client *c)
 {
     struct pending_reply *first = c->client_ctx.answers;
@@ -718,7 +726,8 @@ void client_flush(struct server *s, struct client *c)
     if (c->send_busy) return;
     while (is_ready(c->client_ctx.answers) &&
            c->client_ctx.answers->sent == answer_len(c->client_ctx.answers))
-        /* A reply suppressed by CLIENT REPLY is empty. */
+        /* Drop replies that have no bytes to send, such as those that CLIENT REPLY
+         * suppressed. */
         pending_reply_free(s, first_take(c));
     struct pending_reply *a = c->client_ctx.answers;
     if (!is_ready(a)) return;
@@ -734,7 +743,8 @@ void client_flush(struct server *s, struct client *c)
     send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
-    a->in_flight = true; /* Only the oldest reply is ever being sent (invariant C3). */
+    /* Only a client's oldest reply is ever being sent (invariant C3 in client.h). */
+    a->in_flight = true;
     c->send_busy = true;
 }
 
@@ -746,7 +756,8 @@ static void sent(struct server *s, struct client *c, size_t taken)
     check(taken <= a->given - a->sent);
     a->sent += taken;
     c->active = s->now;
-    /* The rest is sent when the socket is writable again. */
+    /* The socket accepted only part of the bytes. The rest is sent when the socket is
+     * writable again. */
     if (a->sent < a->given) return;
 
     c->send_busy = false;
@@ -875,7 +886,8 @@ static void client_end_iteration(struct server *s, struct client *c)
     reading_adjust(s, c);
 }
 
-/* A client that is resumed during this call waits for the next call. */
+/* Continues parsing for the clients that were resumed. A client that is resumed during
+ * this call is handled by the next call. */
 void clients_go_on(struct server *s)
 {
     struct client *c = client_of(s->route->going_on);

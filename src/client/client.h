@@ -40,18 +40,22 @@ struct client {
     /* The connection exceeds maxclients, and is accepted only for administrative commands
      * (see clients.extra). */
     bool extra;
-    const char *why; /* The reason for `dropped`, for the log. */
-    size_t want;     /* The parser needs at least this many unparsed bytes to continue. */
+    /* Why the connection is being dropped, for the log. Valid if `dropped` is set. */
+    const char *why;
+    size_t want; /* The parser needs at least this many unparsed bytes to continue. */
     bool reply_skip_next;
     bool no_evict, no_touch;
     struct instant born, active;
-    /* The value of client_ctx.commands_total at the last CLIENT PAUSE. */
+    /* Number of commands that this client had sent when the last CLIENT PAUSE began. The
+     * reply to CLIENT PAUSE waits for those commands. */
     uint64_t commands_before_pause;
 
     /* The state of the metadata lookup that runs when the next command uses a database
      * for which this server knows no keyspace. See database.c. */
     enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
-    enum error_code lookup_failure; /* The result of the lookup, valid in LOOKUP_DONE. */
+    /* The error with which the metadata lookup ended, or ERROR_NONE. Valid if `lookup` is
+     * LOOKUP_DONE. */
+    enum error_code lookup_failure;
 
     /* The client is between MULTI and EXEC. The fields up to `watch_group` hold the
      * queued commands and the watched keys. */
@@ -65,9 +69,10 @@ struct client {
     /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
      * several steps (exec_steps.c). */
     bool queue_has_steps;
-    /* A queued command has keys. client_ctx.queue_group is their shard. */
+    /* A command queued after MULTI has keys. client_ctx.queue_group is the shard of those
+     * keys. */
     bool queue_keys;
-    bool queue_apart; /* The queued commands use more than one shard. */
+    bool queue_apart; /* The commands queued after MULTI use more than one shard. */
     /* The version of the cluster metadata that was used to choose the shard of the queued
      * and watched keys. */
     uint64_t queue_routed;
@@ -81,9 +86,13 @@ struct client {
     /* The client has closed the connection during an EXEC that runs in several steps. The
      * struct is removed when that EXEC ends. */
     bool disconnected;
-    bool dedup_fresh; /* The last command was CLIENT REQUEST. */
+    /* The last command was CLIENT REQUEST, so the deduplication id that it set is kept
+     * for the next command. */
+    bool dedup_fresh;
 
-    bool send_busy; /* The host has not yet accepted all bytes of the last send. */
+    /* A send is in progress: the I/O layer has not yet written all of its bytes to the
+     * socket. */
+    bool send_busy;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 
@@ -128,7 +137,9 @@ struct clients {
     bool want_memory;
     /* The receive buffer that all clients without unparsed input share. */
     uint8_t *receive;
-    struct client *receiving; /* The client that `receive` was last handed out for. */
+    /* The client whose input is being read into the shared buffer `receive`, or was read
+     * into it last. */
+    struct client *receiving;
     enum pause_mode pause;
     struct instant pause_until;
     enum stop_cause stop; /* Why the server is stopping. See shutdown.c. */
@@ -164,7 +175,8 @@ bool client_writable(struct server *s, struct conn_id conn);
  * is NULL for an unknown command. */
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
-/* Executes a command that is not on keys. The caller has checked that it is allowed. */
+/* Executes a command that has no keys, such as INFO or CLIENT. The caller has checked
+ * that the client may run the command. */
 void session_execute(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args);
 /* Restores the state of a new connection, as RESET does. */

@@ -17,8 +17,9 @@
 
 enum { REPEAT_MS = 5000 };
 
-/* Returns whether the client depends on messages. A client with CLIENT TRACKING BCAST
- * counts as a subscriber. Other tracking clients need not be disconnected: their caches
+/* Returns whether the client relies on receiving pub/sub messages or invalidations, and
+ * so must be disconnected while this server is partitioned. That includes a client with
+ * CLIENT TRACKING BCAST. Other tracking clients need not be disconnected: their caches
  * are invalidated (TR3 in pubsub/tracking.h), and their next read fails. */
 static bool is_subscriber(const struct client_ctx *c)
 {

@@ -60,7 +60,9 @@ void database_swap(struct server *s, struct client *c, const struct bytes *args)
 
 struct lookup {
     struct task task;
-    uint32_t wanted; /* One bit for each database that still needs a keyspace. */
+    /* Bit n is set while the lookup still has to create a keyspace for database number
+     * n. */
+    uint32_t wanted;
 };
 
 static bool lookup_end(struct task *t, enum error_code failure)
@@ -90,7 +92,8 @@ static struct request *ask_keyspace(struct server *s, uint32_t database)
                                        .databases = {database}};
     struct request *r = request_meta_command(s, 2, &order);
 
-    /* The command is idempotent, so it is retried like a read if the leader is lost. */
+    /* Creating the database's keyspace is idempotent, so the request is retried like a
+     * read if the leader is lost. */
     r->writes = false;
     r->reads_only = true;
     return r;
@@ -142,8 +145,9 @@ static void lookup_too_late(struct server *s, struct task *t)
 
 /* ---- commands ---- */
 
-/* Returns whether the command may leave state in a shard, such as a write, a watch or a
- * place in a wait queue. */
+/* Returns whether the command may leave state in a shard, so that its database must have
+ * a keyspace. Such state is a write, a watch, or an entry in a queue of blocked
+ * commands. */
 static bool needs_shard(const struct client *c, const struct command *command,
                         const struct bytes *args, uint32_t n_args)
 {
@@ -230,10 +234,9 @@ bool database_answers(struct server *s, struct client *c, const struct command *
         client_ctx_error_code(s, &c->client_ctx, c->lookup_failure);
     else if (c->multi || s->meta.databases[c->client_ctx.database] != NULL)
         return false;
-    else if (needs_shard(c, command, args,
-                         /* The lookup created a keyspace, but a SWAPDB has since moved it
-                          * to another database. */
-                         n_args))
+    else if (needs_shard(c, command, args, n_args))
+        /* The metadata lookup created a keyspace for this database, but a SWAPDB has
+         * since moved the keyspace to another database. */
         client_ctx_error_code(s, &c->client_ctx, ERROR_CLOSED);
     else
         answer_empty(s, &c->client_ctx, command, args, n_args);

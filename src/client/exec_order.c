@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file assigns a role and a step to each queued command. See exec_order.h. */
+/* This file divides the commands of a transaction into steps, and decides the order in
+ * which the steps run. exec_order.h explains the rules. */
 #include "client/exec_order.h"
 
 #include <stdlib.h>
@@ -7,10 +8,15 @@
 #include "base/hash.h"
 #include "meta/pattern.h"
 
-/* An inlined command may examine thousands of keys within one event loop iteration. */
+/* Maximum number of commands such as KEYS or SCAN that run inside a transaction's atomic
+ * batches. Each may examine thousands of keys within one event loop iteration. Further
+ * such commands run as separate steps. */
 enum { INLINED_MAX = 32 };
 
-/* A barrier ends a round. A step is the number of the round times STAGES, plus the stage. */
+/* A transaction runs in rounds, each with up to four stages: commands without keys, one
+ * atomic batch of commands on keys, more commands without keys, and a barrier (a command
+ * that must run alone, such as SWAPDB). A command's step number is its round times
+ * STAGES, plus its stage. */
 enum stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, STAGES };
 
 struct bytes *exec_command_args(const struct exec_command *e, struct buf *space,
@@ -33,7 +39,9 @@ bool exec_command_sets_tracking(const struct command *command)
 
 /* ---- inlining ---- */
 
-/* Returns whether a single evaluation in a shard of this mode gives the complete reply. */
+/* Returns whether a command such as DBSIZE, SCAN or FLUSHDB can run inside a
+ * transaction's atomic batch in a keyspace with this `policy`. That requires a single
+ * evaluation in the shard to give the complete reply. */
 static bool mode_inlines(const struct server *s, const struct exec_order *o,
                          enum command_id id, const struct policy *policy)
 {
@@ -45,8 +53,9 @@ static bool mode_inlines(const struct server *s, const struct exec_order *o,
     case COMMAND_SCAN: return policy->mode != MODE_PAXOS;
     case COMMAND_FLUSHDB:
     case COMMAND_FLUSHALL: return has_leader;
-    /* Whether KEYS stays inlined depends on the data, but a repeated request id must come
-     * with the same batch. */
+    /* KEYS runs inside the atomic batch only if it finds few enough keys, so the batch
+     * would depend on the data. A retry with the same request id must send the same
+     * batch, so KEYS runs separately if there is a request id. */
     case COMMAND_KEYS:
         return has_leader && !o->keys_too_many && !o->has_request_id &&
                s->meta.cluster.feature >= META_FEATURE_EXEC_KEYS;
@@ -72,7 +81,8 @@ static bool visits(const struct meta *m, uint8_t database, enum command_id id,
            shard->keyspace == m->databases[database]->id;
 }
 
-/* Returns whether `home` is the one and only shard that the command visits. */
+/* Returns whether a command such as KEYS or DBSIZE would visit exactly one shard, `home`,
+ * which holds all keys of the transaction. */
 static bool visits_only(const struct meta *m, uint8_t database, enum command_id id,
                         struct bytes glob, const struct meta_shard *home)
 {
@@ -99,7 +109,8 @@ static bool may_inline(struct server *s, const struct client_ctx *c,
     if (s->config.mutant == MUTANT_exec_inlines_all && id == COMMAND_DBSIZE) return true;
     if (!mode_inlines(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy))
         return false;
-    /* With --present cluster, a listing covers only the hash slots of this server. */
+    /* With --present cluster, commands such as KEYS and SCAN must report only this
+     * server's hash slots. They then run as separate steps, outside the atomic batch. */
     if ((e->command->flags & CF_READ) != 0 && (slots.first > 0 || slots.end < SLOTS))
         return false;
 
@@ -140,9 +151,14 @@ static void assign_roles(struct server *s, const struct client_ctx *c,
             tries_left--;
             if (may_inline(s, c, o, e)) e->role = EXEC_BATCH;
         } else if (e->command->id == COMMAND_SWAPDB) {
-            tries_left = 0; /* Commands after this one may use another shard. */
+            /* SWAPDB changes which shards the database has. So a later command such as
+             * DBSIZE or SCAN must not join a batch in the transaction's original
+             * shard. */
+            tries_left = 0;
         } else if (!(flags & CF_WRITE) || i >= last_function_use) {
-            /* FUNCTION LOAD is a barrier only if a later command may use the library. */
+            /* A command without keys does not split the transaction's atomic batch. The
+             * exception is a write such as FUNCTION LOAD that precedes a command that may
+             * use a function: that write remains a barrier and runs alone. */
             e->role = EXEC_LOCAL;
         }
     }
@@ -150,8 +166,9 @@ static void assign_roles(struct server *s, const struct client_ctx *c,
 
 /* ---- steps ---- */
 
-/* Assigns the steps as if there were no guards, and finds the guarded batch. Returns whether all
- * writes are in one batch. */
+/* Assigns a step to each command, without yet delaying any command for WATCH or FENCE.
+ * Also chooses the atomic batch that checks WATCH, FENCE and the request id
+ * (o->guarded_step). Returns whether all writes are in one batch. */
 static bool assign_steps(struct exec_order *o)
 {
     uint32_t round = 0, guarded = UINT32_MAX;
@@ -193,7 +210,9 @@ bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_o
     for (uint32_t i = 0; i < o->n; i++) {
         struct exec_command *e = &o->commands[i];
         if (e->command->id == COMMAND_FENCE) e->step = o->guarded_step;
-        /* Tracking never waits: a read that is not tracked would leave a stale cache entry. */
+        /* With WATCH or FENCE, commands without keys are delayed until those checks have
+         * passed. CLIENT TRACKING and CLIENT CACHING are not delayed, because an
+         * untracked read would leave a stale entry in the client's cache. */
         if ((has_fence || o->has_watches) && e->role == EXEC_LOCAL &&
             s->config.mutant != MUTANT_exec_local_unguarded &&
             e->step < o->guarded_step && !exec_command_sets_tracking(e->command))

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file executes the steps of a transaction (exec_order.h) one at a time, and builds
- * the reply to EXEC.
+/* This file executes a transaction that contains commands without keys, and builds the
+ * reply to EXEC. Such a transaction is divided into steps (exec_order.h). A step is
+ * either a batch of commands on keys, which runs as one atomic EXEC, or a single other
+ * command. The steps run one at a time.
  *
  * A step runs as if the client had sent it. The step's pending reply is queued after the
  * unfinished reply to EXEC, so it cannot be sent. When the step's reply is ready, its
- * bytes are copied and the pending reply is removed.
- *
- * The client's further commands and its push messages wait until EXEC has replied. If the
- * client disconnects, the remaining steps still run. */
+ * bytes are copied and the pending reply is removed. The client's further commands and
+ * its push messages wait until EXEC has replied. If the client disconnects, the remaining
+ * steps still run. */
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
@@ -26,24 +27,36 @@ struct exec_steps {
     struct pending_reply pushes;
     /* The queued commands. Each exec_command.encoded points into this buffer. */
     struct buf queue;
-    struct buf args; /* The arguments of the command that was decoded last. */
+    /* Scratch space for the argument array of the queued command that is being
+     * processed. */
+    struct buf args;
     struct buf replies;
     struct exec_order order;
-    /* The range of the current step's commands in the order of execution. */
+    /* EXEC runs the queued commands in steps. The current step has the commands from
+     * position `first` up to, but not including, `end` in the order of execution. */
     uint32_t first, end;
-    bool running; /* The replies of the current step have not been collected yet. */
-    bool is_batch, is_guarded; /* Properties of the current step. */
+    /* A step of the transaction has been started, and its replies have not been collected
+     * yet. */
+    bool running;
+    /* `is_batch`: the current step runs commands on keys as one atomic EXEC.
+     * `is_guarded`: the current step also checks WATCH, FENCE and the request id. */
+    bool is_batch, is_guarded;
     bool guards_passed;
-    bool wrote;         /* A step that writes or publishes has succeeded. */
-    bool sets_tracking; /* A step has changed the options of client-side caching. */
-    /* A step failed in an outage, and the server is set to disconnect clients in that
-     * case. */
+    /* A command of this transaction that writes or publishes has succeeded. */
+    bool wrote;
+    /* The transaction has executed CLIENT TRACKING or CLIENT CACHING, which change what
+     * its later reads track. */
+    bool sets_tracking;
+    /* A command of the transaction failed because of an outage, and
+     * --disconnect-on-outage closes the client's connection in that case. */
     bool hangs_up;
     /* The reply to EXEC if the transaction failed before any write. */
     struct buf failure;
-    bool stopped; /* The remaining steps are skipped. */
+    /* The transaction has failed, so its remaining commands are not executed. */
+    bool stopped;
 
-    /* The state of the connection at EXEC. */
+    /* The next fields save the connection's database, request id and watched keys as they
+     * were when EXEC arrived. */
     uint8_t database, dedup_len;
     struct buf watches, watched_in;
     uint32_t n_watches;
@@ -73,9 +86,8 @@ static enum error_code batch_append(struct server *s, struct client *c,
     uint32_t n_args;
     struct bytes *args = exec_command_args(e, &x->args, &n_args);
 
-    if (e->command->id ==
-        /* A shard expects a position in its key order instead of a SCAN cursor. */
-        COMMAND_SCAN) {
+    /* Decode the client's SCAN cursor: a shard expects a position in its key order. */
+    if (e->command->id == COMMAND_SCAN) {
         if (!fanout_cursor_read(&s->meta, x->order.home, args[1], &place))
             return ERROR_CLOSED;
         args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
@@ -97,7 +109,9 @@ static void batch_start(struct server *s, struct client *c)
         inlines |= (e->command->flags & CF_FANOUT) != 0;
         o = batch_append(s, c, e);
     }
-    /* The keyspaces may have changed since the order was made. */
+    /* A command such as DBSIZE or SCAN is in this batch only because it visits no other
+     * shard than the transaction's. Check that again, because the keyspaces may have
+     * changed since the transaction was divided into steps. */
     if (o == ERROR_NONE && inlines) {
         if (!c->queue_keys && c->client_ctx.n_watches == 0)
             c->client_ctx.queue_group = x->order.home;
@@ -111,7 +125,8 @@ static void batch_start(struct server *s, struct client *c)
     client_ctx_error_code(s, &c->client_ctx, o);
 }
 
-/* WAIT and WAITAOF do not block inside MULTI, so they are changed to wait for zero replicas. */
+/* WAIT and WAITAOF do not block inside MULTI, so this function changes their arguments to
+ * wait for zero replicas. */
 static void wait_for_nothing(struct bytes *args, uint32_t n_args)
 {
     int64_t count;
@@ -136,8 +151,9 @@ static void command_start(struct server *s, struct client *c,
         session_execute(s, c, e->command, args, n_args);
 }
 
-/* Chooses the next step. The guarded batch may be empty, and then only checks WATCH. Returns
- * false if no step is left. */
+/* Chooses the commands that the transaction executes next (the next step). If the check
+ * of the watched keys is due and no command can carry it, the step has no commands and
+ * only checks WATCH. Returns false if no step is left. */
 static bool step_choose(struct exec_steps *x)
 {
     const struct exec_order *o = &x->order;
@@ -167,7 +183,8 @@ static void step_start(struct server *s, struct client *c)
                                                : exec_order_at(&x->order, x->first);
     const bool reply_off = c->client_ctx.reply_off;
 
-    /* CLIENT REPLY applies to the reply to EXEC as a whole, so the steps are not muted. */
+    /* CLIENT REPLY OFF applies to the reply to EXEC as a whole, so it must not suppress
+     * the replies of the transaction's individual commands. */
     const bool sets_mode = e != NULL && e->command->id == COMMAND_CLIENT_REPLY;
     if (!sets_mode) c->client_ctx.reply_off = false;
     if (e == NULL)
@@ -191,7 +208,8 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
     if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
         reply_error(&r, error_row(ERROR_REPLY_LONG)->text);
     else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_FREE &&
-             /* The replies will be copied once more. */
+             /* Building the reply to EXEC copies all collected replies, so memory must
+              * allow that. */
              !mem_room(s->mem, total + reply.len))
         reply_error(&r, error_row(ERROR_REPLY_MEMORY)->text);
     else
@@ -199,8 +217,9 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
     e->reply_len = x->replies.len - e->reply_at;
 }
 
-/* Stops the transaction. If nothing was written yet, `reply` becomes the reply to EXEC. Otherwise
- * it is the reply to each command of the failed step. */
+/* Stops the transaction after a step has failed with `reply`. If the transaction has
+ * written nothing yet, `reply` becomes the reply to EXEC. Otherwise it is the reply to
+ * each command of the failed step. */
 static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply)
 {
     x->stopped = !x->wrote || s->config.mutant != MUTANT_exec_continues;
@@ -212,7 +231,9 @@ static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply
         reply_keep(s, x, exec_order_at(&x->order, i), reply);
 }
 
-/* Makes the order, or stops the transaction if its guards cannot cover its writes. */
+/* Divides the queued commands into steps and computes their order of execution. Fails the
+ * transaction if it has FENCE or a request id and its writes are not all in one atomic
+ * step, because those checks protect only one step. */
 static void order_make(struct server *s, struct client *c)
 {
     struct exec_steps *x = c->steps;
@@ -230,7 +251,10 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
     int64_t n;
 
     if (error_is_reply(ERROR_EXEC_KEYS, replies) && !x->order.keys_too_many) {
-        x->order.keys_too_many = true; /* The shard has rolled the batch back. */
+        /* KEYS found too many keys to run inside the atomic batch of commands, and the
+         * shard has rolled that batch back. Plan the steps again, with KEYS as a separate
+         * step. */
+        x->order.keys_too_many = true;
         order_make(s, c);
         return;
     }
@@ -255,14 +279,18 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
     }
 }
 
-/* As in Redis, an error in a command's arguments (code ERR) does not stop the transaction. Any
- * other error of a write is an outage, after which later writes could pass this one. */
+/* Stores the reply of a command that ran as a separate step of the transaction. As in
+ * Redis, an error in the command's arguments (code ERR) does not stop the transaction.
+ * Any other error of a write is treated as an outage and stops the transaction, because
+ * later writes could otherwise take effect before this one. */
 static void command_collect(struct server *s, struct exec_steps *x, struct bytes reply)
 {
     struct exec_command *e = exec_order_at(&x->order, x->first);
     const bool writes = command_has_effect(e->command);
 
-    if (reply.len == 0) reply = BYTES_OF("+OK\r\n"); /* CLIENT REPLY OFF has no reply. */
+    /* An empty reply comes from CLIENT REPLY OFF or SKIP. EXEC needs one element per
+     * command, so use OK. */
+    if (reply.len == 0) reply = BYTES_OF("+OK\r\n");
     const bool is_error = reply.at[0] == '-';
     if (writes && is_error && (reply.len < 5 || memcmp(reply.at, "-ERR ", 5) != 0)) {
         step_fail(s, x, reply);
@@ -272,7 +300,8 @@ static void command_collect(struct server *s, struct exec_steps *x, struct bytes
     x->wrote |= writes && !is_error;
 }
 
-/* Removes the step's pending reply from the client's list and appends its bytes to `out`. */
+/* Removes the pending reply of the transaction's current step from the client's list, and
+ * appends its bytes to `out`. */
 static void answer_extract(struct server *s, struct client *c, struct buf *out)
 {
     struct pending_reply *before = c->steps->answer, *a = before->next;
@@ -308,8 +337,9 @@ static void step_collect(struct server *s, struct client *c)
 
 /* ---- the reply to EXEC ---- */
 
-/* A confirmation of SUBSCRIBE is a push message, so the client gets it even without the array
- * of replies. */
+/* Appends the replies of the transaction's subscribe and unsubscribe commands to `out`.
+ * Those replies are push messages, so the client must get them even if EXEC does not
+ * return its array of replies. */
 static void put_confirmations(const struct exec_steps *x, struct buf *out)
 {
     for (uint32_t i = 0; i < x->order.n; i++) {
@@ -407,7 +437,8 @@ void exec_steps_begin(struct server *s, struct client *c)
     commands_index(s, x, c->n_queued);
     c->queue = c->watches = c->watched_in = buf_new(s->mem);
     multi_reset(c);
-    /* CLIENT REPLY SKIP has already been applied to the reply to EXEC. */
+    /* A preceding CLIENT REPLY SKIP has already been applied to the reply to EXEC, and
+     * must not also suppress a reply inside the transaction. */
     c->client_ctx.reply_skip = false;
     c->client_ctx.held_pushes = &x->pushes;
     order_make(s, c);
@@ -421,7 +452,8 @@ bool exec_steps_may_continue(const struct client *c)
     return true;
 }
 
-/* Returns whether a large value in the step's pending reply is still being read from disk. */
+/* Returns whether the reply of the transaction's current step has a large value that is
+ * still being read from disk. */
 static bool is_loading(const struct exec_steps *x)
 {
     for (const struct pending_reply *a = x->answer->next; a != NULL; a = a->next)

@@ -67,8 +67,8 @@ static struct group_id keyless_group(const struct server *s, const struct client
     return shard == NULL ? (struct group_id){0} : shard->group;
 }
 
-/* Finds the shard of a command that is to be queued. Returns the error if there is
- * none. */
+/* Sets `*group` to the shard of a command that is being queued after MULTI. Returns an
+ * error code if the command cannot be routed. */
 static enum error_code queue_route(struct server *s, struct client *c,
                                    const struct command *command,
                                    const struct bytes *args, uint32_t n_args,
@@ -92,13 +92,15 @@ static enum error_code queue_route(struct server *s, struct client *c,
     if (o != ERROR_CROSSSLOT || !multi_may_span_shards(s) ||
         (!together && !plan_splits(command)))
         return o == ERROR_NONE ? ERROR_SYNTAX : o;
-    c->queue_apart = true; /* EXEC will divide the commands among the shards. */
+    /* The transaction now spans several shards. EXEC will divide its commands among
+     * them. */
+    c->queue_apart = true;
     *group = meta_route(&s->meta, c->queue_database, args[1])->group;
     return ERROR_NONE;
 }
 
-/* Tracks the database for a queued SELECT. As in Redis, an invalid number fails at
- * EXEC. */
+/* Records which database the commands after a SELECT inside MULTI will use. As in Redis,
+ * an invalid database number fails only at EXEC. */
 static void queue_select(struct client *c, struct bytes number)
 {
     if (database_read(number, &c->queue_database) == ERROR_NONE)
@@ -139,7 +141,7 @@ static void refuse_in_multi(struct server *s, struct client *c,
         "ERR '%s' can't be part of a transaction; send it before MULTI or after EXEC",
         command->name);
     client_ctx_error(s, &c->client_ctx,
-                     command->id == COMMAND_SHUTDOWN /* Redis defines this text. */
+                     command->id == COMMAND_SHUTDOWN /* Same error text as Redis. */
                          ? "ERR Command not allowed inside a transaction"
                          : text);
 }

@@ -46,9 +46,9 @@ const char *multi_size_error(const struct server *s, const struct client *c,
 
 /* ---- exec_steps.c ---- */
 
-/* Starts an EXEC that runs in several steps, because its queue has commands that are not
- * on keys. Moves the queue into c->steps. The first step runs when the client is
- * resumed. */
+/* Starts an EXEC that runs in several steps, because the transaction has commands without
+ * keys, such as INFO. Moves the queued commands into c->steps. The first step runs when
+ * the server next continues the client's parsing. */
 void exec_steps_begin(struct server *s, struct client *c);
 /* Returns whether the current step of a multi-step EXEC has replied, so that
  * exec_steps_continue() has work. */

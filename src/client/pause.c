@@ -91,7 +91,8 @@ static bool drain_step(struct server *s, struct task *t)
     return true;
 }
 
-/* An earlier pause that is longer or stricter stays in force, as in Redis. */
+/* Starts a CLIENT PAUSE of `ms` milliseconds. As in Redis, an earlier pause that is
+ * longer or stricter stays in force. */
 static void pause_begin(struct server *s, struct client *c, enum pause_mode mode,
                         int64_t ms)
 {

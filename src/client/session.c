@@ -250,7 +250,8 @@ static void admin(struct server *s, struct client *c, const struct command *comm
 static void other(struct server *s, struct client *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args)
 {
-    /* The cast avoids a warning about the commands that are not listed. */
+    /* The cast to int avoids a compiler warning about the enum values that the switch
+     * does not list. */
     switch ((int)command->id) {
     case COMMAND_AUTH: auth(s, c, args, n_args); return;
     case COMMAND_HELLO: hello(s, c, args, n_args); return;

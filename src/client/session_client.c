@@ -137,8 +137,8 @@ static void reply_lines(struct server *s, struct client *c, const struct bytes *
     buf_free(&text);
 }
 
-/* Returns whether a TYPE argument is "normal", which is the only type of client here.
- * Sets `known` to whether Redis accepts the type. */
+/* Returns whether the TYPE argument of CLIENT LIST or CLIENT KILL is "normal". sennit
+ * reports all clients as that type. Sets `known` to whether Redis accepts the type. */
 static bool type_is_normal(struct bytes type, bool *known)
 {
     const bool normal = bytes_equal_nocase(type, "normal");

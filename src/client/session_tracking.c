@@ -6,7 +6,8 @@
 
 enum { OPTS = TRACKING_OPTIN | TRACKING_OPTOUT, PREFIX_SHOWN_MAX = 128 };
 
-/* The names are in the order of the bits of enum tracking_flag. */
+/* The names of the CLIENT TRACKING options, in the order of the bits of enum
+ * tracking_flag. */
 static const char *const flag_names[] = {"bcast", "optin", "optout", "noloop"};
 enum { FLAGS = sizeof flag_names / sizeof *flag_names };
 
@@ -15,7 +16,8 @@ enum { FLAGS = sizeof flag_names / sizeof *flag_names };
 struct options {
     uint32_t flags;
     struct client_ctx *target;
-    /* The client's existing prefixes, followed from `new_at` by the new ones. */
+    /* The key prefixes for CLIENT TRACKING BCAST: first those that the client already
+     * has, and from offset `new_at` those that this command adds. */
     struct buf prefixes;
     size_t new_at;
 };

@@ -44,8 +44,8 @@ static void settle(struct server *s, struct client_ctx_seen *p)
          * the old position. */
         if (shard_position(gs->shard, &p->seen) != POSITION_HERE) return;
         const struct shard_position here = shard_session(gs->shard);
-        /* Index 0 means that this replica cannot write to its log now, and so has no new
-         * position to give. */
+        /* An index of 0 means that this replica currently cannot write to its log, and so
+         * cannot provide a newer position. The token then keeps the old position. */
         if (here.index.v > 0) p->seen = here;
         group_state_touch(s, gs);
         return;
@@ -156,8 +156,8 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
         result = token_read(buf_bytes(&token), s->identity.cluster, NULL);
     switch (result) {
     case TOKEN_GOOD:
-        if (s->config.mutant ==
-            MUTANT_token_ignored) { /* This simulator mutant ignores the token. */
+        /* This mutant, a deliberate bug for the simulator, ignores the token. */
+        if (s->config.mutant == MUTANT_token_ignored) {
             client_ctx_simple(s, &c->client_ctx, "OK");
             break;
         }

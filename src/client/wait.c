@@ -12,21 +12,29 @@
 
 enum {
     PIECE_MS = 2000,
-    /* Extra time for the replies of other servers after the client's timeout. */
+    /* After the timeout of WAIT or WAITAOF has expired, the server waits this much longer
+     * for the replies of other servers. */
     GRACE_MS = 250,
 };
 
 struct wait {
     struct task task;
     bool synced; /* The command is WAITAOF. */
-    uint32_t at; /* The index of the current shard in client_ctx.positions. */
+    /* The shards are checked one after another. This is the index in client_ctx.positions
+     * of the shard being checked. */
+    uint32_t at;
     int64_t wanted, copies;
-    /* For WAITAOF: whether the leader's own copy is required, and whether it exists. */
+    /* For WAITAOF. `wants_local`: the numlocal argument requires the write to be on the
+     * leader's disk. `local`: the write is on the leader's disk. */
     bool wants_local, local;
     struct instant until; /* When the command times out, or 0 for never. */
-    bool called; /* The result of the task's last request has not been read yet. */
+    /* A request was sent to the shard's leader, and its result has not been processed
+     * yet. */
+    bool called;
     struct copies_poll *poll;
-    struct instant grace_end; /* When the poll stops waiting for missing replies. */
+    /* Time at which WAIT or WAITAOF stops waiting for replicas that have not replied
+     * whether they have the write. */
+    struct instant grace_end;
 };
 
 static struct wait *wait_of(struct task *t)
@@ -85,7 +93,8 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
     task_call(s, &w->task, r);
 }
 
-/* Processes the leader's reply. Returns true if the task has ended with an error. */
+/* Processes the leader's reply to WAIT, which is the number of replicas that have the
+ * client's write. Returns true if the command has ended with an error. */
 static bool counted(struct server *s, struct wait *w)
 {
     const struct task_result *last = &w->task.last;

@@ -17,8 +17,9 @@ struct watch {
     struct plan *plan;
 };
 
-/* Stores the positions that one shard has returned. If the keys have moved to another
- * shard since an earlier WATCH, EXEC will report that the watched keys have changed. */
+/* Stores one shard's reply to WATCH, which has the log index of each key's last change.
+ * If the keys have moved to another shard since an earlier WATCH, EXEC will report that
+ * the watched keys have changed. */
 static void watches_keep(struct client *c, const struct task_result *last,
                          const struct plan_part *part)
 {

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file sends the keys that change on this server to each server that has clients
- * with CLIENT TRACKING, and receives such feeds from the other servers.
+ * with CLIENT TRACKING, and receives the changed keys of the other servers. The stream of
+ * these messages from one server to another is called a feed.
  *
- *   CHANGED  u64 sequence number; u8 flag, 1 if any key may have changed; and for each
- *            key, varint CLIENT ID of the writer on the receiving server (or 0),
- *            blob key.
+ *    CHANGED  u64 sequence number; u8 flag, 1 if any key may have changed; and for each
+ *             key, varint CLIENT ID of the client that wrote the key if that client is
+ *             connected to the receiving server (else 0), blob key.
  *
  * A message that cannot be sent still uses a sequence number, so the receiver sees the
- * gap. Every periodic sweep sends a message, so the receiver also notices when a feed
- * stops. */
+ * gap. feeds_sweep() periodically sends a message even without changes, so the receiver
+ * also notices when a feed stops. */
 #include "pubsub/pubsub.h"
 
 enum { MESSAGE_BYTES = 64 << 10, SILENT_MS = 1000 };

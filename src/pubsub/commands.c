@@ -174,8 +174,9 @@ static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
 static void leave(struct server *s, struct reply *r, struct listener *l)
 {
     const struct client_ctx *c = l->client_ctx;
-    /* listener_free() does not free the channel, so its name can still be used for the
-     * reply (CH3). */
+    /* The channel's name is still valid for the reply after listener_free(). A channel
+     * without subscribers is freed only after the other servers have been informed (CH3
+     * in pubsub.h). */
     const struct channel *channel = l->channel;
 
     listener_free(s, l);
@@ -244,7 +245,9 @@ static void numsub(struct reply *r, const struct server *s, enum channel_kind ki
 /* The state for listing or counting the distinct channels of one kind that have
  * subscribers. */
 struct listing {
-    struct reply *out; /* NULL if the channels are only counted. */
+    /* The reply to which the channel names are written, or NULL if the channels are only
+     * counted. */
+    struct reply *out;
     enum channel_kind kind;
     struct bytes pattern;
     uint64_t n;

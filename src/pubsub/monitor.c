@@ -8,7 +8,8 @@
 #include "pubsub/pubsub.h"
 
 enum {
-    /* A longer command is truncated, and the line reports how much is missing. */
+    /* Maximum size of one command in MONITOR output. A longer command is truncated, and
+     * the line reports how much is missing. */
     LINE_BYTES = 256 << 10,
     /* Maximum bytes of MONITOR output for script commands per event loop iteration.
      * Further commands are only counted. */
@@ -77,7 +78,7 @@ void monitor_deliver(struct server *s, struct bytes lines,
 
     while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
         struct client_ctx *c = monitor;
-        /* These lines are not push messages, so CLIENT REPLY OFF suppresses them. */
+        /* MONITOR lines are not push messages, so CLIENT REPLY OFF suppresses them. */
         if (c == except || c->reply_off) continue;
         struct pending_reply *a = channel_push(s, c, lines.len);
         if (a == NULL) continue;

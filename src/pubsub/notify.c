@@ -22,14 +22,15 @@ void notify_follow(struct server *s)
                                         ? all.events
                                         : 0;
     s->notifications.tracked = all.tracks;
-    /* Below feature level META_FEATURE_MONITOR, `interests.monitors` stays false. This
-     * server's own MONITOR clients must still see the scripts that run here. */
+    /* In a cluster with older servers (feature level below META_FEATURE_MONITOR), no
+     * server requests script commands, so all.monitors is false. This server's own
+     * MONITOR clients must still see the scripts that run here. */
     all.monitors |= monitor_exists(s);
     s->scripts->monitor = all.monitors ? monitor_script_command : NULL;
 }
 
-/* Publishes `message` on the channel `name` followed by `rest`. `name` is unchanged
- * afterwards. */
+/* Publishes `message` on the channel whose name is `name` concatenated with `rest`.
+ * `name` is unchanged afterwards. */
 static void publish(struct server *s, struct buf *name, struct bytes rest,
                     struct bytes message)
 {

@@ -1,22 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file exchanges subscriptions and published messages with the other servers. Each
- * message starts with a u8 type. Integers are little-endian.
+ * server numbers the changes of its subscriptions. Each message starts with a u8 type.
+ * Integers are little-endian.
  *
- *   LISTEN   Reports the sender's changes after number `from`, up to number `upto`:
- *            u64 from, u64 upto, u32 events, u8 tracks, and for each changed channel
- *            u8 kind, varint subscribers, blob name. If `from` is 0, the receiver first
- *            discards all earlier subscriptions of the sender.
- *   HEARD    Acknowledges LISTEN: u64 upto. The value 0 requests all subscriptions
- *            again, because a message was lost.
- *   SAY      Carries a published message or a part of one: u64 number, which starts at
- *            1 in each incarnation of the sender; u8 kind with SAY_FIRST and SAY_LAST;
- *            the channel name as a blob in the first part; the message bytes. The
- *            receiver drops a part that was overtaken on another connection.
- *   CHANGED  See changed_keys.c.
+ *    LISTEN   Reports the sender's subscription changes after number `from`, up to number
+ *             `upto`: u64 from, u64 upto, u32 events (the sender's
+ *             notify-keyspace-events), u8 tracks (WANTS_KEYS if the sender has clients
+ *             with CLIENT TRACKING), and for each changed channel u8 kind, varint
+ *             subscribers, blob name. If `from` is 0, the receiver first discards all
+ *             earlier subscriptions of the sender.
+ *    HEARD    Acknowledges LISTEN: u64 upto. The value 0 requests all subscriptions
+ *             again, because a message was lost.
+ *    SAY      Carries a published message or a part of one: u64 number, which starts at
+ *             1 in each run of the sender's process; u8 kind, combined with the flags
+ *             SAY_FIRST and SAY_LAST for the first and last part; the channel name as a
+ *             blob in the first part; the message bytes. The receiver drops a part that
+ *             was overtaken on another connection.
+ *    CHANGED  Lists changed keys for CLIENT TRACKING. See changed_keys.c.
  *
  * From feature level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a
- * monitor. Such a server receives SAY messages of kind SAY_MONITOR, with an empty name
- * and complete MONITOR lines. */
+ * MONITOR client. Such a server receives SAY messages of kind SAY_MONITOR, with an empty
+ * name and complete MONITOR lines. */
 #include "pubsub/pubsub.h"
 
 enum { SAY_FIRST = 1 << 6, SAY_LAST = 1 << 7, SAY_KIND = SAY_FIRST - 1 };
@@ -204,8 +208,9 @@ static void forget_subscriptions(struct server *s, struct other *o)
 {
     struct channels *all = s->channel;
 
-    /* `going` holds old subscriptions that pubsub_sweep() frees gradually, so it is
-     * usually empty by now. */
+    /* Finish freeing the previously discarded subscriptions, so that `going` can take
+     * those of `o`. pubsub_sweep() frees them gradually, so `going` is usually empty by
+     * now. */
     (void)subscriptions_clear(&all->going, UINT32_MAX);
     subscriptions_move(&all->going, &o->subscriptions);
     o->theirs = 0;
@@ -301,7 +306,10 @@ static bool take_listen(struct server *s, struct other *o, struct cursor *in)
                                           (tracks & WANTS_SCRIPT_LINES) != 0};
         notify_follow(s);
     } else if (upto > o->theirs) {
-        o->theirs = 0; /* A LISTEN message was lost during a reconnection. */
+        /* Some subscription changes (LISTEN) of the other server were lost during a
+         * reconnection. Acknowledging number 0 makes that server send all its
+         * subscriptions again. */
+        o->theirs = 0;
     }
     answer_heard(s, o);
     return true;
@@ -335,7 +343,9 @@ static void send_to(struct server *s, struct other *o, unsigned kind, struct byt
         const uint8_t last = len == left ? SAY_LAST : 0;
         size_t start;
         struct buf *body = channel_say(s, o->id, CHANNEL_SAY, &start);
-        if (body == NULL) return; /* The receiver will discard the earlier parts. */
+        /* This part of the published message cannot be sent, so give up. The receiver
+         * will discard the earlier parts. */
+        if (body == NULL) return;
         buf_put_u64(body, ++o->sent);
         buf_put_u8(body, (uint8_t)(kind | first | last));
         if (first != 0) buf_put_blob(body, name);
@@ -417,7 +427,9 @@ static bool take_say(struct server *s, struct other *o, struct cursor *in)
         buf_put(&o->part, body.at, body.len);
         return true;
     }
-    if (o->part.len == 0) return true; /* The first part of this message was lost. */
+    /* Drop this part of a published message, because the message's first part was
+     * lost. */
+    if (o->part.len == 0) return true;
     if (o->part.len + body.len > 2 * CHANNEL_MESSAGE_MAX) return false;
     buf_put(&o->part, body.at + 1, body.len - 1);
     if ((flags & SAY_LAST) == 0) return true;

@@ -50,20 +50,23 @@ struct interests {
 /* The pub/sub state that this server keeps for one other server. */
 struct other {
     struct server_id id;
-    /* The connection on which this server's subscription changes were sent. */
+    /* The peer connection on which this server last sent its subscription changes to the
+     * other server. */
     struct conn_id way;
-    /* Sequence numbers of this server's last subscription change that was sent to the
-     * other server, and of the last that it acknowledged. */
+    /* This server numbers the changes of its subscriptions. `said` is the last change
+     * that was sent to the other server, and `heard` is the last change that the other
+     * server acknowledged. */
     uint64_t said, heard;
     /* When a subscription change was last sent to the other server. */
     struct instant said_at;
-    /* The process run (incarnation) of the other server that `subscriptions`
-     * describes. */
+    /* The run of the other server's process (incarnation) whose subscriptions are stored
+     * in `subscriptions`. They are discarded when that server restarts. */
     struct incarnation incarnation;
     /* Sequence number of the last subscription change received from the other server. */
     uint64_t theirs;
     struct subscriptions subscriptions;
-    /* Sequence numbers of the last published message (SAY) sent and received. */
+    /* `sent` is the sequence number of the last published message (SAY) that was sent to
+     * the other server. `got` is that of the last one received from it. */
     uint64_t sent, got;
     struct buf part; /* The parts received so far of a message that was split. */
     /* The other server did not acknowledge a subscription change in time. SUBSCRIBE does
@@ -82,23 +85,28 @@ struct other {
 struct channels {
     struct subscriptions own;
     uint64_t changes;
-    /* Sequence number of the last subscription change at the time when channels without
+    /* The value of the subscription change counter `changes` when channels without
      * subscribers were last freed. */
     uint64_t cleaned;
-    /* The channels of `own`, ordered by their last change. */
+    /* List of the channels that this server's clients subscribe to, ordered by when their
+     * subscriber count last changed. */
     struct channel *oldest, *newest;
-    struct hmap others; /* Maps a server id to its state. */
-    /* Outdated subscriptions of a restarted server, which are freed gradually. */
+    /* Maps the id of another server to its pub/sub state (struct other). */
+    struct hmap others;
+    /* The discarded copy of another server's subscriptions, for example after that server
+     * restarted. pubsub_sweep() frees the entries a few thousand at a time. */
     struct subscriptions going;
     bool has_unsent;
     struct interests interests;
-    /* The sequence number of the last change to `interests`, which shares its numbering
-     * with the subscription changes. */
+    /* The sequence number of the last change to the notifications that this server
+     * requests (`interests`). Such changes are numbered in one sequence with the
+     * subscription changes. */
     uint64_t interests_change;
     struct tracking tracking;
     /* Maps a connection id to the client_ctx of a MONITOR client. */
     struct hmap monitors;
-    /* Like `monitors`, for clients whose MONITOR command has not replied yet. */
+    /* Maps a connection id to the client_ctx of a client whose MONITOR command has not
+     * replied yet. The client then moves to `monitors`. */
     struct hmap new_monitors;
     /* MONITOR output for the commands that scripts executed, buffered until
      * monitor_flush(). */
@@ -119,8 +127,9 @@ bool channel_allows(const struct command *command);
 void channel_confirm(struct server *s, struct client_ctx *c);
 
 /* ---- notify.c ---- */
-/* Configures this server's shards to produce every notification that any server
- * requests. */
+/* Configures this server's shards to produce the notifications that any server has
+ * requested: keyspace events, changed keys for CLIENT TRACKING, and script commands for
+ * MONITOR. */
 void notify_follow(struct server *s);
 /* Publishes the keyspace events that a shard has made ready for publication since the
  * last call. */
@@ -182,7 +191,8 @@ struct buf *channel_say(struct server *s, struct server_id to, enum channel_what
 /* Recomputes which notifications this server requests, from the settings and the
  * clients. */
 void pubsub_update_interests(struct server *s);
-/* Sends a message to each other server that has subscribers for it. */
+/* Sends a published message to each other server that has subscribers for the channel
+ * `name`. */
 void channel_send(struct server *s, enum channel_kind kind, struct bytes name,
                   struct bytes message);
 /* Sends lines of MONITOR to the other servers that have a monitor. */
@@ -197,11 +207,15 @@ void channel_changed(struct server *s, struct channel *c);
  * number `change`. With `give_up`, the result is always true, and later calls do not wait
  * for the servers that have not acknowledged. */
 bool channel_is_known(struct server *s, uint64_t change, bool give_up);
-/* Handles a new connection to another server, which may have restarted. */
+/* Called when a connection to another server comes up. If that server has restarted,
+ * discards this server's copy of its subscriptions. */
 void pubsub_up(struct server *s);
-/* Sends the changes of the subscriptions to the other servers. */
+/* Sends the unsent changes of this server's subscriptions to the other servers. */
 void pubsub_end_iteration(struct server *s);
-/* Does periodic work: resends unacknowledged changes and frees outdated subscriptions. */
+/* Does the periodic pub/sub work. Resends the changes of this server's subscriptions to
+ * each server that has not acknowledged them in time. Frees part of the discarded copies
+ * of other servers' subscriptions. Also calls pubsub_update_interests() and
+ * feeds_sweep(). */
 void pubsub_sweep(struct server *s);
 /* Handles a pub/sub message from another server. */
 heard_fn channel_message;

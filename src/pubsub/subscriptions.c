@@ -90,7 +90,8 @@ bool subscriptions_clear(struct subscriptions *r, uint32_t most)
         if (subscriptions_next(r, &r->cleared, &c))
             subscriptions_remove(r, c);
         else
-            /* A removal can move entries before the current position, so scan again. */
+            /* The iteration has ended but channels remain, because a removal can move
+             * entries of the hash table before the current position. Start again. */
             r->cleared = 0;
     }
     if (r->by_hash.count > 0) return false;

@@ -15,14 +15,18 @@ struct channel {
     struct channel *next_pattern, **prev_pattern;
     enum channel_kind kind;
     uint32_t n; /* The number of subscribers. */
-    /* Maps a connection id to its struct listener. Empty for the channels of other
-     * servers. */
+    /* This server's subscribers of the channel: maps a connection id to its struct
+     * listener. Empty in the copies of other servers' subscriptions. */
     struct hmap here;
     /* Sequence number of the subscription change that gave the channel its first
      * subscriber. A server numbers all changes to its subscriptions. */
     uint64_t since;
-    uint64_t change;               /* Sequence number of the last change of `n`. */
-    struct channel *older, *newer; /* The list of channels, ordered by `change`. */
+    /* A server numbers all changes to its subscriptions. This is the number of the last
+     * change to this channel's subscriber count. */
+    uint64_t change;
+    /* Links of the list of channels, which is ordered by when their subscriber count last
+     * changed. */
+    struct channel *older, *newer;
     uint32_t len;
     uint8_t name[];
 };
@@ -32,7 +36,8 @@ struct subscriptions {
     struct hmap by_hash;
     struct channel *patterns;
     uint64_t n[CHANNEL_KINDS]; /* The number of channels of each kind. */
-    /* The position in `by_hash` that subscriptions_clear() has reached. */
+    /* subscriptions_clear() removes the channels over several calls. This is the position
+     * in the hash table `by_hash` at which it continues. */
     uint64_t cleared;
 };
 

@@ -6,8 +6,9 @@
 #include "pubsub/pubsub.h"
 
 enum {
-    /* If a client's invalidations that must be sent again (TR2) exceed this many bytes,
-     * all its keys are invalidated instead. */
+    /* An invalidation that overtakes the reply to a read is stored and sent again after
+     * that reply (TR2 in tracking.h). Once a client has this many bytes stored, its whole
+     * cache is invalidated instead. */
     AGAIN_BYTES_MAX = 256 << 10,
     /* Number of keys evicted from the table of tracked keys per event loop iteration,
      * when no client uses tracking or memory is short. */
@@ -67,10 +68,11 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
     pending_reply_pushed(s, a);
 }
 
-/* Sends an invalidation now. If the client's command number `read` has not replied yet,
- * its reply may carry the old value, so the invalidation is sent again after that reply
- * (TR2). Only delaying the invalidation would not do, because the read may be queued
- * after a command that blocks for a long time. */
+/* Sends the client an invalidation for `key` now. `read` is the sequence number of the
+ * client's command that read the key. If that command has not replied yet, its reply may
+ * carry the old value, so the invalidation is sent again after that reply (TR2 in
+ * tracking.h). Only delaying the invalidation would not do, because the read may be
+ * queued after a command that blocks for a long time. */
 static void invalidate(struct server *s, struct tracker *t, const struct bytes *key,
                        uint64_t read)
 {
@@ -88,8 +90,9 @@ static void invalidate(struct server *s, struct tracker *t, const struct bytes *
     }
 }
 
-/* Sends again each invalidation that had overtaken the reply to a read, if that read has
- * now replied (TR2). Returns true if none is left to send again. */
+/* Resends each invalidation that was sent before the reply to the read that it affects,
+ * if that read has now replied (TR2 in tracking.h). Returns true if no invalidation is
+ * left to resend. */
 static bool repeat(struct server *s, struct tracker *t)
 {
     const uint64_t open = pending_replies_first_open(t->client_ctx);
@@ -191,7 +194,9 @@ void tracking_read(struct server *s, const struct tracker *t, struct bytes key)
     struct tracked *k = hmap_find(&s->channel->tracking.table, hash_of(s, key));
     if (k == NULL) k = tracked_new(s, key);
     if (!bytes_equal(key_of(k), key))
-        s->notifications.all_changed = true; /* Two keys have the same hash. */
+        /* Another key with the same hash is in the table, so this key cannot be tracked
+         * separately. Invalidate all client caches instead. */
+        s->notifications.all_changed = true;
     for (uint32_t i = 0; i < k->n; i++) {
         if (k->readers[i].tracker != t->id) continue;
         k->readers[i].command = t->last_read;
@@ -207,8 +212,9 @@ static bool is_own(const struct tracker *t, uint64_t writer)
 }
 
 /* Sends an invalidation to each client that has read key `k`, and removes the key from
- * the table (TR4). If the client that wrote the key uses NOLOOP, it gets no invalidation,
- * so the key stays in the table for that client. */
+ * the tracking table. No key may leave the table without an invalidation (TR4 in
+ * tracking.h). If the client that wrote the key uses NOLOOP, it gets no invalidation, so
+ * the key stays in the table for that client. */
 static void tracked_end(struct server *s, struct tracked *k, uint64_t writer)
 {
     const struct bytes key = key_of(k);
@@ -324,8 +330,9 @@ void tracking_off(struct server *s, struct client_ctx *c)
     hmap_remove(&all->trackers, t->id);
     hmap_remove(&all->broadcast, t->id);
     hmap_remove(&all->repeating, t->id);
-    /* This map of BCAST clients is scanned for every changed key, so free its slots when
-     * it is empty. */
+    /* The hash table of BCAST clients is scanned for every changed key, and a scan also
+     * visits empty buckets. So free the table's memory when the last such client
+     * leaves. */
     if (all->broadcast.count == 0) hmap_free(&all->broadcast);
     buf_free(&t->prefixes);
     buf_free(&t->again);

@@ -36,8 +36,9 @@ enum tracking_flag {
     TRACKING_NOLOOP = 1 << 3,
 };
 
-/* The state of a client that has tracking enabled. Commands are identified by the
- * client's commands_total at the time of the command. */
+/* The state of a client that has enabled CLIENT TRACKING. Several fields hold a command
+ * number, which is the command's sequence number on the connection
+ * (client_ctx.commands_total). */
 struct tracker {
     struct client_ctx *client_ctx;
     /* The table of tracked keys refers to the tracker by this id instead of a pointer,
@@ -50,31 +51,43 @@ struct tracker {
      * disconnected. */
     struct client_ctx *target;
     struct buf prefixes; /* The BCAST prefixes, encoded with buf_put_blob(). */
-    bool caching;        /* CLIENT CACHING applies to the next command. */
-    bool begun;          /* CLIENT TRACKING has replied. */
-    uint64_t last_read;  /* The number of the last command that read a tracked key. */
-    /* Invalidations that were sent before the reply to the read that they affect, and
-     * must be sent again after that reply (TR2). Each is a u64 command number and the key
-     * as a blob. */
+    /* The client has sent CLIENT CACHING, which applies to its next command. */
+    bool caching;
+    /* The reply to CLIENT TRACKING ON has been produced. No invalidations are sent before
+     * that. */
+    bool begun;
+    /* Sequence number, on the client's connection, of the last command that read a
+     * tracked key. */
+    uint64_t last_read;
+    /* Invalidations that were sent before the reply to the read that they affect. The
+     * client may cache that outdated reply, so they are sent again after it (TR2 at the
+     * top of this file). Each entry is the read's command number (u64) and the key as a
+     * blob. */
     struct buf again;
-    /* Number of the command after whose reply all keys must be invalidated again, or 0 if
-     * none. */
+    /* If not 0, the client's whole cache must be invalidated once more after the reply to
+     * the command with this sequence number, because that reply may carry an outdated
+     * value. */
     uint64_t all_again;
-    /* Number of the client's oldest command without a reply, at the time when `again` was
-     * last examined. */
+    /* Sequence number of the client's oldest command without a reply, as of the last
+     * check for invalidations to resend (`again`). The check is skipped until that
+     * command has replied. */
     uint64_t repeated;
 };
 
 struct tracking {
-    /* These map a tracker id to its struct tracker. They hold all trackers, those with
-     * BCAST, and those with invalidations to send again. */
+    /* Three maps from a tracker id to its struct tracker, the state of one CLIENT
+     * TRACKING client. `trackers` has all such clients, `broadcast` those with BCAST, and
+     * `repeating` those with invalidations to send again. */
     struct hmap trackers, broadcast, repeating;
     uint64_t last_id;
-    struct hmap table; /* Maps the hash of a key to its struct tracked. */
+    /* Maps the hash of a key to its struct tracked, which lists the clients that may have
+     * cached the key. */
+    struct hmap table;
     struct tracked *oldest, *newest;
     uint64_t bytes;
-    /* The version of the cluster metadata that was last seen. A new version invalidates
-     * all keys (TR3). */
+    /* The version of the cluster metadata that this module last saw. A new version
+     * invalidates all client caches, because key changes may have been missed (TR3 at the
+     * top of this file). */
     uint64_t map_version;
 };
 
@@ -96,8 +109,9 @@ void tracking_off(struct server *s, struct client_ctx *c);
 /* Disables tracking for a client. If the client has disconnected, also marks the tracking
  * of all clients that REDIRECT their invalidations to that client as broken. */
 void tracking_leave(struct server *s, struct client_ctx *c);
-/* Records that the client's command number `t->last_read` reads `key`. Call this before
- * the read is evaluated (TR1). */
+/* Records that the client reads `key` in its current command (number t->last_read). Call
+ * this before the read is executed, so that every change that the reply lacks causes an
+ * invalidation (TR1 at the top of this file). */
 void tracking_read(struct server *s, const struct tracker *t, struct bytes key);
 /* Invalidates a changed key. `writer` is the CLIENT ID of the writer if the writer is a
  * client of this server, and otherwise 0. */

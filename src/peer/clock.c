@@ -13,14 +13,19 @@ enum {
     /* If a server's wall clock shifts by more than this against its monotonic clock
      * between two readings, the wall clock is considered to have been set. */
     SET_MS = 20,
-    SLEW = 100, /* The time is corrected by at most 1 ms per this many ms (C1). */
-    /* The cluster time follows the median wall clock only if the two differ by at most
-     * this much (C2). */
+    /* The cluster time moves toward the median wall clock by at most 1 ms per this many
+     * ms of elapsed time (C1 in clock.h). */
+    SLEW = 100,
+    /* The cluster time follows the median of the servers' wall clocks only if the two
+     * differ by at most this much. A larger difference needs an operator (C2 in
+     * clock.h). */
     FAR_MS = 60000,
-    /* How long the cluster time may still jump forward after it was first agreed (C6). */
+    /* How long after its first agreement the cluster time may still jump forward, to
+     * correct for delayed clock readings (C6 in clock.h). */
     SETTLE_MS = 10000,
-    /* The cluster time does not jump forward by this much or less, because such a
-     * difference may be a rounding error (C6). */
+    /* Just after the first agreement, the cluster time may jump forward to correct for
+     * delayed readings (C6 in clock.h). A jump of at most this size is skipped, because
+     * the difference may be a rounding error. */
     ROUNDING_MS = 2,
 };
 
@@ -119,8 +124,8 @@ static int64_t middle_wall(const struct clock_poll *p, int64_t time_ms)
     return apart(low, time_ms) <= apart(high, time_ms) ? low : high;
 }
 
-/* Returns the median cluster time. With an even count, returns the later middle value,
- * because a paused server's time is behind. */
+/* Returns the median of the servers' cluster times. With an even count, returns the later
+ * of the two middle values, because the time of a server that was paused is too early. */
 static int64_t middle_time(const struct clock_poll *p)
 {
     return p->times[p->n_times / 2];
@@ -145,8 +150,9 @@ static void leap(struct clock *c, struct instant now, int64_t offset_ms)
     c->turned = now;
 }
 
-/* Returns the earliest wall clock that is not before the last saved cluster time. The
- * earliest is the safe choice, because expiring a key late is harmless. */
+/* Returns the earliest of the servers' wall clocks that is not before the last saved
+ * cluster time. The earliest is the safe choice, because expiring a key late is
+ * harmless. */
 static int64_t earliest(const struct clock *c, struct instant now,
                         const struct clock_poll *p)
 {
@@ -157,8 +163,10 @@ static int64_t earliest(const struct clock *c, struct instant now,
     return p->walls[i];
 }
 
-/* Attempts to agree on the cluster time for the first time since startup (C4). If no
- * majority of the wall clocks match, a time is still chosen after WAIT_MS. */
+/* Attempts to agree with the other servers on the time of day (cluster time) for the
+ * first time since startup. The caller has clock readings from a majority (C4 in
+ * clock.h). If no majority of the wall clocks match, a time is still chosen after
+ * WAIT_MS. */
 static void agree_first(struct clock *c, struct instant now, const struct clock_poll *p,
                         uint32_t members, int64_t bound_ms)
 {
@@ -186,9 +194,9 @@ static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
     if (behind_ms > ROUNDING_MS && behind_ms <= bound_ms) leap(c, now, offset_ms);
 }
 
-/* Corrects a cluster time that was first agreed from delayed, and so too early, clock
- * readings (C6). Moves the time forward to the value that the fastest readings so far
- * give. */
+/* Corrects a cluster time that is too early because it was first agreed from delayed
+ * clock readings (C6 in clock.h). Moves the time forward to the value that the least
+ * delayed readings so far give. */
 static void settle(struct clock *c, struct instant now, const struct clock_poll *p,
                    int64_t bound_ms)
 {
@@ -196,7 +204,8 @@ static void settle(struct clock *c, struct instant now, const struct clock_poll 
     if (p->n_times > 0) jump_forward(c, now, middle_time(p), bound_ms);
 }
 
-/* Moves the cluster time's offset toward `to_ms` by at most `step_ms` (C1). */
+/* Moves the cluster time's offset from the monotonic clock toward `to_ms` by at most
+ * `step_ms`, so that the time changes only gradually (C1 in clock.h). */
 static void follow(struct clock *c, int64_t to_ms, int64_t step_ms)
 {
     const int64_t left = to_ms - c->offset_ms;
@@ -230,7 +239,9 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     if (most) {
         put_in_order(p->times, &p->n_times, c->offset_ms);
         if (apart(middle_time(p), c->offset_ms) > bound_ms)
-            leap(c, now, middle_time(p)); /* Jump to the other servers' time (C3). */
+            /* This server's cluster time is far from that of the others, as after a pause
+             * of the machine. Jump to their time (C3 in clock.h). */
+            leap(c, now, middle_time(p));
     }
     const int64_t step_ms = (int64_t)((now.ns - c->turned.ns) / MS_NS / SLEW);
     if (step_ms > 0) c->turned = now;
@@ -239,8 +250,9 @@ void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
     if (apart(middle_ms, c->offset_ms) <= far_ms)
         follow(c, middle_ms, step_ms);
     else if (most)
-        /* The wall clocks are too far from the cluster time to be followed (C2). Only
-         * keep this server's cluster time close to that of the other servers. */
+        /* The servers' wall clocks are too far from the cluster time to be followed (C2
+         * in clock.h). Only keep this server's cluster time close to that of the other
+         * servers. */
         follow(c, middle_time(p), step_ms);
     if (most || c->state != CLOCK_OFF) judge(c, middle_ms, bound_ms, far_ms);
 }

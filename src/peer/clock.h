@@ -51,9 +51,10 @@ enum { CLOCKS_MAX = 512 };
 struct clock_word {
     int64_t now_ms;  /* The sender's monotonic clock. */
     int64_t wall_ms; /* The sender's wall clock. */
-    int64_t time_ms; /* The sender's cluster time. */
-    bool agreed;     /* The sender's cluster time has been agreed with other servers. */
-    bool off;        /* The sender considers its own wall clock wrong (CLOCK_OFF). */
+    /* The sender's cluster time: the time of day that the servers agree on. */
+    int64_t time_ms;
+    bool agreed; /* The sender's cluster time has been agreed with other servers. */
+    bool off;    /* The sender considers its own wall clock wrong (CLOCK_OFF). */
 };
 
 /* An estimate of another server's clocks, based on its readings. */
@@ -64,8 +65,12 @@ struct clock_heard {
      * the least delayed reading of the preceding 30 seconds. */
     int64_t wall_ms[2];
     struct instant since;
-    int64_t set_ms;  /* That server's wall clock minus its monotonic clock. */
-    int64_t time_ms; /* That server's cluster time minus its wall clock. */
+    /* The other server's wall clock minus its monotonic clock. A change means that its
+     * wall clock was set or that it restarted. */
+    int64_t set_ms;
+    /* How far the other server's cluster time (the time of day that the servers agree on)
+     * is ahead of its own wall clock. */
+    int64_t time_ms;
     bool agreed, off;
 };
 
@@ -82,23 +87,27 @@ enum clock_state {
     CLOCK_GOOD,
     /* The local wall clock differs from the median by more than --max-clock-skew. */
     CLOCK_OFF,
-    /* The local wall clock is fine, but the cluster time is too far from the wall clocks
-     * to follow them (C2). */
+    /* The local wall clock matches the median of all servers. But the agreed cluster time
+     * is too far from that median to be corrected gradually, so an operator must restart
+     * all servers (C2 at the top of this file). */
     CLOCK_APART,
 };
 
 struct clock {
     int64_t offset_ms; /* The cluster time minus the monotonic clock. */
     int64_t wall_ms;   /* The local wall clock minus the monotonic clock. */
-    int64_t last_ms;   /* The last cluster time that was returned. */
+    /* The cluster time that clock_time() last returned. It keeps the result from going
+     * backward. */
+    int64_t last_ms;
     /* The cluster time saved before the last restart, or 0 if unknown. */
     int64_t past_ms;
     struct instant turned;
     /* Time at which this server stops waiting for other servers' clock readings to agree
      * on the first cluster time. */
     struct instant until;
-    /* Until this time, the newly agreed cluster time may still jump forward (C6). 0
-     * before the first agreement. */
+    /* Until this time, the newly agreed cluster time may still jump forward, because the
+     * first clock readings may have been delayed (C6 at the top of this file). 0 before
+     * the first agreement. */
     struct instant settled;
     bool agreed;
     /* The first cluster time was taken from the median wall clock, because no other
@@ -106,8 +115,10 @@ struct clock {
     bool from_walls;
     bool many; /* Clock readings from a majority of the servers have arrived. */
     enum clock_state state;
-    int64_t ahead_ms; /* The local wall clock minus the median wall clock. */
-    int64_t apart_ms; /* The cluster time minus the median wall clock. */
+    /* The local wall clock minus the median of all servers' wall clocks. */
+    int64_t ahead_ms;
+    /* The agreed cluster time minus the median of all servers' wall clocks. */
+    int64_t apart_ms;
 };
 
 /* Initializes the clock. The cluster time starts at the local wall clock. */
@@ -125,7 +136,7 @@ static inline struct wall clock_time(struct clock *c, struct instant now,
     return (struct wall){c->last_ms};
 }
 
-/* Returns the reading to send to other servers. */
+/* Returns a reading of this server's clocks, to be sent to the other servers. */
 struct clock_word clock_say(const struct clock *c, struct instant now);
 /* Updates the estimate `h` of another server's clocks with a received reading. */
 void clock_hear(struct clock_heard *h, struct instant now, const struct clock_word *word);
@@ -138,17 +149,18 @@ static inline int64_t clock_heard_wall(const struct clock_heard *h)
     return h->wall_ms[0] > h->wall_ms[1] ? h->wall_ms[0] : h->wall_ms[1];
 }
 
-/* Adds another member's clocks to the poll. Call this for each member with a recent
- * reading, then call clock_agree(). */
+/* Adds another server's clocks to `p`, which collects the input for clock_agree(). Call
+ * this for each server with a recent clock reading, then call clock_agree(). */
 void clock_poll_add(struct clock_poll *p, const struct clock_heard *h);
-/* Updates the cluster time and the clock state from the poll. `members` is the cluster
- * size including this server, or 0 if there is no cluster yet. `bound_ms` is
- * --max-clock-skew. */
+/* Updates the cluster time and the clock state from the other servers' clocks, which are
+ * collected in `p`. `members` is the cluster size including this server, or 0 if there is
+ * no cluster yet. `bound_ms` is --max-clock-skew. */
 void clock_agree(struct clock *c, struct instant now, struct clock_poll *p,
                  uint32_t members, int64_t bound_ms);
 
 /* Returns whether the cluster time was first agreed so recently that it may still jump
- * forward (C6). */
+ * forward. The first clock readings may have been delayed, and faster ones correct the
+ * time (C6 at the top of this file). */
 static inline bool clock_settles(const struct clock *c, struct instant now)
 {
     return now.ns < c->settled.ns;

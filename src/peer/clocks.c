@@ -18,7 +18,9 @@
 #include "peer/peer_state.h"
 
 enum {
-    CLOCK_FEATURE = 2, /* Lowest feature level that has the CLOCK message. */
+    /* Lowest feature level (protocol version) at which servers exchange CLOCK
+     * messages. */
+    CLOCK_FEATURE = 2,
     TELL_MS = 1000,
     /* Interval for sending clock readings until the cluster time is first agreed. It is
      * short, because keys cannot expire before then. */
@@ -141,8 +143,8 @@ static void agree(struct server *s)
     }
     clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers,
                 (int64_t)s->config.limits.max_clock_skew_ms);
-    /* This iteration started with the local wall clock, so switch to the new cluster
-     * time. */
+    /* No cluster time was agreed when this event loop iteration began, so s->wall came
+     * from the local wall clock. Replace it with the new cluster time. */
     if (!known) s->wall.ms = clock_say(&s->peer->clock, s->now).time_ms;
 }
 
@@ -163,7 +165,8 @@ bool clocks_message(struct server *s, struct server_id from, struct bytes body)
     clock_hear(&p->clock, s->now, &word);
     const bool agreed = s->peer->clock.agreed;
     if (!agreed || clock_settles(&s->peer->clock, s->now))
-        /* Update the time now, before handling any request that follows this message. */
+        /* Update the cluster time from this reading now, so that requests that arrive
+         * after this message use the updated time. */
         agree(s);
     if (agreed && !word.agreed) clocks_tell(s, from);
     return true;
@@ -175,7 +178,8 @@ bool clocks_wait(struct server *s)
 {
     if (!clock_waits(&s->peer->clock, s->now)) return false;
     agree(s);
-    /* Do not wait in a cluster whose feature level has no CLOCK message. */
+    /* Do not wait for clock readings if the cluster's feature level (protocol version) is
+     * so old that the other servers send none. */
     return clock_waits(&s->peer->clock, s->now) &&
            (are_told(s) || s->meta.n_servers <= 1);
 }

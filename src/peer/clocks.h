@@ -19,8 +19,8 @@ MUST_USE bool clocks_message(struct server *s, struct server_id from, struct byt
 void clocks_on_iteration(struct server *s);
 /* Loads the saved cluster time at startup. */
 void clocks_load(struct server *s);
-/* Finishes the job that saves the cluster time. Returns false if `job` is a different
- * job. */
+/* Handles the completion of the storage job that saves the cluster time to disk. Returns
+ * false if `job` is a different job. */
 bool clocks_job_done(struct server *s, const struct kv_job *job);
 /* Frees the job that saves the cluster time, if there is one. */
 void clocks_free(struct server *s);

@@ -21,8 +21,8 @@ enum {
     DIAL_FIRST_MS = 50,
     DIAL_MOST_MS = 1000,
     GREETING_MS = 5000,
-    /* Shorter handshake timeout for --join, because an operator is waiting for the
-     * result. */
+    /* Handshake timeout for the connection to the --join address. It is shorter than
+     * GREETING_MS, because an operator is waiting for the result. */
     JOIN_GREETING_MS = 2000,
     /* The reply to a join request may have to wait for an election. */
     JOINING_MS = 60000,
@@ -82,7 +82,9 @@ void peer_conn_free(struct server *s, struct peer_conn *c)
 
 struct peer_conn *peer_conn_new(struct server *s, bool dialed)
 {
-    s->peer->next_conn += 2; /* Accepted sockets have odd ids, so use even ones. */
+    /* The host gives accepted sockets odd connection ids, so the connections created here
+     * get even ids. */
+    s->peer->next_conn += 2;
     return conn_new(s, (struct conn_id){s->peer->next_conn}, dialed);
 }
 
@@ -116,8 +118,8 @@ static bool is_inbound(const struct peer_conn *c, struct server_id id)
            (!c->dialed || peer_conn_is_tunnel(c));
 }
 
-/* Informs the local replicas that server `id` is lost, unless that server still has a
- * connection on which it can send. */
+/* Informs the local replicas that contact with server `id` is lost, unless that server
+ * still has another connection on which it can send to this server. */
 static void peer_lost(struct server *s, struct server_id id)
 {
     uint64_t at = 0, key;
@@ -203,8 +205,8 @@ static void conn_lost(struct server *s, struct peer_conn *c)
                                      : (uint64_t)DIAL_FIRST_MS << p->dial_tries;
         p->dial_at.ns = s->now.ns + wait_ms * MS_NS;
         if (p->dial_tries < 16) p->dial_tries++;
-        /* Fall back to the address in the metadata. A server that has moved announces its
-         * address again. */
+        /* Use the peer's address from the cluster metadata for the next attempt. If the
+         * peer has moved, it will announce its new address again. */
         if (p->recorded.len > 0) p->address = p->recorded;
     }
     vouch_conn_lost(s, c);
@@ -267,7 +269,9 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
                       bool dialed)
 {
     struct peer_conn *c = dialed ? peer_conn_find(s, conn) : conn_new(s, conn, false);
-    if (c == NULL) { /* The connection attempt was abandoned in the meantime. */
+    /* This server gave up the connection attempt before it succeeded, so close the
+     * socket. */
+    if (c == NULL) {
         server_act(s, SERVER_CLOSE)->conn = conn;
         return;
     }
@@ -311,7 +315,8 @@ void peers_dial_due(struct server *s)
         struct peer *p = value;
         if (p->address.len == 0 || s->now.ns < p->dial_at.ns) continue;
         if (peer_is_dialed_directly(p)) continue;
-        /* conn_lost() schedules an earlier retry if the attempt fails. */
+        /* Allow this attempt the full handshake timeout before the next one. If the
+         * attempt fails sooner, conn_lost() schedules an earlier retry. */
         p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS;
         dial(s, p->address.at, p->id);
     }
@@ -341,7 +346,9 @@ void peers_close_timed_out(struct server *s)
                          "address of a member; retrying",
                          c->address);
         peer_conn_close(s, c, "timed out");
-        at = 0; /* Restart, because the map has changed. */
+        /* Closing the connection has modified the hash table, so restart the
+         * iteration. */
+        at = 0;
     }
 }
 

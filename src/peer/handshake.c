@@ -20,7 +20,8 @@ enum {
     /* If a server with the same id but another incarnation has sent something within this
      * time, then two processes are running with the same identity. */
     TWIN_MS = 3000,
-    /* After this uptime, all connections of this server's previous run have timed out. */
+    /* Once this server has been running this long, the other servers have timed out all
+     * connections of its previous run. */
     TWIN_ENDS_MS = 10000,
 };
 
@@ -32,7 +33,8 @@ static const char *peer_label(const struct server *s, const struct peer_conn *c,
 {
     char name[META_LABEL_MAX];
 
-    /* The address of a tunnel already contains the server's name. */
+    /* For a connection through a third server (tunnel), c->address already contains the
+     * other server's name. */
     if (c->id.v == 0 || peer_conn_is_tunnel(c)) return c->address;
     snprintf(out, PEER_LABEL_MAX, "server %s at %s",
              meta_server_label(&s->meta, c->id, name), c->address);
@@ -173,7 +175,8 @@ static void incarnation_begins(struct server *s, struct peer *p,
 static bool replaces(const struct peer_conn *c, const struct peer_conn *old)
 {
     if (peer_conn_is_tunnel(c) != peer_conn_is_tunnel(old))
-        /* A new tunnel replaces the direct connections (RL2 in relay.h). */
+        /* A new connection through a third server (tunnel) replaces the direct
+         * connections between the same two servers (RL2 in relay.h). */
         return peer_conn_is_tunnel(c) && old->hello_got;
     return old->state == PEER_UP && old->dialed == c->dialed && old->conn.v < c->conn.v &&
            (!c->dialed || peer_conn_is_tunnel(c));
@@ -282,7 +285,8 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
         peer_send_join(s, c);
         return true;
     }
-    /* The other server has no id yet and will ask to join. */
+    /* The other server has no server id, because it is not a member yet. It will send a
+     * join request next. */
     if (c->id.v == 0) return true;
     struct peer *p = peer_get(s, c->id);
     p->heard = s->now;
@@ -290,8 +294,9 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
     incarnation_begins(s, p, c);
     close_given_up(s, c);
     if (is_better_way(p, c)) {
-        if (p->way != NULL) /* Messages already queued go out on the old connection. */
-            peer_flush_batch(s, p);
+        /* Before switching to the new connection, move the messages that are already
+         * queued to the old connection. */
+        if (p->way != NULL) peer_flush_batch(s, p);
         p->way = c;
         if (!peer_conn_is_tunnel(c)) p->dial_tries = 0;
         /* The clock reading must be the first message on the new connection, so that a
@@ -326,7 +331,8 @@ static bool is_claimed(const struct server *s, const struct peer_conn *c,
 static const char *hello_refusal(const struct server *s, const struct peer_conn *c,
                                  const struct frame *f, const struct hello *h)
 {
-    if (h->feature > s->config.feature + 1) /* Must start with the text of too_new. */
+    /* This text must start with `too_new`, which the refused server compares. */
+    if (h->feature > s->config.feature + 1)
         return "its feature level is more than one ahead: upgrade one version at a time";
     if (h->secret != (s->config.secret.len > 0))
         return h->secret ? "the refusing server has no cluster secret; start all servers "
@@ -409,8 +415,8 @@ bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
     proof_of(s, !c->dialed, c->nonce, want);
     for (size_t i = 0; f->body.len == sizeof want && i < sizeof want; i++)
         differs |= (uint8_t)(want[i] ^ f->body.at[i]);
-    /* An acceptor that is about to refuse sends a PROOF without a HELLO, to authenticate
-     * the refusal. */
+    /* When the server that accepted the connection refuses it, that server sends a PROOF
+     * of the cluster secret without a HELLO, to authenticate the refusal. */
     const bool to_refuse = c->dialed && !c->hello_got;
     if (f->body.len != sizeof want || differs != 0 || (!c->hello_got && !to_refuse)) {
         peer_refuse(s, c, "wrong cluster secret");
@@ -434,7 +440,9 @@ void peers_refuse_old(struct server *s)
             peer_conn_close(s, c, "reconnecting at a higher feature level");
         else
             continue;
-        at = 0; /* Restart the iteration, because the map has changed. */
+        /* Closing the connection has modified the hash table, so restart the
+         * iteration. */
+        at = 0;
     }
 }
 
@@ -464,8 +472,8 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
 {
     const uint8_t what = f->body.len > 0 ? f->body.at[0] : REFUSED_OTHER;
     const int len = (int)(f->body.len < 200 ? f->body.len : 200);
-    const bool waits = s->phase == PHASE_JOINING &&
-                       !c->dialed; /* Expected while waiting to join. */
+    /* Refusals on incoming connections are normal until this server has joined. */
+    const bool waits = s->phase == PHASE_JOINING && !c->dialed;
     char label[PEER_LABEL_MAX];
     const char *sender = peer_label(s, c, label);
     if (f->body.len > 0 &&

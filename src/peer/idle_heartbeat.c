@@ -86,7 +86,8 @@ static bool is_empty(const struct vouches *v)
     return v->terms.count == 0;
 }
 
-/* Returns the contents of the set and leaves `v` empty. The caller frees the result. */
+/* Returns the set of idle groups in `v`, and leaves `v` empty. The caller frees the
+ * result. */
 static struct vouches take_all(struct vouches *v)
 {
     const struct vouches all = *v;
@@ -114,7 +115,8 @@ void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg 
 {
     struct peer *p = peer_find(s, msg->to);
 
-    /* The append was just queued on this connection. */
+    /* The caller has just queued the Raft message `msg` for this peer, so a connection to
+     * the peer must exist. */
     check(p != NULL && p->way != NULL);
     gs->vouched = true;
     if (is_empty(&p->way->out_vouches)) p->way->beat_at = s->now;
@@ -131,15 +133,16 @@ void vouch_end(struct server *s, struct group_state *gs)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (!take_out(&c->out_vouches, gs->group)) continue;
-        /* If the WAKE message is lost, the checksum in the next idle heartbeat will not
-         * match the follower's, so the follower wakes anyway. */
+        /* WAKE informs the follower that the group is no longer idle. If the message is
+         * lost, the checksum in the next idle heartbeat will not match the follower's, so
+         * the follower wakes anyway. */
         (void)say(s, c->id, gs->group, VOUCH_WAKE, 0);
     }
 }
 
-/* An idle leader sends no Raft messages and so gets no replies. Without the DENY message
- * that this function sends, a leader that was replaced would not learn of the new
- * term. */
+/* Sends DENY to the leader, which ends the leader's idle state too. An idle leader sends
+ * no Raft messages and so gets no replies. Without DENY, a leader that was replaced would
+ * not learn of the new term. */
 void vouch_woken(struct server *s, struct group_state *gs)
 {
     uint64_t at = 0, key;
@@ -176,7 +179,7 @@ void vouch_heard(struct server *s, struct peer_conn *c, struct group_state *gs,
 {
     if (msg->kind != RAFT_APPEND || !(msg->flags & RAFT_IDLE)) return;
     const void *known = hmap_find(&c->in_vouches.terms, gs->group.v);
-    /* A delayed message from an older term. */
+    /* Ignore a delayed message from an older term. */
     if (known != NULL && to_term(known).v > msg->term.v) return;
     if (is_empty(&c->in_vouches)) c->vouched_at = s->now;
     put_in(&c->in_vouches, gs->group, msg->term);

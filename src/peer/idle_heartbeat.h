@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Idle heartbeats: one heartbeat per connection that replaces the Raft heartbeats of all
- * idle groups. idle_heartbeat.c describes the protocol, and peer_state.h states invariant
- * PS1. */
+ * idle groups. A group is idle when it has had no requests for a while. idle_heartbeat.c
+ * describes the protocol. */
 #pragma once
 
 #include "context/context.h"
@@ -13,8 +13,9 @@ struct vouches;
 void vouches_init(struct vouches *v, struct mem *mem);
 /* Frees a set of idle groups. */
 void vouches_free(struct vouches *v);
-/* Adds the group to the set of idle groups that the heartbeats to server msg->to cover.
- * Call this after the local leader has queued the RAFT_IDLE append `msg`. */
+/* Adds the group to the set of idle groups that the shared heartbeat to server msg->to
+ * covers. Call this after the local leader has queued `msg`, an AppendEntries message
+ * whose RAFT_IDLE flag announces that the group is idle. */
 void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg *msg);
 /* Stops covering the group with this server's idle heartbeats, and sends WAKE to the
  * group's followers. Call this when the group stops being idle or this server stops
@@ -42,6 +43,7 @@ void vouch_on_iteration(struct server *s);
 void vouch_beats(struct server *s);
 /* Returns the time of the next idle heartbeat or timeout, or 0 if there is none. */
 struct instant vouch_wake(const struct server *s);
-/* Checks that an idle follower of the group is covered by the idle heartbeats of an open
- * connection from its leader (invariant PS1). */
+/* Asserts that, if the local replica is an idle follower, an open connection from its
+ * leader carries a shared heartbeat that covers the group (invariant PS1 in
+ * peer_state.h). */
 void vouch_verify(const struct server *s, const struct group_state *gs);

@@ -16,7 +16,9 @@ static void refuse_removed(struct server *s)
             continue;
         peer_refuse_for(s, c, REFUSED_REMOVED,
                         "the refused server was removed from the cluster");
-        at = 0; /* Restart, because the map has changed. */
+        /* Closing the connection has modified the hash table, so restart the
+         * iteration. */
+        at = 0;
     }
 }
 
@@ -31,7 +33,8 @@ void peers_forget_strangers(struct server *s)
         const bool known = p->address.len > 0 || meta_was_removed(&s->meta, p->id);
         if (!known || meta_server(&s->meta, p->id) != NULL) continue;
         peer_forget(s, p->id);
-        at = 0; /* Restart, because the map has changed. */
+        /* Removing the peer has modified the hash table, so restart the iteration. */
+        at = 0;
     }
     refuse_removed(s);
 }

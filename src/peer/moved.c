@@ -44,7 +44,8 @@ bool moved_message(struct server *s, struct server_id from, struct bytes body)
     struct peer *p = peer_find(s, who);
     if (p == NULL) return true;
     if (who.v == from.v) p->told = true;
-    /* Ignore a forwarded address if that server is connected and can announce its own. */
+    /* A third server has passed on this address. Ignore it if the address's owner is
+     * connected, because the owner can announce its address itself. */
     else if (p->way != NULL)
         return true;
     peer_place(s, p, address);

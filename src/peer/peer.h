@@ -30,21 +30,29 @@ struct peer { /* Another server of the cluster. */
     struct server_id id;
     struct meta_text address;  /* The address to connect to. */
     struct meta_text recorded; /* The address last seen in the cluster metadata. */
-    bool told;                 /* The server has announced its own address (moved.c). */
+    /* The peer has itself announced its address, which may differ from the one in the
+     * cluster metadata (moved.c). */
+    bool told;
     struct peer_conn *way;  /* The connection used for sending to this server, or NULL. */
     struct instant dial_at; /* Time of the next connection attempt. */
     uint32_t dial_tries;
-    struct buf batch;     /* Small messages queued in this event loop iteration. */
-    struct instant heard; /* When the last frame from this server arrived. */
+    /* Small messages for the peer that were queued in this event loop iteration and will
+     * share one frame. */
+    struct buf batch;
+    struct instant heard; /* When the last frame from the peer arrived. */
     /* When the last frame arrived that proves that the link works in both directions. A
      * HELLO on a connection that the other server opened does not prove that. */
     struct instant responded;
-    /* When a cluster-wide query last timed out waiting for this server, or 0. */
+    /* When a query of all servers, such as KEYSPACE HEALTH, last timed out waiting for
+     * the peer, or 0. */
     struct instant missed;
-    struct incarnation incarnation; /* Identifies the server's current process run. */
+    /* Identifies the current run of the peer's process. The value changes at each
+     * restart. */
+    struct incarnation incarnation;
     struct clock_heard clock;
 
-    /* State for opening tunnels to this server through a relay (relay.c). */
+    /* The next fields time the attempts to reach the peer through a third server when the
+     * direct link is broken (relay.c). */
     struct instant known_since, relay_tried;
     uint32_t relay_tries;
     /* The last tunnel to the peer that this server tried to open. */
@@ -65,8 +73,8 @@ struct heard {
     struct server_id from;
     struct group_id group;
     struct bytes body; /* Valid only during the handler call, unless `block` is set. */
-    /* The block that contains `body`, or NULL. The handler may keep a reference to the
-     * block. */
+    /* The reference-counted buffer that contains `body`, or NULL. The handler may take a
+     * reference in order to keep `body` after the call. */
     struct block *block;
 };
 /* Handles a received message. Returns false if the message is malformed. */
@@ -81,8 +89,9 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
                      enum message_kind kind, size_t *start);
 /* Finishes the message that peer_say() started. */
 void peer_said(struct server *s, struct server_id to, size_t start);
-/* Like peer_said(), but inserts the bytes of `far` without copying them. far->at is the
- * insertion offset in the buffer that peer_say() returned. */
+/* Finishes the message that peer_say() started, and includes the large value `far` by
+ * reference instead of copying it. far->at is the offset, in the buffer that peer_say()
+ * returned, at which the value belongs. */
 void peer_said_around(struct server *s, struct server_id to, size_t start,
                       const struct far *far);
 /* Returns whether a large message to or from server `id` is in transit. */
@@ -106,9 +115,9 @@ void peer_forget(struct server *s, struct server_id id);
 /* Drops the peers that are no longer in the cluster metadata, and refuses the connections
  * of removed servers. */
 void peers_forget_strangers(struct server *s);
-/* Refuses the connections of servers that do not support the cluster's feature level.
- * Also closes, so that they are reopened, the connections whose handshake announced a
- * lower level than this server supports. */
+/* Refuses the connections of servers that do not support the cluster's feature level
+ * (protocol version). Also closes each connection on which this server announced a lower
+ * level than it supports, so that the connection is reopened with the real level. */
 void peers_refuse_old(struct server *s);
 /* Returns when the last frame from the server arrived, or 0 if none has. */
 struct instant peer_heard(const struct server *s, struct server_id id);
@@ -122,19 +131,20 @@ struct conn_id peer_way(const struct server *s, struct server_id id);
 struct instant peer_way_since(const struct peer *p);
 /* Returns whether there is a connection for sending to the server. */
 bool peer_reachable(const struct server *s, struct server_id id);
-/* Informs a new replica of all servers that are connected. */
+/* Informs `shard`, a newly created local replica, of each server that is currently
+ * connected. */
 void peers_tell(struct server *s, struct shard *shard);
 
 /* ---- joining ---- */
 
 /* Callbacks through which this module notifies higher modules. */
 struct peers_events {
-    /* An established connection was lost. */
+    /* Called when the established peer connection `way` has been lost. */
     void (*lost)(struct server *s, struct conn_id way);
     /* A connection to a server was established or replaced. */
     void (*up)(struct server *s);
-    /* Called for every group when a server becomes reachable, since that server may have
-     * a replica of the group. */
+    /* Called once for each Raft group when another server becomes reachable, because that
+     * server may have a replica of the group. */
     void (*way)(struct server *s, struct group_state *gs);
     /* A server asks to join the cluster. Reply with peer_joined_reply(). */
     void (*asks_to_join)(struct server *s, struct conn_id way,
@@ -170,7 +180,8 @@ void peers_end_iteration(struct server *s);
 struct instant peers_wake(const struct server *s);
 /* Frees all peers and connections. */
 void peers_free(struct server *s);
-/* Removes `taken` sent bytes from the connection's output. */
+/* Records that the host has sent `taken` bytes on a peer connection, and removes them
+ * from the connection's output buffer. */
 void peer_sent(struct server *s, struct conn_id conn, size_t taken);
 /* Allows sending again on a connection whose last send was partial. */
 void peer_writable(struct server *s, struct conn_id conn);

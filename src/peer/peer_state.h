@@ -3,8 +3,11 @@
  * server opened it, and "accepted" otherwise. A tunnel is a connection through a third
  * server (relay.h).
  *
- *  PS1  An idle follower's (group, term) is in the idle heartbeat set of an open
- *       connection from its leader (idle_heartbeat.c). */
+ * An idle Raft group sends no heartbeats of its own. Instead, one shared heartbeat per
+ * connection covers a set of (group, term) pairs (idle_heartbeat.c).
+ *
+ *   PS1  An idle follower's (group, term) is in the idle heartbeat set of an open
+ *        connection from its leader. */
 #pragma once
 
 #include "peer/clocks.h"
@@ -18,7 +21,8 @@ enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
 /* The set of idle groups, with their terms, that a connection's idle heartbeats cover.
  * `sum` is a checksum of the set. */
 struct vouches {
-    struct hmap terms; /* Maps a group id to its term. */
+    /* Maps the id of an idle Raft group to the term in which it became idle. */
+    struct hmap terms;
     uint64_t sum;
 };
 
@@ -38,26 +42,32 @@ struct peer_conn {
     bool proved; /* The other server has proved that it knows the cluster secret. */
     bool hello_got, joining;
     bool joiner; /* The other server is not yet a member of any cluster. */
-    /* `claimed` is set and the handshake has completed, including the proof of the
-     * cluster secret if there is a secret. */
+    /* The other server has completed the handshake, including any proof of the cluster
+     * secret, and treats this server as a member of its own, different cluster (see
+     * `claimed`). */
     bool claims;
     /* The other server belongs to another cluster and treats this server as a member of
-     * that cluster. */
+     * that cluster. That happens after this server has lost its disk
+     * (server/lost_disk.c). */
     bool claimed;
     struct buf in;
     struct buf out; /* Encoded frames waiting to be sent. */
     bool send_busy;
-    /* Queue of large messages. The senders' flow control and the memory limit keep the
-     * queue short. */
+    /* Queue of large messages that are still to be sent in pieces. Flow control in the
+     * sending modules and the memory limit keep the queue short. */
     struct bulk *bulk, **bulk_end;
-    struct buf piece; /* The large message that is being reassembled. */
+    struct buf piece; /* The pieces received so far of a large incoming message. */
     uint64_t piece_stream, piece_total;
     struct instant opened, heard, ping_at;
-    /* The idle groups covered by sent and by received idle heartbeats
-     * (idle_heartbeat.c). */
+    /* One shared heartbeat per connection replaces the Raft heartbeats of idle groups
+     * (idle_heartbeat.c). `out_vouches` has the groups that the heartbeats sent on this
+     * connection cover, and `in_vouches` those that the received heartbeats cover. */
     struct vouches out_vouches, in_vouches;
-    struct instant beat_at; /* When to send the next idle heartbeat. */
-    /* When the last idle heartbeat with a matching checksum arrived. */
+    /* When to send the next shared heartbeat for the idle Raft groups that this server
+     * leads. */
+    struct instant beat_at;
+    /* When the last shared heartbeat for idle Raft groups arrived whose checksum matched
+     * this server's set of those groups (`in_vouches`). */
     struct instant vouched_at;
     bool pong_due;
     struct tunnel tunnel;
@@ -67,7 +77,8 @@ struct peer_conn {
 struct bulk { /* A large message that is being sent in pieces. */
     struct buf bytes;
     uint64_t skip; /* Offset in `bytes` at which the message starts. */
-    /* A part of the message that is referenced instead of copied into `bytes`. */
+    /* A large value inside the message. The value is sent from its own buffer instead of
+     * being copied into `bytes`. */
     struct far far;
     uint64_t stream, sent;
     struct bulk *next;
@@ -87,13 +98,13 @@ struct peers {
     struct peer_conn *join_conn;
     /* Time of the next attempt to connect to the --join address. */
     struct instant join_at;
-    /* The process run of the last server for which "join request is waiting" was
-     * logged. */
+    /* Identifies the process run of the joining server for which "join request is
+     * waiting" was last logged, so that the line is logged only once per run. */
     struct incarnation joiner_told;
     /* Time of the next announcement of changed addresses (moved.c). */
     struct instant moved_at;
-    /* Number of consecutive checks in which another member had one of this server's
-     * addresses. */
+    /* Number of consecutive periodic checks that found another member using one of this
+     * server's addresses. An error is logged if the conflict persists (moved.c). */
     uint32_t shared_turns;
     /* A feature level to announce in HELLO that is lower than this server's real level,
      * because an older server refused the real one. 0 to announce the real level. */
@@ -103,7 +114,9 @@ struct peers {
     struct raft_entry *entries;
     uint64_t next_conn, next_stream;
 
-    /* Tunnel counters and the time of the last tunnel check (relay.c). */
+    /* The next fields belong to relay.c, which connects servers through a third server.
+     * They are the number of such connections (tunnels), the bytes relayed for other
+     * servers, and the time of the last periodic check. */
     uint32_t n_tunnels;
     uint64_t relayed_bytes;
     struct instant relay_checked;
@@ -114,8 +127,10 @@ struct peers {
     size_t links_len;
 
     struct clock clock;
-    struct instant clocks_at;    /* When to send the next CLOCK messages. */
-    enum clock_state clock_said; /* The clock state that was last logged. */
+    /* When to send this server's next clock reading to the other servers. */
+    struct instant clocks_at;
+    /* The state of this server's clock (such as CLOCK_OFF) that was last logged. */
+    enum clock_state clock_said;
     struct instant clock_saved_at;
     /* The running job that saves the cluster time, or NULL. */
     struct clock_job *clock_job;
@@ -181,7 +196,8 @@ void peers_flush(struct server *s, bool tunnels);
  * closes and frees the connection. */
 void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for what,
                      const char *why);
-/* Like peer_refuse_for(), with the code REFUSED_OTHER. */
+/* Logs the refusal, sends a REFUSED frame with the generic code REFUSED_OTHER and the
+ * text `why`, and closes and frees the connection. */
 void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
 /* Queues this server's HELLO with a new nonce. */
 void peer_send_hello(struct server *s, struct peer_conn *c);

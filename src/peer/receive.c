@@ -98,8 +98,8 @@ static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
     }
     if (p.stream != c->piece_stream || p.offset != c->piece.len ||
         p.total != c->piece_total)
-        /* The start of this message was missed. Drop the piece, since any message may be
-         * lost. */
+        /* An earlier piece of this large message was missed. Drop this piece too, which
+         * is safe because senders must tolerate the loss of any message. */
         return true;
     buf_put(&c->piece, p.bytes.at, p.bytes.len);
     if (c->piece.len < p.total) return true;

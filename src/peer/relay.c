@@ -17,9 +17,9 @@ enum {
     UNREACHABLE_MS = 1500,
     RETRY_MS = 500,
     OPEN_TIMEOUT_MS = 2000,
-    /* How long a tunnel stays open after the direct link works again. The other server
-     * needs up to 6 s to abandon a hanging connection attempt and connect directly
-     * again. */
+    /* How long a connection through a third server (tunnel) stays open after the direct
+     * link works again. The other server needs up to 6 s to abandon a hanging connection
+     * attempt and connect directly again. */
     LINGER_MS = 8000,
     /* Maximum tunnel data per message. Small messages may overtake a large one (P1 in
      * peer.h), so a chunk must be small enough not to count as large. */
@@ -71,7 +71,8 @@ static bool send_msg(struct server *s, struct server_id next, const struct relay
 static bool send_direct(struct server *s, struct server_id next,
                         const struct relay_msg *m)
 {
-    /* A tunnel uses only direct connections (RL1). */
+    /* A tunnel's messages travel only on direct connections, never through a second relay
+     * (RL1 in relay.h). */
     return is_direct(peer_find(s, next)) && send_msg(s, next, m);
 }
 
@@ -84,7 +85,8 @@ static bool send_in(struct server *s, const struct tunnel *t, enum relay_kind ki
     return send_direct(s, t->relay, &m);
 }
 
-/* Replies CLOSE to a message that cannot be forwarded or delivered. */
+/* Replies CLOSE to a relayed message that cannot be forwarded or delivered, so that its
+ * sender closes the tunnel. */
 static void reject(struct server *s, struct server_id sender, const struct relay_msg *m)
 {
     const struct relay_msg close = {
@@ -172,9 +174,10 @@ static void on_open(struct server *s, struct server_id relay, const struct relay
     peer_conn_accepted(s, tunnel_new(s, t, false));
 }
 
-/* Handles the other server's acceptance of a tunnel. If that server was only stalled, it
- * has by now also replied on the direct link. In that case the tunnel is closed, so that
- * the direct connections and the requests on them are kept. */
+/* Handles the other server's acceptance of a tunnel, a connection through a third server.
+ * If the other server was only stalled and the direct link is intact, it has by now also
+ * replied on that link. The tunnel is then closed, so that the direct connections and the
+ * requests on them are kept. */
 static void on_accept(struct server *s, struct peer_conn *c)
 {
     const struct peer *p = peer_find(s, c->tunnel.far);
@@ -186,9 +189,10 @@ static void on_accept(struct server *s, struct peer_conn *c)
         server_peer_open(s, c->conn, BYTES_OF(""), true);
 }
 
-/* Parses the frames inside a tunnel's DATA message, while the outer frame that carries
- * the DATA is still being parsed. The recursion goes no deeper, because DATA is refused
- * inside a tunnel (RL1). */
+/* Handles a DATA message, which carries part of the byte stream of a connection through a
+ * third server (tunnel). The frames in that stream are parsed while the outer frame is
+ * still being parsed. The recursion goes no deeper, because a tunnel cannot run inside
+ * another tunnel (RL1 in relay.h). */
 static void on_data(struct server *s, struct peer_conn *c, const struct relay_msg *m)
 {
     if (c->state == PEER_DIALING || m->offset != c->tunnel.received) {
@@ -254,8 +258,8 @@ bool relay_message(struct server *s, struct peer_conn *c, struct bytes body)
 
 /* ---- opening and closing ---- */
 
-/* Returns the next server that could relay to `p`, or 0. Servers are tried in
- * rotation. */
+/* Returns the next server that could relay messages between this server and peer `p`, or
+ * 0 if there is none. Servers are tried in rotation. */
 static struct server_id next_relay(const struct server *s, struct peer *p)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
@@ -315,7 +319,9 @@ void relay_on_iteration(struct server *s)
         const char *why = peer_conn_is_tunnel(value) ? reason_to_close(s, value) : NULL;
         if (why == NULL) continue;
         peer_conn_close(s, value, why);
-        at = 0; /* Restart, because the map has changed. */
+        /* Closing the connection has modified the hash table, so restart the
+         * iteration. */
+        at = 0;
     }
     if (s->meta.cluster.feature < META_FEATURE_RELAY) return;
     if (s->config.without_relay || s->config.mutant == MUTANT_link_not_relayed) return;

@@ -36,12 +36,16 @@
 struct peer_conn;
 
 struct tunnel {
-    struct server_id relay; /* The relaying server, or 0 for a direct connection. */
-    struct server_id far;   /* The server at the other end. */
+    /* The third server through which the connection runs, or 0 for a direct
+     * connection. */
+    struct server_id relay;
+    struct server_id far; /* The server at the other end of the relayed connection. */
     uint64_t id; /* The tunnel id, chosen by the server that opened the tunnel. */
-    /* Number of bytes sent, and how many of them the other end has confirmed. */
+    /* Number of bytes sent through the relay, and how many of them the other end has
+     * acknowledged. */
     uint64_t sent, acked;
-    /* Bytes received, and how many of them this server has confirmed. */
+    /* Number of bytes received through the relay, and how many of them this server has
+     * acknowledged. */
     uint64_t received, confirmed;
 };
 
@@ -53,8 +57,10 @@ MUST_USE bool relay_message(struct server *s, struct peer_conn *c, struct bytes 
 /* Sends the tunnel's pending output, as long as the number of unacknowledged bytes is
  * below the limit (WINDOW_BYTES). */
 void relay_flush(struct server *s, struct peer_conn *c);
-/* Sends CLOSE for the tunnel through its relay. */
+/* Informs the other end that the relayed connection (tunnel) `c` is closed, by sending
+ * CLOSE through the relay. */
 void relay_close(struct server *s, const struct peer_conn *c);
-/* Reports the most recently closed tunnels to `p` by sending CLOSE on the current
- * connection. `p` then ignores old requests that the relay still holds (RL3). */
+/* Informs peer `p` of the most recently closed relayed connections (tunnels) to it, by
+ * sending CLOSE on the current connection. `p` then ignores old requests that the relay
+ * still holds, so they cannot run after newer ones (RL3 at the top of this file). */
 void relay_report_closed(struct server *s, const struct peer *p);

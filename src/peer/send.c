@@ -57,9 +57,9 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
     return &p->batch;
 }
 
-/* Moves the last message of the batch, which begins at `start`, to the queue of large
- * messages. To avoid copying that message, the queue takes over the buffer, and the
- * smaller preceding messages are copied instead. */
+/* Moves the last message in p->batch, which begins at offset `start`, to the queue of
+ * large messages that are sent in pieces. To avoid copying that message, the queue takes
+ * over the buffer, and the smaller preceding messages are copied instead. */
 static struct bulk *make_bulk(struct server *s, struct peer *p, size_t start)
 {
     struct bulk *b = mem_zero(s->mem, sizeof *b);
@@ -115,7 +115,9 @@ static void flush_bulk(struct server *s, struct peer_conn *c)
         struct bulk *b = c->bulk;
         const uint64_t total = b->bytes.len - b->skip + b->far.len;
         struct bytes run = bulk_next(b);
-        if (run.len == 0) return; /* The data is still being read from storage. */
+        /* The next part of the message is a large value that is still being read from
+         * disk. */
+        if (run.len == 0) return;
         if (run.len > PIECE_BYTES) run.len = PIECE_BYTES;
         const struct frame head = peer_frame_head(s, c, FRAME_PIECE);
         const struct piece piece = {b->stream, b->sent, total, run};

@@ -17,7 +17,8 @@ enum server_action_kind {
     SERVER_RESUME,
     SERVER_DIAL, /* Open peer connection `conn` to the "host:port" in `text`. */
     SERVER_WAL,  /* Perform the write-ahead log operation `wal_op`. */
-    SERVER_JOB,  /* Run `job` on the checkpoint thread. */
+    /* Run the storage job `job`, such as a checkpoint, on the checkpoint thread. */
+    SERVER_JOB,
     /* Save the discarded log entries in `bytes` to the file in rollback/ that `text`
      * names, unless that file exists. The host formats the entries with
      * server_rollback_lines(), and calls server_rollback_done() once the file is

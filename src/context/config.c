@@ -14,7 +14,8 @@ struct server_limits server_limits_default(void)
         .client_input_bytes_max = UINT64_C(1) << 30,
         .value_bytes_max = VALUE_MAX,
         .table_bytes_max = 64 << 20,
-        /* The host replaces this with half of the machine's memory. */
+        /* Size limit of the read cache. A real server replaces this default with half of
+         * the machine's memory. */
         .kept_bytes_max = 192 << 20,
         .checkpoint_part_keys = 16384,
         .log_bytes_checkpoint = 128 << 20,

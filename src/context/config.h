@@ -34,15 +34,15 @@ struct server_limits {
     uint64_t client_output_pause_bytes;
     uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
-    /* Memtable size that triggers a shard's checkpoint; checkpoint_bound() raises the
-     * threshold for large shards. */
+    /* A shard writes its memtable to the storage engine (a checkpoint) when the memtable
+     * reaches this size. checkpoint_bound() raises the threshold for large shards. */
     uint64_t table_bytes_max;
     uint64_t kept_bytes_max; /* Maximum size of the read cache. */
     /* Maximum number of keys that a checkpoint writes in one storage engine
      * transaction. */
     uint32_t checkpoint_part_keys;
-    /* WAL growth that triggers a round of checkpoints; checkpoint_bound() raises the
-     * threshold on servers with much data. */
+    /* The shards write checkpoints once the write-ahead log has grown by this many bytes.
+     * checkpoint_bound() raises the threshold on servers with much data. */
     uint64_t log_bytes_checkpoint;
     /* How long a request waits for a leader or a majority. */
     uint64_t request_timeout_ns;
@@ -76,7 +76,8 @@ struct server_limits {
     /* Maximum number of keys that CLIENT TRACKING remembers. With 0, only their total
      * size is limited. */
     uint32_t tracked_keys_max;
-    uint32_t redis_compatibility; /* If 1, HELLO and INFO report Redis 7.4. */
+    /* If 1, HELLO and INFO identify the server as Redis 7.4. */
+    uint32_t redis_compatibility;
     /* If 1, cross-shard transactions are allowed. If 0, they fail with CROSSSLOT. */
     uint32_t cross_shard;
     /* If 1, an outage closes the client's connection instead of returning an error
@@ -95,9 +96,10 @@ enum server_recover { RECOVER_NOT = 0, RECOVER_LOOK, RECOVER_DO };
  * admin/presentation.c. */
 enum server_present {
     PRESENT_AUTO = 0, /* Detect what the client of each connection expects. */
-    PRESENT_SINGLE,   /* A standalone Redis server. */
-    PRESENT_CLUSTER,  /* A node of a Redis Cluster. */
-    /* A master or replica that also acts as a Sentinel on the same port. */
+    PRESENT_SINGLE,   /* The server appears to clients as a standalone Redis server. */
+    PRESENT_CLUSTER,  /* The server appears to clients as a node of a Redis Cluster. */
+    /* The server appears to clients as a Redis master or replica that also acts as a
+     * Sentinel on the same port. */
     PRESENT_SENTINEL,
 };
 
@@ -125,7 +127,9 @@ struct server_config {
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;
-    uint64_t seed; /* Random seed for the cluster id, the incarnation and timeouts. */
+    /* Seed of the random numbers that are used for the cluster id, the id of this process
+     * run (incarnation) and timeouts. */
+    uint64_t seed;
     /* A number that changes whenever the machine reboots, or 0 if unknown. */
     uint64_t boot;
     /* How long a server that has just created a new cluster waits before it serves keys;
@@ -140,7 +144,8 @@ struct server_config {
     /* The WAL files found on disk. The array is used only during server_new(). */
     const struct wal_file *wal_files;
     uint32_t n_wal_files;
-    struct mem *mem; /* The allocator. mem->limit is --memory. */
+    /* The memory allocator. Its limit, mem->limit, is the value of --memory. */
+    struct mem *mem;
     /* Computes the 32-byte HMAC-SHA256 of `message`. The simulator supplies a
      * substitute. */
     void (*mac)(struct bytes secret, struct bytes message, uint8_t out[32]);

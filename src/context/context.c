@@ -227,7 +227,9 @@ void context_begin(struct server *s, const struct server_config *config,
     while (s->incarnation.v == 0);
     s->now = s->started = now;
     s->wall = s->started_wall = wall;
-    s->keys_at.ns = 1; /* Nonzero until serves_keys() finds that keys may be served. */
+    /* A nonzero `keys_at` keeps the server from executing commands on keys. serves_keys()
+     * clears the field when the server is ready. */
+    s->keys_at.ns = 1;
     s->slots = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);

@@ -13,7 +13,7 @@
  *      struct group_state *gs = server_group_state_find(s, group);
  *      if (group_state_leads(gs)) {
  *          shard_...(gs->shard, ...);
- *          group_state_touch(s, gs);    send its messages and log entries in this iteration
+ *          group_state_touch(s, gs);    send its messages and entries in this iteration
  *      }
  *      server_log(s, LOG_INFO, "...");  queue a log line as an action
  *
@@ -44,7 +44,9 @@ struct group_state {
     struct shard *shard; /* The local replica, or NULL if there is none. */
     /* The replica must not serve requests, because it is being removed or lacks data. */
     bool withheld;
-    struct heap_node timer; /* Timer for the shard's next wake-up. */
+    /* Timer that fires when the local replica next has work to do, such as an election
+     * timeout. */
+    struct heap_node timer;
     /* The group is in server->dirty, so its pending messages and log entries will be sent
      * at the end of this event loop iteration. That is called stepping the group. */
     bool dirty;
@@ -60,8 +62,9 @@ struct group_state {
      * heartbeat per connection then replaces the group's Raft heartbeats
      * (peer/idle_heartbeat.c). */
     bool vouched;
-    /* The group's leader may have reported the group as idle to this server, which then
-     * relies on the leader's shared per-connection heartbeat. */
+    /* The group's leader may have announced that the group is idle. This follower then
+     * gets no Raft heartbeats, and relies on one heartbeat per connection that all idle
+     * groups share (peer/idle_heartbeat.c). */
     bool followed;
     /* Node in server->due, ordered by the earliest expiry time of the shard's keys. Used
      * only while this server leads the shard. */
@@ -102,7 +105,8 @@ enum identity_state {
     IDENTITY_SOUND = 0,
     /* `sennit recover` has started but not finished (server/recover.c). */
     IDENTITY_BEGUN,
-    /* `sennit recover` has finished, and the old WAL files must be deleted. */
+    /* `sennit recover` has finished, and the write-ahead log files from before the
+     * recovery must still be deleted. */
     IDENTITY_LOG_VOID,
     /* Another cluster lists this server as a member (server/lost_disk.c). */
     IDENTITY_CLAIMED,
@@ -120,8 +124,9 @@ struct identity {
     uint8_t format; /* Format version of the stored identity record. */
     struct server_id server;
     char name[META_NAME_MAX + 1];
-    /* Address of the cluster to join in the states IDENTITY_CLAIMED and IDENTITY_JOINS.
-     * Empty if unknown. */
+    /* Address of a server of the cluster that still lists this server as a member, and
+     * that this server must rejoin (states IDENTITY_CLAIMED and IDENTITY_JOINS). Empty if
+     * unknown. */
     char join[META_ADDRESS_MAX + 1];
 };
 
@@ -171,7 +176,9 @@ struct server {
     struct wal *wal;
     bool wal_open;
     struct lsn durable, written;
-    struct lsn checkpoint_lsn; /* WAL position at the last round of checkpoints. */
+    /* The write-ahead log position at which the shards were last asked to checkpoint in
+     * order to free log space. */
+    struct lsn checkpoint_lsn;
     /* Valid while `wal_full` is set. If true, the WAL still has enough space to log
      * deletes, although it refuses other writes. */
     bool wal_low;
@@ -190,14 +197,14 @@ struct server {
     struct scripts *scripts; /* The script cache (script/cache.h). */
 
     struct meta meta;
-    /* The other servers report that this server was removed from the cluster. See
-     * retire_all(). */
+    /* The other servers have reported that this server was removed from the cluster. */
     bool removed;
 
     struct hmap slots; /* Maps a group id to its struct group_state. */
     struct group_state **all_groups;
     uint32_t n_slots, groups_cap;
-    /* Allocates a group state together with the per-group state of the higher layers. */
+    /* Callback that allocates a struct group_state together with the per-group state of
+     * higher modules, such as routing, whose types this header does not know. */
     struct group_state *(*group_state_new)(struct server *s);
     /* `dirty` lists the Raft groups whose pending messages and log entries must be sent
      * at the end of this event loop iteration. `stepping` lists the groups for which that
@@ -211,19 +218,23 @@ struct server {
     uint32_t n_watched;
     struct group_state **syncing;
     uint32_t n_syncing;
-    struct heap group_state_timers; /* Wake-up timers of the shards. */
-    /* Groups ordered by the earliest expiry time of their keys, in wall-clock ms. */
+    /* For each local replica, the time at which it next has work to do, such as an
+     * election timeout. */
+    struct heap group_state_timers;
+    /* The Raft groups that this server leads, ordered by the earliest expiry time of
+     * their keys, in wall-clock ms. */
     struct heap due;
     struct hmap jobs; /* Maps the id of a running storage job to its group state. */
     uint32_t n_jobs;  /* Number of storage jobs that the host is running. */
     uint64_t next_job;
 
-    /* Two action lists that alternate: the core fills one while the host performs the
-     * other. */
+    /* Two lists of I/O actions, such as sends and disk writes. The server core fills one
+     * list while the host (or the simulator) performs the actions of the other. */
     struct action_list lists[2];
     uint8_t gathering;
 
-    /* Private state of the higher layers, lowest first. */
+    /* The next pointers hold the private state of the higher modules, starting with the
+     * lowest layer. */
     struct peers *peer;
     struct route *route;
     struct channels *channel;
@@ -262,7 +273,8 @@ void group_state_touch(struct server *s, struct group_state *gs);
 /* Like group_state_touch(), schedules the sending of the group's pending messages and log
  * entries. Also retries the requests that wait for the group. */
 void group_state_retry(struct server *s, struct group_state *gs);
-/* Includes the group in the next periodic check of active groups (the sweep). */
+/* Marks the Raft group as active, so that the server's next periodic check (the sweep)
+ * includes the group. The sweep skips groups without recent activity. */
 void group_state_watch(struct server *s, struct group_state *gs);
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
 void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);

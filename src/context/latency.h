@@ -13,7 +13,8 @@ enum latency_event {
     LATENCY_COMMAND = 0, /* A client command, from reading to reply. */
     LATENCY_SYNC,        /* A sync of the write-ahead log. */
     LATENCY_JOB,         /* A storage job of a shard, usually a checkpoint. */
-    LATENCY_LOOP,        /* An event loop iteration, which delays all clients. */
+    /* The duration of one event loop iteration. A long iteration delays all clients. */
+    LATENCY_LOOP,
     LATENCY_EVENTS,
 };
 
@@ -25,7 +26,9 @@ struct latency {
     } samples[LATENCY_SAMPLES];
     uint32_t n; /* Total number of samples recorded, including overwritten ones. */
     uint32_t worst_ms;
-    uint64_t timed; /* Id of the operation being timed, or 0 if there is none. */
+    /* Id of the asynchronous operation, such as a storage job, that latency_begin() is
+     * timing, or 0 if there is none. */
+    uint64_t timed;
     struct instant began;
 };
 

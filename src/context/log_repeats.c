@@ -92,7 +92,8 @@ static struct notice *note(struct server *s, enum notice_kind kind, uint64_t of,
         n->level = LOG_WARNING;
         (void)snprintf(n->text, sizeof n->text,
                        "log messages dropped: too many different messages in one minute");
-    } else if (n->n_unsaid == 0 || level >= n->level) { /* Keep the most severe text. */
+    } else if (n->n_unsaid == 0 || level >= n->level) {
+        /* Of the occurrences not logged yet, keep the text of the most severe. */
         n->level = level;
         (void)vsnprintf(n->text, sizeof n->text, format, args);
     }
@@ -119,8 +120,8 @@ void notice_state(struct server *s, enum notice_kind kind, uint64_t of,
 
     if (n != NULL && n->holds) {
         if (n->level != LOG_ERROR || !is_due(s, n)) return;
-        /* Format the text again, because the state may have become worse since it was
-         * first logged. */
+        /* Format the log line again, because the reported condition may have become worse
+         * since it was first logged. */
         va_start(args, format);
         (void)vsnprintf(n->text, sizeof n->text, format, args);
         va_end(args);

@@ -24,41 +24,60 @@
 struct server;
 
 enum notice_kind {
-    NOTICE_OTHERS = 1, /* Stands for all lines that did not fit in the table. */
-    NOTICE_MAJORITY,   /* Some shards have no majority. */
-    NOTICE_LEADERLESS, /* A shard has a majority but no leader. Keyed by shard. */
-    NOTICE_SERVER,     /* A server is unreachable. Keyed by server. */
-    NOTICE_CONNECTION, /* A connection to a server was lost. Keyed by server. */
-    NOTICE_LINK,       /* The direct link to a server is broken. Keyed by server. */
+    /* One warning that replaces all log lines for which the rate limiter's table had no
+     * free entry. */
+    NOTICE_OTHERS = 1,
+    NOTICE_MAJORITY, /* Log line: some shards have no reachable majority of replicas. */
+    /* Log line: a shard has a majority but no leader. Rate-limited per shard. */
+    NOTICE_LEADERLESS,
+    NOTICE_SERVER, /* Log line: a server is unreachable. Rate-limited per server. */
+    /* Log line: a connection to a server was lost. Rate-limited per server. */
+    NOTICE_CONNECTION,
+    /* Log line: the direct link to a server is broken. Rate-limited per server. */
+    NOTICE_LINK,
     /* Pub/sub subscribers were disconnected because this server cannot reach a
      * majority. */
     NOTICE_CUT_OFF,
-    NOTICE_REFUSED, /* Either side refused a connection. Keyed by address and reason. */
+    /* Log line: this server or the other one refused a peer connection. Rate-limited per
+     * address and reason. */
+    NOTICE_REFUSED,
     NOTICE_JOINING,
-    NOTICE_PASSWORD, /* A client sent a wrong password. Keyed by address. */
-    NOTICE_CLIENT,   /* Clients were disconnected. Keyed by reason. */
-    NOTICE_BACKUP,   /* A client started a backup. Keyed by client. */
+    /* Log line: a client sent a wrong password. Rate-limited per address. */
+    NOTICE_PASSWORD,
+    /* Log line: a client was disconnected. Rate-limited per address and reason. */
+    NOTICE_CLIENT,
+    NOTICE_BACKUP, /* Log line: a client started a backup. Rate-limited per client. */
     /* Summarizes the Raft role changes that exceed the rate limit in server/role_log.c.
      * There is only one such notice, so its subject (`of`) is always 0. */
     NOTICE_LEADS,
-    /* A server's writes are not accepted because its clock is too far ahead. Keyed by
-     * server. */
+    /* Log line: another server's MODE multi writes are applied late, because their
+     * timestamps are far in the future. Rate-limited per server. */
     NOTICE_EARLY,
-    NOTICE_SCRIPT,    /* A script called redis.log(). Keyed by text. */
-    NOTICE_SENSELESS, /* A server sent an invalid write. Keyed by server. */
+    /* Log line: the text that a script passed to redis.log(). Rate-limited per text. */
+    NOTICE_SCRIPT,
+    /* Log line: another server sent a malformed MODE multi write. Rate-limited per
+     * server. */
+    NOTICE_SENSELESS,
 };
 
 enum { NOTICES_MAX = 64, NOTICE_TEXT_MAX = 400 };
 
 struct notice {
-    enum notice_kind kind; /* 0 marks a free table entry. */
+    /* The kind of log line that this entry rate-limits, or 0 if the entry is free. */
+    enum notice_kind kind;
     uint64_t of;
     enum server_log_level level;
-    bool holds;           /* The notice reports a lasting condition that is still true. */
-    bool open;            /* The start of that lasting condition has been logged. */
-    struct instant since; /* Time at which the condition started. */
-    struct instant said;  /* Time of the last log line, or 0 if none was written. */
-    uint32_t n_unsaid;    /* Number of occurrences since the last log line. */
+    /* The log line reports a lasting condition, such as an unreachable server, that is
+     * still true. */
+    bool holds;
+    /* The start of the lasting condition has been logged, so its end will be logged
+     * too. */
+    bool open;
+    /* When the lasting condition, such as an unreachable server, started. */
+    struct instant since;
+    struct instant said; /* When this line was last written to the log, or 0 if never. */
+    /* Number of occurrences of the event since it was last written to the log. */
+    uint32_t n_unsaid;
     char text[NOTICE_TEXT_MAX];
 };
 
@@ -66,8 +85,8 @@ struct notice {
  * address and reason. The port of the address is ignored. */
 uint64_t notice_of(const char *address, const char *reason);
 
-/* Logs a one-time event. If a line with the same `kind` and subject (`of`) was logged in
- * the last minute, only counts the event. */
+/* Logs an event, subject to a rate limit. If a line with the same `kind` and subject
+ * (`of`, such as a server id) was logged in the last minute, only counts the event. */
 void notice_event(struct server *s, enum notice_kind kind, uint64_t of,
                   enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
 /* Logs the start of a lasting condition (a state), such as an unreachable server, subject

@@ -14,25 +14,28 @@
 #include "context/config.h"
 
 enum setting_kind {
-    SETTING_IS_FIXED = 1, /* A constant value, given in `text`. */
+    /* The setting has a constant value, which is given in setting.text. */
+    SETTING_IS_FIXED = 1,
     /* A read-only Redis setting, such as `port`, that the host derives from sennit's own
      * settings. */
     SETTING_IS_WORLDS,
     SETTING_IS_NAME, /* A name that matches [A-Za-z0-9_.-]{1,64}. */
     SETTING_IS_PATH,
-    SETTING_IS_ENDPOINT,        /* HOST:PORT. */
-    SETTING_IS_ENDPOINT_OR_OFF, /* HOST:PORT or "off". */
+    SETTING_IS_ENDPOINT,        /* An address of the form HOST:PORT. */
+    SETTING_IS_ENDPOINT_OR_OFF, /* An address of the form HOST:PORT, or "off". */
     /* The remaining kinds are stored as numbers. setting_read() parses them and
      * setting_text() formats them. */
-    SETTING_IS_SIZE, /* Stored in bytes. */
-    SETTING_IS_TIME, /* Stored in nanoseconds. */
-    /* Written in microseconds without a unit, and stored in nanoseconds. -1 means never
-     * and is stored as UINT64_MAX. */
+    SETTING_IS_SIZE, /* A size, stored in bytes. */
+    SETTING_IS_TIME, /* A duration, stored in nanoseconds. */
+    /* A duration that users write in microseconds without a unit. It is stored in
+     * nanoseconds. -1 means never and is stored as UINT64_MAX. */
     SETTING_IS_MICROS,
     SETTING_IS_COUNT,
-    SETTING_IS_EVENTS, /* Keyspace event letters, stored as the flags of data/event.h. */
-    SETTING_IS_WORD,   /* One of `words`, stored as that word's value. */
-    SETTING_IS_SWITCH, /* yes or no. A flag without a value means yes. */
+    /* The letters of notify-keyspace-events, stored as the flags of data/event.h. */
+    SETTING_IS_EVENTS,
+    /* One word from a fixed list (setting.words), stored as that word's number. */
+    SETTING_IS_WORD,
+    SETTING_IS_SWITCH, /* "yes" or "no". A command-line flag without a value means yes. */
 };
 
 /* A word that a setting accepts. If several words have the same value, the first is used
@@ -58,8 +61,8 @@ struct setting {
     /* Offset and size of the setting's field in struct server_limits. The size is 0 if
      * there is no such field. */
     size_t limit_at, limit_bytes;
-    /* Unit of the field in struct server_limits: the setting's value is the field times
-     * this factor. */
+    /* The setting's field in struct server_limits may use a larger unit than the setting.
+     * The setting's value is the field times this factor. */
     uint64_t limit_unit;
 };
 

@@ -134,9 +134,8 @@ static void flags_decide_whether_a_function_begins(void **state)
         "add{function_name = 'frees', callback = f, flags = {'allow-oom'}}\n");
     const char *full = "-FULL the disk of this shard's leader is full; free some space "
                        "there; reads still work";
-    reads and deletes still work ";
 
-        assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
+    assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
     expect(n, "FCALL plain 1 a INCR", ":1", "add a 1 1 new");
     n->full = true;
     expect(n, "FCALL plain 1 a GET", full, "");

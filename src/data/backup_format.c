@@ -16,7 +16,8 @@ enum { FRAME_HEAD = 4, FRAME_TAIL = 8, MAGIC_BYTES = 8 };
 
 static const uint8_t magic[MAGIC_BYTES] = "SNTCOPY";
 
-/* Computes a checksum of a hash that does not depend on the order of its fields. */
+/* Sets *sum to a checksum of the Redis hash in a DUMP payload. The checksum does not
+ * depend on the order of the fields. Returns false if the payload is not a valid hash. */
 static bool sum_fields(struct bytes payload, struct mem *mem, uint64_t *sum)
 {
     struct undumped u = {.value = buf_new(mem)};

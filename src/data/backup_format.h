@@ -57,7 +57,8 @@ enum {
 };
 
 struct backup_key_part {
-    /* Number of elements in the earlier parts, and in the whole collection. */
+    /* A large collection is backed up in parts. `before` is the number of elements in the
+     * earlier parts, and `all` is the number in the whole collection. */
     uint64_t before, all;
 };
 
@@ -93,12 +94,14 @@ bool backup_is_same_hash(struct bytes a, struct bytes b, struct mem *mem);
 /* ---- Writing ---- */
 
 struct backup_writer {
-    /* Checksum of the previous record. */
+    /* Checksum of the previous record, which seeds the checksum of the next record. */
     uint64_t chain;
     /* Number of KEY records still to be written for the concurrent values (siblings) of
      * the current key. */
     uint64_t beside;
-    bool more;            /* The next KEY record continues the previous key. */
+    /* The next KEY record holds a further part of the same collection as the previous KEY
+     * record. */
+    bool more;
     uint64_t keys, bytes; /* Number of keys and value bytes written so far. */
 };
 
@@ -134,14 +137,17 @@ enum backup_result {
     BACKUP_NEWER,   /* The stream has a newer format than this version reads. */
 };
 
-/* The state of a reader, which enforces these rules:
+/* The state of a reader of a backup stream. The reader enforces these rules on the order
+ * of records:
  *
- *   C1  HEAD comes first and only once. Nothing follows TRAILER.
- *   C2  While `left` bytes of a value are missing, only PIECE records may follow.
- *   C3  `keys` and `bytes` count the KEY records read. TRAILER must have the same totals.
- *   C4  While `beside` siblings are missing, only their records may follow.
- *   C5  If `part` is set, the KEY record of a collection must follow. If `more` is also
- *       set, that record continues the previous key. */
+ *    C1  HEAD comes first and only once. Nothing follows TRAILER.
+ *    C2  While `left` bytes of a long value are missing, only PIECE records may follow.
+ *    C3  `keys` and `bytes` count the KEY records read and their value bytes. TRAILER
+ *        must have the same totals.
+ *    C4  `beside` is the number of concurrent values (siblings) of one key that are still
+ *        missing. Until that number is 0, only their records may follow.
+ *    C5  `part` is set after a PART record, and the KEY record of a collection must then
+ *        follow. If `more` is also set, that record continues the previous collection. */
 struct backup_reader {
     bool headed, ended;
     uint64_t chain;

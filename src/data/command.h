@@ -82,8 +82,9 @@ enum { CHANNEL_MESSAGE_MAX = 16 << 20 };
 /* Collects the pub/sub messages that a request publishes. They are sent (src/pubsub) only
  * after the request's writes are safe to acknowledge. */
 struct outbox {
-    /* The messages, each as u8 kind, blob channel, blob message. NULL in a cross-shard
-     * transaction, where the coordinator publishes the messages. */
+    /* The buffer of published messages, each encoded as u8 kind, length-prefixed channel
+     * and length-prefixed message. NULL in a cross-shard transaction, where the
+     * coordinator publishes the messages. */
     struct buf *said;
     /* Returns the number of subscribers that a message on this channel reaches. */
     uint64_t (*listeners)(void *ctx, enum channel_kind kind, struct bytes name);
@@ -105,7 +106,8 @@ struct command {
     /* Implements command_next_key() for commands whose key positions depend on other
      * arguments (numkeys, STREAMS). NULL for all other commands. */
     uint32_t (*next_key)(uint32_t after, const struct bytes *args, uint32_t n_args);
-    void (*eval)(const struct command_call *call); /* Called by command_run(). */
+    /* The function that executes the command on a shard. Called by command_run(). */
+    void (*eval)(const struct command_call *call);
     const char *group; /* Documentation group, such as "string" or "server". */
     const char *since; /* The Redis or sennit version that introduced the command. */
     const char *complexity;
@@ -135,8 +137,9 @@ static inline bool command_is_fcall(const struct command *c)
     return c->id == COMMAND_FCALL || c->id == COMMAND_FCALL_RO;
 }
 
-/* Returns whether the command can access keys that are not among its arguments. Such
- * commands report each of those keys through the view's touch(). */
+/* Returns whether the command can access keys that are not among its arguments, as
+ * scripts and SORT can. Such a command asks the shard for permission to access each of
+ * those keys, by calling touch() in struct view. */
 static inline bool command_reaches_keys(const struct command *c)
 {
     return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
@@ -186,11 +189,11 @@ struct command_call {
     /* The shard's state. `view` and `prng` may be NULL for a CF_KEYLESS command. */
     const struct view *view;
     struct reply *reply;
-    /* Can hold one large value of the reply by reference, to avoid a copy. May be
-     * NULL. */
+    /* Lets the reply refer to one large value instead of copying the value into the reply
+     * buffer. NULL if all values must be copied. */
     struct far *far;
-    /* The value of command_reply_bytes() when the request began. The limit on the reply
-     * size counts from this point. */
+    /* The size of the output (command_reply_bytes()) when this request began. Only the
+     * bytes after that count against the limit on the reply size. */
     uint64_t reply_from;
     /* Whether the command may emit effects. If false, as on a follower, an expired key
      * reads as absent but is not deleted. */
@@ -198,8 +201,9 @@ struct command_call {
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
      * is a multiple of this. */
     uint32_t steps_max;
-    /* The keyspace is STRICT, so commands that write only if a key is absent are
-     * refused. */
+    /* The keyspace has the MODE multi option STRICT. Commands that write only if a key is
+     * absent, such as SETNX, are then refused, because another replica may be creating
+     * the key concurrently. */
     bool strict;
     /* The shard is in MODE multi, where other replicas write concurrently. Commands then
      * emit some effects that change nothing locally. For example, PERSIST is emitted for
@@ -211,8 +215,8 @@ struct command_call {
     const struct outbox *outbox;
     /* Receives keyspace events (event.h). NULL if no events are wanted. */
     struct events *events;
-    /* The FULL error that a script gets for a CF_DENYOOM command because memory or the disk
-     * is full, or ERROR_NONE. */
+    /* If memory or the disk is full, the FULL error that a script gets when it calls a
+     * command that needs space (CF_DENYOOM). Otherwise ERROR_NONE. */
     enum error_code full;
     /* If a script made this call, points to a counter of the command's work, which is
      * charged to the script's limit. The unit is bytes (see eval_spend()). NULL for a
@@ -232,19 +236,21 @@ static inline uint64_t command_reply_bytes(const struct reply *reply,
 }
 
 /* Evaluates a CF_SHARD, CF_FANOUT or CF_KEYLESS command. The caller must have checked the
- * arity. Writes exactly one reply and emits the effects in order. A command that replies
- * with an error has emitted nothing except deletes of expired keys.
+ * arity. Writes exactly one reply and emits the effects (the state changes to be logged)
+ * in order. A command that replies with an error has emitted nothing except deletes of
+ * expired keys.
  *
  * For a CF_FANOUT command, the reply covers only this shard, and src/route combines the
- * replies of all shards:
+ * replies of all shards. Below, a position is a point in the shard's iteration order
+ * (struct key_place).
  *
- *   DBSIZE     An integer.
- *   FLUSHALL,  +OK. In MODE multi, an unfinished flush returns a place (item.h), which
- *   FLUSHDB    the caller passes as args[1] of the next call.
- *   RANDOMKEY  A bulk string or null.
- *   SCAN       [next place as a bulk integer, [key ...]]. The last place is "end". The
- *              server replaces the cursor in args[1] with the place to continue from.
- *   KEYS       [key ...], only inside an EXEC. Otherwise the server sends SCAN. */
+ *    DBSIZE     An integer.
+ *    FLUSHALL,  +OK. In MODE multi, an unfinished flush returns a position instead,
+ *    FLUSHDB    which the caller passes as args[1] of the next call.
+ *    RANDOMKEY  A bulk string or null.
+ *    SCAN       [next position as a bulk integer, or "end", [key ...]]. The server has
+ *               replaced the client's cursor in args[1] with the position to start from.
+ *    KEYS       [key ...], only inside an EXEC. Otherwise the server sends SCAN. */
 void command_run(const struct command_call *call);
 
 /* Creates a script cache (script/cache.h) whose scripts can use the `redis` Lua API. */

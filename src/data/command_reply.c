@@ -443,7 +443,7 @@ void eval_help(const struct command_call *call)
     upper_put(&line, container->name);
     buf_putf(&line, " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
     reply_line(r, &line);
-    /* HELP is the first subcommand row, but is printed last. */
+    /* HELP is the first subcommand in the command table, but is printed last. */
     for (uint32_t i = 1; i <= subs; i++) {
         const struct command *c = command_row(
             (enum command_id)(container->id + i % subs + 1));

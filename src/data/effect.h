@@ -46,28 +46,34 @@
 
 enum {
     KEY_MAX = 64 * 1024,
-    /* Maximum size of a value's replication metadata. This is enough for the ids (dots)
-     * and timestamps of a thousand writes. */
+    /* Maximum size of the replication metadata that is stored with one value. The
+     * metadata holds the id (writer and sequence number) and timestamp of each concurrent
+     * write, and this size is enough for a thousand writes. */
     ITEM_META_MAX = 16 * 1024,
 };
 #define VALUE_MAX (UINT64_C(512) << 20)
 
 enum effect_kind {
-    EFFECT_PUT = 1, /* Sets a field, or sets a string with its type and expiry time. */
-    /* Adds `delta` to a number. `value` is the result on the replica that evaluated the
-     * command. */
+    /* Sets the collection element named by `field` to `value`. If `field` is empty, sets
+     * the key to a string, with its type and expiry time. */
+    EFFECT_PUT = 1,
+    /* Adds `delta` to the number in a string or collection element. `value` is the
+     * resulting number on the replica that evaluated the command. */
     EFFECT_ADD,
-    EFFECT_REMOVE, /* Removes one field. Other fields remain. */
+    EFFECT_REMOVE, /* Removes the one collection element that `field` names. */
     /* Sets the key's expiry time, or removes the TTL if the time is 0. */
     EFFECT_DEADLINE,
-    EFFECT_CLEAR, /* Deletes the key with all its fields. */
+    EFFECT_CLEAR, /* Deletes the key, with all its elements if the key is a collection. */
     EFFECT_WIPE,  /* Deletes every key of the shard. */
-    /* Removes the range of fields from `field` up to, but not including, `value`. The key
-     * remains. */
+    /* Removes the collection elements whose keys in the collection's tree range from
+     * `field` up to, but not including, `value`. The Redis key itself remains. */
     EFFECT_CUT,
-    /* Renames the key, with all its fields, to `value`. The new name must be unused. */
+    /* Renames the key, with all its elements, to the name in `value`. The new name must
+     * be unused. */
     EFFECT_RENAME,
-    EFFECT_SWEEP, /* Frees some pages of a deleted collection. */
+    /* Frees some of the storage pages that a deleted collection still occupies. Large
+     * collections are freed in several such steps. */
+    EFFECT_SWEEP,
     EFFECT_KIND_END,
 };
 
@@ -75,7 +81,8 @@ enum effect_flag {
     /* On PUT and ADD: the key is new, so the shard's key count increases. */
     EFFECT_CREATED = 1,
     EFFECT_EXPIRED = 2, /* On CLEAR: the key has expired. */
-    /* On PUT, CLEAR and SWEEP: the key is a system item (item.h), not a user's key. */
+    /* On PUT, CLEAR and SWEEP: the key names an internal record of the shard (a system
+     * item, item.h), not a user's key. */
     EFFECT_SYSTEM = 4,
     /* On CLEAR: the item is only a tombstone (ITEM_MARK), so the shard's key count does
      * not change. */
@@ -93,7 +100,9 @@ enum item_type {
     ITEM_STRING = 1,
     /* A tombstone, which keeps the replication metadata of a deleted key. */
     ITEM_MARK = 2,
-    ITEM_HASH = 3, /* This type and those up to ITEM_CHUNKS have fields (collection.h). */
+    /* The types from ITEM_HASH to ITEM_CHUNKS are stored as a tree of elements
+     * (collection.h). An effect names one element in its `field`. */
+    ITEM_HASH = 3,
     ITEM_SET = 4,
     ITEM_ZSET = 5,
     ITEM_LIST = 6,
@@ -101,9 +110,11 @@ enum item_type {
     /* A long string stored in chunks (chunks.h). Clients see a string. */
     ITEM_CHUNKS = 8,
     ITEM_TYPE_END,
-    ITEM_PAGE = 64, /* Used only by the store: a page of a collection's tree. */
-    /* Used only by the store: a large element value that is kept outside the tree's
-     * pages. */
+    /* Only for storage, never in an effect: one node (page) of the tree that holds a
+     * collection's elements. */
+    ITEM_PAGE = 64,
+    /* Only for storage, never in an effect: the value of a collection element that is too
+     * large for a page of the collection's tree, and so is stored separately. */
     ITEM_APART = 65,
 };
 
@@ -114,23 +125,28 @@ struct effect {
     struct bytes key, field;
     int64_t deadline_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
     /* For ADD: the integer increment. For a CLEAR in MODE multi: the maximum number of
-     * elements to delete, or 0 for all (not encoded). */
+     * elements to delete, or 0 for all. That maximum is not written to the log. */
     int64_t delta;
-    /* For ADD: a floating-point increment; `delta` is then 0. Not encoded. */
+    /* For ADD: a floating-point increment; `delta` is then 0. effect_encode() does not
+     * write this field to the log. */
     double part;
-    /* For CUT and CLEAR: the cause is the expiry of hash fields. Not encoded. */
+    /* For CUT and CLEAR: the effect deletes hash fields because their TTLs have expired.
+     * effect_encode() does not write this field to the log. */
     bool by_fields;
     /* For CLEAR: the command removed the collection's last elements, as opposed to
-     * deleting the key explicitly. Not encoded. */
+     * deleting the key explicitly. effect_encode() does not write this field to the
+     * log. */
     bool emptied;
-    /* For PUT and CLEAR: the effect comes from VSET or VDEL, which name the versions to
-     * replace in a context argument. Not encoded. */
+    /* For PUT and CLEAR: the effect comes from VSET or VDEL. Those MODE multi commands
+     * replace only the concurrent versions that their context argument names.
+     * effect_encode() does not write this field to the log. */
     bool by_context;
     /* If `by_context` is set: the context argument of VSET or VDEL, which identifies the
      * concurrent versions that the effect replaces. */
     struct bytes context;
-    /* Replication metadata that is stored with the value. A DEADLINE effect with empty
-     * metadata keeps the old metadata. */
+    /* Replication metadata that is stored with the value, such as the ids and timestamps
+     * of writes in MODE multi. An effect that only changes the TTL (EFFECT_DEADLINE)
+     * keeps the key's old metadata if this field is empty. */
     struct bytes meta;
     struct bytes value;
     /* The reference-counted block that contains `value`, or NULL if the value must be
@@ -139,7 +155,8 @@ struct effect {
     struct block *block;
 };
 
-/* Returns whether values of this type are stored as a tree of fields. */
+/* Returns whether values of this type are stored as a tree of elements, as collections
+ * and long, chunked strings are. */
 static inline bool item_has_fields(enum item_type type)
 {
     return type >= ITEM_HASH && type < ITEM_TYPE_END;
@@ -159,7 +176,8 @@ bool effect_is_sound(const struct effect *e);
 void effect_encode(struct buf *out, const struct effect *e);
 /* Returns an upper limit for the encoded size of the effect. */
 size_t effect_size_max(const struct effect *e);
-/* Appends the encoded effect without the value bytes that end a PUT or ADD. */
+/* Works like effect_encode(), but omits the bytes of the value of a PUT or ADD. Those
+ * bytes come last in the encoding. */
 void effect_encode_head(struct buf *out, const struct effect *e);
 /* Decodes the next effect of a payload. Returns EFFECT_END if no bytes are left. */
 MUST_USE enum effect_result effect_decode(struct cursor *in, struct effect *out);

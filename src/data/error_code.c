@@ -77,7 +77,9 @@ const char *error_format(enum error_code o, const char *command,
  * errors by their text during a rolling upgrade, so never edit an entry. */
 static const struct {
     enum error_code code;
-    uint32_t feature; /* Feature level of the version that uses the text. */
+    /* Feature level (the version number of the cluster protocol) of the release that uses
+     * the text. */
+    uint32_t feature;
     const char *text;
 } released[] = {
     {ERROR_UNCERTAIN, 3,
@@ -123,8 +125,9 @@ bool error_for_peer(struct bytes reply, uint32_t feature, struct buf *out)
     if (feature >= ERROR_TEXTS_FEATURE) return false;
     for (size_t i = 0; i < N_RELEASED; i++) {
         const char *text = error_row(released[i].code)->text;
-        /* Servers at feature level 1 never compare error texts, so the text of level 3
-         * works for every older server. */
+        /* The table has the texts of releases with feature levels 1 and 3. Servers at
+         * level 1 never compare error texts, so sending the text of level 3 works for
+         * every older server. */
         if (released[i].feature != 3 || !starts_with_error(reply, text)) continue;
         const size_t end = 1 + strlen(text);
         buf_putf(out, "-%s", released[i].text);

@@ -14,7 +14,9 @@ enum error_code {
     ERROR_END,
 };
 
-/* The retry classes, which error_code.def explains. */
+/* Whether a client may retry after an error. `safe`: nothing was applied, and a retry may
+ * succeed. `not_retryable`: the same request will be refused again. `uncertain`: the
+ * request may or may not have been applied. */
 enum error_retry { ERROR_safe, ERROR_not_retryable, ERROR_uncertain };
 
 /* The cluster feature level from which all servers recognize the current error texts. */

@@ -154,8 +154,9 @@ enum error_code eval_reply_put(const struct command_call *call, struct bytes key
                                const struct item *item)
 {
     const uint64_t len = eval_value_len(call, item);
-    /* A value that is already in a block and is sent by reference needs no extra
-     * memory. */
+    /* If the value is already in a reference-counted buffer (block) and the reply only
+     * refers to that buffer, the reply needs no extra memory. Check only the reply size
+     * limit then. */
     const bool is_there = item->block != NULL && may_be_far(call, item);
     const enum error_code o = is_there && !reply_too_long(call, len)
                                   ? ERROR_NONE
@@ -193,7 +194,8 @@ static void key_put(const struct command_call *call, struct bytes key,
     bool created = old->type == ITEM_NONE;
 
     if (UNLIKELY(call->written != NULL)) *call->written += value.len;
-    /* Delete a value of another type first, so that none of its fields remain. */
+    /* If the key holds another type, such as a hash, delete the key first, so that none
+     * of its elements remain. */
     if (!created && old->type != ITEM_STRING) {
         eval_key_clear(call, key, old->type);
         created = true;

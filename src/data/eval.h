@@ -37,8 +37,9 @@ bool eval_reply_value(const struct command_call *call, struct bytes key,
 /* Returns ERROR_NONE if the reply may grow by `bytes`, or the error for the size or
  * memory limit that would be exceeded. */
 enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes);
-/* Returns a string value for parsing as a number. For a long value that is not directly
- * in memory, returns empty bytes, which do not parse as a number. */
+/* Returns the item's string value, for parsing as a number. If the value is so long that
+ * it is on disk or stored in chunks, returns empty bytes, which do not parse as a
+ * number. */
 struct bytes eval_text(const struct item *item);
 
 /* Emits the effects that set `key` to a string. `old` is the result of eval_key_find()
@@ -50,8 +51,9 @@ void eval_key_put(const struct command_call *call, struct bytes key,
  * to eval_key_give(). */
 struct buf eval_value_new(const struct command_call *call, struct bytes key, uint64_t len,
                           size_t *at);
-/* Works like eval_key_put() for a value built with eval_value_new(). Takes ownership of
- * the buffer, so that a large value is not copied. */
+/* Sets `key` to a string, like eval_key_put(). The value is in `bytes`, a buffer from
+ * eval_value_new(), and starts at offset `at`. Takes ownership of the buffer, so that a
+ * large value is not copied. */
 void eval_key_give(const struct command_call *call, struct bytes key,
                    const struct item *old, struct buf *bytes, size_t at,
                    int64_t deadline_ms);
@@ -78,7 +80,9 @@ static inline bool eval_refused(const struct command_call *call, enum error_code
 }
 /* Replies with the error `o`, replacing %s in its text with the command's name. */
 void eval_refuse_name(const struct command_call *call, enum error_code o);
-/* Returns the error for a collection command in a shard that has no collections. */
+/* Returns the error for a collection command in a shard that does not support
+ * collections. Either the shard is in MODE paxos, or some server runs a version without
+ * collections. */
 static inline enum error_code eval_no_collections(const struct command_call *call)
 {
     return call->view->strings_only ? ERROR_NO_TYPES : ERROR_TYPES_VERSION;
@@ -109,16 +113,17 @@ struct mpop {
 enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
                                enum item_type type, struct mpop *out);
 
-/* Returns true if `bytes` more fit within the memory limit. Otherwise replies with
- * FULL. */
+/* Returns true if the server can allocate `bytes` more within its memory limit. Otherwise
+ * replies with a FULL error and returns false. */
 bool eval_room(const struct command_call *call, uint64_t bytes);
 
 enum {
     /* Maximum number of elements that one command sorts, searches or picks at random.
      * That many take a few tenths of a second. */
     EVAL_ELEMENTS_MAX = 500000,
-    /* The cost of handling one element for eval_spend(), as the number of bytes that take
-     * as long to copy. */
+    /* The work that eval_spend() charges to a script's limit for handling one collection
+     * element. The unit is bytes: handling an element takes as long as copying this
+     * many. */
     EVAL_ELEMENT_BYTES = 128,
 };
 /* If a script called the command, charges work to the script's limit. Work is measured as
@@ -137,8 +142,9 @@ static inline void eval_merge_by(const struct command_call *call, enum merge_rul
         call->view->many->merge_by(call->view->ctx, rule, bits);
 }
 
-/* Returns an empty temporary buffer that uses the reply's allocator. Commands copy data
- * into such buffers to keep it across calls on the view. */
+/* Returns an empty temporary buffer that uses the reply's allocator. Data that a command
+ * reads from the shard is valid only until the next read or write, so commands copy data
+ * into such buffers to keep it longer. */
 static inline struct buf scratch_new(const struct command_call *call)
 {
     return buf_new(call->reply->out->mem);
@@ -147,23 +153,28 @@ static inline struct buf scratch_new(const struct command_call *call)
 /* The eval_next_ functions implement command_next_key() for commands whose key positions
  * vary. This one is for EVAL, FCALL and their variants. */
 uint32_t eval_next_key(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* Return the source key and then the STORE key of SORT, GEORADIUS and
- * GEORADIUSBYMEMBER. */
+/* These three functions implement command_next_key() for SORT, GEORADIUS and
+ * GEORADIUSBYMEMBER. They return the argument index of the source key, and then that of
+ * the STORE key. */
 uint32_t eval_next_sorted(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_radius(uint32_t after, const struct bytes *args, uint32_t n_args);
 uint32_t eval_next_radius_member(uint32_t after, const struct bytes *args,
                                  uint32_t n_args);
-/* Returns the next key in "numkeys key [key ...]". */
+/* Returns the index of the next key argument after args[after], or 0 if there is none,
+ * for commands that take "numkeys key [key ...]". */
 uint32_t eval_next_counted(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* Returns the next key in "destination numkeys key [key ...]". */
+/* Returns the index of the next key argument after args[after], or 0 if there is none,
+ * for commands that take "destination numkeys key [key ...]". */
 uint32_t eval_next_stored(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* Returns the next key in "timeout numkeys key [key ...]". */
+/* Returns the index of the next key argument after args[after], or 0 if there is none,
+ * for commands that take "timeout numkeys key [key ...]". */
 uint32_t eval_next_timed(uint32_t after, const struct bytes *args, uint32_t n_args);
-/* Returns the next key in "STREAMS key [key ...] id [id ...]". */
+/* Returns the index of the next key argument after args[after], or 0 if there is none,
+ * for commands that take "STREAMS key [key ...] id [id ...]". */
 uint32_t eval_next_stream(uint32_t after, const struct bytes *args, uint32_t n_args);
 
-/* Declares the eval_ function of every row in command.def. Similar commands share a
- * function. */
+/* Declares the function that implements each command in the command table (command.def),
+ * such as eval_del(). Similar commands share a function. */
 
 #define COMMAND(id_, name_, arity_, keys_, eval_, ...)                                   \
     void eval_(const struct command_call *call);

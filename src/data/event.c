@@ -9,13 +9,16 @@
 #include "data/collection/hash_ex.h"
 #include "data/stream/stream_tree.h"
 
-/* A summary of a command's consecutive effects on one key. */
+/* A summary of a command's consecutive effects (logged state changes) on one key. The
+ * key's keyspace events are derived from this summary. */
 struct change {
-    size_t key_at, key_len; /* Position of the key's name in events.keys. */
-    bool is_new;            /* The key did not exist before. */
-    bool is_gone;           /* The last effect deleted the key. */
-    bool has_deadline;      /* The last effect carried an expiry time. */
-    bool has_shrunk;        /* The last effect removed elements. */
+    /* Offset and length of the key's name in the buffer `keys` of struct events. */
+    size_t key_at, key_len;
+    bool is_new;       /* The command created the key. */
+    bool is_gone;      /* The command's last effect on the key deleted the key. */
+    bool has_deadline; /* The command's last effect on the key carried an expiry time. */
+    /* The command's last effect on the key removed an element or the whole key. */
+    bool has_shrunk;
     /* `is_cut`: stream entries were trimmed. `has_new_consumer`: a stream consumer was
      * created. */
     bool is_cut, has_new_consumer;
@@ -96,7 +99,8 @@ static struct change *change_of(struct events *all, struct bytes key, bool is_ne
 {
     const size_t n = n_changes(all);
 
-    /* A command on two keys may alternate between them, so check the last two changes. */
+    /* A command on two keys may write to them alternately, so look for this key in the
+     * last two summaries, and not only in the last. */
     for (size_t back = 1; back <= 2 && back <= n; back++) {
         struct change *c = change_at(all, n - back);
         if (!c->is_whole && bytes_equal(key_of(all, c), key)) return c;
@@ -110,8 +114,8 @@ static struct change *change_of(struct events *all, struct bytes key, bool is_ne
     return change_at(all, n);
 }
 
-/* If the command changed exactly two keys, returns the change other than `c`. Otherwise
- * returns NULL. */
+/* `c` summarizes the command's changes to one key. If the command changed exactly two
+ * keys, returns the summary for the other key. Otherwise returns NULL. */
 static const struct change *other_change(const struct events *all, const struct change *c)
 {
     return n_changes(all) == 2 ? change_at(all, c == change_at(all, 0)) : NULL;
@@ -125,8 +129,9 @@ static void put(struct events *all, enum event_flag class, const char *name,
     buf_put_blob(&all->out, key);
 }
 
-/* Returns whether the effect creates a stream consumer. The same kind of effect also
- * updates an existing consumer, so the stream has to be checked. */
+/* Returns whether the effect creates a consumer in a stream's consumer group. An effect
+ * that updates an existing consumer looks the same, so this function checks whether the
+ * stream already has the consumer. */
 static bool makes_consumer(const struct command_call *call, const struct effect *e)
 {
     struct elements stream;
@@ -185,15 +190,15 @@ static void tell(struct events *all, enum event_flag class, const char *name,
     if (c->is_gone) put(all, EVENT_GENERIC, "del", key_of(all, c));
 }
 
-/* Rule for commands that modify a value in place. Removing the last element also deletes
- * the key. */
+/* Produces the keyspace events of a command that modifies a value in place. If the
+ * command removed the last element, the key is gone, and a "del" event follows. */
 static void edited(struct events *all, const struct row *row, const struct change *c)
 {
     tell(all, row->class, row->name, c);
 }
 
-/* Rule for commands that overwrite a key with their result. An empty result produces only
- * "del". */
+/* Produces the keyspace events of a command that overwrites a key with its result, such
+ * as SINTERSTORE. An empty result deletes the key and produces only "del". */
 static void stored(struct events *all, const struct row *row, const struct change *c)
 {
     if (c->is_gone)
@@ -202,8 +207,8 @@ static void stored(struct events *all, const struct row *row, const struct chang
         edited(all, row, c);
 }
 
-/* Rule for commands that overwrite a key. Works like stored(), but produces the event
- * "new" even if the key existed before. */
+/* Produces the keyspace events of a command that replaces a key. Works like stored(), but
+ * produces the event "new" even if the key existed before. */
 static void replaced(struct events *all, const struct row *row, const struct change *c)
 {
     struct change anew = *c;
@@ -219,8 +224,8 @@ static void timed(struct events *all, const struct row *row, const struct change
     put(all, row->class, c->is_gone ? "del" : name, key_of(all, c));
 }
 
-/* Rule for HEXPIRE and its variants. An expiry time in the past deletes the fields and
- * produces "hdel". */
+/* Produces the keyspace events of HEXPIRE and its variants. An expiry time in the past
+ * deletes the fields, and the event is then "hdel". */
 static void fields_timed(struct events *all, const struct row *row,
                          const struct change *c)
 {
@@ -282,8 +287,9 @@ static void carried(struct events *all, const struct row *row, const struct chan
         stored(all, row, c);
 }
 
-/* Rule for ZADD, whose event is "zincr" with the INCR option. INCR allows only one score
- * and member, and all options precede them. */
+/* Produces the keyspace event of ZADD, which is "zincr" if the call has the INCR option.
+ * To find INCR, it is enough to skip the two-letter options after the key, because all
+ * options precede the score and member. */
 static void scored(struct events *all, const struct row *row, const struct change *c)
 {
     const struct bytes *word = all->call->args + 2;
@@ -293,8 +299,9 @@ static void scored(struct events *all, const struct row *row, const struct chang
     tell(all, row->class, bytes_equal_nocase(*word, "incr") ? "zincr" : row->name, c);
 }
 
-/* Rule for LMPOP, ZMPOP and their blocking forms. The event depends on the side in "...
- * key <LEFT | RIGHT | MIN | MAX> [COUNT count]". */
+/* Produces the keyspace event of LMPOP, ZMPOP and their blocking forms. The event's name
+ * depends on which end was popped. That argument comes last, or just before "COUNT
+ * count". */
 static void popped(struct events *all, const struct row *row, const struct change *c)
 {
     const struct bytes *side = all->call->args + all->call->n_args - 1;
@@ -316,8 +323,9 @@ static void member_moved(struct events *all, const struct row *row,
     if (target != NULL) edited(all, row, target);
 }
 
-/* Rule for LMOVE, RPOPLPUSH and their blocking forms, which take "source destination
- * [<LEFT | RIGHT> <LEFT | RIGHT>]". Source and destination may be the same list. */
+/* Produces the push and pop keyspace events of LMOVE, RPOPLPUSH and their blocking forms,
+ * which take "source destination [<LEFT | RIGHT> <LEFT | RIGHT>]". Source and destination
+ * may be the same list. */
 static void element_moved(struct events *all, const struct row *row,
                           const struct change *c)
 {

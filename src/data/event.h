@@ -24,8 +24,9 @@ enum event_flag {
     EVENT_HASH = 1 << 4,
     EVENT_ZSET = 1 << 5,
     EVENT_EXPIRED = 1 << 6,
-    /* Bits 7 and 9 (letters e and d) are accepted but unused, because sennit has no
-     * eviction and no modules. */
+    /* Bits 7 and 9 stand for the letters e (evicted) and d (module) of
+     * notify-keyspace-events. The setting accepts both letters, but they have no effect,
+     * because sennit has no eviction and no modules. */
     EVENT_STREAM = 1 << 8,
     EVENT_NEW = 1 << 10,
     EVENT_BY_KEY = 1 << 11,  /* Publish on __keyspace@N__:key. */
@@ -43,17 +44,19 @@ struct events {
     uint32_t flags; /* The enabled event classes (enum event_flag). */
     struct buf out; /* The events produced, each as blob name, blob key. */
 
-    /* A cross-shard command such as RENAME is executed as other commands (RESTORE, DEL),
-     * but must produce the events of the client's original command. */
-    /* The original name of each command in the request, as blobs. */
+    /* For each command in the request, the length-prefixed name of the client's command
+     * from which it was generated, or an empty name. A cross-shard command such as RENAME
+     * is executed as other commands (RESTORE, DEL), but must produce the events of the
+     * client's original command. */
     struct cursor origins;
     /* If the current command was generated for a cross-shard command, the command that
      * the client sent (such as RENAME). NULL if the client sent the current command
      * itself. */
     const struct command *origin;
 
-    /* The current command, if it has a row in event.def. `changes` is an array of struct
-     * change for that command, and `keys` holds their key names. */
+    /* The command being evaluated, if event.def lists keyspace events for that command.
+     * `changes` is an array of struct change, each a summary of the command's writes to
+     * one key. `keys` holds the names of those keys. */
     const struct command_call *call;
     struct buf changes, keys;
 };
@@ -66,7 +69,9 @@ struct event {
 struct events events_new(struct mem *mem);
 /* Frees the buffers. The collector is then empty and can be used again. */
 void events_free(struct events *all);
-/* Advances `origin` to the request's next command. Call this before each command. */
+/* Sets all->origin for the request's next command. The origin is the client's command
+ * (such as a cross-shard RENAME) from which that command was generated, or NULL. Call
+ * this before each command. */
 void event_next_command(struct events *all);
 /* Evaluates a command and records its events. Called by command_run(). */
 void event_run(const struct command_call *call);

@@ -25,7 +25,9 @@ struct item {
     int64_t deadline_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
     /* Log index of the last change to the key. WATCH compares this index. */
     struct log_index change;
-    struct bytes meta; /* Replication metadata; see effect.h. */
+    /* Replication metadata, such as the ids and timestamps of writes in MODE multi; see
+     * effect.h. */
+    struct bytes meta;
     /* The stored value. If a large value is not loaded, `value.at` is NULL and the view's
      * read() provides the bytes. */
     struct bytes value;
@@ -33,9 +35,9 @@ struct item {
     struct block *block;
 };
 
-/* The position of a key in the shard's iteration order: the hash slot (14 bits), then 48
- * bits of the key's hash. Scans, snapshots and SCAN cursors follow this order. Several
- * keys can share a place. */
+/* The position of a key in the shard's iteration order, called its place: the hash slot
+ * (14 bits), then 48 bits of the key's hash. Scans, snapshots and SCAN cursors follow
+ * this order. Several keys can have the same position. */
 struct key_place {
     uint64_t v;
 };
@@ -55,16 +57,19 @@ struct tree_id {
  * the most that JavaScript clients can hold exactly in a double. */
 enum { KEY_PLACE_BITS = 62, KEY_PLACE_CURSOR_CUT = 21 };
 
-/* System items hold a shard's internal state. They are logged, replicated, checkpointed
- * and included in digests like keys, but have no TTL. Their places come after those of
- * all user keys, so commands do not see or count them and a flush keeps them. The first
- * byte of a system item's key is its kind. The items of one kind are between
+/* System items are records that hold a shard's internal state. Like keys, they are
+ * logged, replicated, checkpointed and included in the checksums (digests) of a replica's
+ * data, but they have no TTL. They come after all user keys in the shard's iteration
+ * order, so commands do not see or count them and a flush keeps them. The first byte of a
+ * system item's key is its kind. The items of one kind are between
  * system_kind_place(kind) and system_kind_place(kind + 1). */
 enum system_kind {
     SYSTEM_NONE = 0,
-    /* An executed request, kept for deduplication (src/shard/txn/dedup.c). */
+    /* The record of an executed request, kept so that a retry of the request is not
+     * executed again (src/shard/txn/dedup.c). */
     SYSTEM_REQUEST = 1,
-    /* A keyspace name whose keys the shard no longer accepts (src/shard/close.c). */
+    /* A key prefix that the shard refuses to serve, because the keys with that prefix are
+     * moving to another keyspace (src/shard/close.c). */
     SYSTEM_CLOSED = 2,
     /* The shard's state in a cross-shard transaction (src/shard/txn/txn.h). */
     SYSTEM_TXN = 3,
@@ -73,10 +78,12 @@ enum system_kind {
     /* The Paxos acceptor state of one hash slot (bucket); see
      * src/shard/paxos/acceptor.h. */
     SYSTEM_BUCKET = 6,
-    /* Like SYSTEM_REQUEST, for MODE paxos. The item's key has the hash slot after the
-     * kind byte, and the item carries replication metadata. */
+    /* The deduplication record of an executed request in MODE paxos. Unlike for
+     * SYSTEM_REQUEST, the record's key has the hash slot after the kind byte, and the
+     * record carries replication metadata. */
     SYSTEM_AGREED = 7,
-    SYSTEM_DEAD = 8, /* A deleted collection whose pages are not all freed yet. */
+    /* Marks a deleted collection whose storage pages are not all freed yet. */
+    SYSTEM_DEAD = 8,
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };
@@ -90,9 +97,10 @@ struct key_place system_kind_place(uint8_t kind);
  * (SYSTEM_AGREED) of this hash slot begin. */
 struct key_place system_agreed_place(uint32_t bucket);
 
-/* The pages of collections are items too, with places after the system items. Key walks
- * and key counts exclude them, and a flush deletes them. The key of a page consists of
- * the tree_id and the page number. */
+/* A collection is stored as a tree, and each node of that tree (a page) is a separate
+ * stored item. Pages come after the user keys and the internal records (system items) in
+ * the shard's iteration order. Key iteration and key counts exclude pages, and a flush
+ * deletes them. The key of a page consists of the tree_id and the page number. */
 enum { PAGE_KEY_BYTES = 8 + 4 + 8 };
 /* Writes to `out` the key under which page `number` of collection `id` is stored. */
 void page_key(uint8_t out[PAGE_KEY_BYTES], struct tree_id id, uint64_t number);
@@ -145,19 +153,20 @@ struct view_many {
     /* Writes the reply to VGET: all concurrently written values (siblings) of the key,
      * and a context that identifies them in a later VSET or VDEL. */
     void (*versions)(void *ctx, struct bytes key, struct reply *reply);
-    /* Returns whether VSET (if `adds`) or VDEL has anything to write, given the client's
-     * `context` argument. A callback that returns false has already written the reply. */
+    /* Returns whether VSET (if `adds`) or VDEL has anything to write to `key`. `context`
+     * is the client's argument that names the concurrent versions to replace. If the
+     * result is false, the callback has already written the reply. */
     bool (*may_replace)(void *ctx, struct bytes key, struct bytes context, bool adds,
                         struct reply *reply);
-    /* Writes this shard's part of the reply to CONFLICTS: its newest `count`
-     * conflicts. */
+    /* Writes this shard's part of the reply to the CONFLICTS command: the newest `count`
+     * conflicts between concurrent writes that the shard has recorded. */
     void (*conflicts)(void *ctx, uint64_t count, struct reply *reply);
     /* Called before each write command. Returns ERROR_NONE, or the reason for refusing
      * the command. */
     enum error_code (*admit)(void *ctx, const struct command_call *call);
-    /* Sets the merge rule for the values that the current command writes. With
-     * MERGE_BITS, the command calls this function once for each changed range of bits.
-     * For other rules, `bits` is NULL. */
+    /* Chooses how the values that the current command writes are merged with concurrent
+     * writes on other replicas. With MERGE_BITS, the command calls this function once for
+     * each changed range of bits. For other rules, `bits` is NULL. */
     void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
 };
 
@@ -173,7 +182,8 @@ struct view {
     const struct view_many *many; /* NULL unless the shard is in MODE multi. */
     /* Looks up a key and returns whether it is stored. Expired keys are found too. */
     bool (*find)(void *ctx, struct bytes key, struct item *out);
-    /* Records an effect and makes it visible to later calls on the view. */
+    /* Records an effect (a state change to be logged). Later reads through this struct
+     * view see the change immediately. */
     void (*emit)(void *ctx, const struct effect *effect);
     /* Iterates over the keys in the order of their places (struct key_place). Several
      * keys can share a place, so the iterator's state is a place and a count. Finds the
@@ -188,23 +198,29 @@ struct view {
      * find() of this key did not load. */
     void (*read)(void *ctx, struct bytes key, uint64_t from, uint64_t len,
                  struct buf *out);
-    /* Returns a page of a collection that find() has returned. A large element value that
-     * is stored outside the tree (tree/tree.h) may be left unloaded, as in find(). NULL
-     * if the shard does not support collections. */
+    /* Returns node (page) `number` of the tree `id`, which stores a collection that
+     * find() has returned. If `number` instead names a large element value that is stored
+     * outside the tree (tree/tree.h), the bytes may be left unloaded; read_page() then
+     * provides them. This callback is NULL if the shard does not support collections. */
     struct bytes (*page)(void *ctx, struct tree_id id, uint64_t number);
-    /* Works like page(), for a long string that is stored in chunks. page() is NULL until
-     * the server knows that the cluster's feature level allows collections, but the
-     * server must be able to read such strings before then. */
+    /* Works like page(), for the tree of a long string that is stored in chunks. This is
+     * a separate callback because page() is NULL until the server knows that all servers
+     * support collections, and the server must be able to read such strings before
+     * then. */
     struct bytes (*chunk)(void *ctx, struct tree_id id, uint64_t number);
-    /* Appends a large element value that page() did not load. */
+    /* Appends to `out` the value of a collection element that was too large for page() to
+     * load. */
     void (*read_page)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
-    /* Optional callbacks that speed up searches in collections; both may be NULL.
-     * finger() returns the search hints that all trees share. peek_page() returns a page
-     * only if the page is already in memory. See struct tree_pages. */
+    /* Optional callbacks that speed up searches in the trees of collections; both may be
+     * NULL. finger() returns the cache of recent search positions that all trees share.
+     * peek_page() returns a tree page only if the page is already in memory. See struct
+     * tree_pages. */
     struct tree_finger *(*finger)(void *ctx);
     struct bytes (*peek_page)(void *ctx, struct tree_id id, uint64_t number);
-    /* Returns a reference to a block that will hold the current bytes of a value that
-     * find() did not load. Returns NULL if the caller has to use read() instead. */
+    /* Returns a reference to a reference-counted buffer (block) for a large value that
+     * find() did not load, so that a reply can use the value without a copy. The buffer
+     * may be filled later, with the value as it is now. Returns NULL if the caller has to
+     * use read() instead. */
     struct block *(*share)(void *ctx, struct bytes key, const struct item *item);
     /* Returns the number of the shard's database. If this callback is NULL, the database
      * is 0. */
@@ -222,7 +238,8 @@ struct view {
      * callback is NULL, listing is always allowed. */
     enum error_code (*may_list)(void *ctx, const struct bytes *glob,
                                 struct key_place *begin, struct key_place *end);
-    /* Returns the size of the effects emitted so far. May be NULL. */
+    /* Returns the size in bytes of the effects emitted so far for the log entry that is
+     * being built. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);
     /* The shard is in MODE paxos, which stores only strings. `page` is then NULL. */
     bool strings_only;

@@ -35,7 +35,7 @@ static bool copy_text(struct bytes b, char text[NUMBER_TEXT_MAX])
 }
 
 /* Returns whether parsing the text overflowed to infinity or underflowed to zero. The
- * usual test needs errno, which is global state and so not available here. */
+ * usual test reads errno, but this module must not use global state. */
 static bool is_out_of_range(const char *text, int float_class)
 {
     const char first = text[0] == '-' || text[0] == '+' ? text[1] : text[0];
@@ -49,7 +49,8 @@ bool number_parse(struct bytes b, long double *out)
     char text[NUMBER_TEXT_MAX], *end;
     int64_t whole;
 
-    if (parse_i64(b, &whole)) { /* Integers are common, and this is ten times as fast. */
+    /* Integers are common, and parse_i64() is ten times as fast as strtold(). */
+    if (parse_i64(b, &whole)) {
         *out = (long double)whole;
         return true;
     }

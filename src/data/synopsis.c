@@ -8,8 +8,9 @@
 
 enum { DEPTH_MAX = 8, TOKEN_TEXT_MAX = 32 };
 
-/* A group whose closing bracket has not been parsed yet. The nodes of its current
- * alternative start at index `alternative`. */
+/* A bracketed group in a command's synopsis, such as "[NX | XX]", whose closing bracket
+ * has not been parsed yet. `alternative` is the index of the first node after the latest
+ * "|" or the opening bracket. */
 struct frame {
     uint32_t from, alternative, alternatives;
     struct bytes token;
@@ -95,8 +96,9 @@ static void alternative_end(struct reader *r)
     f->alternative = r->s->n;
 }
 
-/* Handles "x y [x y ...]". If the group at index `group` repeats the items before it,
- * removes the group, marks those items as repeatable and returns true. */
+/* Recognizes repetition in a synopsis, as in "x y [x y ...]". If the bracketed group at
+ * node index `group` repeats the arguments before it, removes the group, marks those
+ * arguments as repeatable and returns true. */
 static bool repeat_fold(struct synopsis *s, uint32_t from, uint32_t group)
 {
     const struct synopsis_node *g = &s->nodes[group];
@@ -252,7 +254,8 @@ static const char *type_of(const struct synopsis_node *node)
 
 static void reply_name(struct reply *r, const struct synopsis_node *node)
 {
-    /* A group is named after its token, or else after its first child. */
+    /* A bracketed group of arguments has no name of its own. Use the group's keyword
+     * (token), or else the name of its first child. */
     while (node->name.len == 0 && node->token.len == 0)
         node++;
     if (node->name.len > 0) {

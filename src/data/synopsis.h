@@ -20,9 +20,12 @@ enum synopsis_kind { SYNOPSIS_ARG = 1, SYNOPSIS_TOKEN, SYNOPSIS_ONEOF, SYNOPSIS_
 
 struct synopsis_node {
     enum synopsis_kind kind;
-    /* The argument's name. If empty, the token or the first child provides the name. */
+    /* The argument's name. If empty, COMMAND DOCS uses the node's keyword (`token`) or
+     * the name of its first child. */
     struct bytes name;
-    struct bytes token; /* The literal token, or empty if there is none. */
+    /* The keyword that the client types literally, such as EX, or empty if there is
+     * none. */
+    struct bytes token;
     bool optional, multiple;
     uint32_t children;
     uint32_t size; /* Number of nodes in the subtree, including this node. */

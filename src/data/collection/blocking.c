@@ -237,7 +237,8 @@ static bool next_word(struct cursor *in, struct bytes *word)
 void blocking_undo(struct popped from, struct bytes reply, struct mem *mem,
                    blocking_undo_fn *give, void *ctx)
 {
-    /* Values per command. Must be even, so that a score stays with its member. */
+    /* Maximum number of values in one generated LPUSH, RPUSH or ZADD. Must be even, so
+     * that a score stays with its member. */
     enum { WORDS_MAX = 1024 };
     struct bytes args[3 + WORDS_MAX], word;
     struct cursor in = cursor_of(reply);

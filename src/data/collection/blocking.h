@@ -35,7 +35,8 @@ struct blocking {
 };
 
 /* Parses b->command and b->args into the other fields of `b`. Returns false if the call
- * does not block or is invalid; evaluating the call then produces the reply. */
+ * does not block or has invalid arguments. The caller then evaluates the call like any
+ * other command, which produces the result or the error. */
 MUST_USE bool blocking_read(struct blocking *b, struct wall now, struct mem *mem);
 
 /* Describes the data that a blocked command waits for on one key. Commands with equal
@@ -45,7 +46,8 @@ struct demand {
     /* The call consumes the data, so other waiting calls do not get the same elements. */
     bool takes;
     struct bytes key;
-    /* For a stream: the consumer group, or the last ID that XREAD has seen. */
+    /* For XREADGROUP: the consumer group. For XREAD: the ID after which the client wants
+     * entries. */
     struct bytes detail;
 };
 /* Returns a description of the data that the blocking call `b` waits for on its key
@@ -54,7 +56,8 @@ struct demand blocking_demand(const struct blocking *b, uint32_t nth_key);
 
 /* The context for checking whether a waiting call can be served. */
 struct blocking_look {
-    const struct view *view; /* Only read; no effects are emitted. */
+    /* The shard's data. The check only reads the data and changes nothing. */
+    const struct view *view;
     struct mem *mem;
     struct wall now;
     /* The call has already been waiting. A key of the wrong type then counts as empty
@@ -77,8 +80,8 @@ void blocking_pin(const struct blocking_look *look, const struct blocking *b,
 
 /* Maximum number of arguments that blocking_narrow() produces. */
 enum { BLOCKING_NARROW_ARGS = 7 };
-/* Writes to `out` the arguments of a call that is like `b` but names only key number
- * `nth_key`. Returns the number of arguments. */
+/* Writes to `out` the arguments of the blocking call `b`, with all keys dropped except
+ * key number `nth_key`. Returns the number of arguments. */
 uint32_t blocking_narrow(const struct blocking *b, uint32_t nth_key,
                          struct bytes out[BLOCKING_NARROW_ARGS]);
 

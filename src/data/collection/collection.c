@@ -332,8 +332,9 @@ static void put_member(struct collection *c, struct bytes field, struct bytes sc
     struct buf key = buf_new(c->tree.own.mem);
 
     const bool found = find_score(c, field, &key);
-    /* Update the index by name (FIELDS) first. find_score() has just searched that index,
-     * so the tree's cached search position is still there. */
+    /* Update the sorted set's index by name (FIELDS) before its index by score.
+     * find_score() has just searched the index by name, so the tree can reuse the cached
+     * position of that search. */
     if (c->both) tree_put(&c->tree, field, score);
     if (found) tree_remove(&c->tree, buf_bytes(&key));
     key.len = 0;

@@ -1,42 +1,44 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Defines how a collection is stored and how effects change it. A collection is a hash,
- * set, sorted set, list or stream. A long string in chunks uses the same storage.
+/* Defines how a collection is stored and how effects (logged state changes) modify it. A
+ * collection is a hash, set, sorted set, list or stream. A long string in chunks uses the
+ * same storage.
  *
  * Each collection is one ordered tree (tree/tree.h). The key of an element in that tree
- * is called its tree key. The first byte of a tree key is its part (enum part):
+ * is called its tree key. The first byte of a tree key (enum part) divides the tree into
+ * sections, called parts:
  *
- *   type         part    rest of the tree key              value
- *   hash         FIELDS  hash of the name, name            the field's value
- *   set          FIELDS  hash of the member, member        empty
- *   sorted set   SCORES  score as sortable bytes, member   empty
- *                FIELDS  hash of the member, member        score
- *   list         LIST    position                          element
- *   stream       GROUPS to ENTRIES; see stream_tree.h
- *   hash         TIMES and DUE; see field_ttl.h
- *   long string  CHUNKS  offset                            bytes (chunks.h)
+ *    type         part     rest of the tree key              value
+ *    hash         FIELDS   hash of the name, name            the field's value
+ *    set          FIELDS   hash of the member, member        empty
+ *    sorted set   SCORES   score as sortable bytes, member   empty
+ *                 FIELDS   hash of the member, member        score
+ *    list         LIST     position                          element
+ *    stream       GROUPS to ENTRIES; see stream_tree.h
+ *    hash         TIMES and DUE hold field TTLs; see field_ttl.h
+ *    long string  CHUNKS   offset                            bytes (chunks.h)
  *
  * A sorted set gets its FIELDS part only when the tree outgrows its root page. Until
  * then, members are found by linear search. FIELDS is ordered by the hash of the name, so
  * that the hash can serve as the cursor of HSCAN.
  *
- * The stored value of the collection's key, called its record, is:
+ * The value that is stored under the collection's Redis key is called its record. The
+ * record can include a head, which holds a stream's counters or the insertion order of a
+ * hash (hash_order.h). The layout of the record is:
  *
- *   varint entry, varint nth (struct tree_id), u8 form, extra data, the tree
- *   form 0  no extra data
- *   form 1  no extra data; a sorted set that has both parts
- *   form 2  blob head
- *   form 3  struct timed, as varints
- *   form 4  blob head, then struct timed
- *
- * The head holds a stream's counters, or the insertion order of a hash (hash_order.h).
+ *    varint entry, varint nth (struct tree_id), u8 form, extra data, the tree
+ *    form 0  no extra data
+ *    form 1  no extra data; a sorted set that has both SCORES and FIELDS
+ *    form 2  blob head
+ *    form 3  the summary of field TTLs (struct timed), as varints
+ *    form 4  blob head, then struct timed
  *
  * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree
  * key. For a sorted set, PUT and REMOVE use the key in FIELDS. Only collection_apply()
  * turns effects into changes, so all replicas store the same bytes.
  *
- *     collection_open(&c, value, &pages, mem);       an empty value: a new collection
- *     collection_apply(&c, &effect);
- *     collection_encode(&c, &out); collection_close(&c); */
+ *    collection_open(&c, value, &pages, mem);     an empty value: a new collection
+ *    collection_apply(&c, &effect);
+ *    collection_encode(&c, &out);  collection_close(&c); */
 #pragma once
 
 #include "data/item.h"
@@ -72,7 +74,9 @@ struct timed { /* A summary of the hash fields that have a TTL. */
     uint64_t count;
     /* The earliest expiry time. */
     int64_t first_ms;
-    int64_t end_ms; /* The latest expiry time if every field has a TTL, otherwise 0. */
+    /* The latest expiry time of any field, if every field of the hash has a TTL.
+     * Otherwise 0. */
+    int64_t end_ms;
 };
 
 struct collection {
@@ -81,8 +85,9 @@ struct collection {
     struct timed timed;
     /* The sorted set is indexed by name (FIELDS) as well as by score (SCORES). */
     bool both;
-    struct bytes head;   /* A stream's counters, or the insertion order of a hash. */
-    struct buf own_head; /* Storage for `head` after a change. */
+    struct bytes head; /* A stream's counters, or the insertion order of a hash. */
+    /* Owns the bytes that `head` points to once an effect has changed them. */
+    struct buf own_head;
 };
 
 /* Opens the collection in `value`, which is the stored value of a key and must be
@@ -96,8 +101,8 @@ MUST_USE bool collection_id(struct bytes value, struct tree_id *id, bool *has_pa
 /* Reads the summary of field TTLs from a hash's stored value. Returns false if no field
  * has a TTL. */
 bool collection_timed(struct bytes value, struct timed *out);
-/* Applies a PUT, REMOVE or CUT effect. `type` is the key's type, which REMOVE and CUT
- * effects do not carry. */
+/* Applies an effect that sets an element (PUT), removes one (REMOVE) or removes a range
+ * (CUT). `type` is the collection's type, which REMOVE and CUT effects do not carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
  * part_put_field(). Returns false if there is no such member. */
@@ -113,11 +118,13 @@ MUST_USE bool collection_is_sound(struct bytes value);
  * stored. */
 uint64_t collection_count(const struct collection *c, enum item_type type);
 
-/* Returns whether a page holds list elements or stream entries. Such a page is usually
- * written once and read once, much later. */
+/* Returns whether a page of a collection's tree holds list elements or stream entries.
+ * Such a page is usually written once and read once, much later, so the store evicts it
+ * from memory first. */
 bool collection_page_is_of_queue(struct bytes page);
 
-/* Returns whether the effect's field and value have a form that commands produce. */
+/* Validates an effect on a collection element. Returns whether a command could have
+ * produced the effect's `field` (the element's key in the tree) and `value`. */
 MUST_USE bool collection_takes(const struct effect *e);
 
 /* ---- Tree keys ---- */

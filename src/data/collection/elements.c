@@ -11,8 +11,8 @@
 #include "data/collection/hash_order.h"
 #include "data/stream/stream.h"
 
-/* The cost of emitting one effect. eval_spend() counts this cost against a script's
- * limit. */
+/* The work that is charged to a script's limit for one write to a collection. The unit is
+ * that of eval_spend(): the number of bytes that take as long to copy. */
 enum { CHANGE_COST = 4 * EVAL_ELEMENT_BYTES };
 
 static struct bytes find_page(void *ctx, uint64_t number)
@@ -32,7 +32,8 @@ static struct bytes peek_page(void *ctx, uint64_t number)
     return view->peek_page(view->ctx, e->c.id, number);
 }
 
-/* Opens the collection in e->item and counts its expired fields. */
+/* Opens the collection whose stored value is in e->item, and counts the hash fields that
+ * have expired but are still stored. */
 static void open_now(struct elements *e)
 {
     const struct bytes value = e->item.type != ITEM_NONE ? e->item.value
@@ -77,8 +78,9 @@ static enum error_code too_long(const struct command_call *call, struct bytes ke
         return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
-        /* Names are recognized here by their argument index. The options of HSETEX shift
-         * those indexes, so HSETEX checks its field names itself. */
+        /* Hash field names are recognized here by their even argument index. The options
+         * of HSETEX shift those indexes, so HSETEX checks the length of its field names
+         * itself. */
         if (is_name && call->args[i].len > NAME_MAX &&
             call->command->id != COMMAND_HSETEX)
             return ERROR_NAME_LONG;
@@ -181,7 +183,8 @@ bool elements_score(struct elements *e, struct bytes name, double *score)
     return collection_score(&e->c, field_of(e, name), score);
 }
 
-/* Returns the flags of the PUT that creates a collection. */
+/* Returns the flags (enum effect_flag) for the effect that stores the first element of a
+ * new collection. */
 static uint8_t creation_flags(const struct command_call *call, enum item_type type)
 {
     const bool ordered = type == ITEM_HASH && call->view->orders_hashes;
@@ -376,8 +379,9 @@ void elements_copy(const struct command_call *call, struct bytes from, struct by
         if (element.key.at[0] == PART_SCORES) {
             part_put_field(out, part_member(element.key));
             element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
-            /* Give the copied list elements new positions. In MODE multi, a position
-             * identifies one write and must never be reused. */
+            /* Give the copied list elements new sort keys (positions). In MODE multi, a
+             * list element's sort key includes the id of the write that added the
+             * element, so the sort key must never be reused. */
         } else if (type == ITEM_LIST) {
             part_put_place(out, PART_MIDDLE - n);
         } else {
@@ -442,7 +446,8 @@ bool elements_room(const struct elements *e, size_t start, uint64_t bytes)
     return false;
 }
 
-/* On a hash collision, the next free hash value is used (linear probing). */
+/* `index` maps the hash of a member to its offset in `all`. If a different member already
+ * has that hash, the next unused hash value is taken (linear probing). */
 size_t elements_unite(const struct command_call *call, struct hmap *index,
                       struct buf *all, struct bytes member, bool *known)
 {
@@ -503,9 +508,9 @@ static bool options_read(const struct command_call *call, struct scan_options *o
     return true;
 }
 
-/* Begins the walk at the cursor, which is the hash of a name. Returns whether this call
- * must return all elements, which is the case if the collection is small or is not walked
- * in hash order. */
+/* Starts the iteration for HSCAN, SSCAN or ZSCAN at `cursor`, which is the hash of a
+ * field name or member. Returns whether this call must return all elements, which is the
+ * case if the collection is small or is not iterated in order of those hashes. */
 static bool begin_scan(const struct elements *e, int64_t cursor, struct ordered_walk *w)
 {
     uint8_t key[PART_NAME_AT] = {cursor <= UINT32_MAX ? PART_FIELDS : PART_FIELDS + 1};
@@ -518,8 +523,9 @@ static bool begin_scan(const struct elements *e, int64_t cursor, struct ordered_
     return w->n_sorted > 0 || tree_is_whole(&e->c.tree);
 }
 
-/* Replies with one batch of a scan. The cursor is a hash, so names with the same hash are
- * returned in the same batch. Otherwise a name could be returned twice or missed. */
+/* Replies with one batch of HSCAN, SSCAN or ZSCAN. The cursor is the hash of a field name
+ * or member, so names with the same hash must be returned in the same batch. Otherwise a
+ * name could be returned twice or missed. */
 static void scan(struct elements *e, int64_t cursor, elements_give *give, uint32_t each)
 {
     const struct command_call *call = e->call;

@@ -28,14 +28,16 @@ struct elements {
     const struct command_call *call;
     struct bytes key;
     enum item_type type;
-    /* The key's item. ITEM_NONE means that the key is absent and reads as empty. */
+    /* The stored type, TTL and value of the key. The type ITEM_NONE means that the key is
+     * absent and reads as an empty collection. */
     struct item item;
     struct collection c;
     /* Number of hash fields that have expired but are still stored. Lookups and counts
      * exclude them. */
     uint64_t past;
-    /* Each change normally reopens the collection, so that later reads see the change. A
-     * command sets this flag before its last change to skip that work. */
+    /* After each change, the collection is normally loaded again from the shard, so that
+     * later reads see the change. A command sets this flag before its last change to skip
+     * that reload. */
     bool is_last;
     struct tree_pages pages;
     struct buf field; /* Buffer for the tree key of the current element. */
@@ -65,7 +67,7 @@ enum { ELEMENTS_READ_MAX = 3000000 };
 bool elements_may_read(const struct command_call *call, uint64_t n);
 /* Returns whether a command may trim `n` elements from a list or stream. If not, replies
  * with an error. The limit is higher than for other writes, because replicas remove a
- * range page by page. */
+ * range by dropping whole pages of the tree instead of single elements. */
 bool elements_may_trim(const struct command_call *call, uint64_t n);
 
 /* ---- Access by name, for hashes, sets and sorted sets ---- */
@@ -104,7 +106,8 @@ void elements_remove_all(const struct command_call *call, enum item_type type);
 void elements_reply_count(const struct command_call *call, enum item_type type);
 
 /* ---- Access by tree key or rank ---- */
-/* Sets the element with the tree key `key`, and creates the collection if needed. */
+/* Sets the element whose key in the collection's tree (not a Redis key) is `key`, and
+ * creates the collection if needed. */
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
 /* Removes the element with the tree key `key`. It must not be the only element of a hash,
  * set, sorted set or list. */

@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Stores the TTLs of hash fields, in two more parts of the hash's tree (collection.h):
+/* Stores the TTLs of hash fields. The tree that holds a hash (collection.h) has the
+ * fields in its section (part) FIELDS, and their TTLs in two more parts:
  *
- *   part   rest of the tree key                  value
- *   TIMES  hash of the name, name                expiry time
- *   DUE    expiry time, hash of the name, name   empty
+ *    part    rest of the tree key                    value
+ *    TIMES   hash of the name, name                  expiry time
+ *    DUE     expiry time, hash of the name, name     empty
  *
- * An expiry time is a Unix time in ms, stored as u64be. The key's record holds the number
- * of fields with a TTL and the earliest and latest expiry times (struct timed). The
- * record alone therefore shows when the leader must remove a field, and when no field is
- * left.
+ * An expiry time is a Unix time in ms, stored as u64be. The value that is stored under
+ * the hash's Redis key holds the number of fields with a TTL and the earliest and latest
+ * expiry times (struct timed). Without reading the tree, the leader therefore knows when
+ * to remove a field, and when no field is left.
  *
- * Effects change the TTLs as follows:
+ * Effects (logged state changes) modify the TTLs as follows:
  *
- *   PUT, REMOVE in TIMES   Set or remove the TTL of an existing field.
- *   PUT, REMOVE in FIELDS  Also remove the field's TTL.
- *   CUT in DUE             Delete the first FIELD_TTL_CUT_MAX fields in the range.
+ *    PUT, REMOVE in TIMES    Set or remove the TTL of an existing field.
+ *    PUT, REMOVE in FIELDS   Set or remove a field, and also remove the field's TTL.
+ *    CUT in DUE              Delete the first FIELD_TTL_CUT_MAX fields in the range.
  *
  * A million fields can expire at the same moment, and removing them takes time. Readers
  * therefore skip expired fields that are still stored. */
@@ -22,8 +23,9 @@
 
 #include "data/collection/collection.h"
 
-/* FIELD_TTL_CUT_MAX is the most expired fields that one logged CUT effect deletes. All
- * replicas must delete the same fields, so the number must never change. */
+/* FIELD_TTL_CUT_MAX is the maximum number of expired hash fields that one logged range
+ * removal (EFFECT_CUT) deletes. All replicas must delete the same fields, so the number
+ * must never change. */
 enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 };
 /* The latest allowed expiry time, as in Redis. */
 #define FIELD_TTL_MS_MAX ((INT64_C(1) << 46) - 1)
@@ -50,8 +52,8 @@ uint64_t field_ttl_count_past(const struct collection *c, struct wall now);
 /* Emits an effect that deletes up to FIELD_TTL_CUT_MAX expired fields of `key`. */
 void field_ttl_emit_cut(const struct view *view, struct bytes key, struct wall now);
 
-/* Returns whether an effect on a hash's TTL indexes (TIMES or DUE) is valid. Used by
- * collection_takes(). */
+/* Returns whether an effect is a valid change to a hash's indexes of field TTLs, by field
+ * name (TIMES) or by expiry time (DUE). Used by collection_takes(). */
 MUST_USE bool field_ttl_takes(const struct effect *e);
 /* Applies an effect to a hash that has or gets field TTLs. Used by collection_apply(). */
 void field_ttl_apply(struct collection *c, const struct effect *e);
@@ -60,8 +62,9 @@ void field_ttl_apply(struct collection *c, const struct effect *e);
  * never. `value` is the hash's stored value, and `deadline_ms` is the key's own expiry
  * time. */
 int64_t field_ttl_due_ms(struct bytes value, int64_t deadline_ms);
-/* Works like field_ttl_due_ms(), but returns the time at which the key or its last
- * remaining field expires. */
+/* Returns the time at which a hash disappears, because either the key or its last
+ * remaining field expires, or 0 for never. The parameters are those of
+ * field_ttl_due_ms(). */
 int64_t field_ttl_end_ms(struct bytes value, int64_t deadline_ms);
 
 /* Returns whether the key or at least one of its hash fields has expired. */

@@ -9,7 +9,9 @@
 enum { STEP_BITS = 26, STEPS = 1 << STEP_BITS };
 
 #define LONGITUDE_MAX 180.0
-#define LATITUDE_MAX 85.05112878 /* The edge of the square Mercator map. */
+/* The latitude at which the square Web Mercator map ends. As in Redis, positions nearer
+ * to a pole cannot be stored. */
+#define LATITUDE_MAX 85.05112878
 #define EARTH_RADIUS 6372797.560856
 #define DEGREE (3.14159265358979323846 / 180)
 
@@ -86,7 +88,9 @@ void geohash_text(struct point p, uint8_t out[GEOHASH_TEXT])
 
     for (int i = 1; i < GEOHASH_TEXT; i++)
         out[i - 1] = digits[hash >> (2 * STEP_BITS - 5 * i) & 31];
-    out[GEOHASH_TEXT - 1] = '0'; /* 52 bits do not fill the last digit. */
+    /* The hash has 52 bits, too few for the 11th base-32 digit, so that digit is always
+     * 0. */
+    out[GEOHASH_TEXT - 1] = '0';
 }
 
 /* ---- Areas ---- */
@@ -103,7 +107,8 @@ double geohash_distance(struct point a, struct point b)
     return 2 * EARTH_RADIUS * asin(sqrt(bounded(haversine, 1)));
 }
 
-/* The width of a box is measured at the latitude of the point. */
+/* A degree of longitude gets shorter towards the poles. For a box, the east-west distance
+ * from the centre is measured along the latitude of `p`. */
 bool geohash_is_within(const struct area *a, struct point p, double *distance)
 {
     const struct point abreast = {a->centre.longitude, p.latitude};
@@ -156,7 +161,9 @@ uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANG
 {
     struct bounds b = bounds_of(a);
     uint32_t around = STEPS, n = 0;
-    double scores = 1; /* Number of scores in one cell. */
+    /* Number of scores in one square (cell) of the geohash grid. The loop below enlarges
+     * the cells until few enough of them cover the area. */
+    double scores = 1;
 
     while ((uint64_t)(b.east - b.west + 1) * (b.north - b.south + 1) >
            GEOHASH_CELLS_MAX) {
@@ -170,8 +177,8 @@ uint32_t geohash_cover(const struct area *a, struct score_range out[GEOHASH_RANG
             out[n++] = (struct score_range){cell * scores, (cell + 1) * scores};
         }
     qsort(out, n, sizeof *out, by_start);
-    /* A point exactly on the eastern or northern edge of the map has a score above all
-     * cells, so add a range for those scores. */
+    /* A point exactly on the eastern or northern edge of the map has a score of 2^52 or
+     * more, outside every square of the geohash grid. Add a range for those scores. */
     out[n++] = (struct score_range){0x1p52, 0x1p54};
     return n;
 }

@@ -17,7 +17,8 @@ struct point {
 struct area {
     struct point centre;
     bool is_box;
-    double width, height; /* For a circle, both are the diameter. */
+    /* Size of the area in metres. For a circle, both are the diameter. */
+    double width, height;
 };
 
 struct score_range {

@@ -17,7 +17,7 @@ struct options {
     enum field_ttl ttl;
     int64_t expiry_ms; /* The Unix time in ms for FIELD_TTL_SET. */
     bool only_new, only_existing;
-    uint32_t at; /* The argument that is being parsed. */
+    uint32_t at; /* Index of the argument that is being parsed. */
 };
 
 /* ---- Arguments ---- */
@@ -79,8 +79,9 @@ static enum error_code parse_options(const struct command_call *call, struct opt
         }
         if (error != ERROR_NONE) return error;
     }
-    /* No check for a missing FIELDS is needed. The command's minimum number of arguments
-     * is more than the other options can supply. */
+    /* The FIELDS option is required, but needs no check here. Each other option may
+     * appear only once, so a call without FIELDS has too few arguments and has already
+     * failed the arity check. */
     return ERROR_NONE;
 }
 
@@ -189,7 +190,8 @@ static void set_field(struct elements *e, struct bytes name, struct bytes value,
     const int64_t kept_ms = o->ttl == FIELD_TTL_KEEP ? elements_deadline_ms(e, name) : 0;
 
     elements_put(e, name, value);
-    /* Do not give the new value the TTL of a field that has already expired. */
+    /* With KEEPTTL, restore the field's old expiry time, unless that time has passed. An
+     * expired field counts as absent, so its TTL must not apply to the new value. */
     if (kept_ms != 0 && kept_ms >= e->call->now.ms)
         elements_put_deadline(e, name, kept_ms);
     apply_ttl(e, name, o);

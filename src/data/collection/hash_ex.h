@@ -6,7 +6,7 @@
 #include "data/command.h"
 
 enum field_ttl {
-    FIELD_TTL_DEFAULT = 0, /* There is no option. */
+    FIELD_TTL_DEFAULT = 0, /* The call has no TTL option. */
     FIELD_TTL_SET,         /* The option EX, PX, EXAT or PXAT. */
     FIELD_TTL_KEEP,        /* The option KEEPTTL. */
     FIELD_TTL_PERSIST,     /* The option PERSIST. */

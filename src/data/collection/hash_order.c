@@ -5,7 +5,9 @@
 
 #include "base/check.h"
 
-enum { NARROW_MAX = 256 }; /* Up to this many fields, a position takes one byte. */
+/* In a hash with up to this many fields, each entry of the insertion-order array takes
+ * one byte instead of two. */
+enum { NARROW_MAX = 256 };
 
 /* Returns how many bytes each entry of the insertion-order array takes. The argument can
  * be the number of fields or the length of the array in bytes; both give the same
@@ -98,8 +100,9 @@ static void remove_rank(struct collection *hash, size_t rank)
 
     check(rank < n);
     const uint32_t removed = load_position(hash->head, rank);
-    /* Renumber before copying. When a hash shrinks to 256 fields, positions become one
-     * byte wide, and the old position 256 would not fit. */
+    /* Renumber the remaining fields before copying them to the shorter insertion-order
+     * array. When a hash shrinks to 256 fields, the array's entries become one byte wide,
+     * and the old number 256 would not fit. */
     struct buf closed = new_order(hash, n), order = new_order(hash, n - 1);
     memcpy(closed.at, hash->head.at, closed.len);
     close_gap(&closed, removed);

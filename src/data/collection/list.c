@@ -19,7 +19,9 @@ enum {
      * renumbered. */
     PLACE_MAX = 256,
     PLACE_STEP = 8,
-    STRETCH_LEAST = 16, /* The smallest range to renumber, in elements on each side. */
+    /* When an insert makes the sort keys of list elements too long, at least this many
+     * elements on each side of the insert get new sort keys. */
+    STRETCH_LEAST = 16,
 };
 
 /* ---- Places: the sort keys of list elements ---- */
@@ -75,8 +77,8 @@ static void put_between(struct bytes low, struct bytes high, struct buf *out)
 
 /* ---- Single elements ---- */
 
-/* Converts a list index to a rank. A negative index counts from the end. Returns false if
- * the index is out of range. */
+/* Converts a client's list index to an index from the start of the list (a rank). A
+ * negative index counts from the end. Returns false if the index is out of range. */
 static bool rank_of(const struct elements *e, int64_t index, uint64_t *rank)
 {
     const int64_t count = (int64_t)elements_count(e);
@@ -187,8 +189,9 @@ static bool range_read(const struct command_call *call, int64_t *first, int64_t 
     return eval_arg_i64(call, 2, first) && eval_arg_i64(call, 3, last);
 }
 
-/* Converts an inclusive range of indexes to the ranks [*from, *to), clamping it as Redis
- * does. An empty range gives *from == *to. */
+/* Converts a client's inclusive range of list indexes, which may be negative, to the
+ * range [*from, *to) counted from the start. Clamps the range as Redis does. An empty
+ * range gives *from == *to. */
 static void range_bound(const struct elements *e, int64_t first, int64_t last,
                         uint64_t *from, uint64_t *to)
 {
@@ -202,8 +205,8 @@ static void range_bound(const struct elements *e, int64_t first, int64_t last,
     *to = first <= last ? (uint64_t)last + 1 : 0;
 }
 
-/* Replies with the elements at ranks [from, to). Returns false if the reply is an
- * error. */
+/* Replies with the list elements at indexes [from, to), last first if `reverse` is set.
+ * Returns false if the reply is an error. */
 static bool reply_range(struct elements *e, uint64_t from, uint64_t to, bool reverse)
 {
     const struct command_call *call = e->call;
@@ -278,7 +281,8 @@ bool list_take(struct elements *e, bool left, struct buf *value)
     element_at(e, rank, &w, &element);
     elements_read(e, &element, value);
     if (count > 1)
-        /* REMOVE is cheaper than CUT, which has to look up both ends of a range. */
+        /* Removing one element by its key is cheaper than elements_cut(), which has to
+         * look up both ends of a range. */
         elements_remove_key(e, element.key);
     else
         elements_cut(e, 0, 1);
@@ -377,8 +381,9 @@ static bool is_value(const struct elements *e, const struct element *element,
     return same;
 }
 
-/* Reads the next element of a search and counts it in *looked. Returns false at the end
- * of the list or when the read limit is exceeded. */
+/* Reads the next list element, or the previous one if `back` is set, and increments
+ * *looked. Returns false at the end of the list or when *looked exceeds
+ * ELEMENTS_READ_MAX. */
 static bool look_on(struct tree_walk *w, bool back, uint64_t *looked, struct element *out)
 {
     return (back ? tree_before(w, out) : tree_next(w, out)) &&
@@ -468,7 +473,8 @@ static void place_anew(struct elements *e, uint64_t from, uint64_t to, struct bu
         store_u32be(buf_extend(place, sizeof nth), ++nth);
         elements_put_key(e, buf_bytes(place), value);
     }
-    /* Renumbering the whole list deletes and recreates the key, so restore its TTL. */
+    /* If the range was the whole list, removing and reinserting the elements has deleted
+     * and recreated the key. Restore the key's TTL in that case. */
     if (e->item.deadline_ms != deadline_ms) eval_key_deadline(call, e->key, deadline_ms);
     buf_free(&values);
 }

@@ -10,9 +10,12 @@
 #include "data/collection/hash_order.h"
 
 struct walked_element {
-    /* The numeric value of a set member. It must be first, for compare_integers(). */
+    /* The numeric value of a set member. This must be the first field of the struct,
+     * because compare_integers() reads the struct as an int64_t. */
     int64_t number;
-    uint32_t key_at, key_len; /* Position of the tree key in ordered_walk.keys. */
+    /* Offset and length, in the buffer ordered_walk.keys, of the element's key in the
+     * collection's tree. */
+    uint32_t key_at, key_len;
     struct bytes value;
 };
 

@@ -21,12 +21,15 @@
 enum { INTSET_MEMBERS_MAX = 512 };
 
 struct ordered_walk {
-    /* The iterator over the tree. If the fields of a hash were sorted in advance, this
-     * iterator continues after them with the hash's field TTLs. */
+    /* The iterator over the collection's tree. The fields of a small hash are read and
+     * sorted when the iteration begins. This iterator then stands after the fields, and
+     * returns the tree's remaining elements, which are the field TTLs. */
     struct tree_walk tree;
     struct walked_element *sorted;
-    /* Number of elements that were sorted in advance, and the index of the next one to
-     * return. `n_sorted` is 0 if the elements are returned in tree order. */
+    /* A small hash or integer set is read into the array `sorted` when the iteration
+     * begins. `n_sorted` is the length of that array, and `next` is the index of the next
+     * element to return. `n_sorted` is 0 if the elements come directly from the
+     * collection's tree. */
     uint32_t n_sorted, next;
     struct buf keys;
 };

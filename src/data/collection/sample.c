@@ -45,8 +45,9 @@ static bool is_past(const struct elements *e, uint64_t rank)
     return past;
 }
 
-/* Picks random ranks until one is neither an expired field nor in `drawn`, and returns
- * that rank. `drawn` may be NULL. */
+/* Returns the index (rank) of a random element. Picks again while the element is an
+ * expired hash field or is in `drawn`, the set of indexes picked earlier. `drawn` is NULL
+ * if repeats are allowed. */
 static uint64_t draw(const struct elements *e, struct hmap *drawn)
 {
     for (;;) {
@@ -65,8 +66,9 @@ static uint64_t draws_of(const struct elements *e, int64_t n)
     return (uint64_t)n < count ? (uint64_t)n : count;
 }
 
-/* Returns whether too many of the random picks would hit expired fields and have to be
- * repeated. */
+/* Returns whether picking random elements for the count argument `n` would take too long.
+ * A pick that hits an expired but still stored hash field has to be repeated, and the
+ * expected number of repeats is limited. */
 static bool takes_too_long(const struct elements *e, int64_t n)
 {
     enum { IN_VAIN_MAX = 50000 };

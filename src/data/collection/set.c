@@ -118,7 +118,8 @@ static void pop(struct elements *e, uint64_t n)
     buf_free(&name);
 }
 
-/* As in Redis, a count that covers the whole set returns the members in order. */
+/* Pops all members. As in Redis, SPOP with a count that covers the whole set returns the
+ * members in the set's iteration order instead of in random order. */
 static void pop_all(struct elements *e)
 {
     struct buf all = scratch_new(e->call);
@@ -174,7 +175,9 @@ struct sets {
     const struct command_call *call;
     struct elements *at;
     uint32_t n, opened;
-    uint64_t looks; /* Number of member reads so far, for the read limit. */
+    /* Number of member reads so far. The command fails if this exceeds
+     * ELEMENTS_READ_MAX. */
+    uint64_t looks;
 };
 
 static void sets_close(struct sets *s)

@@ -14,7 +14,9 @@
 
 enum option { ASC = 0, DESC, ALPHA, LIMIT, BY, GET, STORE, OPTIONS };
 
-struct text { /* A string in sort.texts. `found` is false for a missing value. */
+/* The offset and length of a string in the buffer `texts` of struct sort. `found` is
+ * false if the value to be read did not exist. */
+struct text {
     uint32_t at, len;
     bool found;
 };
@@ -27,13 +29,17 @@ struct sort {
     uint32_t by, target;
     struct buf gets; /* Argument indexes of the GET patterns, as u32 values. */
     struct row *rows;
-    uint64_t n, from, to; /* Number of rows, and the range of rows that LIMIT selects. */
+    /* Number of entries in `rows` (one per element being sorted), and the range [from,
+     * to) of those entries that LIMIT selects. */
+    uint64_t n, from, to;
     struct buf texts, key;
     struct buf results; /* An array of struct text. */
 };
 
 struct row {
-    const struct sort *sort; /* Needed because qsort() passes no context. */
+    /* The SORT command's state. Each element points to that state, because qsort() passes
+     * no context to the comparison function. */
+    const struct sort *sort;
     struct text element, weight;
     double score;
 };
@@ -112,7 +118,9 @@ static bool has_room(const struct sort *s, uint64_t bytes)
     return o == ERROR_NONE || eval_refused(s->call, o);
 }
 
-/* Starts a string of `len` bytes in s->texts. The caller must append the bytes. */
+/* Sets *out to describe a string of `len` bytes at the end of the buffer s->texts. The
+ * caller must then append the bytes. Returns false after replying with an error if the
+ * buffer may not grow that much. */
 static bool text_begin(struct sort *s, uint64_t len, struct text *out)
 {
     *out = (struct text){(uint32_t)s->texts.len, (uint32_t)len, true};
@@ -214,8 +222,8 @@ static bool is_affordable(const struct sort *s, uint64_t rows)
     return has_room(s, cost * sizeof(struct row));
 }
 
-/* Copies the source's elements into rows. If no sorting is needed, reads only the
- * elements that LIMIT selects. */
+/* Copies the elements of the collection to be sorted into the array s->rows. If no
+ * sorting is needed, reads only the elements that LIMIT selects. */
 static bool rows_read(struct sort *s, const struct elements *e)
 {
     const uint64_t all = elements_count(e);
@@ -280,8 +288,9 @@ static int by_number(const void *a, const void *b)
     return s->descending ? -order : order;
 }
 
-/* Compares rows for ALPHA. Here `score` holds the element's index in the source, so rows
- * with equal weights keep their order. */
+/* Compares two elements (struct row) by their weights as text, for SORT ALPHA. Here
+ * `score` holds the element's index in the source, so elements with equal weights keep
+ * their order. */
 static int by_text(const void *a, const void *b)
 {
     const struct row *x = a, *y = b;
@@ -344,8 +353,10 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
     }
 }
 
-/* Checks a STORE result against the limits of MODE multi. The usual check before a write
- * sees only keys and arguments, but GET patterns can produce more and larger elements. */
+/* Returns whether the result of SORT ... STORE is within the limits of MODE multi on the
+ * number and size of elements. If not, replies with an error. The usual check before a
+ * write sees only keys and arguments, but GET patterns can produce more and larger
+ * elements. */
 static bool suits_many(const struct command_call *call, const struct text *results,
                        size_t n)
 {

@@ -289,8 +289,8 @@ static enum error_code zset_ends(const struct command_call *call, enum zset_by b
     return o;
 }
 
-/* Converts an inclusive range of indexes to a span, clamping it as Redis does. Negative
- * indexes count from the end. */
+/* Converts a client's inclusive range of indexes to a half-open range of ranks in *out,
+ * clamping the range as Redis does. Negative indexes count from the end. */
 static void ranks_bound(int64_t first, int64_t last, uint64_t count, struct span *out)
 {
     const int64_t n = (int64_t)count;
@@ -429,13 +429,15 @@ void eval_zremrange(const struct command_call *call)
     if (!selection_open(&s, call, 1, by, false)) return;
     const struct spans spans = spans_in(&s.spans);
     const uint64_t n = count_members(spans);
-    /* On failure, elements_may_cut() has already closed the set. */
+    /* If the command may not remove that many members, elements_may_cut() replies with an
+     * error and closes the set. Only s.spans is then left to free. */
     if (!elements_may_cut(&s.set, n)) {
         buf_free(&s.spans);
         return;
     }
     if (may_cut(&s.set, n)) {
-        /* Removing the last span first leaves the ranks of the others unchanged. */
+        /* Remove the rank ranges from last to first, so that the ranks of the ranges
+         * still to be removed do not shift. */
         for (size_t i = spans.n; i-- > 0;)
             elements_cut(&s.set, spans.at[i].from, spans.at[i].to);
         reply_int(call->reply, (int64_t)n);

@@ -28,14 +28,14 @@ bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs);
 void zset_add_span(struct buf *spans, struct span span);
 /* Returns whether the text is a valid bound of a BYLEX range. */
 bool zset_lex_is_bound(struct bytes text);
-/* Finds the members between two valid BYLEX bounds, and appends their ranks to `spans` as
- * struct span ranges. Returns false after replying with an error if the search takes too
- * many reads. */
+/* Finds the members between two valid BYLEX bounds, and appends the ranges of their ranks
+ * to `spans`, an array of struct span. Returns false after replying with an error if the
+ * search exceeds the limit on members read per command. */
 MUST_USE bool zset_lex_spans(const struct elements *set, struct bytes low,
                              struct bytes high, struct buf *spans);
 
 /* Appends a member and its score to a result buffer for zset_store(). */
 void zset_gather(struct buf *all, struct bytes member, double score);
-/* Replaces the key in args[1] with a sorted set of the members in `all`, and replies with
- * their number. */
+/* Replaces the key in args[1] with a sorted set of the members and scores that
+ * zset_gather() has appended to `all`. Replies with the number of members. */
 void zset_store(const struct command_call *call, struct bytes all);

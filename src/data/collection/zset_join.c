@@ -176,8 +176,9 @@ static bool unite(struct join *j, uint32_t of, struct bytes member, double score
     return !known;
 }
 
-/* Adds a member of input set number `of` to the result if the union, intersection or
- * difference includes it. Returns whether the result gained a new member. */
+/* Handles one member of the input set with index `of`. Adds the member to `out` if the
+ * member belongs to the union, intersection or difference being computed. Returns whether
+ * the result gained a new member. */
 static bool joins(struct join *j, uint32_t of, struct bytes member, double score,
                   struct buf *out)
 {

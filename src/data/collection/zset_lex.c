@@ -64,8 +64,8 @@ static uint64_t score_at(const struct elements *set, uint64_t rank)
     return score;
 }
 
-/* Returns the rank in the whole set at which the BYLEX bound `b` falls among the members
- * that have this score. */
+/* Finds where the BYLEX bound `b` falls among the members that have this score. Returns
+ * that point as a rank (index) in the whole sorted set. */
 static uint64_t rank_of(struct lex_search *s, uint64_t score, const struct bound *b)
 {
     s->key.len = 0;

@@ -21,8 +21,9 @@ struct destination { /* The target of a MOVE or COPY. */
 MUST_USE enum error_code destination_read(const struct command *c,
                                           const struct bytes *args, uint32_t n_args,
                                           uint8_t from, struct destination *out);
-/* Parses the target of a MOVE or COPY on a shard. Returns false after replying with an
- * error if the arguments are invalid or name another database. */
+/* Parses the target key and database of a MOVE or COPY that a single shard evaluates.
+ * Returns false after replying with an error if the arguments are invalid or name a
+ * database other than the shard's own. */
 bool destination_here(const struct command_call *call, struct destination *out);
 
 /* Returns the database that a command writes to when the client has selected database

@@ -185,8 +185,9 @@ void eval_persist(const struct command_call *call)
 
 /* ---- RENAME and COPY ---- */
 
-/* Copies or renames the collection in args[1] to `key`. A rename is logged as a single
- * effect. A copy, and a rename in MODE multi, write the elements one by one. */
+/* Copies the collection in args[1] to `key`, or renames it if `clear_source` is set. A
+ * rename is normally logged as a single effect. A copy, and a rename in MODE multi, write
+ * the elements one by one. */
 static void put_elements_under(const struct command_call *call, struct bytes key,
                                const struct item *item, bool clear_source)
 {
@@ -208,7 +209,8 @@ static void put_elements_under(const struct command_call *call, struct bytes key
 }
 
 /* Copies the value of args[1] to `key`, and deletes the source if `clear_source` is set.
- * A string goes through a buffer, because `item` becomes invalid at the first effect. */
+ * A string is first copied into a buffer, because the first write to the shard
+ * invalidates the bytes that `item` points to. */
 static void put_under(const struct command_call *call, struct bytes key,
                       const struct item *item, bool clear_source)
 {
@@ -298,7 +300,8 @@ void eval_dbsize(const struct command_call *call)
 static void flush_some(const struct command_call *call, struct key_place place)
 {
     /* A batch has at most KEYS_MAX deletes, and each delete removes at most ELEMENTS_MAX
-     * elements. The loop finds a larger collection again until it is empty. */
+     * elements of a collection. A larger collection survives the delete, so the next
+     * iteration finds the same key and deletes more, until no element is left. */
     enum { KEYS_MAX = 500, ELEMENTS_MAX = 8 };
     const struct view *view = call->view;
     struct buf copy = scratch_new(call);

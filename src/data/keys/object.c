@@ -22,8 +22,10 @@ static const char *string_encoding(const struct item *item)
 }
 
 /* Returns the OBJECT ENCODING name of a small collection ("intset" or "listpack"), or
- * NULL for a large collection. A collection counts as small if sennit returns its
- * elements in the order of those Redis encodings, or if its tree has only one page. */
+ * NULL for a large collection. sennit stores every collection as a tree, so the name only
+ * imitates Redis. A collection counts as small if sennit returns its elements in
+ * insertion or numeric order, as those Redis encodings do, or if its tree has only one
+ * page. */
 static const char *small_encoding(const struct elements *e)
 {
     struct ordered_walk w;
@@ -89,7 +91,8 @@ static bool samples_read(const struct command_call *call, uint64_t *out)
 /* Estimates the size of a tree in bytes from `samples` evenly spaced elements. */
 static uint64_t tree_bytes(const struct tree *t, uint64_t samples)
 {
-    /* BESIDE_BYTES covers an element's length fields and its share of the inner pages. */
+    /* Estimated overhead per element: the element's length fields, and its share of the
+     * tree's inner (non-leaf) pages. */
     enum { BESIDE_BYTES = 4 };
     uint64_t sum = 0;
 

@@ -11,9 +11,11 @@
 
 enum {
     SCAN_COUNT = 10, /* Default for COUNT: keys examined per call. */
-    /* A call stops once the matching keys take this many bytes. */
+    /* One SCAN call stops once the keys that it has found take this many bytes. */
     FOUND_BYTES_MAX = 1 << 20,
-    KEYS_SCANS = 4, /* KEYS examines as many keys as this many SCAN calls. */
+    /* KEYS examines at most this multiple of the number of keys that one SCAN call may
+     * examine. */
+    KEYS_SCANS = 4,
     /* RANDOMKEY starts at a random position, and then skips up to this many keys. */
     RANDOM_STEPS = 16,
 };
@@ -67,9 +69,10 @@ static bool scan_wants(const struct scan *s, struct bytes key, const struct item
     return !s->matching || glob_match(s->pattern, key);
 }
 
-/* Replies to SCAN with [next position, [key ...]]. The client's cursor keeps only the
- * high bits of a position, so several keys can have the same cursor. The call never stops
- * between two such keys, because a key could then be returned twice or missed. */
+/* Replies to SCAN with [next position, [key ...]], where a position is a point in the
+ * shard's iteration order. The client's cursor keeps only the high bits of a position, so
+ * several keys can have the same cursor. The call never stops between two such keys,
+ * because a key could then be returned twice or missed. */
 static void scan_reply(const struct command_call *call, const struct scan *s)
 {
     struct walk w = walk_from(call, s->from);

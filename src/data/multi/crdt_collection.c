@@ -20,7 +20,8 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return t->all->find(t->all->ctx, t->c.id, number);
 }
 
-/* Stores a page. A tree is assigned an ID only when the first page is stored. */
+/* Stores a node (page) of one of the CRDT collection's trees. A tree is assigned an ID
+ * only when its first page is stored. */
 static void put_page(void *ctx, uint64_t number, struct bytes content, bool apart)
 {
     struct crdt_collection_tree *t = ctx;
@@ -52,8 +53,8 @@ static struct stored stored_of(struct bytes value)
 
     if (value.len == 0) return s;
     struct cursor in = cursor_of(value);
-    /* This server encoded the value itself, since such values are never received from
-     * other servers. So decoding cannot fail. */
+    /* Decoding cannot fail, because this server encoded the value itself. Servers never
+     * send a whole encoded CRDT collection to each other. */
     check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value));
     for (struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++)
         check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
@@ -147,9 +148,9 @@ bool crdt_collection_is_key(const struct crdt_collection *b)
     return b->string == STRING_VALUE;
 }
 
-/* Returns the tree key under which a cell (the CRDT state of one element) is stored. If
- * `due_ms` is not 0, returns the tree key of the cell's entry in the index by cleanup
- * time (B3) instead. */
+/* Returns the tree key under which a cell (the CRDT state of one element) is stored. The
+ * same tree also holds an index of cells by cleanup time (B3 in crdt_collection.h). If
+ * `due_ms` is not 0, returns the tree key of the cell's entry in that index instead. */
 static struct bytes key_of(struct crdt_collection *b, struct cell_name name,
                            int64_t due_ms)
 {
@@ -322,9 +323,10 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
     return out->until_ms < INT64_MAX;
 }
 
-/* Adds (if `adds`) or removes an element's entries in the index of hidden elements (B4).
- * An element is hidden if it expired with its collection but a concurrent TTL extension
- * may still restore it. The index has one entry per expiry time in the cell `c`. */
+/* Adds (if `adds`) or removes an element's entries in the index of hidden elements (B4 in
+ * crdt_collection.h). An element is hidden if it expired with its collection but a
+ * concurrent TTL extension may still restore it. The index has one entry per expiry time
+ * in `c`, the element's CRDT state. */
 static void list_hidden(struct crdt_collection *b, struct cell_name name,
                         const struct cell *c, bool adds)
 {
@@ -354,8 +356,9 @@ static void unlist_hidden(struct crdt_collection *b, struct cell_name name,
 
 /* ---- Writing ---- */
 
-/* Reads the stored cell into *old, and removes the cell from the index by cleanup time
- * (B3). Returns whether the cell was in that index. */
+/* Reads the stored CRDT state (cell) with this name into *old. Removes the cell's entry
+ * from the index that schedules cleanup, such as tombstone removal (B3 in
+ * crdt_collection.h). Returns whether the cell had such an entry. */
 static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct buf *room,
                        struct cell_bytes *old)
 {
@@ -367,12 +370,14 @@ static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct 
     return was_ms != 0;
 }
 
-/* Stores a cell, and adds it to the index by cleanup time (B3) unless `due_ms` is 0. The
- * cell must not already be in that index.
+/* Stores the CRDT state (cell) of one element. Unless `due_ms` is 0, also schedules the
+ * cell's cleanup, such as tombstone removal, by adding the cell to the index by cleanup
+ * time (B3 in crdt_collection.h). The cell must not already be in that index.
  *
  * A `due_ms` in the past is raised to the current time. Cleanup has to wait until the
- * cell is causally stable (struct settled), and stability covers a cell only from the
- * time at which the cell reached this replica. */
+ * cell is causally stable, which means that every replica has received its writes. That
+ * is checked by time (struct settled), and the check covers a cell only from the time at
+ * which the cell reached this replica. */
 static void put_cell(struct crdt_collection *b, struct cell_name name,
                      struct cell_bytes cell, int64_t due_ms)
 {
@@ -406,16 +411,21 @@ static void note_head(struct crdt_collection_tree *t, const struct reg *r)
     }
 }
 
+/* Returns the time at which the CRDT state of a collection's TTL (the head cell) needs
+ * cleanup, or 0 for never. Normally that is the collection's expiry time. */
 static int64_t head_due_ms(const struct crdt_collection_tree *t)
 {
-    if (t->until_ms != 0 && t->c.tree.count == 0) return 1; /* Due immediately. */
+    /* The collection has no elements left, but its TTL state still exists. Return a time
+     * in the past (1 ms), so that this state is cleaned up as soon as possible. */
+    if (t->until_ms != 0 && t->c.tree.count == 0) return 1;
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
 }
 
 /* Copies an element's current value from its CRDT state `c` to the ordinary collection
- * that commands read, or removes the element there (B1). If the collection becomes empty
- * or non-empty, also updates the cleanup time (B3) of the cell that holds the
- * collection's TTL (the head). */
+ * that commands read. If `c` has no visible value, removes the element from that
+ * collection instead (B1 in crdt_collection.h). The CRDT state of an empty collection's
+ * TTL needs cleanup, so if the collection becomes empty or non-empty, that cleanup is
+ * also rescheduled (B3). */
 static void show_element(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c)
 {
@@ -445,9 +455,10 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
     struct buf meta = buf_new(b->mem), room = buf_new(b->mem);
     struct cell_bytes old;
 
-    /* Remove the old cell from both indexes. A cell in the index of hidden elements (B4)
-     * is always in the index by cleanup time (B3) too, so B4 is searched only if B3 had
-     * the cell. */
+    /* Remove the element's old state from the index by cleanup time and from the index of
+     * expired but restorable elements (B3 and B4 in crdt_collection.h). Every element in
+     * the second index is also in the first, so the second is searched only if the first
+     * had the element. */
     if (unlist_due(b, name, &room, &old) && name.field.len > 0)
         unlist_hidden(b, name, old, c->reg.lww, w);
     const struct bytes value = cell_encode(&meta, &room, c, w);

@@ -2,44 +2,50 @@
 /* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set,
  * sorted set or list elements have been written to it.
  *
- * A site is one server's replica of a MODE multi shard. A cell (crdt/cell.h) is the CRDT
- * state of one string or element, and holds its concurrent versions. Sites merge a
- * collection cell by cell, so collections converge because cells do. Sites can
- * concurrently give one key different types, so the name of a cell includes a type:
+ * A cell (crdt/cell.h) is the CRDT state of one string or element: its concurrently
+ * written versions and its counter increments. Replicas merge a collection cell by cell,
+ * so collections converge because cells do. Replicas can concurrently give one key
+ * different types, so the name of a cell consists of a type and a field:
  *
- *   type        field               value of a version
- *   string      empty               the string
- *   collection  element's tree key  the element's value or score (collection.h)
- *   collection  empty               the head; see below
- *   mark        empty               none. A tombstone for the last DEL of a collection,
- *                                   used only with CONFLICT lww.
+ *    type        field               the cell holds
+ *    string      empty               the key's string value
+ *    collection  element's tree key  the element's value or score (collection.h)
+ *    collection  empty               the collection's TTL; this cell is called the head
+ *    ITEM_MARK   empty               no value. A tombstone for the last DEL of a
+ *                                    collection, used only with CONFLICT lww.
  *
- * The head is the cell for the TTL of one type's collection. Its value is the i64 expiry
- * time (0 for no TTL), followed by the i64 creation time unless this version created the
+ * Each collection type has its own head. The value of a head is the i64 expiry time (0
+ * for no TTL), followed by the i64 creation time unless this version created the
  * collection. Among concurrent versions, the longest TTL wins.
  *
- * Commands do not read cells. In addition to the tree of cells, the key holds an ordinary
- * collection for each type, with these invariants:
+ * When a client writes to an expired collection, the old elements are not removed,
+ * because another replica may have extended the TTL concurrently. Instead, the versions
+ * and increments in their cells get the collection's expiry time. Such an element is
+ * called hidden, and can still be restored (shard/multi/site_expiry.c).
  *
- *   B1  The collection has exactly the elements whose cells have a value without an
- *       expiry time, each with the value that its cell shows. No clock is needed for
- *       this. Versions and counter rows that have an expiry time are called hidden
- *       (shard/multi/site_expiry.c).
- *   B2  Clients see one type: the most recently created collection that is neither
- *       empty nor expired, or else the string.
- *   B3  A cell that needs cleanup, such as tombstone removal, is listed once under the
- *       time when the cleanup is due. So is a head that has a TTL or no elements.
- *   B4  An element is listed under each expiry time of its hidden parts (feature level
- *       4).
+ * All cells of a key are stored in one tree. Commands do not read that tree. For them,
+ * the key also holds an ordinary collection (collection.h) of each type. The invariants
+ * are:
  *
- * The key's item has the metadata CRDT_COLLECTION_META. Its value is u8 enum
- * crdt_collection_string, the tree of cells as a blob, and for each type a varint
- * creation time, a varint expiry time and the collection as a blob. The tree of cells
- * contains:
+ *    B1  The ordinary collection has exactly the elements whose cells have a value
+ *        without an expiry time, each with the value that results from its cell. Whether
+ *        an expiry time has passed does not matter, so no clock is needed.
+ *    B2  Clients see one type: the most recently created collection that is neither
+ *        empty nor expired, or else the string.
+ *    B3  A cell that needs cleanup, such as tombstone removal, has exactly one entry in
+ *        an index by cleanup time. So does the head of a collection that has a TTL or no
+ *        elements.
+ *    B4  A hidden element has one entry in an index of hidden elements for each expiry
+ *        time in its cell (feature level 4).
  *
- *   cell  u8 type, field -> varint due time, blob meta, value (cell_encode())
- *   B3    u8 255, u64be due time, u8 type, field -> u64 log index of the listing
- *   B4    u8 254, u8 type, u64be expiry time, field -> u64 time of hiding in ms
+ * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8
+ * enum crdt_collection_string, the tree of cells as a blob, and for each type a varint
+ * creation time, a varint expiry time and the ordinary collection as a blob. The tree of
+ * cells also contains the two indexes:
+ *
+ *    cell  u8 type, field -> varint cleanup time, blob meta, value (cell_encode())
+ *    B3    u8 255, u64be cleanup time, u8 type, field -> u64 log index when indexed
+ *    B4    u8 254, u8 type, u64be expiry time, field -> u64 time of hiding in ms
  *
  * The item's value must stay valid until crdt_collection_close(). Functions with a `room`
  * parameter copy their results into that buffer. */
@@ -52,8 +58,9 @@
  * and all those versions must fit in one stored value (a cell). */
 enum { CRDT_COLLECTION_ELEMENT_MAX = 8 << 20 };
 
-/* The metadata that marks an item as a CRDT collection. An ordinary MODE multi string
- * cannot be mistaken for one, because its metadata is always longer. */
+/* The replication metadata that marks a stored key as a CRDT collection (a hash, set,
+ * sorted set or list in MODE multi). A MODE multi string cannot be mistaken for a
+ * collection, because a string's metadata is always longer than one byte. */
 #define CRDT_COLLECTION_META BYTES_OF("B")
 /* Returns whether an item with this metadata is a CRDT collection. */
 static inline bool meta_is_crdt_collection(struct bytes meta)
@@ -61,14 +68,16 @@ static inline bool meta_is_crdt_collection(struct bytes meta)
     return meta.len == 1;
 }
 
-/* The time at which elements are read for the collection that commands see. The time is
- * infinitely late, so every version with an expiry time counts as expired, whatever the
- * clock says (B1). */
+/* The value to use as the current time when computing which elements of a CRDT collection
+ * commands see. This time is infinitely late, so every version that has an expiry time
+ * counts as expired. The visible elements therefore do not depend on the clock (B1 in the
+ * header of this file). */
 #define CRDT_COLLECTION_NOW_MS INT64_MAX
 
 enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
-/* Size of a list element's tree key in MODE multi: the byte PART_LIST, the position
- * number, and the id of the write (its dot: writer and sequence number). */
+/* Size of the key by which a list element is sorted in MODE multi. The key consists of
+ * the byte PART_LIST, the element's 8-byte position number, and the id (writer and
+ * sequence number) of the write that added the element. */
 enum { CRDT_COLLECTION_PLACE_BYTES = 1 + 8 + 16 };
 
 /* Returns whether a CRDT collection can hold this type. */
@@ -84,26 +93,29 @@ struct cell_name {
 #define CELL_STRING ((struct cell_name){.type = ITEM_STRING})
 #define CELL_CLEARED ((struct cell_name){.type = ITEM_MARK})
 
-/* Returns whether `name` refers to the cell that holds a collection's TTL (the head). */
+/* Returns whether `name` refers to the CRDT state (cell) that holds a collection's TTL,
+ * as opposed to an element. That cell is called the head. */
 static inline bool cell_name_is_head(struct cell_name name)
 {
     return crdt_collection_has_type(name.type) && name.field.len == 0;
 }
 
-/* Returns whether the cell uses last-writer-wins. `lww` is true in a keyspace with
- * CONFLICT lww. Heads keep all concurrent versions even then, so that the longest TTL
- * wins. */
+/* Returns whether concurrent writes to the named CRDT state (cell) are resolved by
+ * last-writer-wins. `lww` is true in a keyspace with CONFLICT lww. Even then, the cell
+ * for a collection's TTL keeps all concurrent versions, so that the longest TTL wins. */
 static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 {
     return lww && !cell_name_is_head(name);
 }
 
-struct cell_bytes { /* An encoded cell, for cell_decode(). */
+/* The encoded CRDT state (cell) of one string or element, as input for cell_decode(). */
+struct cell_bytes {
     struct bytes meta, value;
 };
 
-/* Callbacks for page storage, like struct tree_pages but for several trees. Read-only
- * users need only `find` and `read`. */
+/* Callbacks that load and store the nodes (pages) of the trees in a CRDT collection.
+ * Unlike in struct tree_pages, each call names its tree by `id`. Code that only reads
+ * needs only `find` and `read`. */
 struct crdt_collection_pages {
     struct bytes (*find)(void *ctx, struct tree_id id, uint64_t number);
     void (*read)(void *ctx, struct tree_id id, uint64_t number, struct buf *out);
@@ -119,8 +131,8 @@ struct crdt_collection_tree {
     struct tree_pages pages;
     const struct crdt_collection_pages *all;
     int64_t begun; /* Creation time, in microseconds like the timestamps of versions. */
-    /* Expiry time of the collection. INT64_MAX means no TTL. 0 also means no TTL, and
-     * that the cell for the TTL (the head) does not exist. */
+    /* Expiry time of the collection, or INT64_MAX for no TTL. The value is 0 if no CRDT
+     * state for the TTL (the head cell) exists; the collection then has no TTL either. */
     int64_t until_ms;
 };
 
@@ -134,8 +146,9 @@ struct crdt_collection {
     enum crdt_collection_string string;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
     struct buf key;
-    /* The time and log index of the current change, which are recorded in the index by
-     * cleanup time (B3). The caller sets both before writing. */
+    /* The time and log index of the write being applied. Both are needed to schedule
+     * later cleanup, such as tombstone removal (the index B3 in the header of this file).
+     * The caller sets both before writing. */
     struct wall now;
     struct log_index index;
 };
@@ -151,12 +164,14 @@ void crdt_collection_close(struct crdt_collection *b);
 
 /* ---- Reading ---- */
 
-/* Replaces the type, value and expiry time in `item`, which holds a CRDT collection, with
- * those of the hash, set, sorted set or list that clients see (B2). Returns false if no
- * collection is visible. */
+/* `item` holds a CRDT collection, which can have elements of several types. Replaces the
+ * item's type, value and expiry time with those of the collection that clients see: the
+ * most recently created one that is neither empty nor expired (B2 in the header of this
+ * file). Returns false if there is no such collection. */
 bool crdt_collection_show(struct item *item, int64_t now_ms);
-/* Returns whether the key has any element or a string value, ignoring expiry. This is the
- * equivalent of cell_is_key(). */
+/* Returns whether the key has any element or a string value, and so counts in the shard's
+ * number of keys. The key's TTL is ignored, so the result does not depend on the clock.
+ * cell_is_key() is the same test for a plain string. */
 bool crdt_collection_is_key(const struct crdt_collection *b);
 /* Returns the number of elements in the collection of this type. */
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
@@ -173,16 +188,17 @@ static inline const struct crdt_collection_tree *crdt_collection_tree(
  * false. */
 bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
                          struct buf *room, struct cell_bytes *out);
-/* Reads the cell at index `rank` in name order, starting at 0. Returns false after the
- * last cell. */
+/* Reads the name and CRDT state of one element or string (a cell). `rank` is the cell's
+ * index in order of cell names, starting at 0. Returns false if `rank` is past the last
+ * cell. */
 bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct buf *room,
                         struct cell_name *name, struct cell_bytes *out);
-/* Returns the number of cells that sort before this name, whether or not its cell
- * exists. */
+/* Returns the index that the CRDT state (cell) with this name has, or would have, in
+ * order of cell names. The result can be passed to crdt_collection_at(). */
 uint64_t crdt_collection_rank(struct crdt_collection *b, struct cell_name name);
-/* Finds the first element whose tree key is in the range [from, to), and writes that tree
- * key to `field`. An empty `to` means no upper limit. Returns false if the range has no
- * element. Used to execute an EFFECT_CUT. */
+/* Finds the first element whose key in the collection's tree is in the range [from, to),
+ * and writes that key to `field`. An empty `to` means no upper limit. Returns false if
+ * the range has no element. Used to remove a range of elements (EFFECT_CUT). */
 bool crdt_collection_first(const struct crdt_collection *b, enum item_type type,
                            struct bytes from, struct bytes to, struct buf *field);
 
@@ -191,8 +207,9 @@ struct crdt_collection_due {
     int64_t ms;
     struct log_index index;
 };
-/* Finds the cell that is the first to need cleanup, such as tombstone removal (B3).
- * Returns false if no cell needs cleanup. */
+/* Finds the CRDT state (cell) with the earliest time for cleanup, such as tombstone
+ * removal, using the index by cleanup time (B3 in the header of this file). Returns false
+ * if no cell needs cleanup. */
 bool crdt_collection_due(const struct crdt_collection *b, struct buf *room,
                          struct crdt_collection_due *first);
 
@@ -214,8 +231,9 @@ struct crdt_collection_hidden {
     struct cell_name name;
     int64_t until_ms, hidden_ms;
 };
-/* Searches the hidden (expired but still restorable) elements of this type for the
- * earliest expiry time at or after `from_ms` (B4). Returns false if there is none. */
+/* Searches the hidden elements of this type, which have expired with their collection but
+ * can still be restored (B4 in the header of this file). Finds the element with the
+ * earliest expiry time at or after `from_ms`. Returns false if there is none. */
 bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
                                   int64_t from_ms, struct buf *room,
                                   struct crdt_collection_hidden *out);
@@ -228,17 +246,21 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
 
 /* ---- Writing ---- */
 
-/* Stores `c`, the CRDT state of one element or string. Also updates the ordinary
- * collection that commands read (B1) and the indexes (B3, B4). All values in `c` must be
- * loaded, and none may point into `b`. */
+/* Stores `c`, the CRDT state of one element or string. Also updates three things that are
+ * derived from that state: the ordinary collection that commands read, the index by
+ * cleanup time, and the index of expired but restorable elements (B1, B3 and B4 in the
+ * header of this file). All values in `c` must be in memory, and none may point into
+ * `b`. */
 void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c, struct writers *w);
-/* Stores the key's former string item as the string cell of a new CRDT collection. The
- * item's value must be fully loaded. */
+/* Moves a key's existing string or tombstone, `item`, into the new CRDT collection `b`.
+ * The key keeps that state beside its elements, because replicas can concurrently give
+ * one key different types. The item's whole value must be in memory. */
 void crdt_collection_adopt(struct crdt_collection *b, const struct item *item);
 
 /* Returns whether a write to a collection, received from another replica, is well-formed.
- * `name` must not be the cell that holds the key's string value. */
+ * `name` identifies the element or TTL that the write changes, and must not be
+ * CELL_STRING. */
 MUST_USE bool crdt_collection_takes_write(struct cell_name name, const struct write *w,
                                           bool lww);
 /* Returns whether a collection's cell (CRDT state), received from another replica, is

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Merges the concurrent versions of a MODE multi value by their merge rule (bits,
- * HyperLogLog union, highest or lowest score) and adds the counter. */
+/* Computes the value that clients see in MODE multi. Concurrent versions are combined by
+ * their merge rule (bit by bit, HyperLogLog union, highest or lowest score), and then the
+ * increments of all replicas are added. */
 #include "data/multi/merged.h"
 
 #include <math.h>
@@ -29,8 +30,8 @@ static bool is_sketch(struct bytes value)
     return value.at != NULL && hll_is_sketch(value);
 }
 
-/* Writes the union of the HyperLogLog versions to `out`. Returns false if one is
- * corrupt. */
+/* Writes to `out` the union of the concurrently written HyperLogLogs in `alive`. Returns
+ * false if one of them is corrupt. */
 static bool put_union(struct buf *out, struct edited alive)
 {
     struct hll h = {0};
@@ -94,7 +95,8 @@ struct bytes merged_value(const struct cell *c, const struct shown *shown,
         return result;
     if (type != ITEM_ZSET)
         return number_put_sum(room, base, shown->sum) ? buf_bytes(room) : base;
-    /* The sum is finite, so adding it to an infinite score cannot give NaN. */
+    /* The sum of the increments is finite, so adding that sum to an infinite score cannot
+     * give NaN. */
     const double score = base.len > 0 ? score_load(base.at) : 0;
     score_store(buf_extend(room, SCORE_BYTES), score + shown->sum.part);
     return buf_bytes(room);

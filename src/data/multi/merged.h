@@ -2,11 +2,12 @@
 /* Computes the value that clients see for a cell, which is the CRDT state of one key or
  * element in MODE multi (crdt/cell.h).
  *
- * A cell holds concurrent versions of the value and counter rows, which are the
- * increments of each writer. The latest version is the base. If that version has a merge
- * rule (crdt/rule.h), the concurrent versions are merged into the base. Then the counter
- * rows are added. The result depends only on the cell and the time, so all replicas that
- * have the same writes show the same value. */
+ * A cell holds two things: the concurrently written versions of the value, and the
+ * increments (as from INCR) that each replica has made. The value starts as the latest
+ * version. If that version has a merge rule (crdt/rule.h), such as the union of
+ * HyperLogLogs, the concurrent versions are merged into the value. Then the increments
+ * are added. The result depends only on the cell and the time, so all replicas that have
+ * the same writes show the same value. */
 #pragma once
 
 #include "crdt/cell.h"

@@ -36,8 +36,9 @@ void eval_vset(const struct command_call *call)
     reply_ok(call->reply);
 }
 
-/* Implements one shard's part of CONFLICTS. The server passes the count as the only
- * argument. */
+/* Implements one shard's part of CONFLICTS, which lists recent conflicts between
+ * concurrent writes. The server passes the maximum number of conflicts to list as the
+ * only argument. */
 void eval_conflicts(const struct command_call *call)
 {
     const struct view_many *many = call->view->many;

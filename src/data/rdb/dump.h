@@ -66,13 +66,15 @@ void dump_put_head(struct buf *out, const struct collection *c, enum item_type t
 void dump_put_length(struct buf *out, uint64_t len);
 /* Appends a score as a binary double. */
 void dump_put_score(struct buf *out, double score);
-/* Appends the version and the checksum. `crc` is the checksum of the payload so far. The
- * version is the oldest one that supports `kind`. */
+/* Appends the RDB version and the checksum that end a DUMP payload. `crc` is the checksum
+ * of the payload so far. The version is the oldest one that supports the RDB type
+ * `kind`. */
 void dump_put_tail(struct buf *out, enum dump_kind kind, uint64_t crc);
 
-/* Starts iterating over the elements in the order in which DUMP writes them. That is
- * insertion order for a hash that stores it. A set is written in tree order, because
- * RESTORE can derive the order of a set from its members. */
+/* Starts iterating over a collection's elements in the order in which DUMP writes them. A
+ * small hash that stores its insertion order is written in that order. A set is written
+ * in the order of its tree, because the order that clients see follows from the members
+ * alone. */
 void dump_walk_begin(struct ordered_walk *w, const struct collection *c,
                      enum item_type type);
 
@@ -96,8 +98,9 @@ struct undumped {
     bool timed; /* The payload is a hash with field TTLs. */
     enum item_type type;
     uint64_t elements;
-    /* The string itself, or for a collection the tree key and value of each element as
-     * blobs. The caller creates and frees this buffer. */
+    /* The decoded value. For a string, the string itself. For a collection, each
+     * element's key in the collection's tree and then its value, both length-prefixed.
+     * The caller creates and frees this buffer. */
     struct buf value;
 };
 

@@ -17,7 +17,8 @@
 enum { LISTPACK_HEAD = 4 + 2 };
 
 struct listpack {
-    struct buf bytes; /* The caller must free this buffer. */
+    /* The encoded listpack. The caller of listpack_new() must free this buffer. */
+    struct buf bytes;
     uint64_t items;
 };
 

@@ -14,8 +14,8 @@ static void read_large(void *ctx, const struct element *element, struct buf *out
     elements_read(ctx, element, out);
 }
 
-/* put_stream() and put_elements() append a collection's payload. They return false if
- * they stopped early because it exceeded `most` bytes. */
+/* put_stream() and put_elements() append a collection's DUMP payload to `out`. They
+ * return false if they stopped early because the payload exceeded `most` bytes. */
 static bool put_stream(struct elements *e, uint64_t most, struct buf *out)
 {
     struct stream_dump d;
@@ -106,7 +106,9 @@ void eval_dump(const struct command_call *call)
 struct options {
     bool replace, absolute, idle, frequency;
     bool is_part; /* The AT option was given: the payload is part of a collection. */
-    int64_t at;   /* Number of elements that precede the part. */
+    /* The argument of AT: the number of the collection's elements that earlier RESTORE
+     * calls have added. */
+    int64_t at;
 };
 
 static enum error_code options_read(const struct command_call *call, struct options *o)
@@ -194,11 +196,12 @@ static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
     return bytes_equal(buf_bytes(&e->field), value);
 }
 
-/* Returns whether `part` is the next part of a collection that is being restored in
- * parts. `at` is the number of elements in the earlier parts, so the collection must
- * normally have exactly that many. In a hash with field TTLs, some of those fields may
- * have expired. Parts arrive in tree order, so the first field of `part` must then sort
- * after all existing fields. */
+/* A large collection is restored in several parts. Returns whether `part` is the next
+ * part for the collection `e`. `at` is the number of elements in the earlier parts, so
+ * `e` must normally have exactly that many. A hash with field TTLs may have fewer,
+ * because fields may have expired. For such a hash, the first field of `part` must
+ * instead sort after all existing fields, because parts arrive in the order of the hash's
+ * tree. */
 static bool follows(const struct elements *e, const struct undumped *part, uint64_t at)
 {
     struct cursor in = cursor_of(buf_bytes(&part->value));
@@ -209,9 +212,10 @@ static bool follows(const struct elements *e, const struct undumped *part, uint6
            tree_rank(&e->c.tree, first) == collection_count(&e->c, e->type);
 }
 
-/* Adds a part of a large collection, as sent when restoring a backup. A part may be sent
- * again: if the collection already has the part's elements, the reply is the element
- * count. */
+/* Adds one part of a large collection that a backup restore sends in several RESTORE
+ * calls, and replies OK. A part may be sent twice. If the collection already has the
+ * part's elements, nothing changes, and the reply is the collection's number of
+ * elements. */
 static void put_part(const struct command_call *call, const struct undumped *part,
                      uint64_t at)
 {

@@ -63,7 +63,9 @@ static void node_begin(struct node *n, struct stream_id id, const struct stream_
 
     n->id = id;
     buf_put(&n->shape, f->shape.at, f->shape.len);
-    listpack_put_number(&n->pack, 0); /* Live entry count; put_node() sets it. */
+    /* Placeholder for the number of undeleted entries in this listpack. put_node() fills
+     * in the number. */
+    listpack_put_number(&n->pack, 0);
     listpack_put_number(&n->pack, 0);
     listpack_put_number(&n->pack, (int64_t)f->n);
     for (struct cursor names = f->names; get_blob(&names, &name);)
@@ -102,7 +104,8 @@ static void add_entry(struct stream_dump *d, struct node *n, struct bytes shapes
     d->done++;
 }
 
-/* Appends the next node of entries. Returns false if no entry is left. */
+/* Appends the next batch of stream entries as one listpack, which Redis calls a node.
+ * Returns false if no entry is left. */
 static bool put_node(struct stream_dump *d, struct bytes shapes, struct buf *out)
 {
     static_assert(STREAM_NODE_ENTRIES <= INT8_MAX,
@@ -187,8 +190,8 @@ static void put_consumer(struct stream_dump *d, struct counted *pending, struct 
     for (; has_room(d) && stream_next(&d->owned); ids.n++) {
         put_raw_id(d, &ids.all, d->owned.at.id);
         put_pending(d, d->owned.at, &pending->all);
-        /* The tree stores a pending entry twice: by ID (PENDING) and by consumer
-         * (OWNED). */
+        /* `done` counts the elements of the stream's tree, and the tree stores a pending
+         * entry twice: by ID (PENDING) and by consumer (OWNED). */
         d->done += 2;
     }
     if (has_room(d)) leave(&d->owned, &d->in_consumer);
@@ -259,7 +262,9 @@ void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elemen
     for (; has_room(d) && enter(d, &d->groups, &d->consumers, &d->in_group); groups.n++)
         put_group(d, &groups.all);
     put_counted(out, &groups);
-    /* The whole stream has been written. Set `done` explicitly, because a tree received
-     * from another server could contain elements that the walks do not reach. */
+    /* If this part still has space, the whole stream has been written, so mark all
+     * elements of the stream's tree as done. Counting alone could fall short, because a
+     * tree received from another server could contain elements that the iterators never
+     * visit. */
     if (has_room(d)) d->done = d->c->tree.count;
 }

@@ -26,7 +26,8 @@
 
 enum { STREAM_RAW_ID = 16, STREAM_ENTRY_DELETED = 1, STREAM_ENTRY_SAME_NAMES = 2 };
 
-/* Appends a large element value that the tree did not load. */
+/* Appends to `out` the value of a stream entry that is so large that it is stored outside
+ * the stream's tree and was not loaded. */
 typedef void stream_dump_read(void *ctx, const struct element *element, struct buf *out);
 
 struct stream_dump {
@@ -34,12 +35,16 @@ struct stream_dump {
     stream_dump_read *read;
     void *ctx;
     enum dump_kind kind;
-    uint64_t done; /* Number of tree elements covered by the parts so far. */
+    /* Number of elements of the stream's tree (entries, groups, consumers and pending
+     * entries) that have been dumped so far. */
+    uint64_t done;
     struct stream_walk entries, groups, consumers, owned;
-    /* Whether the iterator `consumers` is open, and whether `owned` is open. */
+    /* `in_group`: the iterator `consumers` is open on a consumer group. `in_consumer`:
+     * the iterator `owned` is open on a consumer's pending entries. */
     bool in_group, in_consumer;
-    /* `bytes` is the size of the part being written. The part ends when `bytes` reaches
-     * `bytes_max` or `done` reaches `done_max`. */
+    /* A large stream is dumped in parts. `bytes` is the size of the part being written.
+     * The part ends when `bytes` reaches `bytes_max`, or when the count of dumped
+     * elements (`done`) reaches `done_max`. */
     uint64_t bytes, bytes_max, done_max;
 };
 
@@ -48,7 +53,8 @@ void stream_dump_open(struct stream_dump *d, const struct collection *c,
                       stream_dump_read *read, void *ctx);
 /* Frees the memory of a dump. */
 void stream_dump_close(struct stream_dump *d);
-/* Appends the next part, without the version and checksum. The part ends shortly after it
- * exceeds `bytes_max` or `elements_max`. */
+/* Appends a DUMP payload with the next part of the stream, without the trailing RDB
+ * version and checksum. The part ends shortly after it exceeds `bytes_max` bytes or
+ * `elements_max` elements. */
 void stream_dump_part(struct stream_dump *d, uint64_t bytes_max, uint32_t elements_max,
                       struct buf *out);

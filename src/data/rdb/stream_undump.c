@@ -10,12 +10,13 @@ struct reader {
     struct reading *r;
     struct cursor *in;
     enum dump_kind kind;
-    /* While entries are being read, describes the entries so far. */
+    /* The stream's length, last ID and other counters. While entries are being read, the
+     * values cover only the entries read so far. */
     struct stream_head head;
     struct stream_id first;
     struct buf room, group_room, node_shape, shape, value;
-    /* Pending entries without a consumer so far: maps the hash of a raw ID to the entry's
-     * position in the payload. */
+    /* The current group's pending entries that no consumer in the payload has listed yet.
+     * Maps the hash of an entry's 16-byte ID to the entry's position in the payload. */
     struct omap *unowned;
 };
 
@@ -131,7 +132,9 @@ static bool take_head(struct reader *s)
 {
     struct stream_head *head = &s->head;
     const struct stream_id top = head->last;
-    struct stream_id first; /* Read but ignored; the entries determine the first ID. */
+    /* The stream's first ID according to the payload. The value is read but ignored,
+     * because the entries determine the first ID. */
+    struct stream_id first;
 
     if (!undump_count(s->in, &head->added) || head->added != head->length) return false;
     if (!get_id(s->in, &head->last) || stream_id_less(head->last, top)) return false;

@@ -27,9 +27,9 @@ static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
 
 /* ---- Elements ---- */
 
-/* Returns whether the element with the tree key r->key has not occurred earlier in the
- * payload. Only 64-bit hashes are compared, so about one in 30 million payloads of the
- * maximum size is wrongly rejected as having a duplicate. */
+/* Returns false if the DUMP payload has already had an element with the key r->key (a key
+ * in the collection's tree). Only 64-bit hashes of the keys are compared, so about one in
+ * 30 million payloads of the maximum size is wrongly rejected as having a duplicate. */
 static bool is_new(struct reading *r)
 {
     if (r->key.at[0] == PART_LIST || r->key.at[0] == PART_ENTRIES) return true;
@@ -63,7 +63,9 @@ static bool put_scored(struct reading *r, double score)
     uint8_t bytes[SCORE_BYTES];
 
     if (isnan(score)) return false;
-    r->n++; /* A member is stored twice in the tree, so it counts twice. */
+    /* A sorted set stores each member twice, by score and by name, so a member counts
+     * twice against the limit on elements. */
+    r->n++;
     score_store(bytes, score);
     return put_named(r, (struct bytes){bytes, sizeof bytes});
 }
@@ -281,8 +283,8 @@ static bool take_score(struct reading *r, bool as_text)
     return get_bytes(&r->in, len, &b) && take_scored(r, b);
 }
 
-/* Decodes a collection in a plain kind: a count, then separate strings. In a sorted set,
- * a score follows each member. */
+/* Decodes a collection in one of the plain (not compact) RDB encodings: a count, then
+ * separate strings. In a sorted set, a score follows each member. */
 static bool take_plain(struct reading *r, enum dump_kind kind, struct buf *room)
 {
     const bool scored = r->type == ITEM_ZSET;
@@ -345,8 +347,9 @@ static bool take_timed_pack(struct reading *r, struct buf *room)
     while (cursor_left(&items.in) > 0) {
         if (!listpack_get(&items, &s) || !take(r, s) || !listpack_get(&items, &s))
             return false;
-        /* Read the expiry time through a copy of the reader. `s` may point into the
-         * number buffer of `items`, which the next read would overwrite. */
+        /* Read the expiry time through a copy of the listpack reader. If the field's
+         * value `s` is an integer, `s` points into a buffer inside `items`, which the
+         * next read from `items` would overwrite. */
         struct listpack_reader next = items;
         if (!listpack_get_number(&next, &ms) || !put_timed(r, s, (uint64_t)ms))
             return false;

@@ -19,7 +19,8 @@ struct reading {
     struct buf name; /* A field name or member that is waiting for its value or score. */
     bool named;
     struct buf key;
-    struct omap *seen; /* Hashes of the tree keys so far, to detect duplicates. */
+    /* Hashes of the keys of the elements decoded so far, to detect duplicate elements. */
+    struct omap *seen;
     /* Number of elements so far, and bytes produced by LZF decompression. */
     uint64_t n, expanded;
     enum error_code refusal;

@@ -29,7 +29,8 @@ MUST_USE bool function_undump(struct scripts *s, struct bytes payload,
  * `functions`. */
 MUST_USE bool function_names_free(struct cursor functions, const struct functions *set,
                                   struct buf *why);
-/* Returns whether this number of libraries and total size are within the limits. */
+/* Returns whether a server may hold this many function libraries with a total size of
+ * `bytes`. If not, appends the error text to `why`. */
 MUST_USE bool function_room(uint32_t libraries, size_t bytes, struct buf *why);
 
 /* Returns the Lua sandbox in which the library's code has run, creating it on first use.

@@ -25,8 +25,12 @@ enum {
     "least one character long"
 
 struct loading {
-    struct script_run run; /* Needed by redis.log(). */
-    struct buf *record;    /* Receives the encoded functions. */
+    /* A script state for the library's code, needed because that code may call
+     * redis.log(). */
+    struct script_run run;
+    /* The library's stored form. Each function that the code registers is appended
+     * here. */
+    struct buf *record;
     uint32_t n;
 };
 

@@ -109,7 +109,9 @@ static void run_script(struct script_run *r, struct sandbox *sandbox)
                      (int)why.len, (const char *)why.at);
     } else if (!done) {
         if (call->view->bugs.script_undone) *call->stopped = true;
-        if (r->error.len == 0) /* Lua ran out of memory before on_error() could run. */
+        /* on_error() normally formats the error text. The text is empty if Lua ran out of
+         * memory before on_error() could run. */
+        if (r->error.len == 0)
             buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
@@ -220,7 +222,8 @@ void eval_fcall(const struct command_call *call)
     struct buf why = scratch_new(call);
     struct sandbox *sandbox = function_sandbox(call->scripts, f.library, &why);
     if (sandbox != NULL) run_script(&r, sandbox);
-    /* A different sennit version accepted the library, but this one cannot load it. */
+    /* The library failed to load. That happens if a different sennit version accepted the
+     * library in FUNCTION LOAD, but this version cannot load it. */
     else
         reply_errorf(call->reply, "ERR %.*s", (int)why.len, (const char *)why.at);
     buf_free(&why);

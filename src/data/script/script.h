@@ -19,8 +19,8 @@
 #include "script/cache.h"
 
 enum {
-    /* Assumed duration of one Lua instruction. If there is no clock, this converts a
-     * script's time limit to a number of instructions. */
+    /* Assumed duration of one Lua instruction. The simulator gives scripts no clock, so
+     * there this constant converts a script's time limit to a number of instructions. */
     SCRIPT_NS_PER_STEP = 40,
     /* Maximum total size of a script's writes and pub/sub messages. The same limit
      * applies separately to the script's reply. */
@@ -38,12 +38,14 @@ struct script_run {
     bool reads_only;
     uint8_t resp; /* The RESP version of the replies that the script receives. */
     uint64_t random;
-    /* The value of script_output_bytes() when the script began. */
+    /* The size of the request's writes and pub/sub messages (script_output_bytes()) when
+     * the script began. Only later output counts against the script's limit. */
     uint64_t output_before;
     struct buf heard; /* The reply to the script's last command. */
     struct buf found; /* The matches of the running KEYS or SCAN. */
     struct buf error; /* The error text for the reply if the script fails. */
-    /* Why the script was stopped or its result cannot be returned. */
+    /* The error code if sennit stopped the script or cannot return its result. Otherwise
+     * ERROR_NONE. */
     enum error_code refused;
 };
 
@@ -61,8 +63,9 @@ uint64_t script_output_bytes(const struct command_call *call);
 
 /* Returns whether the command is KEYS, SCAN, DBSIZE or RANDOMKEY. */
 bool script_lists_keys(const struct command *c);
-/* Executes KEYS, SCAN, DBSIZE or RANDOMKEY in the script's shard, and writes the reply to
- * r->heard. May stop the script. */
+/* Executes KEYS, SCAN, DBSIZE or RANDOMKEY for a script, on the shard where the script
+ * runs, and writes the reply to r->heard. If the script reaches a limit, raises a Lua
+ * error that ends the script. */
 void script_list_keys(lua_State *L, struct script_run *r,
                       const struct command_call *call);
 

@@ -13,8 +13,12 @@
 #include "script/struct.h"
 
 enum {
-    ARG_STEPS = 30,       /* Steps charged for each argument of a command. */
-    FRACTION_STEPS = 100, /* Steps charged for formatting a non-integer number. */
+    /* Lua instructions (steps) charged to the script's limit for each argument of
+     * redis.call(). */
+    ARG_STEPS = 30,
+    /* Lua instructions (steps) charged to the script's limit for converting a non-integer
+     * number to text. */
+    FRACTION_STEPS = 100,
     KEYS_PER_STEP = 4,
     REPLICATE_ALL = 3,
     WARNING = 3,
@@ -142,8 +146,8 @@ static void check_keys(lua_State *L, struct script_run *r, const struct command 
     }
 }
 
-/* Evaluates a command for the script. Returns the number of steps to charge for its run
- * time and its writes. */
+/* Evaluates a command for the script. Returns the command's cost, including its writes,
+ * as the number of Lua instructions (steps) to charge to the script's limit. */
 static size_t run(lua_State *L, struct script_run *r, const struct command *c,
                   const struct bytes *args, uint32_t n_args)
 {

@@ -10,7 +10,9 @@
 
 enum {
     SCAN_DEFAULT_COUNT = 10,
-    STEPS_PER_KEY = 4, /* Instructions charged for each key that a scan examines. */
+    /* Lua instructions charged to the script's limit for each key that KEYS or SCAN
+     * examines. */
+    STEPS_PER_KEY = 4,
 };
 
 /* Selects the bits of a SCAN cursor that give a position in the shard's iteration order
@@ -23,8 +25,10 @@ struct listing {
     const struct bytes *type; /* The TYPE filter, or NULL for any type. */
     uint64_t count;           /* Number of keys still to be examined. */
     uint64_t from; /* The position in the shard's iteration order at which to continue. */
-    struct key_place end; /* All matching keys are before this position. */
-    uint64_t n_found;     /* Number of keys in script_run.found. */
+    /* The position in the shard's iteration order at which the scan ends. No later key
+     * can match the pattern. */
+    struct key_place end;
+    uint64_t n_found; /* Number of keys in script_run.found. */
 };
 
 /* Reads the arguments of SCAN.  Returns the error if one is invalid. */
@@ -86,8 +90,8 @@ static void scan_once(struct script_run *r, const struct command_call *call,
     r->heard.len = 0;
 }
 
-/* Replies to KEYS or SCAN. The limits of the script are checked after each part of the
- * scan. */
+/* Replies to a script's KEYS or SCAN. The keys are examined in batches, and the script's
+ * limits are checked after each batch. */
 static void list_keys(lua_State *L, struct script_run *r, const struct command_call *call,
                       struct listing *l)
 {

@@ -34,7 +34,9 @@ static void push_line(lua_State *L, struct cursor *in)
 
 struct aggregate {
     char type;
-    int64_t n, done; /* Total and converted values. A map's keys count as values. */
+    /* Number of values in the RESP array, map or set, and how many have been converted to
+     * Lua. A map's keys count as values. */
+    int64_t n, done;
 };
 
 static void end_table(lua_State *L, const struct aggregate *a)
@@ -124,7 +126,8 @@ void script_push(lua_State *L, struct bytes reply)
 
 /* ---- From a script's result to a reply ---- */
 
-/* Table kinds. A value of 0 or more is the length of an array. */
+/* The RESP type that a Lua table is converted to: MAP, SET, or for an array its length (0
+ * or more). */
 enum { MAP = -1, SET = -2 };
 enum { STEPS_PER_VALUE = 8 };
 

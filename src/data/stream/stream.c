@@ -208,8 +208,8 @@ static uint64_t trimmed(struct stream *s, const struct trim *t)
     return t->approximate ? whole_nodes(s, t, excess(s, t)) : excess(s, t);
 }
 
-/* Returns whether the trim is within the limit for one command. If not, replies with an
- * error. */
+/* Returns whether one command may remove as many stream entries as the trimming options
+ * `t` select. If not, replies with an error. */
 static bool may_trim(struct stream *s, const struct trim *t)
 {
     return t->by == TRIM_NONE || s->head.length <= ELEMENTS_READ_MAX ||
@@ -267,7 +267,9 @@ static bool add_id_parse(struct bytes text, struct add *a)
 
 static bool add_read(const struct command_call *call, struct add *a)
 {
-    enum { FRAME_BYTES = 10 }; /* Maximum overhead of one string in a DUMP. */
+    /* Maximum number of bytes that a DUMP payload adds to each field name or value of a
+     * stream entry. */
+    enum { FRAME_BYTES = 10 };
     uint64_t bytes = 0;
     uint32_t at = 2;
 

@@ -31,8 +31,10 @@ struct stream {
     struct stream_head head;
     struct bytes group_name; /* Name of the current consumer group. */
     struct stream_group group;
-    struct buf value;        /* Scratch buffer for encoding a value. */
-    uint64_t given;          /* Number of reply elements so far, for the read limit. */
+    struct buf value; /* Scratch buffer for encoding a value. */
+    /* Number of elements in the reply so far. One command may return only a limited
+     * number. */
+    uint64_t given;
     enum error_code refusal; /* The error, if the reply has reached a limit. */
 };
 
@@ -47,14 +49,16 @@ bool stream_exists(const struct stream *s);
 void stream_put(struct stream *s, const struct stream_key *key, struct bytes value);
 /* Removes an entry, group, consumer or pending entry, and returns whether it existed. */
 bool stream_remove(struct stream *s, const struct stream_key *key);
-/* Emits the effect that stores the IDs and the entries-added counter in s->head. */
+/* Emits the effect that stores the stream's last ID, greatest deleted ID and count of
+ * entries ever added. The values are taken from s->head. */
 void stream_head_put(struct stream *s);
 /* Implements XDEL and XACK. Removes the IDs in the arguments from index `at` on, and
  * replies with the number removed. `scope` selects what to remove: the stream's entries,
  * or a consumer group's pending entries. */
 void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
-/* Returns whether the stream already contains what a PUT effect with this field and value
- * would store. */
+/* Returns whether the stream already has the entry, group, consumer or pending entry that
+ * `field` and `value` encode, in the format of a PUT effect. RESTORE uses this to
+ * recognize a part of a stream that is sent twice. */
 bool stream_has(struct elements *e, struct bytes field, struct bytes value);
 /* Copies the stream at `from`, with its consumer groups, to the key `to`, which must not
  * exist. */

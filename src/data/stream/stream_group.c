@@ -106,7 +106,8 @@ static bool position_read(const struct stream *s, struct stream_id *id)
     if (call->n_args > ARGS_MAX) return stream_refuse_subcommand(call, "XGROUP");
     if (bytes_equal(call->args[4], BYTES_OF("$"))) return true;
     if (call->command->id == COMMAND_XGROUP_SETID && call->args[4].len == 1)
-        return stream_arg_bound(call, 4, false, id); /* SETID also accepts "-" and "+". */
+        /* XGROUP SETID also accepts "-" and "+" for the lowest and highest ID. */
+        return stream_arg_bound(call, 4, false, id);
     return stream_arg_id(call, 4, id);
 }
 

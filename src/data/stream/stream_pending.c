@@ -101,7 +101,8 @@ static void reply_summary(struct stream *s)
 struct filter {
     struct stream_id from, to;
     int64_t idle_ms, count;
-    const struct bytes *consumer; /* Only this consumer's entries, or NULL for all. */
+    /* The consumer whose pending entries XPENDING lists, or NULL for all consumers. */
+    const struct bytes *consumer;
 };
 
 static bool filter_read(const struct command_call *call, struct filter *f)
@@ -191,8 +192,9 @@ static bool claim_begin(const struct command_call *call, struct claim *c)
            stream_arg_name(call, 3);
 }
 
-/* Claims one entry if it qualifies. If the entry was deleted from the stream, removes it
- * from the pending entries and returns false. */
+/* Transfers the pending entry `id` to the claiming consumer, if the entry has been idle
+ * long enough or FORCE applies. If the entry was deleted from the stream, removes it from
+ * the pending entries and returns false. Otherwise returns true. */
 static bool claim_one(struct stream *s, struct claim *c, struct stream_id id)
 {
     const struct stream_key key = stream_pending_key(s, id);

@@ -10,7 +10,8 @@ struct read {
     int64_t timeout_ms; /* The BLOCK timeout; 0 means no timeout. */
     uint64_t most;      /* Maximum number of entries per stream. */
     uint32_t group_at;  /* Argument index of the group name. The consumer is next. */
-    /* Argument index and number of the keys. Their IDs follow them. */
+    /* Index of the first key argument, and the number of keys. One ID per key follows the
+     * keys. */
     uint32_t keys_at, n_keys;
     enum error_code refusal;
 };

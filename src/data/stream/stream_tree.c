@@ -372,8 +372,9 @@ bool stream_has_gap(const struct stream_head *head, struct stream_id first,
            !stream_id_less(head->deleted, from);
 }
 
-/* Counting the elements in the tree would give a result in more cases. This function
- * returns STREAM_UNKNOWN wherever Redis does, because clients expect the same replies. */
+/* This function returns STREAM_UNKNOWN wherever Redis does, because clients expect the
+ * same replies. That is deliberate: counting the stored entries could give a number in
+ * some of those cases. */
 int64_t stream_added_upto(const struct stream_head *head, struct stream_id first,
                           struct stream_id id)
 {
@@ -543,7 +544,9 @@ void stream_apply(struct collection *c, const struct effect *e)
                             .room = buf_new(c->tree.own.mem)};
     struct stream_key key;
 
-    /* Ignore an effect from another server that was meant for a different type. */
+    /* Ignore an effect whose field is not a valid key for a stream's tree. Such an effect
+     * was meant for a different type of collection, and can only come from another
+     * server. */
     if (!effect_key(e, &key)) return;
     if (key.part == PART_PENDING)
         change_pending(&change, &key, e);

@@ -90,11 +90,14 @@ struct stream_head {
 
 struct stream_group {
     struct stream_id last;
-    int64_t read; /* Number of entries ever added up to `last`, or STREAM_UNKNOWN. */
+    /* The group's entries-read counter: how many entries were ever added to the stream up
+     * to the ID `last`. STREAM_UNKNOWN if that cannot be determined. */
+    int64_t read;
 };
 
 struct stream_consumer {
-    /* `active_ms` is STREAM_UNKNOWN until the consumer has received an entry. */
+    /* The Unix times in ms at which the consumer last asked for entries and last received
+     * entries. `active_ms` is STREAM_UNKNOWN until the consumer has received an entry. */
     int64_t seen_ms, active_ms;
 };
 
@@ -135,8 +138,8 @@ struct stream_fields {
 void stream_fields_begin(struct buf *out, struct bytes shape);
 /* Appends the value of the next field. */
 void stream_fields_put(struct buf *out, struct bytes value, bool is_last);
-/* Starts reading the fields of a stored entry. `shapes` is the list in the stream's
- * head. */
+/* Starts reading the fields of a stored entry, `value`. `shapes` holds the lists of field
+ * names that the stream's entries share, and comes from struct stream_head. */
 void stream_fields_open(struct stream_fields *f, struct bytes shapes, struct bytes value);
 /* Reads the next field's name and value. Returns false after the last field. */
 bool stream_fields_next(struct stream_fields *f, struct bytes *name, struct bytes *value);

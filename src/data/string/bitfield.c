@@ -5,10 +5,12 @@
 #include "base/text.h"
 #include "data/string/edit.h"
 
-__extension__ typedef __int128 wide; /* Holds the sum of any field and any increment. */
+/* An integer type wide enough to add any increment to any BITFIELD value without
+ * overflow. */
+__extension__ typedef __int128 wide;
 
-/* Maximum number of SET and INCRBY operations per command, because each may copy a chunk
- * of the string. */
+/* Maximum number of SET and INCRBY operations in one BITFIELD command. A long string is
+ * stored in chunks, and each operation may copy a whole chunk. */
 enum { WRITES_MAX = 16384 };
 
 enum verb { VERB_GET = 0, VERB_SET, VERB_INCRBY, VERB_OVERFLOW, VERB_END };
@@ -168,9 +170,10 @@ static bool run_begin(struct run *r)
     eval_key_find(r->call, r->call->args[1], &r->item);
     if (!eval_is_string(r->call, &r->item)) return false;
     if (r->end <= eval_value_len(r->call, &r->item)) return true;
-    /* The string must grow even if no bit changes. MODE multi merges concurrent edits by
-     * the bits that each edit changed, so report an empty range. The write then
-     * overwrites no concurrent edit. */
+    /* The command writes past the end of the string, so the string must grow even if no
+     * bit changes. MODE multi merges concurrent edits by the bit ranges that each edit
+     * changed. Report an empty range for the growth, so that the growth overwrites no
+     * concurrent edit. */
     eval_merge_by(r->call, MERGE_BITS, &(struct bit_range){0, 0, true});
     return run_edit(r);
 }

@@ -42,8 +42,9 @@ static void bits_bound(struct bits *b, int64_t first, int64_t last, int64_t unit
     b->to = (uint64_t)((last + 1) * unit);
 }
 
-/* Reads the next window of the range into b->window, padded to whole 64-bit words. A bit
- * in the window is 1 if it is inside the range and equals `bit` in the string. */
+/* Reads the next section of the bit range (at most WINDOW_BYTES) into b->window, padded
+ * to whole 64-bit words. A bit in b->window is set if the string's bit is inside the
+ * range and equals `bit`. */
 static void bits_next(struct bits *b, bool bit)
 {
     const uint64_t first = b->from / 8, rest = (b->to + 7) / 8 - first;

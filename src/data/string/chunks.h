@@ -13,8 +13,9 @@
 #include "data/collection/collection.h"
 
 enum {
-    /* Two chunks fill a tree page, and a chunk is small enough to be stored inside a
-     * page. */
+    /* Size of one chunk of a long string. The size is chosen so that two chunks fill a
+     * page of the tree, and so that a chunk is not stored outside the page as a large
+     * value. */
     CHUNK_BYTES = 920,
     CHUNK_KEY_BYTES = 1 + 4,
 };

@@ -118,8 +118,8 @@ static void cut_into_chunks(struct edit *e)
 bool edit_begin(struct edit *e, const struct command_call *call, const struct item *old,
                 uint64_t end, uint64_t written)
 {
-    /* The data is held three times: in the log entry, the overlay and the committed
-     * state. */
+    /* Bytes that are written to a chunked string need memory three times: in the log
+     * entry, in the uncommitted changes (the overlay) and in the committed state. */
     enum { CUT_COPIES = 3 };
     const uint64_t had = eval_value_len(call, old);
     const uint64_t cut = written + (old->type == ITEM_STRING ? had : 0);

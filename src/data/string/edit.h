@@ -18,8 +18,9 @@
 #include "data/eval.h"
 
 enum {
-    /* Strings up to this length are never split into chunks. The limit is above the
-     * length of any number, and below the length of a dense HyperLogLog. */
+    /* Strings up to this length are never split into chunks; each edit logs the whole
+     * string. The limit is high enough that a string holding a number is never split, and
+     * low enough that a dense HyperLogLog is. */
     EDIT_WHOLE_MAX = 8 * 1024,
     /* Maximum size of a string that is split into chunks. Each replica splits the whole
      * string in one event loop iteration, so a larger string would stall the server. */
@@ -29,10 +30,13 @@ enum {
 struct edit {
     const struct command_call *call;
     struct item old;
-    uint64_t len;     /* Length of the string after the edit. */
-    uint64_t reached; /* For a chunked string: the length after the writes so far. */
+    uint64_t len; /* Length of the string after the edit. */
+    /* For a string that is stored in chunks: its length after the edit_write() calls so
+     * far. */
+    uint64_t reached;
     bool in_chunks;
-    /* For an unchunked string: the new value, starting at offset `begin`. */
+    /* For a string that is not stored in chunks: a buffer that holds the whole new value,
+     * starting at offset `begin` of the buffer. */
     struct buf whole;
     size_t begin;
 };

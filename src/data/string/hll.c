@@ -205,7 +205,8 @@ static double tau(double x)
 
 int64_t hll_count(const struct hll *h)
 {
-    const double m = HLL_REGISTERS, alpha = 0.7213475204444817; /* 1 / (2 ln 2) */
+    /* `alpha` is the estimator's constant 1 / (2 ln 2). */
+    const double m = HLL_REGISTERS, alpha = 0.7213475204444817;
     uint32_t with_rank[REGISTER_MAX + 1] = {0};
 
     for (size_t i = 0; i < HLL_REGISTERS; i++)

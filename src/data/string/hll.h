@@ -26,7 +26,9 @@ enum {
 
 struct hll { /* A decoded sketch. A zeroed struct is an empty sketch. */
     uint8_t registers[HLL_REGISTERS];
-    bool dense; /* A dense sketch was merged in, so the result is encoded as dense. */
+    /* hll_merge() has read a HyperLogLog in the dense encoding, so hll_encode() must use
+     * the dense encoding too. */
+    bool dense;
 };
 
 /* Returns whether a string has the header and length of a sketch. The other functions

@@ -9,7 +9,8 @@
 #include "data/eval.h"
 
 enum {
-    CELLS_MAX = 1 << 27, /* Maximum size of the table, as in Redis. */
+    /* Maximum number of cells in the dynamic programming table, as in Redis. */
+    CELLS_MAX = 1 << 27,
     /* Maximum length of each string. Even if the other string is short, each byte costs
      * up to 32 bytes of memory. */
     LENGTH_MAX = 1 << 20,
@@ -21,7 +22,8 @@ struct lcs {
     int64_t match_min;
     struct buf a, b;
     uint64_t *rows;
-    size_t words; /* Number of 64-bit words per row. */
+    /* Number of 64-bit words in each row of the dynamic programming table. */
+    size_t words;
 };
 
 static bool options_read(struct lcs *l)
@@ -58,8 +60,9 @@ static bool string_read(const struct command_call *call, struct bytes key,
     return true;
 }
 
-/* Fills the table. After the table come 256 more rows, one per byte value, which mark the
- * positions of that value in b. */
+/* Fills the dynamic programming table for the strings a and b. The same allocation has
+ * 256 more rows after the table, one per byte value. Each is a bit mask of the positions
+ * at which that byte occurs in b. */
 static void fill(const struct lcs *l)
 {
     uint64_t *places = l->rows + (l->a.len + 1) * l->words;

@@ -89,7 +89,8 @@ struct sandbox *script_sandbox(struct scripts *s, struct script *script)
     if (script->sandbox != NULL) return script->sandbox;
     struct buf why = buf_new(s->mem);
     struct sandbox *sandbox = sandbox_of_text(s, script->text, &why);
-    check(sandbox != NULL); /* scripts_keep() has already compiled this text once. */
+    /* Compiling cannot fail, because scripts_keep() has compiled the same text before. */
+    check(sandbox != NULL);
     buf_free(&why);
     take_sandbox(s, script, sandbox);
     return sandbox;
@@ -125,8 +126,9 @@ struct script *scripts_keep(struct scripts *s, struct bytes text, struct buf *wh
     struct sandbox *sandbox = sandbox_of_text(s, text, why);
     if (sandbox == NULL) return NULL;
     struct script *other = hmap_find(&s->by_sha, key_of(sha));
-    /* The map is keyed by a 64-bit hash of the SHA1, and another script has the same
-     * hash. That happens only by a deliberate collision. Keep the newer script. */
+    /* The map is keyed by only 64 bits derived from the SHA1, and a different script has
+     * the same 64 bits. That happens only if a client crafts a collision. Evict the
+     * cached script to make way for the new one. */
     if (other != NULL) drop(s, other);
 
     script = mem_zero(s->mem, sizeof *script);

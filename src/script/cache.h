@@ -60,22 +60,27 @@ struct scripts {
      * Lua instructions instead. */
     uint64_t (*run_time_ns)(void);
     const uint64_t *limit_ns; /* Maximum run time of one script. */
-    /* Total run time of scripts since the event loop last sent its messages. */
+    /* Total run time of scripts since the event loop last sent its network messages. If
+     * this gets too long, further scripts wait, so that heartbeats are not delayed
+     * (scripts_must_yield()). */
     uint64_t spent_ns;
-    /* Scripts were paused because scripts_must_yield() became true, and the event loop
-     * has sent its messages since then. */
+    /* The previous event loop iteration used up the time allowed for scripts
+     * (scripts_must_yield()), so further scripts had to wait. The loop has since sent its
+     * network messages, and the waiting scripts may run. */
     bool has_yielded;
     struct hmap by_sha;
     struct script *oldest, *newest;
     size_t bytes;
-    /* Ring of the scripts that have a sandbox, in order of sandbox creation. */
+    /* Ring buffer of the scripts that currently have a Lua state (sandbox), in the order
+     * in which those states were created. The oldest state is freed first. */
     struct script *sandboxed[SCRIPT_SANDBOXES_MAX];
     uint32_t next_sandbox;
     /* The libraries from FUNCTION LOAD, which are replicated with the cluster metadata.
      * scripts_forget() does not remove them. */
     struct functions functions;
-    /* After a restart, `functions` may be older than the libraries that this server had
-     * before. True until the server has caught up. */
+    /* True after a restart, until this server has caught up with the cluster metadata.
+     * Until then, `functions` may be older than the libraries that this server had before
+     * the restart. */
     bool functions_stale;
 };
 

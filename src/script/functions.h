@@ -16,8 +16,10 @@
 
 enum {
     LIBRARIES_MAX = 128,
-    LIBRARIES_BYTES_MAX = 4 << 20,  /* Maximum total size of all library records. */
-    LIBRARY_BYTES_MAX = 512 * 1024, /* Maximum size of one library record. */
+    /* Maximum total size of all function libraries in their stored form. */
+    LIBRARIES_BYTES_MAX = 4 << 20,
+    /* Maximum size of one function library in its stored form. */
+    LIBRARY_BYTES_MAX = 512 * 1024,
     LIBRARY_FUNCTIONS_MAX = 512,
     FUNCTION_NAME_MAX = 128, /* Maximum length of a function name or library name. */
 };
@@ -25,10 +27,14 @@ enum {
 struct library {
     struct buf record;
     struct bytes name, code;
-    struct cursor functions; /* The encoded function list; read with function_next(). */
-    /* Maps function_name_hash() to the function's entry in `record`. */
+    /* The encoded list of the library's functions; read with function_next(). */
+    struct cursor functions;
+    /* Maps the hash of a function's name (function_name_hash()) to the function's entry
+     * in `record`, the library's stored form. */
     struct hmap by_name;
-    struct sandbox *sandbox; /* NULL until a function of the library is first called. */
+    /* The Lua state in which the library's code has run. NULL until a function of the
+     * library is first called. */
+    struct sandbox *sandbox;
 };
 
 struct function {
@@ -43,7 +49,7 @@ struct functions {
     struct mem *mem;
     struct library *libraries[LIBRARIES_MAX]; /* Sorted by name. */
     uint32_t n;
-    size_t bytes; /* Total size of the library records. */
+    size_t bytes; /* Total size of the libraries in their stored form. */
 };
 
 /* Returns whether `name` consists of 1 to FUNCTION_NAME_MAX letters, digits and

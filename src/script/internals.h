@@ -40,8 +40,8 @@ struct string_operation {
     /* True if the instruction compares its operands, false if it converts them to
      * numbers. */
     bool compares;
-    /* The operands' registers, numbered from 1 as for lua_getlocal(). Unused elements are
-     * 0. */
+    /* The Lua VM registers that hold the instruction's operands, numbered from 1 as for
+     * lua_getlocal(). Unused array elements are 0. */
     int registers[3];
 };
 

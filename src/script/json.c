@@ -23,11 +23,15 @@ enum setting {
     /* An array is excessively sparse if its largest index exceeds this multiple of its
      * number of values. 0 disables the check. */
     SPARSE_RATIO,
-    SPARSE_SAFE, /* An array up to this length is never excessively sparse. */
+    /* An array up to this length is encoded as an array however sparse it is;
+     * SPARSE_RATIO does not apply. */
+    SPARSE_SAFE,
     ENCODE_DEPTH,
     DECODE_DEPTH,
     PRECISION,
-    KEEP_BUFFER, /* Accepted for compatibility, but has no effect. */
+    /* cjson.encode_keep_buffer(), which is accepted for compatibility but has no
+     * effect. */
+    KEEP_BUFFER,
     ENCODE_INVALID,
     DECODE_INVALID,
     SETTINGS,
@@ -88,8 +92,9 @@ static void setting_push(lua_State *L, enum setting which)
 }
 
 /* Implements the settings functions, such as cjson.encode_max_depth(). Changes each
- * setting whose argument is not nil, and returns the current values. The second upvalue
- * is the function's first enum setting. */
+ * setting whose argument is not nil, and returns the current values. One function can
+ * control several consecutive settings, and its second upvalue identifies the first of
+ * them (enum setting). */
 static int configure(lua_State *L)
 {
     const enum setting first = (enum setting)lua_tointeger(L, lua_upvalueindex(2));
@@ -157,7 +162,8 @@ static void put_number(struct output *t, int at)
     if (!isfinite(n) && invalid == AS_NULL)
         output_put(t, "null", 4);
     else if (isnan(n))
-        output_put(t, "nan", 3); /* printf() could print "-nan". */
+        /* Write NaN directly, because printf() could print "-nan". */
+        output_put(t, "nan", 3);
     else
         output_put(t, text, (size_t)snprintf(text, sizeof text, "%.*g", digits, n));
 }

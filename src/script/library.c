@@ -48,14 +48,17 @@ static void count_parsing(lua_State *L, int first)
         sandbox_count_unless_legacy(L, sandbox_parse_steps(L, i));
 }
 
-/* Wraps a function whose arguments are all numbers. */
+/* Wraps a Lua library function whose arguments are all numbers. Charges the script's
+ * instruction limit for the call, and for converting string arguments to numbers. */
 static int on_numbers(lua_State *L)
 {
     count_parsing(L, 1);
     return count_values(L);
 }
 
-/* Wraps a function that takes a string or a table, followed by numbers. */
+/* Wraps a Lua library function that takes a string or a table, followed by numbers.
+ * Charges the script's instruction limit for the call, and for converting strings to
+ * those numbers. */
 static int on_range(lua_State *L)
 {
     count_parsing(L, 2);
@@ -351,8 +354,9 @@ int library_open(lua_State *L)
 
     lua_settop(L, 1);
     lua_replace(L, LUA_GLOBALSINDEX);
-    /* Lua creates this string outside of any protected call, where a failed allocation
-     * would be fatal. Create the string now, so that no allocation is needed then. */
+    /* When an error handler fails, Lua creates this message outside of any protected
+     * call, where a failed allocation would be fatal. Lua keeps one copy of each string,
+     * so creating the string now avoids that allocation. */
     lua_pushliteral(L, "error in error handling");
     return 0;
 }

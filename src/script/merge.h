@@ -33,8 +33,9 @@ struct merge;
 /* Compiles a merge function. Returns NULL and appends the reason to `why` if the text is
  * too long or is not valid Lua. */
 struct merge *merge_new(struct mem *mem, struct bytes text, struct buf *why);
-/* Like merge_new(), but the function is limited exactly as in releases with feature level
- * 3, so every run gives the same result as on a server of such a release. */
+/* Like merge_new(), but counts the Lua function's work against its limits exactly as
+ * older sennit releases (feature level 3) do. During a rolling upgrade, every run then
+ * gives the same result on old and new servers. */
 struct merge *merge_new_legacy(struct mem *mem, struct bytes text, struct buf *why);
 /* Returns whether `m` was created by merge_new_legacy(). */
 bool merge_is_legacy(const struct merge *m);

@@ -16,7 +16,9 @@
 struct meter {
     lua_State *lua;
     lua_Hook hook;
-    /* Count work as releases with feature level 3 do; see sandbox_new_legacy(). */
+    /* Count a script's work exactly as older sennit releases (feature level 3) do, so
+     * that old and new servers stop a script at the same point. See
+     * sandbox_new_legacy(). */
     bool legacy;
     struct sandbox_timer timer;
 
@@ -30,7 +32,8 @@ struct meter {
 
     /* Size of the largest allocation that the running script can access. */
     size_t largest_bytes;
-    /* The value of `largest_bytes` at the start of each script run. */
+    /* Size of the largest allocation that the sandbox keeps between script runs.
+     * `largest_bytes` is reset to this value at the start of each run. */
     size_t largest_kept_bytes;
     /* `has_long_string`: a string of at least LONG_STRING_BYTES exists in the current
      * script run. `keeps_long_string`: such a string exists at the start of every run. */

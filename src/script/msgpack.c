@@ -44,8 +44,9 @@ static void put(struct output *out, uint64_t tag, uint64_t v, size_t width)
     output_put(out, bytes + sizeof v - width, 1 + width);
 }
 
-/* Appends `v` in the smallest width (1, 2, 4 or 8 bytes) that can hold `span`. `tag` is
- * the tag for a width of one byte. */
+/* Appends a MessagePack tag and `v` in the smallest width (1, 2, 4 or 8 bytes) that can
+ * hold the number `span`. `tag` is the tag for a width of one byte; the tags for the
+ * larger widths follow it. */
 static void put_narrowest(struct output *out, enum tag tag, uint64_t v, uint64_t span)
 {
     uint32_t doubled = 0;
@@ -111,8 +112,8 @@ static void put_plain(struct output *out)
  * visited. */
 struct walk {
     bool is_array;
-    /* Total and finished number of items. In a map, keys and values both count as
-     * items. */
+    /* Number of items in the table, and how many have been packed. In a map, keys and
+     * values both count as items. */
     uint32_t n, done;
 };
 
@@ -253,8 +254,9 @@ struct filling {
     uint64_t n, done;
 };
 
-/* Reads one tag. For a scalar or an empty table, pushes the value and returns true. For
- * any other table, pushes a struct filling, the table and a nil key, and returns
+/* Reads the next MessagePack value, or the header of an array or map. For a scalar or an
+ * empty table, pushes the complete value and returns true. For any other table, pushes a
+ * progress record (struct filling), a new table and nil as the pending key, and returns
  * false. */
 static bool take_one(lua_State *L, struct cursor *in)
 {
@@ -327,8 +329,8 @@ static int unpack_part(lua_State *L, struct part p)
     const bool all = p.limit == 0 && p.offset == 0;
     int n = 0;
 
-    /* The error text prints the input length where it names the limit. That is
-     * deliberate, because Redis does the same. */
+    /* The error text says "limit of", but prints the input length instead of the limit.
+     * That is deliberate, because Redis does the same. */
     if (p.offset < 0 || p.limit < 0)
         return luaL_error(L,
                           "Invalid request to unpack with offset of %d and limit of %d.",

@@ -8,7 +8,8 @@
 #include "script/sandbox.h"
 
 enum {
-    /* Each capture needs one bit in the field `open` of struct match. */
+    /* Maximum number of captures in a pattern. The 32-bit mask `open` in struct match has
+     * one bit per capture. */
     CAPTURES_MAX = 32,
     CHOICES_MAX = 60,
     LOOKS_PER_STEP = 4, /* Examining a byte costs about a quarter of a Lua instruction. */
@@ -29,8 +30,9 @@ struct capture {
 struct choice {
     const char *item, *item_end;
     const char *at; /* Text position at which the rest of the pattern was last tried. */
-    /* For a greedy item, the earliest position to which `at` may move back. NULL for the
-     * lazy `-`, which moves `at` forward. */
+    /* For a greedy repetition, which backtracks by giving up bytes: the earliest text
+     * position to which `at` may move back. NULL for the lazy repetition `-`, which
+     * backtracks by moving `at` forward. */
     const char *least;
     uint32_t n_captures, open;
 };

@@ -18,10 +18,13 @@ enum {
     PIECE_SIZE = 64 * 1024,
     /* Cost of one pcall() in Lua instructions, including catching an error. */
     STEPS_PER_PCALL = 20,
-    /* Roughly how often Lua itself calls an error handler that keeps failing. */
+    /* Maximum number of times that xpcall() calls an error handler that keeps failing.
+     * Standard Lua gives up after roughly as many calls. */
     HANDLER_CALLS_MAX = 200,
     LOAD_BYTES_MAX = 16 << 20,
-    JUMPS_MAX = 8192, /* Maximum result of count_jumps() for one script. */
+    /* Maximum number of the keywords `and`, `or`, `elseif` and `break` in one script,
+     * because long chains of them compile slowly. See count_jumps(). */
+    JUMPS_MAX = 8192,
     WHY_MAX = 250,
 };
 
@@ -33,8 +36,9 @@ enum {
 struct piece {
     struct piece *below;
     size_t size, used;
-    /* Number of bytes at the start of this chunk that are restored from `copy` after each
-     * script run. */
+    /* Number of bytes at the start of this chunk of Lua memory that belong to the
+     * sandbox's initial state. Those bytes are restored from `copy` after each script
+     * run. */
     size_t kept;
     uint8_t *copy;
     alignas(max_align_t) uint8_t at[];

@@ -29,7 +29,8 @@ struct sandbox;
 enum {
     SANDBOX_COMPARED_BYTES_PER_STEP = 256,
     SANDBOX_COPIED_BYTES_PER_STEP = 64,
-    SANDBOX_PARSED_BYTES_PER_STEP = 16, /* Converting a string to a number. */
+    /* Bytes per step (Lua instruction) when a string is converted to a number. */
+    SANDBOX_PARSED_BYTES_PER_STEP = 16,
 };
 
 struct sandbox_timer {
@@ -44,11 +45,12 @@ struct sandbox_bound {
 
 /* Returns a new sandbox with the deterministic standard library (library.h). */
 struct sandbox *sandbox_new(struct mem *mem);
-/* Creates a sandbox that hashes strings and counts a script's work exactly as releases
- * with feature level 3 do. A script then gives the same result as on a server of such a
- * release. */
+/* Creates a sandbox that hashes strings and counts a script's work exactly as older
+ * sennit releases (feature level 3) do. During a rolling upgrade, a script then gives the
+ * same result on old and new servers. */
 struct sandbox *sandbox_new_legacy(struct mem *mem);
-/* Returns whether `L` belongs to a sandbox from sandbox_new_legacy(). */
+/* Returns whether `L` belongs to a sandbox that imitates older sennit releases; see
+ * sandbox_new_legacy(). */
 bool sandbox_is_legacy(lua_State *L);
 /* Sets a run time limit for all later script runs, in addition to their instruction and
  * memory limits. */
@@ -77,8 +79,8 @@ bool sandbox_was_stopped(const struct sandbox *b);
 /* Charges `steps` against the script's instruction limit, for work done by a C function
  * that the script called. Raises a Lua error if the run has reached a limit. */
 void sandbox_count(lua_State *L, size_t steps);
-/* Like sandbox_count(), but does nothing in a sandbox from sandbox_new_legacy(). Use this
- * for work that older releases do not count. */
+/* Like sandbox_count(), but does nothing in a sandbox that imitates older sennit releases
+ * (sandbox_new_legacy()). Use this for work that those releases do not count. */
 void sandbox_count_unless_legacy(lua_State *L, size_t steps);
 /* Charges the script's instruction limit for a traversal of the table at stack index
  * `at`, including the table's free slots. */

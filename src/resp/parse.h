@@ -42,8 +42,8 @@ enum resp_result {
 
 struct resp_parser {
     size_t looked; /* Number of input bytes already parsed. */
-    /* Number of bytes after `looked` that were already searched for the end of the
-     * line. */
+    /* Number of input bytes, beyond those already parsed (`looked`), that have been
+     * searched for the end of the current line without finding it. */
     size_t scanned;
     int64_t args_left; /* Arguments still to be read, or -1 between commands. */
     /* Length of the current argument, or -1 if a length line comes next. */
@@ -67,8 +67,8 @@ struct resp_parsed {
 
 struct resp_peeked {
     struct bytes key; /* The first argument after the command name. */
-    /* The first and last of the arguments after `key`, which may name an element of a
-     * collection. Both are empty if there are no such arguments. */
+    /* The first and the last of the arguments after `key`. Either may be a hash field or
+     * member that is worth prefetching. Both are empty if `key` is the last argument. */
     struct bytes next, last;
 };
 

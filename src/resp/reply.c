@@ -173,7 +173,9 @@ void reply_push(struct reply *r, uint64_t n)
 static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
 {
     char text[DOUBLE_TEXT_MAX];
-    int n = isnormal(v) ? DIGITS_LEAST : 1; /* Subnormal numbers have less precision. */
+    /* Start the search at DIGITS_LEAST digits. Subnormal numbers have less precision and
+     * may need fewer digits, so for them start at 1. */
+    int n = isnormal(v) ? DIGITS_LEAST : 1;
 
     for (;; n++) {
         snprintf(text, sizeof text, "%#.*e", n - 1, v);

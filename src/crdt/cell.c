@@ -21,8 +21,8 @@ void cell_free(struct cell *c)
 
 /* ---- expiry times of parts ---- */
 
-/* Returns the last millisecond in which version `v` is visible, or INT64_MIN for a
- * tombstone. */
+/* Returns the last millisecond (Unix time) before the value version `v` expires. Returns
+ * INT64_MAX if the version has no TTL, and INT64_MIN if the version is a tombstone. */
 static int64_t version_until(const struct cell *c, const struct version *v)
 {
     return v->gone ? INT64_MIN : reg_deadline_ms(&c->reg, v->dot);
@@ -35,9 +35,10 @@ static int64_t row_own_until(const struct cell *c, const struct counter_row *row
                : deadlines_longest(&c->row_times, counter_row_dot(row));
 }
 
-/* Returns the expiry time of the value version or counter row with the id `part`. Unlike
- * cell_until(), this function uses only a row's own expiry times, and ignores the version
- * or row from which that row inherited its TTL. */
+/* Returns the expiry time of the value version or counter row (one writer's sum of
+ * increments) with the id `part`. A row can inherit a TTL from the value or row that the
+ * key had when the row began. Unlike cell_until(), this function ignores that source and
+ * uses only the expiry times stored for the row itself. */
 static int64_t own_until(const struct cell *c, struct dot part)
 {
     const struct version *v = reg_version(&c->reg, part);
@@ -54,7 +55,9 @@ static int64_t row_until(const struct cell *c, const struct counter_row *row)
 
     if (LIKELY(row->follows.n == 0) || own == INT64_MIN) return own;
     const int64_t followed = own_until(c, row->follows);
-    /* The longer of the own and inherited TTL applies (G2). */
+    /* This counter row (one writer's sum of increments) inherited its TTL from the value
+     * or row `follows`, whose TTL may have been extended since. The later of the two
+     * expiry times applies (G2 in cell.h). */
     return followed > own ? followed : own;
 }
 
@@ -64,7 +67,7 @@ static bool has_row(const struct cell *c, struct dot since)
 }
 
 /* Removes the expiry times that belong to counter rows (per-writer sums) which no longer
- * exist (G3). */
+ * exist (G3 in cell.h). */
 static void tidy_row_times(struct cell *c)
 {
     for (uint32_t i = 0; i < c->row_times.n;) {
@@ -80,15 +83,17 @@ static void tidy_row_times(struct cell *c)
 enum name_kind { NAME_VERSION, NAME_ROW, NAME_ROW_PARTS, NAME_DEADLINE };
 enum { NAME_ROWS = 1 << NAME_ROW | 1 << NAME_ROW_PARTS };
 
-/* One decoded element of write.seen. cell_see() in cell.h describes the encoding. */
+/* One decoded element of write.seen, the list of values, counter sums and expiry times
+ * that the writing replica had seen. cell_see() in cell.h describes the encoding. */
 struct name {
     enum name_kind kind;
     struct dot dot;
     /* For a counter row (one writer's sum of increments): the state of the row that the
      * write observed, or for WRITE_ADD the state after the increment. */
     struct tally row;
-    /* The encoded rule for combining concurrent values (rule.h). A WRITE_PUT stores the
-     * rule as an element of kind NAME_DEADLINE. */
+    /* The encoded rule for combining the written value with concurrent values (rule.h).
+     * In write.seen, a WRITE_PUT tags its rule as NAME_DEADLINE, a kind that WRITE_PUT
+     * has no other use for. */
     struct bytes rule;
 };
 
@@ -126,7 +131,8 @@ static bool get_dot(struct cursor *in, const struct write *w, struct name *out)
     return true;
 }
 
-/* Decodes the next element of w->seen. Returns false at the end of the input or if the
+/* Decodes the next element of w->seen, the list of values, counter sums and expiry times
+ * that the writing replica had seen. Returns false at the end of the input or if the
  * element is malformed. */
 static bool get_name(struct cursor *in, const struct write *w, struct name *out)
 {
@@ -170,9 +176,10 @@ bool write_is_sound(const struct write *w, bool lww)
 
 /* ---- preparing a write on its originating replica ---- */
 
-/* Returns true if a value version or counter row with expiry time `until` has expired so
- * recently that the write `w` must not replace it. Another replica may have extended the
- * TTL concurrently; see write.keeps_from_ms. */
+/* Returns true if a value or a writer's counter sum with the expiry time `until` has
+ * expired so recently that the write `w` must not replace it. Another replica may have
+ * extended the TTL concurrently, and the data then becomes visible again when that
+ * extension arrives. See write.keeps_from_ms. */
 static bool keeps(const struct write *w, int64_t until, int64_t now_ms)
 {
     return w->keeps_from_ms != 0 && w->keeps_from_ms <= until && until < now_ms;
@@ -210,10 +217,13 @@ static void see_all(struct buf *seen, const struct cell *c, const struct write *
     }
 }
 
-/* Returns the id of the value version or counter row from which the new counter row `row`
- * inherits its TTL. The id has n = 0 if there is none. The chosen version or row must
- * itself expire at `until`, the key's expiry time. A source that did not inherit its own
- * TTL is preferred, because such a source is older, so more replicas know it. */
+/* An increment of a key with a TTL can begin a new counter row (one writer's sum of
+ * increments), here with the id `row`. The new row inherits its TTL from one of the key's
+ * existing values or rows. Returns the id of that source, with n = 0 if there is none.
+ *
+ * The source must itself expire at `until`, the key's expiry time. A source that did not
+ * inherit its own TTL is preferred, because such a source is older, so more replicas know
+ * it. */
 static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t until)
 {
     struct dot found = {0, 0};
@@ -233,10 +243,11 @@ static struct dot part_to_follow(const struct cell *c, struct dot row, int64_t u
     return found;
 }
 
-/* Appends the extra data for an increment that begins a new counter row (a per-writer
- * sum). First come the ids of this writer's older rows that the new row must not replace
- * (K4 in counter.h). Then comes the id of the value version or row from which the new row
- * inherits its TTL. */
+/* Appends to `seen` the extra data for an increment `w` that begins a new counter row
+ * (one writer's sum of increments). First come the ids of this writer's recently expired
+ * rows, which the new row must not replace because another replica may have extended
+ * their TTL (K4 in counter.h). Then comes the id of the value or row from which the new
+ * row inherits its TTL. */
 static void see_new_row(struct buf *seen, const struct cell *c, const struct write *w,
                         int64_t now_ms)
 {
@@ -262,9 +273,9 @@ static void see_row(struct buf *seen, const struct cell *c, struct write *w,
     struct tally t = {dot.writer, dot.n, dot.n, more};
     struct shown shown;
 
-    /* Add the increment to this writer's existing sum (counter row) only if that row is
-     * neither fully reset (K3) nor expired (G2). Otherwise the increment begins a new
-     * row. */
+    /* Add the increment to this writer's existing sum of increments (counter row), unless
+     * that row has expired or a SET or DEL has reset all of it. In those cases the
+     * increment begins a new row (G2 in cell.h, K3 in counter.h). */
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
@@ -341,9 +352,9 @@ struct bytes write_rule(const struct write *w)
     struct cursor in = cursor_of(w->seen);
     struct name x = {0};
 
-    /* A rule for combining concurrent values is always the first element of w->seen, and
-     * the first byte has that element's kind. A plain SET has no rule and so needs no
-     * further parsing. */
+    /* If the write has a rule for combining concurrent values, the rule is the first
+     * element of w->seen, tagged with the kind NAME_DEADLINE in the first byte. Checking
+     * that byte saves parsing the list for a plain SET, which has no rule. */
     if (w->kind != WRITE_PUT || w->seen.len == 0 ||
         (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
         return (struct bytes){NULL, 0};
@@ -365,10 +376,10 @@ uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
     return n;
 }
 
-/* Records in `clash` whether the new version `v` conflicts with an existing version that
- * the writing replica had not seen. A version that had expired by the time of the write
- * is not a conflict, because the writing replica may have seen and already removed that
- * version. */
+/* Records in `clash` whether `v`, the value or tombstone that the write `w` creates,
+ * conflicts with an existing value that the writing replica had not seen. A value that
+ * had expired by the time of the write is not a conflict, because the writing replica may
+ * have seen and already removed that value. */
 static void find_clash(const struct cell *c, const struct write *w,
                        const struct version *v, struct clash *clash)
 {
@@ -404,11 +415,13 @@ static void take(struct cell *c, const struct write *w, const struct tally *seen
     counter_take(&c->counter, seen, 1);
 }
 
-/* Removes the value versions and resets the counter increments that the write `w`
- * observed. In a last-writer-wins register, timestamps decide instead, with two
- * exceptions. A removal with `only_seen` turns the observed versions into tombstones. A
- * write with a rule for combining concurrent values (`has_rule`) replaces the observed
- * versions that also have a rule. */
+/* Removes the values, and resets the counter increments, that the replica which made the
+ * write `w` had seen.
+ *
+ * A last-writer-wins register normally skips this step, because timestamps decide which
+ * value survives. There are two exceptions. A delete that no client requested
+ * (w->only_seen) turns the seen values into tombstones. A write with a rule for combining
+ * concurrent values (`has_rule`) removes the seen values that also have a rule. */
 static void remove_seen(struct cell *c, const struct write *w, bool has_rule)
 {
     struct cursor in = cursor_of(w->seen);
@@ -457,9 +470,10 @@ static void add(struct cell *c, const struct write *w)
     if (!get_name(&in, w, &x)) return;
     const uint32_t n_kept = cursor_left(&in) > 0 ? write_kept_rows(w, kept, &follows) : 0;
     const bool begins = x.row.since == x.row.n;
-    /* A transaction that increments, deletes and increments again begins two counter rows
-     * with the same id. Drop any expiry times of the first, so that they do not apply to
-     * the second. */
+    /* A counter row (one writer's sum of increments) has the id of the log entry that
+     * began the row. A transaction that increments, deletes and increments again
+     * therefore begins two rows with the same id. Drop any expiry times of the first row,
+     * so that they do not apply to the second. */
     if (begins) deadlines_drop(&c->row_times, x.dot);
     struct counter_row *row = counter_add(&c->counter, &x.row, kept, n_kept);
     if (row != NULL) row->result = w->value;
@@ -559,9 +573,10 @@ bool cell_is_key(const struct cell *c)
 
 /* ---- removing tombstones and expired parts ---- */
 
-/* Returns the last millisecond in which version `v` must be kept. Even an expired version
- * or a tombstone is needed until its own timestamp has passed, to override older writes
- * that can still arrive. */
+/* Returns the last millisecond in which the value version `v` must be kept: its expiry
+ * time or the timestamp of its write, whichever is later. Even an expired version or a
+ * tombstone is needed while writes with older timestamps can still arrive, because the
+ * version must override them. */
 static int64_t version_needed(const struct cell *c, const struct version *v)
 {
     const int64_t until = version_until(c, v), written = v->time / 1000;
@@ -665,8 +680,9 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d)
 
 /* ---- exact results of floating-point increments ---- */
 
-/* Returns a hash that identifies the counter's value at `now_ms`. The hash covers the
- * visible base value (the latest SET) and each unexpired per-writer sum of increments. */
+/* Returns a hash that identifies the counter's value at `now_ms`. That value is the
+ * latest unexpired SET plus each writer's unexpired sum of increments, so the hash covers
+ * the write ids of all of these. */
 static uint64_t hash_sum(const struct cell *c, int64_t now_ms)
 {
     const struct version *base = reg_shown(&c->reg, now_ms);
@@ -741,7 +757,9 @@ struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *
         meta->len = before;
     } else {
         buf_put_blob(room, (struct bytes){0});
-        reg_encode(meta, room, &c->reg, w); /* Appends the versions to `room`. */
+        /* The register has no version or several, so reg_encode() appends any values to
+         * `room` and leaves `meta` unchanged. */
+        reg_encode(meta, room, &c->reg, w);
     }
     return buf_bytes(room);
 }

@@ -1,30 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A cell is the CRDT state of one key, or of one collection element, in MODE multi. A
  * cell combines a register (crdt/reg.h), a counter (crdt/counter.h) and expiry times
- * (crdt/deadlines.h). A "part" of a cell is either a version (one written value) in its
- * register, or a row (one writer's sum of increments) of its counter. A writer is the id
- * under which a replica numbers its writes, and a dot is the id of one write (dot.h).
+ * (crdt/deadlines.h).
+ *
+ * Terms:
+ *
+ *    writer   The id under which a replica numbers its writes (dot.h).
+ *    dot      The id of one write: its writer and sequence number.
+ *    version  One written value in the register. Concurrent writes can leave several.
+ *    row      One writer's sum of increments in the counter.
+ *    part     A version or a row. A part is "live" if it has neither expired nor been
+ *             deleted.
  *
  * Cells are replicated by operations, in two steps. On the replica that runs the client's
- * command, cell_see() records which parts the write has observed. Then every replica,
- * including that one, applies the write with cell_write(). Given causal delivery,
- * replicas that have applied the same writes have identical cells. cell_join() merges
- * whole states, for a replica that catches up from another replica's checkpoint.
+ * command, cell_see() records which parts exist there; the write has "observed" those
+ * parts. Then every replica, including that one, applies the write with cell_write().
+ * Given causal delivery, replicas that have applied the same writes have identical cells.
+ * cell_join() merges whole states, for a replica that catches up from another replica's
+ * checkpoint.
  *
  *      struct write w = {.kind = WRITE_PUT, .dot = dot, .time = time, .value = value};
  *      cell_see(&seen, &cell, &w, more, NULL, now_ms);      on the originating replica
  *      w.seen = buf_bytes(&seen);
  *      cell_write(&cell, &w, NULL);                         on every replica
  *
- * There are four kinds of write. `lww` means that the register is last-writer-wins.
+ * There are four kinds of write:
  *
  *    PUT       Adds a version, replaces the observed versions and resets the observed
  *              increments.
- *    REMOVE    Like PUT, but adds no version. Under `lww`, adds a tombstone, or with
- *              `only_seen` turns the observed versions into tombstones.
+ *    REMOVE    Like PUT, but adds no version. In a last-writer-wins register, adds a
+ *              tombstone. If no client requested the delete (write.only_seen), turns
+ *              the observed versions of such a register into tombstones instead.
  *    ADD       Increments the writer's counter row, or begins a new row if the writer has
- *              no live row.
+ *              no live row. A new row inherits the TTL of the key's existing parts.
  *    DEADLINE  Sets the expiry time of each observed live part.
+ *
+ * These invariants hold:
  *
  *  G1  cell_join() is commutative, associative and idempotent on pairs of a cell and its
  *      version vector.
@@ -35,9 +46,9 @@
  *      the cell unchanged.
  *
  * Timestamps (`time`) are in microseconds and expiry times in milliseconds. Values are
- * borrowed, not copied, and a reused cell keeps its capacity.
+ * borrowed, not copied, and a reused cell keeps its allocated arrays.
  *
- * The bytes of a large value may be stored elsewhere (data/item.h), in which case
+ * The bytes of a large value may be stored outside the cell (data/item.h), in which case
  * value.at is NULL. Only cell_encode() needs the bytes, and only if the cell has more
  * than that one part. The caller must then load them into reg.at[].value first. */
 #pragma once
@@ -47,7 +58,9 @@
 
 struct cell {
     struct reg reg;
-    struct counter counter; /* Used for increments, and only under CONFLICT crdt. */
+    /* The key's increments (INCR and the like). Used only in keyspaces with the option
+     * CONFLICT crdt. */
+    struct counter counter;
     /* The expiry times of the counter's per-writer sums (rows). In each element, `of` is
      * the id of the write that began the row. */
     struct deadlines row_times;
@@ -68,8 +81,9 @@ struct write {
      * several writes to the same key or element. */
     struct dot dot;
     int64_t time;
-    /* For WRITE_PUT, the new value. For WRITE_ADD, the exact result of a floating-point
-     * increment as encoded by cell_put_result(), or empty. */
+    /* For WRITE_PUT, the new value. For a WRITE_ADD with a floating-point increment, the
+     * result that the client received, as encoded by cell_put_result(). Otherwise
+     * empty. */
     struct bytes value;
     /* The last millisecond in which the value is visible, or 0 for no TTL. For WRITE_ADD,
      * this applies only if the increment begins a new per-writer sum (counter row). */
@@ -82,22 +96,24 @@ struct write {
      * listed in `seen`, never a concurrent write with an older timestamp. */
     bool only_seen;
 
-    /* The remaining fields are options for cell_see(). `rule` and `keeps_from_ms` may be
-     * used only once the cluster is at feature level 4. */
+    /* The remaining fields are options for cell_see(). `rule` and `keeps_from_ms` add
+     * data that older releases cannot decode, so they may be used only once every server
+     * supports format version (feature level) 4. */
     /* For WRITE_PUT, the encoded rule for combining this value with concurrent ones
      * (crdt/rule.h), or empty. */
     struct bytes rule;
-    /* If not 0, a WRITE_ADD, or a WRITE_PUT with a `rule`, does not replace value
-     * versions or counter rows that expired at or after this time. Another replica may
-     * have extended their TTL concurrently. */
+    /* If not 0, a WRITE_ADD, or a WRITE_PUT with a `rule`, does not replace values or
+     * per-writer counter sums that expired at or after this time. Another replica may
+     * have extended their TTL concurrently, which makes them visible again. */
     int64_t keeps_from_ms;
-    /* If not 0, a WRITE_REMOVE or WRITE_DEADLINE affects only the value versions and
-     * counter rows with exactly this expiry time. */
+    /* If not 0, a WRITE_REMOVE or WRITE_DEADLINE affects only the values and per-writer
+     * counter sums whose expiry time equals this field. */
     int64_t only_ms;
 };
 
-/* The maximum number of expired versions or counter rows that a write keeps instead of
- * replacing; see write.keeps_from_ms. */
+/* A write leaves recently expired values and per-writer counter sums in place, because
+ * another replica may have extended their TTL (write.keeps_from_ms). This is the maximum
+ * number that one write leaves in place. */
 enum { CELL_KEPT_MAX = 8 };
 
 /* A causal context: the ids of the value versions that a client has read with VGET. */
@@ -107,27 +123,31 @@ struct context {
 };
 
 /* Prepares the write `w` on the replica that runs the client's command. Appends to `seen`
- * the value versions and counter rows (per-writer sums) of `c` that the write observes.
+ * a list of the data in `c` that the write affects, so that other replicas can
+ * distinguish that data from concurrent writes. The list contains versions (written
+ * values) and counter rows (per-writer sums of increments).
  *
  * For ADD, `more` is the increment. If the ADD begins a new row, the row inherits the
- * key's expiry time, which is stored in w->deadline_ms. For PUT and REMOVE, a `context`
- * limits the write to those versions and leaves the counter alone; NULL means all
- * versions and rows.
+ * key's expiry time, which this function stores in w->deadline_ms. For PUT and REMOVE, a
+ * `context` limits the write to the versions listed in that context and leaves the
+ * counter alone; NULL means all versions and rows.
  *
- * The output is a list of write ids (dots), each tagged with a kind:
+ * The output is a list of write ids (dots), each tagged with a kind. A dot is a writer id
+ * and a sequence number n. `since` and `n` of a row are the sequence numbers of its first
+ * and last increment. Feature level 4 is a format version.
  *
  *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since,
  *                 sum. From feature level 4, a PUT may start with its own dot as kind 3,
- *                 followed by blob rule.
+ *                 followed by a blob with its merge rule (rule.h).
  *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
  *                 for each older row that is kept, and a dot of kind 3 for the version or
  *                 row whose TTL the new row inherits.
- *    DEADLINE     For each live version or row: dot, then the dot of each replaced expiry
- *                 time.
+ *    DEADLINE     For each unexpired version or row: dot, then the dot of each replaced
+ *                 expiry time.
  *
- *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1. For
- *                 another writer's dot, m is n. For the same writer, m is w->dot.n - n,
- *                 so the dot usually takes 1 to 4 bytes.
+ *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1.
+ *                 `other` is 1 if the dot's writer is not that of `w`, and m is then n.
+ *                 Otherwise m is w->dot.n - n, so the dot usually takes 1 to 4 bytes.
  *    kind         0 version, 1 row, 2 row with a floating-point sum, 3 expiry time. A
  *                 row's dot is that of the write that began the row.
  *    sum          See amount_encode(). */
@@ -136,16 +156,17 @@ void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct am
 
 /* Describes the conflict that cell_write() found between a write and concurrent writes.
  *
- *    any    True if a PUT or REMOVE found a value that its writer had not seen, or if the
- *           value that a DEADLINE was meant for has been replaced.
+ *    any    True if a WRITE_PUT or WRITE_REMOVE found a value that the writing replica
+ *           had not seen, or if a WRITE_DEADLINE (TTL change) found that the value which
+ *           it was meant for has been replaced.
  *    lost   The value or delete that lost the conflict, which may be the write's own.
- *           lost.dot.n is 0 if the cell keeps all versions. */
+ *           lost.dot.n is 0 if nothing lost, because all values remain as siblings. */
 struct clash {
     bool any;
     struct version lost;
 };
-/* Returns true if the replica that made the write `w` had seen the value version or
- * counter row with the id `part`. */
+/* Returns true if the write `w` lists `part` as seen by the writing replica. `part` is
+ * the id of a written value or of one writer's sum of increments. */
 bool write_names(const struct write *w, struct dot part);
 /* Returns the id of the first value version that the write `w` lists as seen. The id has
  * n = 0 if there is none. */
@@ -174,12 +195,12 @@ void cell_join(struct cell *out, const struct cell *a, const struct vector *seen
 
 /* ---- reading ---- */
 
-/* The client-visible state of one key or element. A counter row is one writer's sum of
- * increments.
+/* The client-visible state of one key or element.
  *
- *    value        The latest unexpired version, or NULL if there are only counter rows.
- *    sum          The sum of the live (unexpired and non-empty) counter rows.
- *    deadline_ms  The latest expiry time of any version or row, or 0 for no TTL. */
+ *    value        The latest unexpired value, or NULL if the key has only increments.
+ *    sum          The sum of all writers' increments that have neither expired nor been
+ *                 reset by a SET or DEL.
+ *    deadline_ms  The latest expiry time of any value or increment, or 0 for no TTL. */
 struct shown {
     const struct version *value;
     struct amount sum;
@@ -204,34 +225,39 @@ void cell_put_result(struct buf *out, const struct cell *c, int64_t now_ms,
 /* Returns the exact result stored by cell_put_result() if its hash matches the cell's
  * current state, or else empty bytes. */
 struct bytes cell_result(const struct cell *c, int64_t now_ms);
-/* Returns true if the cell has a value or increments that were not reset, even expired
- * ones. Key counts use this test because the result does not depend on the clock. */
+/* Returns true if the cell has a value, or increments that no SET or DEL has reset.
+ * Expired data counts too. The number of keys is computed with this test, because the
+ * result does not depend on the clock. */
 bool cell_is_key(const struct cell *c);
 
 /* ---- removing tombstones and expired parts ---- */
 
-/* Returns the earliest time, in milliseconds, at which cell_forget() may have something
- * to remove, or 0 if there is no such time. `now_ms` is the time of the cell's last
- * write, and is the lowest nonzero result. */
+/* Returns the earliest time, in milliseconds, at which cell_forget() may find a tombstone
+ * or expired data to remove from the cell, or 0 if the cell has no tombstone and no TTL.
+ * `now_ms` is the time of the cell's last write; an earlier result is raised to
+ * `now_ms`. */
 int64_t cell_due_ms(const struct cell *c, int64_t now_ms);
-/* Removes the tombstones, fully reset counter rows (per-writer sums) and expired data
- * that are not needed at or after `settled_ms`. That argument is the causally stable
- * time, before which no write can still arrive, minus the allowed clock skew.
+/* Removes the tombstones, the expired data, and the per-writer counter sums that a SET or
+ * DEL has reset completely, if they are not needed at or after `settled_ms`. The caller
+ * computes that time from the causally stable time (no write with an older timestamp can
+ * still arrive) by subtracting the allowed clock skew.
  *
- * Every write in the cell must be causally stable (rule M11 in tests/model/README.md),
- * and no restart may replay those writes. Otherwise a write that had lost to a removed
- * tombstone could reappear. */
+ * Every write in the cell must be causally stable, meaning that no concurrent write can
+ * still arrive (rule M11 in tests/model/README.md). Also, no restart may replay those
+ * writes from the log. Otherwise a write that had lost to a removed tombstone could
+ * reappear. */
 void cell_forget(struct cell *c, int64_t settled_ms);
 /* Returns true if the cell has no values, tombstones or counter data, and so need not be
  * stored. */
 bool cell_is_empty(const struct cell *c);
 
-/* The parameters of cell_digest().
+/* The parameters of cell_digest(), which hashes the CRDT state of a key so that replicas
+ * can be compared.
  *
  *    from_ms  Values and increments that expire before this time are ignored.
- *    value    Returns the hash of a version's value. */
+ *    value    A callback that returns the hash of one stored value. */
 struct cell_digest {
-    int64_t from_ms; /* Must not be in the past. */
+    int64_t from_ms; /* Must not be earlier than the current time. */
     uint64_t (*value)(void *ctx, struct bytes value);
     void *ctx;
     bool timed; /* Output: set to true if any hashed value or increment has a TTL. */
@@ -244,16 +270,17 @@ uint64_t cell_digest(const struct cell *c, struct cell_digest *d);
 
 /* ---- encoding ---- */
 
-/* Encodes the cell as the metadata and value of a stored item (data/effect.h). Appends
- * the metadata to `meta` and returns the value.
+/* Encodes the cell for storage. A stored key has a small metadata field and a value
+ * (data/effect.h). Appends the metadata to `meta` and returns the value.
  *
- * A cell with a single version and no counter rows is encoded by reg_encode(), and the
- * value is borrowed from `c`. Otherwise the metadata is empty, and the value is built in
- * `room`:
+ * A cell with a single written value and no increments is encoded by reg_encode(), and
+ * the returned value is borrowed from `c`. Otherwise the metadata is empty, and the value
+ * is built in the buffer `room`, as shown below. A row is one writer's sum of increments,
+ * and `since` is the sequence number of the row's first increment.
  *
  *    the counter rows (counter_encode())
- *    varint count, then for each expiry time of a row: varint index of the row's writer,
- *        [varint since, if that writer has several rows], deadline_encode()
+ *    varint count, then for each expiry time of a row: varint index in `w` of the row's
+ *        writer, [varint since, if that writer has several rows], deadline_encode()
  *    blob metadata of the register, then the register's value (reg_encode()) */
 struct bytes cell_encode(struct buf *meta, struct buf *room, const struct cell *c,
                          struct writers *w);

@@ -105,7 +105,9 @@ int64_t amount_bound(struct amount a, bool *bounded)
 struct tally counter_next(const struct counter_row *row, struct dot dot,
                           struct amount more)
 {
-    if (row == NULL || counter_row_is_empty(row)) /* K3 */
+    /* Begin a new sum if the writer has none, or if a SET or DEL has reset all of the old
+     * one. Other replicas may already have removed such a sum (K3 in counter.h). */
+    if (row == NULL || counter_row_is_empty(row))
         return (struct tally){dot.writer, dot.n, dot.n, more};
     return (struct tally){dot.writer, row->all.since, dot.n,
                           amount_plus(row->all.sum, more)};
@@ -150,8 +152,8 @@ void counter_take(struct counter *c, const struct tally *seen, uint32_t n_seen)
     for (uint32_t i = 0; i < n_seen; i++) {
         struct counter_row *row = row_at(c, (struct dot){seen[i].writer, seen[i].since});
 
-        /* All increments in this writer's sum (row) were already reset, and the row was
-         * removed (K3). */
+        /* If this writer's sum of increments (row) is missing, the row was already reset
+         * completely and removed, so there is nothing to reset (K3 in counter.h). */
         if (row == NULL) continue;
         if (seen[i].n <= row->gone_n || seen[i].n > row->all.n) continue;
         row->gone_n = seen[i].n;
@@ -281,8 +283,10 @@ static void put_extras(struct buf *out, const struct counter_row *row, struct wr
     buf_put_blob(out, row->result);
 }
 
-/* Reads a row's optional `follows` and `result` fields, after the 0 byte that introduces
- * them. Returns false if they are malformed. */
+/* Decodes the optional fields of one writer's sum of increments (row): `follows`, the
+ * source of an inherited TTL, and `result`, the exact result of a floating-point
+ * increment. The caller has read the 0 byte that introduces them. Returns false if they
+ * are malformed. */
 static bool get_extras(struct cursor *in, const struct writers *w,
                        struct counter_row *out)
 {

@@ -1,21 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A counter CRDT that supports increments, decrements and observed reset. No concurrent
- * increment is lost. A writer is the id under which a replica numbers its writes, and a
- * dot is the id of one write (dot.h).
+/* A counter CRDT that supports increments, decrements and resets (SET and DEL). A reset
+ * removes only the increments that its replica had seen, so no concurrent increment is
+ * lost.
  *
- * Each writer has a "row", which holds the sum of the writer's increments since the write
- * that began the row. A "tally" is the state of a row at one point. An increment is
- * replicated as the row's new tally, not as a delta.
+ * Terms:
  *
- * SET and DEL reset the counter by listing the tallies that their replica had seen. Each
- * row records the latest such tally as removed (`gone`). Increments that were concurrent
- * with the reset therefore survive:
+ *    writer  The id under which a replica numbers its writes (dot.h).
+ *    dot     The id of one write: its writer and sequence number.
+ *    tally   The sum of one writer's increments from sequence number `since` to `n`.
+ *    row     The counter's record for one writer. `all` is the writer's latest tally.
+ *            `gone` is the portion of that sum which has been reset, and `gone_n` is the
+ *            sequence number of the last increment in that portion.
+ *
+ * An increment is replicated as the row's new tally, not as a delta. A SET or DEL is
+ * replicated with the tallies that its replica had seen, and each row records the latest
+ * such tally in `gone` and `gone_n`. Increments that were concurrent with the reset
+ * therefore survive:
  *
  *      value = the latest SET (crdt/reg.h) + the sum over all rows of (all.sum - gone)
  *
  *      struct tally t = counter_next(row, dot, amount);  INCR, on the writing replica
  *      counter_add(&c, &t, NULL, 0);                     INCR, on every replica
  *      counter_take(&c, seen, n_seen);                   SET or DEL, on every replica
+ *
+ * If the key has a TTL, each row expires separately. The expiry times are stored outside
+ * the counter, in struct cell (cell.h). When a writer's row has expired or has been reset
+ * completely, the writer's next increment begins a new row with a higher `since`.
  *
  *  K1  counter_join() is commutative, associative and idempotent on pairs of a counter
  *      and its version vector.
@@ -24,9 +34,10 @@
  *  K3  A row that has been reset completely (gone_n == all.n) never grows again, because
  *      its writer begins a new row. The row can be removed once every replica has seen
  *      the reset.
- *  K4  A new row replaces its writer's older rows, except those that the write lists as
- *      kept. A writer keeps rows that have expired, because another replica may have
- *      extended their TTL.
+ *  K4  A new row replaces the older rows of the same writer, except those that the
+ *      increment lists as kept. The increment lists recently expired rows, because
+ *      another replica may have extended the key's TTL concurrently. Those rows count
+ *      again when that extension arrives.
  *
  * Integer increments are summed modulo 2^128 and clamped to 64 bits when read.
  * Floating-point increments (INCRBYFLOAT) are summed separately and in writer order, so
@@ -58,20 +69,22 @@ struct tally {
 
 struct counter_row {
     struct tally all;
-    /* The increments up to this sequence number have been reset by a SET or DEL, and
-     * `gone` is their sum. 0 if there was no reset. */
+    /* This writer's increments up to the sequence number `gone_n` have been reset by a
+     * SET or DEL, and `gone` is their sum. `gone_n` is 0 if there was no reset. */
     uint64_t gone_n;
     struct amount gone;
-    /* The id of the value version or counter row from which this row inherited its TTL.
-     * follows.n is 0 if there is none. */
+    /* A row (one writer's sum of increments) that begins while the key has a TTL inherits
+     * that TTL from an existing value or row of the key. This field is the id of that
+     * value or row. follows.n is 0 if no TTL was inherited. */
     struct dot follows;
-    /* The exact result of the row's last floating-point increment (cell_put_result()), or
-     * empty. The row does not own these bytes. */
+    /* If this writer's last increment was a floating-point one, the exact result that the
+     * client received, as encoded by cell_put_result(). Otherwise empty. This struct does
+     * not own these bytes. */
     struct bytes result;
 };
 
-/* Returns true if a SET or DEL has reset all increments in `row`, one writer's sum
- * (K3). */
+/* Returns true if a SET or DEL has reset all increments in `row`, one writer's sum. Such
+ * a row never grows again (K3 at the top of this file). */
 static inline bool counter_row_is_empty(const struct counter_row *row)
 {
     return row->gone_n == row->all.n;
@@ -86,7 +99,8 @@ static inline struct dot counter_row_dot(const struct counter_row *row)
 
 struct counter {
     struct mem *mem;
-    /* The per-writer sums (rows), sorted by writer and `since` (K2). */
+    /* The per-writer sums of increments (rows), sorted by writer id and then by the
+     * sequence number of their first increment (K2 at the top of this file). */
     struct counter_row *at;
     uint32_t n, cap;
 };
@@ -106,10 +120,11 @@ const struct counter_row *counter_row_at(const struct counter *c, struct dot sin
  * starts a new sum. */
 struct tally counter_next(const struct counter_row *row, struct dot dot,
                           struct amount more);
-/* Applies an increment by storing `t`, the writer's new sum, and returns the row that
- * holds the sum. Returns NULL if the counter already has a later write of that writer. If
- * `t` begins a new row, that row replaces the writer's older rows, except those listed in
- * `kept` (K4). */
+/* Applies an increment by storing `t`, the new sum of one writer's increments, and
+ * returns the record (row) that holds the sum. Returns NULL if the counter already has a
+ * later write of that writer. If `t` begins a new sum, its row replaces the writer's
+ * older rows, except those whose ids are listed in `kept` (K4 at the top of this
+ * file). */
 struct counter_row *counter_add(struct counter *c, const struct tally *t,
                                 const struct dot *kept, uint32_t n_kept);
 /* Applies a reset (SET or DEL). `seen` lists the per-writer sums as the resetting replica
@@ -132,7 +147,7 @@ void counter_join(struct counter *out, const struct counter *a,
 struct amount amount_plus(struct amount a, struct amount b);
 /* Returns the sum of those increments in `row` that no SET or DEL has reset. */
 struct amount counter_row_sum(const struct counter_row *row);
-/* Returns the total of counter_row_sum() over all rows. */
+/* Returns the sum of all increments, by any writer, that no SET or DEL has reset. */
 struct amount counter_sum(const struct counter *c);
 /* Returns the integer component clamped to int64_t, and sets *bounded to true if the
  * value was out of range. */
@@ -144,14 +159,19 @@ void amount_encode(struct buf *out, struct amount a, bool part);
 /* Decodes the output of amount_encode(). Returns false if the input is malformed or not
  * finite. */
 MUST_USE bool amount_decode(struct cursor *in, bool part, struct amount *out);
-/* Appends the counter as a varint row count, followed by each row:
+/* Appends the counter to `out`: a varint count of rows (per-writer sums), followed by
+ * each row. The names below are fields of struct counter_row and struct tally. Writer ids
+ * are stored as their indexes in the table `w`, and amounts by amount_encode().
  *
  *    varint writer index * 4 + (2 if there was a reset) + (1 if the amounts have floats),
  *    [extras], varint since, varint n - since, amount sum,
  *    [after a reset: varint gone_n - since, amount gone]
  *
- *    extras (feature level 4): u8 0, varint follows.n,
- *    [if follows.n > 0: varint index of follows.writer], blob result */
+ * The extras need format version (feature level) 4, and are present only if `follows` or
+ * `result` is set:
+ *
+ *    u8 0, varint follows.n, [if follows.n > 0: varint index of follows.writer],
+ *    blob result */
 void counter_encode(struct buf *out, const struct counter *c, struct writers *w);
 /* Decodes a counter into the initialized counter `out`, replacing its contents. Returns
  * false and leaves `out` empty if the input is malformed. */

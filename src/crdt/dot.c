@@ -60,9 +60,12 @@ void vector_raise(struct vector *v, struct dot d)
 {
     const uint32_t i = row_of(v, d.writer);
 
-    if (d.n == 0) return; /* V2 */
+    /* A version vector stores no element with sequence number 0, so that equal vectors
+     * have equal encodings (V2 in dot.h). */
+    if (d.n == 0) return;
     if (i < v->n && v->at[i].writer == d.writer) {
-        if (v->at[i].n < d.n) v->at[i].n = d.n; /* V1 */
+        /* A version vector never decreases (V1 in dot.h). */
+        if (v->at[i].n < d.n) v->at[i].n = d.n;
         return;
     }
     v->at = rows_open(v->mem, v->at, &v->n, &v->cap, i, sizeof *v->at);

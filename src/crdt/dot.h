@@ -25,7 +25,8 @@
 
 struct dot {
     uint64_t writer;
-    /* The writer's sequence number, from 1. 0 means that this is not a valid id. */
+    /* The write's sequence number among the writes with this writer id, starting at 1. 0
+     * means that this struct identifies no write. */
     uint64_t n;
 };
 
@@ -54,7 +55,8 @@ static inline bool dot_is_among(struct dot d, const struct dot *dots, uint32_t n
 /* A version vector. */
 struct vector {
     struct mem *mem;
-    /* For each writer id, the last sequence number seen. Sorted by writer id (V2). */
+    /* For each writer id, the last sequence number seen. Sorted by writer id, so that
+     * equal vectors have equal encodings (V2 at the top of this file). */
     struct dot *at;
     uint32_t n, cap;
 };

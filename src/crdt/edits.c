@@ -17,14 +17,17 @@ enum {
 
 struct editor {
     uint32_t server;
-    /* The timestamps of this server's last change to the bitmap, and of its last change
-     * that was dropped from the limited edit history. */
+    /* `last` is the timestamp of this server's last change to the bitmap. The bitmap's
+     * history of changes has a limited size, and `dropped` is the timestamp of this
+     * server's last change that no longer fits. Changes that only set bits do not affect
+     * `dropped`. */
     int64_t last, dropped;
 };
 
 struct edit {
     uint32_t server;
-    /* The index in merge.histories of the version that recorded this edit. */
+    /* Identifies the concurrent version of the bitmap whose history contains this change,
+     * as an index into merge.histories and merge.values. */
     uint32_t version;
     int64_t time;
     struct bit_range bits;
@@ -125,7 +128,7 @@ struct merge {
     struct history histories[MERGED_MAX];
     struct bytes values[MERGED_MAX];
     uint32_t n;
-    struct buf room; /* The storage for `edits`. */
+    struct buf room; /* The buffer that holds the array `edits`. */
     struct edit *edits;
     uint32_t n_edits;
 };
@@ -265,8 +268,10 @@ bool edits_lose_nothing(struct edited versions)
 
 /* ---- the history of a new version ---- */
 
-/* Raises the timestamps of server to.server in h->editors to those in `to`, adding the
- * server if necessary. Returns false if the history has no space for another server. */
+/* A bitmap's edit history `h` has two timestamps per server: those of the server's last
+ * change and of its last change that was dropped from the history. Raises both to the
+ * values in `to`, adding the server to.server if necessary. Returns false if the history
+ * has no space for another server. */
 static bool raise_editor(struct history *h, struct editor to)
 {
     const uint8_t i = editor_index(h, to.server);
@@ -287,9 +292,10 @@ static void add_edit(struct merge *m, struct edit e)
     for (uint32_t i = 0; i < m->n_edits; i++) {
         const struct edit old = m->edits[i];
 
-        /* An edit with `only_sets` may be dropped from the history before older edits
-         * are. If `e` overlaps an older edit that clears bits, a merge would then replay
-         * only the older edit and could undo `e`. Clear the flag to prevent that. */
+        /* The history is limited, and a change that only sets bits (`only_sets`) may be
+         * dropped from the history before older changes are. If `e` overlaps an older
+         * change that clears bits, a merge of concurrent bitmaps would then replay only
+         * the older change and could undo `e`. Clear `only_sets` to prevent that. */
         if (!old.bits.only_sets && overlap(old.bits, e.bits)) e.bits.only_sets = false;
         if (old.server != e.server || old.bits.from != e.bits.from ||
             old.bits.n != e.bits.n)

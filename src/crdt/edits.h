@@ -26,8 +26,12 @@
 #include "crdt/reg.h"
 
 enum {
-    EDITS_MAX = 256,     /* Maximum edits in one history. */
-    EDITS_SETS_MAX = 16, /* Of those, the maximum number of edits that only set bits. */
+    /* Maximum number of changed bit ranges (edits) in the history that one version of a
+     * bitmap carries. */
+    EDITS_MAX = 256,
+    /* Maximum number of edits in that history that only set bits. They count towards
+     * EDITS_MAX. */
+    EDITS_SETS_MAX = 16,
 };
 
 /* The input of the functions below: the unexpired versions of a string, oldest first, as
@@ -38,9 +42,11 @@ struct edited {
     uint32_t n;
 };
 
-/* Appends to `rule` the merge rule (MERGE_BITS and the edit history) for `next`, a new
- * version of a bitmap. `next` was made by merging the concurrent `versions` and changing
- * the bits in `ranges`. Appends nothing if the history would have too many servers. */
+/* Appends to `rule` the data that other replicas need to merge `next`, a new version of a
+ * bitmap, with concurrent versions: the byte MERGE_BITS and the history of recently
+ * changed bit ranges. `next` was made by merging the concurrent `versions` and changing
+ * the bits in `ranges`. Appends nothing if more servers have changed the bitmap than a
+ * history can list. */
 void edits_put_rule(struct buf *rule, struct edited versions, const struct version *next,
                     const struct bit_range *ranges, uint32_t n_ranges);
 /* Merges the concurrent `versions` of a bitmap and appends the result to `out`. Versions

@@ -4,7 +4,8 @@
 
 #include "crdt/rows.h"
 
-/* The maximum size of a version header's writer index, sequence number and timestamp. */
+/* The maximum encoded size, in bytes, of three fields in the header of a stored value:
+ * the writer's index and the sequence number (varints), and the timestamp. */
 enum { HEAD_MAX = 10 + 10 + 8 };
 
 struct reg reg_new(struct mem *mem, bool lww)
@@ -148,7 +149,9 @@ static void keep_versions(struct reg *out, const struct reg *of, const struct re
         const struct version *v = &of->at[i], *same = reg_version(other, v->dot);
 
         if (same != NULL)
-            keep(out, same->gone ? same : v); /* A tombstone wins (J4). */
+            /* Both replicas have this version. If either replica has turned the version
+             * into a tombstone, keep the tombstone (J4 in reg.h). */
+            keep(out, same->gone ? same : v);
         else if (!vector_sees(seen_other, v->dot))
             keep(out, v);
     }
@@ -297,8 +300,9 @@ static bool get_version(struct bytes head, struct bytes value, const struct writ
     return !out->lww || out->deadlines.n <= n_deadlines + 1;
 }
 
-/* Returns true if a last-writer-wins register with several versions is valid: any version
- * without a merge rule (rule.h) must be the oldest and a tombstone (J3 in reg.h). */
+/* Returns true if a last-writer-wins register with several versions is valid. Only values
+ * with a rule for combining concurrent values (rule.h) may coexist, so any version
+ * without such a rule must be the oldest and a tombstone (J3 in reg.h). */
 static bool satisfies_lww(const struct reg *r)
 {
     for (uint32_t k = 0; k < r->n; k++) {

@@ -72,9 +72,11 @@ struct reg reg_new(struct mem *mem, bool lww);
 /* Frees the register's memory and leaves the register empty. */
 void reg_free(struct reg *r);
 
-/* Applies a write or a delete. A multi-value register removes the versions listed in
- * `replaced` and adds `v`, unless `v` is a tombstone. A last-writer-wins register ignores
- * `replaced` and keeps the latest version (J3). */
+/* Applies a write or a delete, given as the new value or tombstone `v`. A multi-value
+ * register removes the versions whose ids are listed in `replaced` and adds `v`, unless
+ * `v` is a tombstone. A last-writer-wins register ignores `replaced` and keeps the
+ * version with the latest timestamp (see J3 at the top of this file for the
+ * exception). */
 void reg_put(struct reg *r, const struct version *v, const struct dot *replaced,
              uint32_t n_replaced);
 /* Removes the `n` versions whose write ids are in `dots`, together with their expiry
@@ -108,16 +110,18 @@ uint32_t reg_alive(const struct reg *r, int64_t now_ms, const struct version **o
  * has no TTL. */
 int64_t reg_deadline_ms(const struct reg *r, struct dot of);
 
-/* Encodes the register as the metadata and value of a stored item (data/effect.h).
- * Appends the metadata to `meta` and returns the value.
+/* Encodes the register for storage. A stored key has a small metadata field and a value
+ * (data/effect.h). Appends the metadata to `meta` and returns the value.
  *
- * With one version, the metadata is the version's header, and the returned value is the
- * version's own, borrowed from `r`. With several versions the metadata is empty, because
- * its size is limited. The versions are then appended to `room`, and the returned value
- * points there.
+ * If the register has one version (written value), the metadata is the version's header,
+ * and the returned value is the version's own, borrowed from `r`. Several versions might
+ * not fit in the metadata, which is then left empty. The versions are appended to the
+ * buffer `room` instead, and the returned value points there.
  *
- *    header    varint writer index * 2 + gone, [feature level 4: u8 0, blob rule],
- *              varint n, i64 time, then each expiry time (deadline_encode())
+ *    header    varint (index of the writer id in `w`) * 2 + (1 for a tombstone),
+ *              [only with a merge rule, from feature level 4: u8 0, blob rule],
+ *              varint sequence number, i64 timestamp, then each expiry time
+ *              (deadline_encode())
  *    several   for each version: blob header, blob value
  *
  * A header without a rule or expiry times takes at most 15 bytes, for up to 8192 writers

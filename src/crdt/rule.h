@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Merge rules, which say how a version of a value combines with concurrent versions in
- * MODE multi. They need feature level 4.
+/* Merge rules, which say how a written value (a version) combines with concurrently
+ * written values of the same key in MODE multi. Rules may be used only once every server
+ * supports format version (feature level) 4.
  *
  * A write such as SET replaces a value, so only one of two concurrent SETs can be shown.
- * A write such as PFADD adds to a value. Its version still holds the whole new value, and
- * also has a merge rule. Readers combine the concurrent versions by the rule of the
- * latest version (data/multi/merged.h), and the next write replaces them all with the
- * combined value.
+ * A write such as PFADD adds to a value. The version that PFADD creates still holds the
+ * whole new value, and also has a merge rule. Readers combine the concurrent versions by
+ * the rule of the latest version (data/multi/merged.h), and the next write replaces them
+ * all with the combined value.
  *
- * An encoded rule is one byte, an enum merge_rule. With MERGE_BITS an edit history
- * follows (crdt/edits.h). */
+ * An encoded rule is one byte, an enum merge_rule. MERGE_BITS is followed by a history of
+ * the recently changed bit ranges (crdt/edits.h). */
 #pragma once
 
 #include "base/bytes.h"
@@ -28,8 +29,9 @@ enum merge_rule {
  * byte. */
 struct bit_range {
     uint64_t from, n;
-    /* True if no bit changes from 1 to 0 and the bits are independent flags, not part of
-     * a larger value. */
+    /* True if the command changes no bit from 1 to 0 and treats the bits as independent
+     * flags, not as part of a number or text. A bitwise OR with a concurrent version of
+     * the string then preserves the change. */
     bool only_sets;
 };
 

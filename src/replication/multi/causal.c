@@ -21,7 +21,8 @@ static struct causal *new_core(const struct causal_config *config)
     c->text = buf_new(mem);
     /* Each write is identified by a writer id and a sequence number. A new writer id is
      * the server id plus random bits, so a replica that was restored from an old disk
-     * does not give a new write the id of an earlier one (M1). */
+     * does not give a new write the id of an earlier one (M1 in
+     * tests/model/README.md). */
     c->drawn = (uint64_t)config->self.v << 32 | (uint32_t)config->start;
     c->ask_wait_ns = config->resend_ns;
     return c;
@@ -38,7 +39,8 @@ struct causal *causal_new(const struct causal_config *config, struct bytes saved
     }
     c->last = c->durable = c->saved = base;
     vector_join(&c->on_disk, &c->vector);
-    /* The first local write causally depends on every write in the checkpoint. */
+    /* c->grew lists the causal dependencies of the next local write. The first write
+     * after startup depends on every write in the checkpoint. */
     vector_join(&c->grew, &c->vector);
     return c;
 }
@@ -128,8 +130,9 @@ void causal_members(struct causal *c, uint64_t version, const struct server_id *
     if (version < c->members || (version == c->members && ready == c->ready)) return;
     if (version > c->members) {
         replace_peers(c, ids, n);
-        /* Discard the received entries that are waiting for their dependencies, because
-         * they may come from a replica that was just removed (M13). */
+        /* Discard the received entries that are waiting for their causal dependencies.
+         * They may come from a replica that was just removed, and entries from such a
+         * replica must be ignored (M13 in tests/model/README.md). */
         causal_take_none(c);
         c->asked = 0;
         c->helps = false;
@@ -166,13 +169,15 @@ void causal_peer_lost(struct causal *c, struct server_id peer, struct instant no
 /* ---- local writes ---- */
 
 /* Returns true if this server, after a restart, may continue to number its writes under
- * its previous writer id. Reusing the id keeps version vectors small (M2).
+ * its previous writer id. Version vectors have one element per writer id, so reusing the
+ * id keeps them small (M2 in tests/model/README.md).
  *
  * Reuse is safe only if no replica has, or can still receive, a write under that id that
  * is missing here. Otherwise two writes would get the same sequence number. So every peer
- * must have reported no later write. Every peer must also have the same member list and
- * know the current process of every server (causal_starts()). That shows that the peer
- * has discarded any buffered entries from before our restart. */
+ * must have reported a version vector without such a write. Every peer must also have the
+ * same member list and know of every server's latest restart (causal_starts()). A peer
+ * discards its buffer of undelivered entries on learning of a restart, so no such write
+ * can be waiting in that buffer. */
 static bool may_keep_writer(const struct causal *c)
 {
     const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
@@ -188,7 +193,8 @@ static bool may_keep_writer(const struct causal *c)
 }
 
 /* Returns the writer id under which the next local write is numbered. After a restart,
- * the server uses a new id (M1) unless the previous id is safe to reuse (M2). */
+ * the server uses a new id, unless may_keep_writer() finds the previous id safe to reuse
+ * (M1 and M2 in tests/model/README.md). */
 static uint64_t writer_of(const struct causal *c)
 {
     if (c->writer != 0) return c->writer;
@@ -206,7 +212,8 @@ void causal_stamp(struct causal *c, struct wall wall, struct stamp *out)
     *out = (struct stamp){
         .dot = c->stamped,
         .changes = 1,
-        /* The timestamp must exceed every timestamp seen so far (M5). */
+        /* The new write's timestamp must exceed every timestamp that this replica has
+         * seen, even if the wall clock is behind (M5 in tests/model/README.md). */
         .time = wall_us > after || c->config.bug_later_time ? wall_us : after + 1,
         .grew = c->grew.at,
         .n_grew = c->grew.n,
@@ -265,7 +272,8 @@ void causal_durable(struct causal *c, struct log_index upto)
 void causal_loaded(struct causal *c, bool there)
 {
     c->load_out = false;
-    /* Treat an unreadable entry as if the log started at the next entry. */
+    /* If the entry at index c->load could not be read from disk, treat the log as
+     * starting after that entry, so that the read is not requested again. */
     if (!there) causal_log_begins(c, (struct log_index){c->load.v + 1});
 }
 

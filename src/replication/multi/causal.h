@@ -55,10 +55,12 @@ enum { CAUSAL_SITES_MAX = 32 };
  * uses `changes` consecutive numbers, and the writer's next entry starts after them. */
 struct stamp {
     struct dot dot; /* The id (writer id, sequence number) of the entry's first change. */
-    uint16_t changes; /* The number of changes, at least 1 and capped at UINT16_MAX. */
+    /* The number of changes in the entry, at least 1 and capped at UINT16_MAX. */
+    uint16_t changes;
     int64_t time;
     /* The entry's causal dependencies: the elements of the writing replica's version
-     * vector that have increased since that replica's previous entry (M4). */
+     * vector that have increased since that replica's previous entry. Other replicas
+     * apply the entry only after those writes (M4 in tests/model/README.md). */
     const struct dot *grew;
     uint32_t n_grew;
 };
@@ -86,11 +88,13 @@ struct causal_entry {
 
 /* ---- the core ---- */
 
-/* The result of the entry_at() callback. */
+/* The result of the callback causal_config.entry_at(), which looks up a log entry. */
 enum causal_at {
     CAUSAL_THERE = 1,
-    CAUSAL_LOCAL, /* The entry has no struct stamp header and is never replicated. */
-    CAUSAL_AWAY,  /* The entry is only on disk. */
+    /* The entry concerns only this replica: the entry has no replication header (struct
+     * stamp) and is never sent to other replicas. */
+    CAUSAL_LOCAL,
+    CAUSAL_AWAY, /* The entry is not in memory and must be read from disk first. */
 };
 
 struct causal_config {
@@ -112,12 +116,14 @@ struct causal_config {
     /* An entry is rejected while its timestamp is more than this far ahead of the local
      * wall clock. */
     int64_t ahead_us_max;
-    /* Limit on the buffer for entries that arrive before their dependencies. */
+    /* Maximum bytes in the buffer for received entries that arrived before their causal
+     * dependencies. */
     uint64_t aside_bytes_max;
     uint64_t flight_bytes_max;
     uint64_t message_bytes_max;
-    /* The log is indexed in ranges (spans) of this many entries. The search for a lagging
-     * peer's missing entries begins at the start of a span (spans.c). */
+    /* To find a lagging peer's missing entries quickly, the core divides the log into
+     * ranges (spans) and records which writes each span contains (spans.c). A new span
+     * starts after at most this many entries. */
     uint32_t mark_entries;
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
@@ -125,9 +131,9 @@ struct causal_config {
      * callback may return false to decline the entry for now; the core then delivers the
      * entry again later. Only causal_receive() calls this callback. */
     bool (*take)(void *ctx, const struct causal_entry *e);
-    /* Looks up a durable entry of the local log, and sets out->payload and out->block if
-     * the entry is in memory. out->stamp need not be set, because the payload contains
-     * the stamp. */
+    /* Looks up the durable entry at `index` in the local log, and sets out->payload and
+     * out->block if the entry is in memory. The callback need not set out->stamp, the
+     * decoded header, because the payload contains that header. */
     enum causal_at (*entry_at)(void *ctx, struct log_index index,
                                struct causal_entry *out);
     void *ctx;
@@ -157,7 +163,7 @@ struct causal *causal_joined(const struct causal *a, const struct causal *b,
                              struct log_index base);
 /* Ends recovery. From now on, a logged entry is durable only after causal_durable(). */
 void causal_begin(struct causal *c, struct instant now);
-/* Frees the core. */
+/* Frees the replication state `c` and all memory that it owns. */
 void causal_free(struct causal *c);
 /* Appends the core's state to `out`, for a checkpoint of all entries reported to
  * causal_durable(). checkpoint.c describes the encoding. */
@@ -167,14 +173,16 @@ void causal_save(struct causal *c, struct buf *out);
  * logged. */
 struct writers *causal_writers(struct causal *c);
 
-/* Sets the list of the shard's replicas to the `n` servers in `ids`. `version` starts at
- * 1, and an older version is ignored. The list may or may not include this replica.
- * Afterwards, call causal_peer_up() for each connected replica.
+/* Sets the list of the shard's replicas to the `n` servers in `ids`. `version` is the
+ * list's version number and starts at 1; a call with an older version is ignored. The
+ * list may or may not include this replica. Afterwards, call causal_peer_up() for each
+ * connected replica.
  *
- * `ready` is false if this replica is new and has not caught up (M14). Such a replica
- * receives entries or another replica's checkpoint, but takes no part in deciding when
- * tombstones can be removed. The caller sets `ready` after causal_out.joined was reported
- * and a checkpoint has been written. */
+ * `ready` is false if this replica is new and has not yet caught up with an existing
+ * replica (M14 in tests/model/README.md). Such a replica receives entries or another
+ * replica's checkpoint, but takes no part in deciding when tombstones can be removed. The
+ * caller passes true once causal_out.joined has reported the end of the catch-up and a
+ * checkpoint has been written. */
 void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
                     uint32_t n, bool ready);
 
@@ -236,8 +244,9 @@ struct causal_out {
     /* True if the point up to which tombstones can be removed, causal_settled(), has
      * advanced. */
     bool settled;
-    /* True if this new replica has caught up. After the next checkpoint, the caller may
-     * pass `ready` to causal_members(). */
+    /* True if this replica is new and has caught up with an existing replica. After
+     * writing the next checkpoint, the caller may call causal_members() with `ready` set
+     * to true. */
     bool joined;
     /* A replica whose checkpoint the caller must fetch and merge (a state transfer),
      * because no reachable log still has the entries that are missing here. 0 if no
@@ -257,10 +266,10 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall wall
 
 /* ---- status ---- */
 
-/* The causally stable point, up to which tombstones can be removed (M11). Every write
- * that can still arrive has a timestamp of at least `time_ms`, and was made by a replica
- * that had already seen all entries of the local log up to `index`. Both fields are 0 if
- * nothing is stable yet. */
+/* The causally stable point, up to which tombstones can be removed (M11 in
+ * tests/model/README.md). Every write that can still arrive has a timestamp of at least
+ * `time_ms`, and was made by a replica that had already seen all entries of the local log
+ * up to `index`. Both fields are 0 if nothing is stable yet. */
 struct settled {
     int64_t time_ms;
     struct log_index index;
@@ -277,20 +286,25 @@ struct dot causal_last(const struct causal *c);
 /* Returns the log index of the last durable entry that this replica wrote itself, or 0 if
  * the core has seen none. */
 struct log_index causal_own_durable(const struct causal *c);
-/* Returns the number of other replicas that have reported the change `own` as durable. */
+/* Returns the number of other replicas that have reported as durable the write with the
+ * id `own`, a write that this replica made. */
 uint32_t causal_copies(const struct causal *c, struct dot own);
 
 /* The replication status of one other replica (site). */
 struct causal_site {
     struct server_id id;
     bool up;
-    /* True if the replica uses the same member list and its clock is not too far
-     * ahead. */
+    /* True if the other replica uses the same member list as this server, and its clock
+     * is not too far ahead of this server's. */
     bool follows;
-    uint64_t to_send; /* Number of changes that the replica is not known to have. */
-    /* Number of changes that the replica has and that are not yet durable here. */
+    /* Number of changes that are durable on this server and that the other replica is not
+     * known to have. */
+    uint64_t to_send;
+    /* Number of changes that the other replica has and that are not yet durable on this
+     * server. */
     uint64_t to_come;
-    /* How long the replica has been missing a change that is durable here. */
+    /* How long the other replica has been missing a change that is durable on this
+     * server, or 0 if no change is missing. */
     uint64_t behind_ns;
     uint64_t bytes_sent;
     struct instant heard;
@@ -299,8 +313,8 @@ struct causal_site {
  * false if there is no such replica. */
 bool causal_site(const struct causal *c, uint32_t i, struct instant now,
                  struct causal_site *out);
-/* Returns a replica that this replica must hear from before it can remove more
- * tombstones, or 0 if there is none. */
+/* Returns a replica whose status message or entries this replica must receive before it
+ * can remove more tombstones, or 0 if there is none. */
 struct server_id causal_waits_for(const struct causal *c);
 /* Checks the invariants listed in causal_state.h and aborts if one is violated. */
 void causal_verify(const struct causal *c);

@@ -1,17 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The internal state of the MODE multi replication core, and the functions that its files
  * share. Only src/replication/multi, its tests and the simulator's checkers may include
- * this file. A site is one server's replica of the shard, and a peer is another site.
- * causal.h defines the other terms.
+ * this file.
  *
- * These invariants hold between calls:
+ * A site is one server's replica of the shard, and a peer is another site. A writer is an
+ * id under which a site numbers its writes, and a dot is the id of one write. A span is a
+ * range of the local log, with a summary of the writes in that range (spans.c). causal.h
+ * defines the other terms.
  *
- *  N1  `vector` equals `on_disk` plus the entries in `fresh`.
- *  N2  Each writer in `vector` has an index in `writers`, assigned in order of arrival.
- *  N3  The spans are in log order. Together with `before`, they add up to `on_disk`.
- *  N4  No peer's send cursor is before the first entry of the log.
- *  N5  The buffered entries are sorted by dot, unique, and within aside_bytes_max.
- *  N6  `clock` never decreases, and is at least the time of `mark` and of `settled`.
+ * These invariants hold between calls. The quoted names are fields of struct causal.
+ *
+ *  N1  `vector`, the version vector of all logged entries, equals `on_disk` plus the
+ *      entries that are not durable yet (`fresh`).
+ *  N2  Each writer in `vector` has an index in the table `writers`, assigned in order of
+ *      arrival.
+ *  N3  The spans are in log order. Together with `before`, the version vector of all
+ *      older entries, they add up to `on_disk`.
+ *  N4  The log index from which a peer is sent entries (its send cursor) is not before
+ *      the first entry of the log.
+ *  N5  The received entries that await delivery (`aside`) are sorted by dot, unique, and
+ *      within aside_bytes_max.
+ *  N6  `clock` never decreases. It is at least the time of `settled`, the point up to
+ *      which tombstones can be removed, and of `mark`, the next such point.
  *  N7  The log index of `mark` is at least that of `settled`.
  *  N8  Only a connected peer has entries in flight.
  *  N9  `peers` contains no duplicates and does not contain this replica. */
@@ -41,11 +51,15 @@ struct causal_lag {
 /* The state of a peer's send cursor, the position in the local log from which entries are
  * sent to that peer. */
 enum causal_cursor {
-    CAUSAL_WAITS = 0, /* Waiting for the peer to send its version vector. */
-    CAUSAL_LOST, /* The position must be recomputed from the peer's version vector. */
+    /* Nothing is sent to the peer until the peer has reported its version vector. */
+    CAUSAL_WAITS = 0,
+    /* The log index from which to send to the peer must be recomputed from the peer's
+     * version vector. */
+    CAUSAL_LOST,
     CAUSAL_SET,
-    /* The peer needs entries that the log no longer has. This is checked again in every
-     * event loop iteration. */
+    /* The peer needs entries that the local log no longer has, so no entries are sent.
+     * The peer's version vector is compared with the log again in every event loop
+     * iteration. */
     CAUSAL_BEYOND,
 };
 
@@ -61,11 +75,13 @@ struct causal_peer {
     bool up;
     struct instant heard;
 
-    /* What the peer has reported. */
-    uint64_t start;  /* The random id of the peer's process, or 0 if not yet received. */
-    uint64_t starts; /* The peer's value of causal_starts(). */
-    /* The version of the peer's member list, or 0 if the peer is new and still catching
-     * up, or if its clock is too far ahead. */
+    /* The next five fields hold the status that the peer has reported in its messages. */
+    uint64_t start; /* The random id of the peer's process, or 0 if not yet received. */
+    /* The sum of all replicas' random process ids, as the peer knows them
+     * (causal_starts()). If the sum equals ours, the peer knows of the same restarts. */
+    uint64_t starts;
+    /* The version of the peer's member list. 0 if the peer is new and still catching up,
+     * or if the peer's clock is too far ahead of ours. */
     uint64_t members;
     struct vector vector; /* The version vector of the peer's durable entries. */
     /* The version vector of entries that the peer has logged but not synced. */
@@ -81,7 +97,8 @@ struct causal_peer {
      * (settled.c). */
     bool passed;
 
-    /* The state of sending to the peer. */
+    /* Whether `next`, the index of the next log entry to send to the peer, is valid, and
+     * if not, why not. */
     enum causal_cursor cursor;
     struct log_index next;
     /* The entries sent but not yet acknowledged, in two batches. New entries are added to
@@ -105,7 +122,9 @@ struct causal_fresh {
     struct dot dot;
 };
 
-/* A range of the log, from index `from` up to the next span. See spans.c. */
+/* A range of the local log, from index `from` up to the start of the next range, with a
+ * summary of its writes. The summaries locate the entries that a lagging peer needs; see
+ * spans.c. */
 struct causal_span {
     struct log_index from;
     /* For each writer id, the highest sequence number in this range of the log. */
@@ -126,8 +145,9 @@ struct causal_aside {
  * which is then the version vector that the replica must reach. */
 struct causal_mark {
     bool is_set;
-    /* True once every peer has reported that it has passed this clock value and version
-     * vector. `vector` then also includes the peers' version vectors at that time. */
+    /* True once every peer has reported a later clock than `clock` and a version vector
+     * that covers `vector`. `vector` then also includes the peers' version vectors at
+     * that time. */
     bool is_kept;
     int64_t clock;
     struct log_index index;
@@ -140,7 +160,8 @@ struct causal {
     struct instant now;
     bool has_begun;
 
-    /* The local log. */
+    /* The state of the local log. `last` is the index of the last replicated entry, and
+     * `durable` is the index up to which the log is on disk. */
     struct log_index last, durable;
     struct vector vector, on_disk;
     struct writers writers;
@@ -148,21 +169,25 @@ struct causal {
     uint32_t n_fresh, fresh_cap;
     struct log_index first; /* The first index that is still in the log. */
     struct log_index saved; /* The log index of the last checkpoint. */
-    /* The version vector of all entries that are older than the log ranges in `spans`. */
+    /* The version vector of the entries that can no longer be sent to peers from the log,
+     * because they are older than the first indexed log range in `spans`. */
     struct vector before;
     struct causal_span *spans;
     uint32_t n_spans, spans_cap;
 
     /* The hybrid logical clock, in microseconds. */
     int64_t time; /* The highest timestamp of any logged entry. */
-    /* The highest clock value that was announced to a peer or stored in `mark`. Later
-     * local writes get higher timestamps. */
+    /* The highest clock value that this replica has announced to a peer or has chosen as
+     * a limit for removing tombstones (`mark`). Later local writes get higher
+     * timestamps. */
     int64_t clock;
 
-    /* Local writes. */
+    /* The next fields assign ids and causal dependencies to this replica's own writes. */
     /* The id under which this process numbers its writes, or 0 before its first write. */
     uint64_t writer;
-    uint64_t drawn; /* A new random writer id, used if last_writer cannot be reused. */
+    /* A random writer id, under which this process numbers its writes unless the id from
+     * before the restart (last_writer) can be reused. */
+    uint64_t drawn;
     /* The writer id of this server's most recent entry in the log. */
     uint64_t last_writer;
     /* The log index of the last durable entry with the writer id `writer`. */
@@ -174,13 +199,14 @@ struct causal {
      * the next local write. */
     struct vector grew;
 
-    /* Membership. */
+    /* The next fields describe the list of the shard's replicas. */
     uint64_t members; /* The version of the member list, or 0 if none is known yet. */
     bool ready;
     struct causal_peer *peers;
     uint32_t n_peers;
 
-    /* Receiving. */
+    /* The received entries that cannot be applied yet, usually because they arrived
+     * before their causal dependencies. Sorted by write id. */
     struct causal_aside *aside;
     uint32_t n_aside, aside_cap;
     uint64_t aside_bytes;
@@ -188,7 +214,8 @@ struct causal {
     struct vector read, read_too;
     /* The index in `peers` of the peer that was last asked for missing entries (ASK). */
     uint32_t asked;
-    /* True if peers[asked] has relayed another replica's entry since being asked. */
+    /* True if the peer that was last asked for missing entries, peers[asked], has since
+     * sent an entry that a third replica wrote. */
     bool helps;
     struct instant ask_at; /* The earliest time to ask for missing entries again. */
     uint64_t ask_wait_ns;
@@ -196,16 +223,22 @@ struct causal {
     struct server_id early;
 
     struct causal_mark mark;
-    struct instant mark_at; /* The earliest time to set `mark` again. */
+    /* The earliest time to start the next attempt to advance `settled`, the point up to
+     * which tombstones can be removed. An attempt starts by setting `mark`. */
+    struct instant mark_at;
     struct settled settled;
 
     /* Output of the current event loop iteration. */
     /* Remote changes that became durable here and have not yet been acknowledged to the
      * peers. */
     struct vector untold;
-    struct instant seen_at; /* The earliest time for the next acknowledgement. */
-    struct log_index load;  /* The first log index to read back from disk, or 0. */
-    bool load_out;          /* True if the caller has been asked to read from `load`. */
+    /* The earliest time to send the peers the next acknowledgement of received entries
+     * (SEEN). */
+    struct instant seen_at;
+    struct log_index load; /* The first log index to read back from disk, or 0. */
+    /* True while the caller is reading log entries from disk, starting at index
+     * `load`. */
+    bool load_out;
     uint64_t wake;
     struct buf text;
     /* Outgoing messages. Each body pointer holds an offset into `text` until the messages
@@ -250,11 +283,12 @@ MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew,
 struct dot causal_dot_of(struct bytes payload);
 
 /* --- spans.c --- */
-/* Adds an empty range (span) to the index of the log, starting at log index `from`, and
- * returns the range. */
+/* Appends an empty element to c->spans, for the range of the log that starts at index
+ * `from`, and returns the element. Each element summarizes the writes in its range. */
 struct causal_span *causal_span_new(struct causal *c, struct log_index from);
-/* Records a durable entry in the index of the log. The entry extends the last range
- * (span) or starts a new one. */
+/* Records in c->spans, the per-range summaries of the log, that the durable entry at
+ * `index` ends with the write id `dot`. The entry extends the last range or starts a new
+ * one. */
 void causal_reach_grows(struct causal *c, struct log_index index, struct dot dot);
 /* Returns true if the version vector `v` includes a change that peer `p` is missing and
  * that this replica should send. */
@@ -272,7 +306,8 @@ MUST_USE bool causal_load(struct causal *c, struct bytes saved, struct log_index
 /* --- send.c --- */
 /* Queues at most one ENTRIES message for each connected peer. */
 void causal_send(struct causal *c);
-/* Releases the entries in flight that the peer's updated version vector acknowledges. */
+/* Stops counting entries as in flight to peer `p` if the peer's version vector now
+ * includes them. Call this after updating that vector. */
 void causal_send_heard(struct causal *c, struct causal_peer *p);
 /* Handles a request for missing entries (ASK). For the next three seconds, peer `p` is
  * sent all entries that it lacks, whichever replica wrote them. Always returns true. */
@@ -303,13 +338,14 @@ void causal_tell(struct causal *c, struct wall wall, struct server_id *cut);
  * `forgets` is true if any are waiting for removal. Returns true if c->settled has
  * advanced. */
 bool causal_settle(struct causal *c, struct wall wall, bool forgets);
-/* Checks whether a status message (BEAT) from peer `p` shows that the peer has passed
- * c->mark, and records the result in p->passed. `clock` is the peer's clock. The
- * message's version vectors must be in c->read and c->read_too. */
+/* Checks whether a status message (BEAT) from peer `p` reports a clock and version vector
+ * beyond c->mark, the next point up to which tombstones are to be removed. Records the
+ * result in p->passed. `clock` is the peer's clock. The message's version vectors must be
+ * in c->read and c->read_too. */
 void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock);
 /* Returns true if a status message (BEAT) from peer `p` is needed: either to remove more
  * tombstones, or because this replica is new and must learn how far to catch up. */
 bool causal_settle_waits(const struct causal *c, const struct causal_peer *p);
-/* Returns true if this new replica has caught up but has not yet been declared ready with
- * causal_members(). */
+/* Returns true if this replica is new and has caught up with an existing replica, but the
+ * caller has not yet confirmed that by passing `ready` to causal_members(). */
 bool causal_has_joined(const struct causal *c);

@@ -4,15 +4,15 @@
  * range of the log (spans.c). The encoding is:
  *
  *    i64 highest timestamp, i64 clock, u64 this server's last writer id
- *    varint count, then for each writer in index order:
+ *    varint count, then for each writer in the order of its first log entry:
  *        u64 writer, varint its last sequence number before the first span
  *    varint count, then for each span of the log:
- *        varint index of the span's first entry, vector `grew`
+ *        varint index of the span's first entry, version vector of the span's entries
  *
  * A writer costs 9 to 13 bytes, plus the same again for each span in which the writer
- * wrote. Five replicas need 1 to 3 KB. Thousands of writers would need tens of KB, but a
- * restart adds a writer only if the replica could not check with its peers before its
- * first write (M2). */
+ * wrote. Five replicas need 1 to 3 KB. Thousands of writers would need tens of KB, but
+ * writers are rarely added: a restarted replica keeps its writer id if its peers confirm,
+ * before its first write, that it has lost no writes (M2 in tests/model/README.md). */
 #include "replication/multi/causal_state.h"
 
 void causal_save(struct causal *c, struct buf *out)
@@ -20,8 +20,9 @@ void causal_save(struct causal *c, struct buf *out)
     buf_put_u64(out, (uint64_t)c->time);
     buf_put_u64(out, (uint64_t)c->clock);
     buf_put_u64(out, c->last_writer);
-    /* Save only the writer ids that have durable entries. c->writers lists the ids in the
-     * order of their first log entry, so these ids come first. */
+    /* Save only the writer ids that have durable entries. c->writers lists all ids in the
+     * order of their first log entry, so those with durable entries are the first
+     * c->on_disk.n. */
     buf_put_varint(out, c->on_disk.n);
     for (uint32_t i = 0; i < c->on_disk.n; i++) {
         buf_put_u64(out, c->writers.at[i]);
@@ -77,14 +78,17 @@ bool causal_load(struct causal *c, struct bytes saved, struct log_index base)
         return false;
     c->time = (int64_t)time;
     c->clock = (int64_t)clock;
-    for (uint32_t i = 0; i < c->writers.n; i++) /* N2 */
+    /* The table of writer ids and the version vector must list the same ids (N2 in
+     * causal_state.h). */
+    for (uint32_t i = 0; i < c->writers.n; i++)
         if (vector_of(&c->vector, c->writers.at[i]) == 0) return false;
     return c->vector.n == c->writers.n;
 }
 
-/* Creates the core for two merged checkpoints. The new core treats its log as starting
- * after `base` and never sends earlier entries, because the local log does not contain
- * the entries that came with the other replica's checkpoint. */
+/* Creates the replication state for a replica that has merged another replica's
+ * checkpoint into its own. The result treats its log as starting after `base` and never
+ * sends earlier entries to peers, because the local log does not contain the entries that
+ * came with the other replica's checkpoint. */
 struct causal *causal_joined(const struct causal *a, const struct causal *b,
                              struct log_index base)
 {
@@ -95,7 +99,9 @@ struct causal *causal_joined(const struct causal *a, const struct causal *b,
     c->last_writer = a->last_writer;
     vector_join(&c->before, &a->vector);
     vector_join(&c->before, &b->vector);
-    for (uint32_t i = 0; i < c->before.n; i++) /* N2 */
+    /* Give every writer id in the merged version vector an index in the table of writer
+     * ids (N2 in causal_state.h). */
+    for (uint32_t i = 0; i < c->before.n; i++)
         (void)writers_place(&c->writers, c->before.at[i].writer);
     vector_join(&c->vector, &c->before);
     vector_join(&c->on_disk, &c->before);

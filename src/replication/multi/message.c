@@ -32,9 +32,10 @@ static uint64_t later(uint64_t a, uint64_t b)
 
 /* ---- BEAT ---- */
 
-/* Returns the sum of the random process ids of all replicas. If two replicas compute the
- * same sum, they know about the same restarts. Both have then discarded any buffered
- * entries from before those restarts; see on_peer_restart(). */
+/* Returns the sum of the random process ids of all replicas, as far as this replica knows
+ * them. A server gets a new id at each start, so two replicas that compute the same sum
+ * know about the same restarts. Both have then discarded the undelivered entries that
+ * they received before those restarts; see on_peer_restart(). */
 uint64_t causal_starts(const struct causal *c)
 {
     uint64_t sum = c->config.start;
@@ -46,7 +47,9 @@ uint64_t causal_starts(const struct causal *c)
 
 int64_t causal_clock(struct causal *c, struct wall wall)
 {
-    if (wall.ms * 1000 > c->clock) c->clock = wall.ms * 1000; /* N6 */
+    /* The replica's clock never decreases, even if the wall clock does (N6 in
+     * causal_state.h). */
+    if (wall.ms * 1000 > c->clock) c->clock = wall.ms * 1000;
     return c->clock;
 }
 
@@ -109,8 +112,9 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
  * lost entries that it had reported, for example by a restore from backup. Our copy of
  * its version vector and the pending attempt to remove tombstones (c->mark) are therefore
  * reset, so that we do not wait forever for those entries. Received entries that await
- * delivery are discarded too, so that a lost entry cannot reappear from here (M13). Every
- * peer then gets a status message (BEAT), which shows that we know of the restart. */
+ * delivery are discarded too, so that an entry which the peer has lost cannot be applied
+ * here later (M13 in tests/model/README.md). Every peer then gets a status message
+ * (BEAT), which shows that we know of the restart. */
 static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t start)
 {
     p->start = start;
@@ -134,9 +138,10 @@ static void on_clock(struct causal *c, struct causal_peer *p, const struct beat 
 
     p->members = is_early ? 0 : b->members;
     if (is_early) c->early = p->id;
-    /* A new replica advances its clock to the peers' clocks. The peers may have removed
-     * tombstones up to those times without waiting for the new replica. A write with an
-     * older timestamp could no longer be compared with those deletes (M14). */
+    /* A new replica that is still catching up advances its clock to the peers' clocks.
+     * The peers may have removed tombstones up to those times without waiting for the new
+     * replica. If the new replica made a write with an older timestamp, the peers could
+     * no longer see that a delete overrides the write (M14 in tests/model/README.md). */
     if (!c->ready && !is_early && clock > c->clock) c->clock = clock;
     causal_settle_heard(c, p, clock);
 }
@@ -265,8 +270,9 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
     c->now = now;
     c->stamped.n = 0;
     if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_CUT) return false;
-    /* The sender is not a member. Ignore its entries, which could be older than
-     * tombstones that have already been removed (M13). */
+    /* If the sender is not a member, ignore its message. Its entries could be older than
+     * tombstones that have already been removed, and would then bring back deleted keys
+     * (M13 in tests/model/README.md). */
     if (p == NULL)
         return !c->config.bug_removed || kind != CAUSAL_ENTRIES ||
                causal_take(c, NULL, &in, block, wall);

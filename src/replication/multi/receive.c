@@ -7,12 +7,13 @@
  * later notices that the entry is missing and requests the entry with an ASK message. */
 #include "replication/multi/causal_state.h"
 
-/* The bytes charged per buffered entry in addition to its payload. */
+/* Each received entry that awaits delivery counts as its payload size plus this many
+ * bytes towards the buffer's limit, aside_bytes_max. */
 enum { ASIDE_COST = 256 };
 
 /* Returns true if the entry with header `s` can be delivered: all earlier entries with
- * the same writer id, and all the entry's causal dependencies, have been delivered
- * (M4). */
+ * the same writer id, and all the entry's causal dependencies, have been delivered (M4 in
+ * tests/model/README.md). */
 static bool may_come(const struct causal *c, const struct stamp *s)
 {
     if (!c->config.bug_no_holes && !vector_next(&c->vector, s->dot)) return false;
@@ -24,7 +25,8 @@ static bool may_come(const struct causal *c, const struct stamp *s)
 static bool take(struct causal *c, const struct causal_entry *e)
 {
     if (!may_come(c, &e->stamp) || !c->config.take(c->config.ctx, e)) return false;
-    /* The callback must have called causal_logged(). */
+    /* The take() callback must have reported the entry with causal_logged(), which adds
+     * the entry to this replica's version vector. */
     check(vector_sees(&c->vector, e->stamp.dot));
     return true;
 }
@@ -154,8 +156,9 @@ static void on_entry(struct causal *c, struct causal_peer *p,
                      (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
         return;
     }
-    /* Only this process writes under the id c->writer, and has logged all those entries.
-     * An unknown entry with that id cannot be genuine. */
+    /* Only this process writes under the id c->writer, and has logged all of its own
+     * entries. An entry with that id that is not in our log cannot be genuine, so ignore
+     * the entry. */
     if (dot.writer == c->writer) return;
     if (causal_is_early(c, e->stamp.time, wall)) {
         c->early.v = server;

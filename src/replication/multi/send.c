@@ -21,15 +21,16 @@ enum {
  * `next`. */
 struct parcel {
     struct log_index from, next;
-    size_t at, len; /* The position of the message in c->text. */
+    /* The offset and length of the encoded message in the output buffer c->text. */
+    size_t at, len;
     struct far far;
     /* The ids of the message's first and last entry. Their sequence numbers are 0 if the
      * message is empty. */
     struct dot first, last;
     uint64_t bytes;
-    /* True if the message can be reused for any peer that is to be sent the log from
-     * index `from`, that is missing the entry `first`, and that has not requested other
-     * replicas' entries (ASK). */
+    /* True if other peers can be sent the same encoded message. Such a peer must meet
+     * three conditions: its next entry to send is at index `from`, it is missing the
+     * entry `first`, and it has not asked us to relay other replicas' entries (ASK). */
     bool is_plain;
 };
 
@@ -94,8 +95,9 @@ static bool find_place(struct causal *c, struct causal_peer *p)
         const size_t at = c->text.len;
         buf_put_u8(&c->text, CAUSAL_CUT);
         causal_post(c, p, at, 1, NULL);
-        /* Stop relaying other replicas' entries to the peer. The log may still go back
-         * far enough for the entries that this replica wrote itself. */
+        /* Our log no longer has all entries that the peer is missing, so stop relaying
+         * other replicas' entries to the peer. The log may still go back far enough for
+         * the entries that this replica wrote itself. */
         p->asked_until.ns = 0;
         cut = causal_lacks(c, p, &c->before);
     }
@@ -106,8 +108,9 @@ static bool find_place(struct causal *c, struct causal_peer *p)
 
 /* ---- building an ENTRIES message ---- */
 
-/* Adds entry `e` to the message, or skips an entry that the peer should not get. Returns
- * false if the message is full. */
+/* Adds the log entry `e` to `parcel`, the message being built for peer `p`. Skips the
+ * entry if the peer already has it, or if another replica wrote it and the peer has not
+ * asked for such entries. Returns false if the message is full. */
 static bool add(struct causal *c, const struct causal_peer *p, struct parcel *parcel,
                 const struct causal_entry *e)
 {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Causal stability in MODE multi: decides when a replica (site) may remove tombstones and
- * expired data (M11). tests/model/multi/settled.py models the same protocol.
+ * expired data (M11 in tests/model/README.md). tests/model/multi/settled.py models the
+ * same protocol.
  *
  * A tombstone is needed for as long as an older or concurrent write can still arrive. A
  * replica rules that out in three steps:
@@ -15,12 +16,13 @@
  *
  * After step 3, no entry can arrive that is older than X or concurrent with V, so the
  * mark becomes the stable point, c->settled. There is one mark at a time, and only while
- * something is waiting for removal. */
+ * a tombstone or expired data is waiting for removal. */
 #include "replication/multi/causal_state.h"
 
-/* Sets the version vector that this new replica must reach to have caught up (M14). The
- * vector comes from the first status message (BEAT) of a peer that has the same member
- * list and is not itself catching up. */
+/* On a new replica, sets the version vector that the replica must reach to count as
+ * caught up (M14 in tests/model/README.md). The vector comes from the first status
+ * message (BEAT) of a peer that has the same member list and is not itself catching
+ * up. */
 static void join(struct causal *c)
 {
     struct causal_mark *m = &c->mark;
@@ -37,16 +39,18 @@ bool causal_has_joined(const struct causal *c)
     return !c->ready && c->mark.is_set && vector_covers(&c->on_disk, &c->mark.vector);
 }
 
-/* Checks whether a peer's status message (BEAT) shows that the peer has passed the clock
- * value and version vector in c->mark. Other messages cannot show that, because they
- * carry no clock and omit the entries that the peer has logged but not yet synced. */
+/* Checks whether a peer's status message (BEAT) reports a clock and version vector beyond
+ * c->mark, the next point up to which tombstones are to be removed. Other messages cannot
+ * be used for this check, because they carry no clock and omit the entries that the peer
+ * has logged but not yet synced. */
 void causal_settle_heard(struct causal *c, struct causal_peer *p, int64_t clock)
 {
     const struct causal_mark *m = &c->mark;
     const struct causal_config *bug = &c->config;
 
-    /* Ignore the report of a peer with another member list. That peer may still accept
-     * writes of a removed replica (M13). */
+    /* Ignore the status of a peer with another member list when deciding whether
+     * tombstones can be removed. That peer may still accept old writes from a removed
+     * replica (M13 in tests/model/README.md). */
     if (p->members != c->members && !bug->bug_same_members) return;
     if (!c->ready)
         join(c);
@@ -68,10 +72,11 @@ static void set_mark(struct causal *c, struct wall wall)
     m->is_set = true;
     m->is_kept = false;
     m->clock = causal_clock(c, wall);
-    /* `last` counts only replicated entries, but the log also has local entries, which
-     * `durable` counts. Include those, because each stored item records the index of the
-     * last entry of either kind that changed the item, and that index is compared with
-     * m->index. */
+    /* Tombstones written up to this log index will become removable. The log has
+     * replicated entries and entries that concern only this replica. `last` counts only
+     * the first kind, but `durable` counts both. Include both, because each stored key
+     * records the index of the last entry of either kind that changed the key, and that
+     * index is compared with m->index. */
     m->index = c->durable.v > c->last.v ? c->durable : c->last;
     m->vector.n = 0;
     vector_join(&m->vector, &c->vector);
@@ -79,9 +84,10 @@ static void set_mark(struct causal *c, struct wall wall)
         c->peers[i].passed = false;
 }
 
-/* Returns true if every peer has reported that it has passed the clock value and version
- * vector in c->mark. In that case, also merges the peers' version vectors into c->mark.
- * This is step 2 at the top of the file. */
+/* Returns true if every peer has reported a clock and version vector beyond c->mark, the
+ * next point up to which tombstones are to be removed. In that case, also merges the
+ * peers' version vectors into c->mark, so that removal waits until the peers' earlier
+ * writes have arrived here. This is step 2 at the top of the file. */
 static bool have_passed(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)

@@ -12,10 +12,11 @@
  *      before ..    │ grew             │ grew   ...          │ */
 #include "replication/multi/causal_state.h"
 
-/* Two adjacent ranges of the log index (spans) are merged if together they are at most 1
- * / SPAN_PART as long as the log after them. The number of spans is then logarithmic in
- * the log's length. Sending to a lagging peer starts at the beginning of a span, and this
- * rule keeps the unneeded entries read there few compared with the entries sent. */
+/* The log is summarized in ranges (spans). Two adjacent spans are merged if the log after
+ * them is at least SPAN_PART times as long as the two together. The number of spans is
+ * then logarithmic in the log's length. Sending to a lagging peer starts at the beginning
+ * of a span, so some entries are read that the peer already has. This rule keeps their
+ * number small compared with the number of entries sent. */
 enum { SPAN_PART = 2 };
 
 static void drop(struct causal *c, uint32_t i)
@@ -29,9 +30,10 @@ static void drop(struct causal *c, uint32_t i)
  * `b`. Such points are the last checkpoint, and the current and next limits for removing
  * tombstones (c->settled and c->mark).
  *
- * A range of the log index (span) must not cross such a point, because compaction drops a
- * partly removed span entirely. Peers that need only the span's remaining entries would
- * then have to fetch a whole checkpoint. */
+ * Entries for lagging peers are found through summaries of log ranges (spans). A span
+ * must not cross such a point, because a span is dropped entirely when compaction removes
+ * some of its entries. Peers that need only the span's remaining entries would then have
+ * to fetch a whole checkpoint. */
 static bool is_border(const struct causal *c, struct log_index a, struct log_index b)
 {
     const uint64_t cuts[] = {c->saved.v, c->settled.index.v, c->mark.index.v};
@@ -43,7 +45,7 @@ static bool is_border(const struct causal *c, struct log_index a, struct log_ind
 
 static void thin_out(struct causal *c)
 {
-    if (c->spans == NULL) return; /* There are no spans yet. */
+    if (c->spans == NULL) return;
     for (uint32_t i = 0; i + 2 < c->n_spans;) {
         struct causal_span *s = &c->spans[i];
         const uint64_t after = c->durable.v - s[2].from.v;
@@ -83,7 +85,8 @@ void causal_log_begins(struct causal *c, struct log_index first)
     if (first.v <= c->first.v) return;
     c->first = first;
     causal_durable(c, (struct log_index){first.v - 1});
-    /* Drop every indexed range (span) that has lost some or all of its log entries. */
+    /* Drop the summary of every log range (span) that starts before `first`, because some
+     * or all of its entries have been removed. */
     while (c->n_spans > 0 && c->spans[0].from.v < first.v) {
         vector_join(&c->before, &c->spans[0].grew);
         drop(c, 0);

@@ -92,13 +92,20 @@ static void verify_log(const struct causal *c)
     struct vector all = vector_copy(c->mem, &c->on_disk),
                   spans = vector_copy(c->mem, &c->before);
 
-    for (uint32_t i = 0; i < c->n_fresh; i++) { /* N1 */
+    /* The version vector of all logged entries equals that of the durable entries plus
+     * the entries not yet synced (N1 in causal_state.h). */
+    for (uint32_t i = 0; i < c->n_fresh; i++) {
         check(c->fresh[i].index.v > (i > 0 ? c->fresh[i - 1].index : c->durable).v);
         vector_raise(&all, c->fresh[i].dot);
     }
     check(vector_covers(&all, &c->vector) && vector_covers(&c->vector, &all));
-    check(c->writers.n == c->vector.n);         /* N2 */
-    for (uint32_t i = 0; i < c->n_spans; i++) { /* N3 */
+    /* Each writer id in the version vector has an index in c->writers (N2 in
+     * causal_state.h). */
+    check(c->writers.n == c->vector.n);
+    /* The summaries of log ranges (spans) are in log order. With c->before, which covers
+     * all older entries, they cover exactly the durable entries (N3 in
+     * causal_state.h). */
+    for (uint32_t i = 0; i < c->n_spans; i++) {
         check(i == 0 || c->spans[i].from.v > c->spans[i - 1].from.v);
         check(c->spans[i].from.v >= c->first.v);
         vector_join(&spans, &c->spans[i].grew);
@@ -108,7 +115,9 @@ static void verify_log(const struct causal *c)
     vector_free(&spans);
 }
 
-static void verify_aside(const struct causal *c) /* N5 */
+/* Checks that the received entries that await delivery are sorted by write id, unique,
+ * and within their size limit (N5 in causal_state.h). */
+static void verify_aside(const struct causal *c)
 {
     for (uint32_t i = 1; i < c->n_aside; i++)
         check(dot_order(c->aside[i - 1].dot, c->aside[i].dot) < 0);
@@ -119,10 +128,15 @@ static void verify_peers(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
-        check(p->cursor != CAUSAL_SET || p->next.v >= c->first.v);    /* N4 */
-        check(p->up || p->flight[0].bytes + p->flight[1].bytes == 0); /* N8 */
-        check(p->id.v != c->config.self.v);                           /* N9 */
-        check(causal_peer_find(c, p->id) == p);                       /* N9 */
+        /* The next entry to send to a peer has not been removed from the log (N4 in
+         * causal_state.h). */
+        check(p->cursor != CAUSAL_SET || p->next.v >= c->first.v);
+        /* Only a connected peer has entries in flight (N8 in causal_state.h). */
+        check(p->up || p->flight[0].bytes + p->flight[1].bytes == 0);
+        /* The peers do not include this replica, and no peer is listed twice (N9 in
+         * causal_state.h). */
+        check(p->id.v != c->config.self.v);
+        check(causal_peer_find(c, p->id) == p);
     }
 }
 
@@ -130,9 +144,13 @@ void causal_verify(const struct causal *c)
 {
     const struct causal_mark *m = &c->mark;
 
-    check(c->settled.time_ms * 1000 <= c->clock);          /* N6 */
-    check(!m->is_set || m->clock <= c->clock);             /* N6 */
-    check(!m->is_set || m->index.v >= c->settled.index.v); /* N7 */
+    /* The replica's clock is not behind c->settled, the point up to which tombstones can
+     * be removed, nor behind c->mark, the next such point (N6 in causal_state.h). */
+    check(c->settled.time_ms * 1000 <= c->clock);
+    check(!m->is_set || m->clock <= c->clock);
+    /* The log index up to which tombstones can be removed never decreases (N7 in
+     * causal_state.h). */
+    check(!m->is_set || m->index.v >= c->settled.index.v);
     verify_peers(c);
 #ifdef SENNIT_CHECK_SLOW
     verify_log(c);

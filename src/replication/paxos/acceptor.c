@@ -198,8 +198,9 @@ bool paxos_answer(struct paxos *p, const struct paxos_heard *m)
     struct paxos_bucket *b = paxos_bucket(p, m->bucket);
 
     if (m->kind == SAY_READ) {
-        /* Unlike the requests below, a read does not make this server adopt the sender's
-         * member list version (epoch). */
+        /* A READ returns before paxos_hear_epoch() below. So, unlike PREPARE, FETCH,
+         * ACCEPT and FILL, a READ does not make this server adopt the sender's member
+         * list version (epoch). */
         on_read(p, m, b);
         return true;
     }

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Encoding and dispatch of the Paxos messages. The messages of one event loop iteration
- * to one member are concatenated into a batch. Each message starts with u8 kind, varint
- * epoch, varint hash slot (bucket), and continues as follows:
+ * to one member are concatenated into a batch.
+ *
+ * A round is a Paxos proposal number. A ballot is a round plus the number of a write in
+ * that round (ballot.h). A key's version is the ballot of the write that last changed the
+ * key. A ticket id identifies a pending read. Each message starts with u8 kind, varint
+ * member list version (epoch), varint hash slot (bucket), and continues as follows:
  *
  *    PREPARE   Phase 1a: varint round
  *    PROMISE   Phase 1b: varint round, accepted ballot
@@ -19,7 +23,7 @@
  *    READ      asks to confirm a read: varint ticket id, varint round, blob of the keys
  *              that were read and their versions
  *    SEEN      replies to READ: varint ticket id, u8 (1 if the versions match)
- *    ASK       asks the owner to release the slot: no further fields
+ *    ASK       asks the slot's current proposer (owner) to release the slot: no fields
  *    LEFT      replies to ASK: varint id of the server that may acquire the slot next
  *    SURVEY    asks for the ballots of a range of slots, starting at the slot in the
  *              header: varint ticket id, varint last slot
@@ -179,8 +183,9 @@ void paxos_hold(struct paxos *p, const struct paxos_held *h)
     p->held[p->n_held++] = *h;
 }
 
-/* Sends the replies that were waiting for log entries which have now become durable
- * (P5). */
+/* Sends the replies that were waiting for log entries which have now become durable. An
+ * acceptor must not report a promise or a write before that state is on disk (P5 in
+ * paxos_state.h). */
 static void release(struct paxos *p)
 {
     uint32_t kept = 0;

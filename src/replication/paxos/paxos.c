@@ -18,7 +18,10 @@ bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
         return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
     b->now = b->disk = k;
-    b->index.v = 1; /* Any nonzero index makes paxos_knows() return true. */
+    /* The checkpoint does not store the log index of the hash slot's last entry. Use 1,
+     * because 0 would mean that nothing was ever logged for the slot; see
+     * paxos_knows(). */
+    b->index.v = 1;
     if (epoch > p->epoch) p->epoch = epoch;
     return true;
 }
@@ -192,7 +195,8 @@ void paxos_peer_up(struct paxos *p, struct server_id peer)
 
     if (place == p->n_members || place == p->self || p->members[place].up) return;
     p->members[place].up = true;
-    /* Range reads such as KEYS may be waiting for a majority to connect. */
+    /* Report progress, so that the caller retries the reads of many hash slots (such as
+     * KEYS) that were waiting for a majority to be connected. */
     p->progressed = true;
     paxos_tell_again(p, place);
 }
@@ -437,11 +441,18 @@ void paxos_verify(const struct paxos *p)
     while (hmap_next(&p->buckets, &at, &key, &value)) {
         const struct paxos_bucket *b = value;
         const struct paxos_owner *o = b->owner;
-        check(b->disk.promised <= b->now.promised); /* P3 */
+        /* The promise on disk can lag behind the latest logged promise, but is never
+         * ahead of that promise (P3 in paxos_state.h). */
+        check(b->disk.promised <= b->now.promised);
         if (o == NULL) continue;
-        check(o->phase != PHASE_OWNS || o->round == b->now.promised); /* P2 */
+        /* While this server owns the hash slot, its own proposal number is the highest
+         * that it has promised, so no other proposer can have changed the slot here (P2
+         * in paxos_state.h). */
+        check(o->phase != PHASE_OWNS || o->round == b->now.promised);
         for (const struct paxos_ticket *t = o->writes; t != NULL && t->next != NULL;
              t = t->next)
-            check(t->number < t->next->number); /* P4 */
+            /* Pending writes are listed in increasing order of their ballot numbers (P4
+             * in paxos_state.h). */
+            check(t->number < t->next->number);
     }
 }

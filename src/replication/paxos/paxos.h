@@ -64,7 +64,9 @@ struct paxos_stamp {
     enum paxos_entry kind;
     uint64_t epoch;
     uint32_t bucket;
-    struct ballot ballot; /* For PAXOS_PROMISE, only the round is set. */
+    /* The ballot of the hash slot after this entry. For PAXOS_PROMISE, only ballot.round
+     * is set, to the promised proposal number. */
+    struct ballot ballot;
     /* For PAXOS_WRITE, the ballot of the state that the write modifies. */
     struct ballot base;
     /* For PAXOS_STATE, the ballot of the last write that deleted a key in the hash
@@ -100,7 +102,8 @@ struct paxos_log {
                              struct block *block);
     /* Logs and applies a whole hash slot, as encoded by put_state(). */
     enum paxos_took (*state)(void *ctx, const struct paxos_stamp *s, struct bytes state);
-    /* Appends the keys of a hash slot with their versions to `out`. */
+    /* Appends to `out` the keys of a hash slot, each with its version (the ballot of the
+     * write that last changed the key). */
     void (*known)(void *ctx, uint32_t bucket, struct buf *out);
     /* Appends the contents of a hash slot to `out`, for sending to another server.
      * `known` lists the keys and versions that the other server has, as produced there by
@@ -108,7 +111,9 @@ struct paxos_log {
      * malformed. */
     bool (*put_state)(void *ctx, uint32_t bucket, struct bytes known, struct buf *out);
     /* Returns true if the keys listed in `looks` have the listed versions on this server.
-     * `looks` comes from another server that wants a read confirmed; see paxos_read(). */
+     * A key's version is the ballot of the write that last changed the key. `looks` comes
+     * from another server, which has read those keys locally and needs a majority to
+     * confirm the result; see paxos_read(). */
     bool (*agrees)(void *ctx, uint32_t bucket, struct bytes looks);
 };
 
@@ -138,7 +143,9 @@ enum paxos_rule {
     RULE_KNOWN_MEMBERS,
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
-    RULE_SWEEP, /* This and the next two rules are implemented in src/shard/paxos. */
+    /* Tests can disable RULE_SWEEP, RULE_SWEEP_WRITES and RULE_EXPIRY_AGREED like the
+     * other safety rules, but the code for these three is in src/shard/paxos. */
+    RULE_SWEEP,
     RULE_SWEEP_WRITES,
     RULE_EXPIRY_AGREED,
     PAXOS_RULE_END,
@@ -161,8 +168,9 @@ struct paxos_config {
 
 struct paxos;
 
-/* Creates the core. To recover from disk, call paxos_load() for each hash slot in the
- * checkpoint, and then paxos_logged() for each later log entry. */
+/* Creates the Paxos state machine of one replica. To recover from disk, call paxos_load()
+ * for each hash slot in the checkpoint, and then paxos_logged() for each later log
+ * entry. */
 struct paxos *paxos_new(const struct paxos_config *config);
 /* Frees the core, including the handles (tickets) of all reads and writes. */
 void paxos_free(struct paxos *p);
@@ -170,8 +178,8 @@ void paxos_free(struct paxos *p);
  * Returns false if the record is malformed. */
 MUST_USE bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved);
 /* Appends the acceptor state of a hash slot, as of its latest log entry, to `out`. The
- * encoding is: varint epoch, varint promised round, accepted ballot, ballot of the last
- * deletion. */
+ * encoding is: varint member list version, varint promised proposal number, accepted
+ * ballot, ballot of the last write that deleted a key. */
 void paxos_save(const struct paxos *p, uint32_t bucket, struct buf *out);
 
 /* Sets the member list to `ids`. `epoch` is the list's version number. During a
@@ -200,10 +208,11 @@ void paxos_durable(struct paxos *p, struct log_index upto);
  * Phase 1 for the slot, and may write now. Otherwise starts to acquire the slot, and the
  * caller tries again after paxos_out.progressed is set. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
-/* Starts to acquire a hash slot that a queued request will need. Until paxos_owns() is
- * called for the slot, this server gives the slot up as soon as another server asks.
- * Returns false and does nothing if another server has wanted the slot recently, or if
- * this server is not a member of the current epoch. */
+/* Starts to acquire a hash slot (by Paxos Phase 1) that a queued request will need. Until
+ * paxos_owns() is called for the slot, this server gives the slot up as soon as another
+ * server asks. Returns false and does nothing if another server has wanted the slot
+ * recently, or if this server is not in the latest member list or does not have that list
+ * yet. */
 bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
 /* Returns the log entry header, with the next ballot, for a write to a hash slot that
  * this server owns. */
@@ -229,8 +238,9 @@ struct paxos_range_read {
      * up to date by acquiring the slot and making an empty write. */
     bool without_messages;
 };
-/* Returns true if paxos_survey() may be called now: a majority is connected, and not too
- * many range reads are being confirmed already. Otherwise the caller tries again after
+/* Returns true if the caller may now start to confirm a read of a range of hash slots
+ * with paxos_survey(). That requires that a majority is connected, and that the limits on
+ * concurrent range reads are not reached. Otherwise the caller tries again after
  * paxos_out.progressed is set. */
 bool paxos_may_survey(const struct paxos *p);
 /* Starts to confirm a read of a range of hash slots with a majority (survey.c). Returns a
@@ -307,20 +317,26 @@ struct ballot paxos_deleted(const struct paxos *p, uint32_t bucket);
 
 /* Counters since the core was created. */
 struct paxos_counts {
-    uint64_t taken; /* Number of times that this server acquired a hash slot. */
-    /* Number of times that another server acquired a hash slot during or shortly after
-     * this server's own attempt. */
+    /* Number of times that this server acquired a hash slot by Paxos Phase 1. */
+    uint64_t taken;
+    /* Number of times that this server lost a hash slot to another proposer, either while
+     * trying to acquire the slot or shortly after acquiring it. */
     uint64_t ballot_conflicts;
-    uint64_t writes, reads; /* Number of requests that a majority confirmed. */
+    /* Numbers of writes and of reads that a majority has confirmed. */
+    uint64_t writes, reads;
     /* Number of network round trips used for confirmed writes and for acquiring hash
      * slots. */
     uint64_t trips;
-    uint64_t again; /* Number of reads that had to be evaluated again. */
+    /* Number of local reads that no majority confirmed, so that the caller had to
+     * evaluate them again. */
+    uint64_t again;
 };
 struct paxos_info {
     struct paxos_counts counts;
-    uint64_t ballot_conflicts_recent; /* Ballot conflicts in the last minute. */
-    uint64_t owned;                   /* Number of hash slots that this server owns. */
+    /* Number of times in the last minute that this server lost a hash slot to a competing
+     * proposer (counts.ballot_conflicts). */
+    uint64_t ballot_conflicts_recent;
+    uint64_t owned; /* Number of hash slots that this server owns. */
     uint64_t waits; /* Number of requests that are waiting for a majority. */
 };
 /* Returns the core's statistics. */

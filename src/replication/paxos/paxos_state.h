@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The internal state of the Paxos core, and the functions that its files share. Only
  * src/replication/paxos, its tests and the simulator's checkers may include this file.
- * paxos.h defines the terms hash slot (bucket), owner, ticket and epoch.
+ *
+ * Each hash slot (bucket) runs its own instance of Paxos. A round is a proposal number,
+ * and a ballot is a round plus the number of a write in that round. The owner of a hash
+ * slot is the server that has completed Phase 1 for the slot. paxos.h defines the other
+ * terms.
  *
  * These invariants hold between calls:
  *
@@ -9,7 +13,7 @@
  *      server, and its first write is sent only after this server's own promise is
  *      durable.
  *  P2  The owner of a hash slot has the state that it last sent to the acceptors.
- *  P3  A hash slot's `disk` state is the state after its last durable log entry.
+ *  P3  paxos_bucket.disk is the hash slot's state after its last durable log entry.
  *  P4  An owner's pending writes are listed in the order of their ballot numbers.
  *  P5  A promise, acknowledgement or read confirmation is sent only when the state that
  *      it reports is durable.
@@ -54,8 +58,10 @@ struct paxos_kept {
 };
 
 enum paxos_phase {
-    PHASE_ASKS = 1, /* Waiting for the previous owner to finish its writes. */
-    PHASE_TAKES,    /* Paxos Phase 1: waiting for a majority of promises. */
+    /* Waiting for the server that previously wrote to the hash slot (its owner) to finish
+     * its pending writes. */
+    PHASE_ASKS = 1,
+    PHASE_TAKES, /* Paxos Phase 1: waiting for a majority of promises. */
     /* Waiting for the highest accepted state to arrive from an acceptor. */
     PHASE_FETCHES,
     PHASE_OWNS,
@@ -64,33 +70,45 @@ enum paxos_phase {
 
 /* This server's proposer state for one hash slot. */
 struct paxos_owner {
-    struct heap_node due; /* The timer for resends and for the end of the backoff. */
+    /* The timer for resending requests, and for ending the backoff after the hash slot
+     * was lost to another server. */
+    struct heap_node due;
     struct paxos_bucket *bucket;
     enum paxos_phase phase;
-    struct instant since; /* When this server became the owner. */
+    /* When this server completed Paxos Phase 1 and so became the hash slot's owner. */
+    struct instant since;
     uint64_t round;
-    uint32_t promised;  /* Bit mask of the members that have promised `round`. */
-    struct ballot best; /* The highest accepted ballot in those promises. */
-    uint32_t best_from; /* The index in paxos.members of the member that has `best`. */
-    uint32_t tries;     /* Number of retries in the current phase. */
+    /* Bit mask of the members that have sent a promise for our proposal number,
+     * `round`. */
+    uint32_t promised;
+    /* The highest accepted ballot that the members have reported in their promises. */
+    struct ballot best;
+    /* The index in paxos.members of the member that reported the highest accepted ballot,
+     * `best`. */
+    uint32_t best_from;
+    /* Number of retries while acquiring the hash slot. Once this server owns the slot,
+     * the number of resends of a write since the last acknowledgement. */
+    uint32_t tries;
     /* Bit mask of the members that have asked this server to give up the hash slot. */
     uint32_t asked;
     bool wrote;
-    /* True if the hash slot was acquired in advance and no request has used the slot
-     * yet. */
+    /* True if paxos_prefetch() acquired the hash slot ahead of a queued request, and no
+     * request has used the slot yet. */
     bool prefetched;
-    /* In PHASE_RESTS, the new or next owner. In PHASE_ASKS, the server that was asked to
-     * release the hash slot. */
+    /* While backing off (PHASE_RESTS), the server to which this server lost or released
+     * the hash slot. In PHASE_ASKS, the server that was asked to release the slot. */
     struct server_id heir;
-    /* The writes that a majority has not yet accepted, oldest first (P4). */
+    /* The writes that a majority has not yet accepted, oldest first (P4 at the top of
+     * this file). */
     struct paxos_ticket *writes, **writes_end;
     struct paxos_told {
-        /* The highest ballot.number in `round` that the member has on disk. */
+        /* Writes under our proposal number `round` are numbered from 1. This is the
+         * number of the latest write that the member has acknowledged as durable. */
         uint64_t acked;
         /* The ballot.number of the last full copy of the hash slot (FILL) sent to the
          * member. */
         uint64_t filled;
-    } at[]; /* One element per member. */
+    } at[]; /* This proposer's progress with each member, indexed like paxos.members. */
 };
 
 /* The state of one hash slot. */
@@ -102,11 +120,15 @@ struct paxos_bucket {
     /* Another server has wanted the hash slot recently, so paxos_prefetch() does not
      * acquire the slot before this time. */
     struct instant contended_until;
-    /* The highest promised proposal number that another acceptor has reported in a
-     * REFUSED message. */
+    /* The highest proposal number that another acceptor has reported as promised when
+     * rejecting our request (REFUSED). Our next Phase 1 uses a higher number. */
     uint64_t heard;
-    struct paxos_kept now;  /* The acceptor state after the latest log entry. */
-    struct paxos_kept disk; /* The acceptor state after the latest durable entry (P3). */
+    /* The acceptor state after the hash slot's latest log entry, which may not be on disk
+     * yet. */
+    struct paxos_kept now;
+    /* The acceptor state after the hash slot's latest durable log entry (P3 at the top of
+     * this file). */
+    struct paxos_kept disk;
     struct log_index index; /* The log index of the hash slot's latest entry. */
     /* The proposer state, or NULL unless this server is acquiring the hash slot, owns the
      * slot, or is backing off. */
@@ -117,7 +139,8 @@ struct paxos_bucket {
 struct paxos_ticket {
     uint64_t id;
     enum paxos_outcome outcome;
-    bool shared; /* True if the caller holds two references to this ticket. */
+    /* True if the caller holds two references to this request; see paxos_share(). */
+    bool shared;
     /* True if the caller has released all references. The core then frees this struct as
      * soon as the request has an outcome. */
     bool dropped;
@@ -127,7 +150,8 @@ struct paxos_ticket {
     struct paxos_ticket *next;
     /* Used for a read of named keys (`reads`) or of a range of hash slots (`surveys`). */
     bool reads, surveys;
-    /* The sets of members that confirmed or contradicted the read. */
+    /* Bit masks of the members that confirmed this server's local read (`agree`), and of
+     * those that declined to confirm it (`differ`). */
     uint32_t agree, differ;
     struct log_index saw;
     struct instant until;
@@ -159,11 +183,12 @@ struct paxos_heard {
     struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
 };
 
-/* A reply that is held until the log is durable up to index `after` (P5). */
+/* An acceptor's reply that is held back until the log is durable up to index `after`, so
+ * that the state which the reply reports is on disk (P5 at the top of this file). */
 struct paxos_held {
     struct log_index after;
     struct server_id to;
-    struct paxos_heard says; /* The reply, which has no body. */
+    struct paxos_heard says; /* The reply to send. Its `body` field is always empty. */
 };
 
 struct paxos_member {
@@ -173,9 +198,12 @@ struct paxos_member {
      * sent nothing since. This server then acquires the member's hash slots without
      * asking. */
     bool silent;
-    /* The encoded messages to the member in this event loop iteration. */
+    /* The encoded messages that are queued for this member in the current event loop
+     * iteration. */
     struct buf text;
-    size_t posted; /* Number of bytes of `text` already listed in paxos.msgs. */
+    /* Number of bytes at the start of `text` that already belong to an outgoing message
+     * in paxos.msgs. */
+    size_t posted;
 };
 
 enum { PAXOS_SURVEYS_MAX = 64 };
@@ -207,7 +235,7 @@ struct paxos {
     struct hmap buckets;
     struct heap dues;
     struct log_index last, durable;
-    /* A ring buffer of the entries that are not durable yet. */
+    /* A ring buffer of the log entries that are not durable yet, oldest first. */
     struct paxos_fresh *fresh;
     uint32_t fresh_at, n_fresh, fresh_cap;
     struct paxos_held *held;
@@ -221,8 +249,9 @@ struct paxos {
     /* n_surveys is the number of range reads being confirmed, and n_surveyed is the total
      * number of hash slots in their ranges. */
     uint32_t n_surveys, n_surveyed;
-    /* A ring buffer of the ranges of hash slots that were most recently brought up to
-     * date. */
+    /* A ring buffer of the ranges of hash slots that this server most recently brought up
+     * to date for a read such as KEYS. When that read is evaluated again, it need not
+     * catch up a second time (survey.c). */
     struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX];
     uint32_t n_catch_ups;
 
@@ -232,8 +261,9 @@ struct paxos {
     /* True if `msgs` has been handed to the caller and must be cleared before reuse. */
     bool gave;
     bool progressed;
-    /* info.ballot_conflicts_recent is not maintained here; paxos_info() computes the
-     * value. */
+    /* The statistics that paxos_info() returns. That function computes
+     * info.ballot_conflicts_recent from `ballot_conflicts`, so the stored field is
+     * unused. */
     struct paxos_info info;
     struct minute ballot_conflicts;
 };
@@ -268,10 +298,11 @@ void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m);
 /* Queues an ACCEPT that carries the log entry `payload`. */
 void paxos_say_payload(struct paxos *p, uint32_t to, uint32_t bucket,
                        struct bytes payload, struct block *block);
-/* Holds a reply until the log is durable up to h->after (P5). */
+/* Queues an acceptor's reply, to be sent once the log is durable up to h->after. The
+ * state that the reply reports is then on disk (P5 at the top of this file). */
 void paxos_hold(struct paxos *p, const struct paxos_held *h);
-/* Releases the held replies that may now be sent, and puts all queued messages in
- * `out`. */
+/* Queues the replies that were waiting for log entries which are now durable, and puts
+ * all queued messages in `out`. */
 void paxos_give(struct paxos *p, struct paxos_out *out);
 /* Discards the queued messages, which the caller has sent or no longer needs. */
 void paxos_given(struct paxos *p);
@@ -293,7 +324,8 @@ void paxos_ask_no_more(struct paxos *p, struct server_id peer);
 /* Stops proposing for the hash slot and backs off, if another server's proposal number
  * `round` is higher than this server's. */
 void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
-/* Counts this server's own promise or acceptance, after a log entry became durable. */
+/* Called when a log entry of the hash slot `b` has become durable. If this server is the
+ * slot's proposer, counts its own promise or acceptance towards the majority. */
 void paxos_own_durable(struct paxos *p, struct paxos_bucket *b);
 /* Runs the expired proposer timers and fails the reads that have timed out. */
 void paxos_due(struct paxos *p);
@@ -301,10 +333,13 @@ void paxos_due(struct paxos *p);
 void paxos_look(struct paxos *p, struct paxos_ticket *t);
 /* Drops the proposer state of a hash slot. Its pending writes end as PAXOS_LOST. */
 void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);
-/* Schedules immediate resends after `member` has reconnected. */
+/* Called when `member` has reconnected and may have missed messages. Makes the proposer
+ * timer of each hash slot expire immediately, so that pending requests are resent. Hash
+ * slots that are backing off are skipped. */
 void paxos_tell_again(struct paxos *p, uint32_t member);
-/* Makes a write that changes no key, in a hash slot that this server owns. Returns the
- * write's handle (ticket), or 0 if the log is full. */
+/* Makes a write that changes no key, in a hash slot that this server owns. Once a
+ * majority accepts the write, that majority has this server's state of the slot. Returns
+ * the write's handle (ticket), or 0 if the log is full. */
 uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
 
 /* --- survey.c --- */
@@ -314,8 +349,9 @@ bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m);
 /* Handles a BALLOTS reply, which lists a member's ballots in a range of hash slots.
  * Returns false if the reply is malformed. */
 bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m);
-/* Sends the reply to a SURVEY request to the member at position `to`, once the log is
- * durable far enough. The reply lists the ballots that are on disk now. */
+/* Replies to a SURVEY request from the member at position `to`, with the ballots that are
+ * now on disk for the requested range of hash slots. Call this once the entries that were
+ * logged before the request arrived are durable. */
 void paxos_say_ballots(struct paxos *p, uint32_t to, struct paxos_heard reply);
 /* Advances the confirmation of all pending range reads (surveys). Returns when the next
  * of their timers expires, or 0 if there is none. */

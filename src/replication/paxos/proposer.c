@@ -14,11 +14,12 @@
 
 enum {
     DOUBLED_MAX = 6,
-    /* If this server loses a hash slot after owning the slot for this many pause_ns
-     * intervals, the loss does not count as a ballot conflict. */
+    /* Losing a hash slot to another proposer counts as a ballot conflict, and lengthens
+     * the backoff, unless this server had owned the slot for longer than this multiple of
+     * the initial backoff time (pause_ns). */
     STABLE_PAUSES = 64,
     /* When another server asks for a hash slot, the owner may still start writes until it
-     * has owned the slot for this many pause_ns intervals. */
+     * has owned the slot for this multiple of the initial backoff time (pause_ns). */
     TENURE_PAUSES = 8,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
@@ -32,7 +33,8 @@ static uint32_t bit(uint32_t member)
 
 static struct paxos_owner *owner_of(struct heap_node *due)
 {
-    return (struct paxos_owner *)(void *)due; /* `due` is the first field. */
+    /* The cast is valid because `due` is the first field of struct paxos_owner. */
+    return (struct paxos_owner *)(void *)due;
 }
 
 static void say_to_others(struct paxos *p, const struct paxos_heard *m)
@@ -203,7 +205,9 @@ static void leave(struct paxos *p, struct paxos_owner *o)
     uint32_t next = p->self;
 
     if (o->phase != PHASE_OWNS || o->writes != NULL || o->asked == 0) return;
-    /* Let the request that acquired the hash slot make its write first. */
+    /* Do not release the hash slot before the client request for which we acquired the
+     * slot has made its write. A slot that was only acquired in advance may be
+     * released. */
     if (!o->wrote && !o->prefetched) return;
     do
         next = (next + 1) % p->n_members;
@@ -315,8 +319,8 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
 
 /* Completes Phase 1 once a majority has promised. The majority must include this server's
  * own durable promise; otherwise the server could use the same proposal number again
- * after a crash (P1). As Paxos requires, the proposer continues from the state with the
- * highest accepted ballot, and fetches that state if necessary. */
+ * after a crash (P1 in paxos_state.h). As Paxos requires, the proposer continues from the
+ * state with the highest accepted ballot, and fetches that state if necessary. */
 static void look_at_promises(struct paxos *p, struct paxos_owner *o)
 {
     if (!(o->promised & bit(p->self)) || !paxos_majority(p, o->promised)) return;
@@ -407,7 +411,8 @@ static void on_fetched(struct paxos *p, const struct paxos_heard *m,
     case PAXOS_TOOK: break;
     case PAXOS_LACKS: fetch(p, o); return;
     case PAXOS_NOT_NOW:
-    /* The state was not logged. The resend timer restarts Phase 1. */
+    /* The fetched state of the hash slot could not be logged, because the log is full or
+     * the state is malformed. Phase 1 restarts when the resend timer expires. */
     case PAXOS_SENSELESS: return;
     }
     owns(p, o);
@@ -510,8 +515,8 @@ static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos
                                .deleted = b->now.deleted};
 
     if (o->phase != PHASE_OWNS || m->ballot.round != o->round) return;
-    /* The acceptor has already been sent a full copy of the hash slot that includes this
-     * write. */
+    /* Ignore the report if the acceptor has already been sent a full copy of the hash
+     * slot that is newer than the write which the acceptor could not apply. */
     if (m->ballot.number < o->at[m->from].filled) return;
     p->scratch.len = 0;
     if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
@@ -524,7 +529,8 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_bucket *b)
 {
     if (m->promised > b->heard) b->heard = m->promised;
-    /* This call frees b->owner if the reply has a newer member list version. */
+    /* If the reply has a newer member list version, this call gives up the hash slot and
+     * frees b->owner, so the next line checks b->owner for NULL. */
     paxos_hear_epoch(p, m->epoch);
     if (b->owner != NULL && b->owner->round == m->round && b->owner->phase != PHASE_RESTS)
         back_off(p, b, round_server(m->promised));

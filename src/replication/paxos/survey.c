@@ -4,9 +4,10 @@
  * paxos_read() compares named keys, and so cannot detect a key that this server has
  * missed. A survey instead asks each member for its ballot of every hash slot in the
  * range, and compares these with the ballots that the local read saw. The read is
- * confirmed if the state of each hash slot is both
+ * confirmed if the state that the read saw in each hash slot is both
  *
- *    chosen   a majority has accepted its ballot, or a later ballot of the same round;
+ *    chosen   a majority has accepted its ballot, or a later ballot with the same
+ *             proposal number (round);
  *    recent   a majority has no higher ballot, so no acknowledged write is missing.
  *
  * Otherwise this server catches up. The server waits briefly for writes in flight, and
@@ -14,9 +15,9 @@
  * write. The survey then reports PAXOS_LOST, and the caller evaluates the read again.
  *
  * Under load some member is always ahead in some hash slot, so the second attempt would
- * fail like the first. The second attempt does not have to be recent, though: after the
- * catch-up this server has every write that was acknowledged before the request
- * arrived. */
+ * fail like the first. The second attempt therefore skips the test for "recent". That is
+ * safe, because after the catch-up this server has every write that was acknowledged
+ * before the request arrived. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
@@ -28,9 +29,10 @@ enum {
 };
 
 enum survey_phase {
-    SURVEY_ASKS = 1, /* Waiting for replies from a majority. */
-    /* Waiting for the remaining members, whose replies may still show that a ballot is
-     * chosen. */
+    SURVEY_ASKS = 1, /* Waiting for a majority of the members to report their ballots. */
+    /* A majority has replied, but too few of those members have accepted the state that
+     * the local read saw. Waiting for the remaining members, who may complete a majority
+     * for that state. */
     SURVEY_AWAITS_REST,
     SURVEY_AWAITS_WRITES,
     SURVEY_REPAIRS,
@@ -38,10 +40,15 @@ enum survey_phase {
 
 /* The ballots that the members reported for one hash slot of a range read. */
 struct surveyed {
-    struct ballot read;    /* The ballot that the local read saw. */
-    struct ballot highest; /* The highest ballot that any member has reported. */
-    uint32_t holders;      /* The set of other members that have accepted `read`. */
-    uint32_t ahead;        /* The set of other members that have a higher ballot. */
+    struct ballot read; /* The hash slot's ballot on this server when the read ran. */
+    /* The highest ballot that another member has reported for this hash slot. */
+    struct ballot highest;
+    /* Bit mask of the other members that have accepted the state that the local read saw
+     * (ballot `read`). */
+    uint32_t holders;
+    /* Bit mask of the other members that have accepted a higher ballot than the one that
+     * the local read saw. */
+    uint32_t ahead;
 };
 
 struct repair {
@@ -57,13 +64,16 @@ struct paxos_survey {
     struct paxos_catch_up range;
     enum survey_phase phase;
     bool must_be_recent;
-    /* The set of members that have replied. This server counts once the state that the
-     * read saw is durable. */
+    /* Bit mask of the members that have reported their ballots. This server counts once
+     * the state that its local read saw is durable. */
     uint32_t replied;
-    uint32_t judged; /* The value of `replied` at the last comparison of ballots. */
+    /* Bit mask of the members that had replied when compare_ballots() last compared the
+     * ballots. Used to skip the comparison if no new reply has arrived. */
+    uint32_t judged;
     uint32_t resends;
     struct instant due;
-    /* All hash slots before this one are up to date or listed in `repairs`. */
+    /* The next hash slot to check while catching up. All earlier slots in the read's
+     * range are up to date or are being updated (`repairs`). */
     uint32_t next_bucket;
     uint32_t n_repairs;
     struct repair repairs[REPAIRS_MAX];
@@ -168,8 +178,8 @@ uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
     v->phase = read->without_messages ? SURVEY_REPAIRS : SURVEY_ASKS;
     if (!read->without_messages) ask_members(p, v);
     for (uint32_t i = 0; read->without_messages && i < length_of(v); i++)
-        /* The other members cannot be asked for their ballots, so treat every hash slot
-         * as out of date. */
+        /* Some members run an older release that cannot report its ballots, so treat
+         * every hash slot in the range as out of date on this server. */
         v->buckets[i].highest.round = UINT64_MAX;
     return t->id;
 }
@@ -305,8 +315,8 @@ static bool catch_up(struct paxos *p, struct paxos_survey *v)
 
     if (p->now.ns >= v->due.ns) {
         v->phase = SURVEY_REPAIRS;
-        /* Set the timer, so that an empty write that found the log full is tried
-         * again. */
+        /* A hash slot is brought up to date by an empty write, which fails if the log is
+         * full. Set the timer, so that such a write is tried again. */
         v->due.ns = p->now.ns + p->config.resend_ns;
     }
     for (uint32_t i = 0; i < v->n_repairs; i++)

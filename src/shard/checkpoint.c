@@ -8,9 +8,12 @@
 enum {
     JOB_RETRY_MS = 1000,
     SYNC_POLL_MS = 20,
-    /* Minimum time between checks for obsolete data. A check costs as much as a write. */
+    /* Minimum time between checks for data that the storage engine can delete, such as
+     * the data that FLUSHALL has left behind. A check costs as much as a write. */
     SWEEP_LOOK_MS = 10,
-    TABLE_PART = 4, /* The memtable limit grows to 1/4 of the shard's data in memory. */
+    /* The memtable size that triggers a checkpoint grows with the shard, to 1/4 of the
+     * size of the shard's memtable and read cache together. */
+    TABLE_PART = 4,
     LOGGED_TIMES = 2,
     /* Hard limit for the memtable, as a multiple of its normal limit. The memtable must
      * stay small, because a checkpoint writes all changed collection pages in one storage
@@ -157,9 +160,10 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0) return;
-    /* If a backup waits for this shard, freeze the memtable immediately. Cross-shard
-     * transactions are paused until then, and freezing is possible even while a storage
-     * job runs. */
+    /* If a backup waits for this shard, freeze the memtable immediately, which fixes the
+     * contents of the next checkpoint. The backup keeps cross-shard transactions paused
+     * until the memtable is frozen, and freezing is possible even while a storage job
+     * runs. */
     if (hold_is_due(s) && !store_is_frozen(s->store)) freeze(s);
     if (s->job != NULL) return;
     if (s->retry_at.ns > s->now.ns) return;
@@ -215,13 +219,14 @@ static void checkpoint_made(struct shard *s)
 void checkpoint_done(struct shard *s, int error)
 {
     if (error == 0) {
-        if (is_mixed(s)) return; /* The checkpoint has more parts to write. */
+        /* A large checkpoint is written by several jobs, and more of them are needed. */
+        if (is_mixed(s)) return;
         hold_copy(s);
         checkpoint_made(s);
         return;
     }
-    /* The previous checkpoint and the log still contain all data. The memtable stays
-     * frozen, and the job is retried. */
+    /* The checkpoint job failed. No data is lost, because the previous checkpoint and the
+     * log still contain it all. The memtable stays frozen, and the job is retried. */
     s->disk_full = true;
     s->want_checkpoint = true;
     s->retry_at.ns = s->now.ns + JOB_RETRY_MS * MS_NS;

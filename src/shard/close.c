@@ -56,8 +56,9 @@ static void note_name(struct shard *s, struct bytes name)
         hmap_put(&s->maybe_closed, hash64(name), s);
         return;
     }
-    /* The set is full, mostly of prefixes that have been reopened. Rebuild it from the
-     * store. The store does not have `name` yet, so add that separately. */
+    /* The in-memory set of refused key prefixes is full, mostly of prefixes that the
+     * shard serves again. Rebuild the set from the store. The store does not have `name`
+     * yet, so add that separately. */
     close_rebuild(s);
     hmap_put(&s->maybe_closed, hash64(name), s);
 }
@@ -142,9 +143,9 @@ bool close_refuses_key(struct shard *s, struct bytes key, bool writes)
     return may_refuse(s) && (name_refuses(s, all, true) || key_refused(s, key, writes));
 }
 
-/* Commands without keys are never refused. A prefix is closed to prevent new keys that a
- * keyspace for that prefix would hide, and FLUSHALL creates no keys. SCAN and DBSIZE are
- * not atomic across shards anyway. */
+/* Commands without keys are never refused. The shard refuses a key prefix only to prevent
+ * new keys that would become unreachable once another keyspace owns the prefix, and
+ * FLUSHALL creates no keys. SCAN and DBSIZE are not atomic across shards anyway. */
 bool close_refuses(struct shard *s, const struct shard_request *q)
 {
     if (LIKELY(!may_refuse(s))) return false;

@@ -15,9 +15,9 @@ static bool shows_uncommitted(const struct shard *s)
 void evaluation_saw(struct shard *s, bool found, const struct item *item)
 {
     if (found && item->change.v > s->acked.v && txn_has_decided(s, item->change)) {
-        /* A cross-shard transaction wrote this item and is already decided. The write
-         * survives a leader change even if its log entry does not, so the reply need not
-         * wait for that entry. */
+        /* A cross-shard transaction that is already committed wrote this item. If the log
+         * entry with the write is lost, the next leader applies the write again from the
+         * transaction's PREPARED record. So the reply need not wait for that entry. */
         s->saw = s->applied;
         return;
     }
@@ -60,15 +60,17 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
 /* Builds the log entry inside the buffer in which the request arrived, so that a large
  * value is not copied. The header of the effect `e` overwrites the request bytes before
  * the value, which are no longer needed and are normally longer than that header. Then
- * stages `staged`. Returns false, with nothing changed, if this is not possible. */
+ * applies `staged`, the stored form of `e`, to the uncommitted state. Returns false, with
+ * nothing changed, if the entry cannot be built in that buffer. */
 static bool emit_in_place(struct shard *s, const struct effect *e,
                           const struct effect *staged)
 {
     struct block *lent = e->block != NULL ? e->block : s->lent;
     const size_t lent_at = e->block != NULL ? 0 : s->lent_at;
     if (lent == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
-    /* A command that writes an element of a collection may continue after this effect. It
-     * still needs the key's bytes, which would be overwritten. */
+    /* A command that writes an element of a collection may continue after this effect.
+     * The command then still needs the key's bytes in the receive buffer, which building
+     * the log entry there would overwrite. */
     if (e->field.len > 0) return false;
     const struct bytes whole = buf_bytes(&lent->bytes);
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)whole.at;
@@ -85,8 +87,8 @@ static bool emit_in_place(struct shard *s, const struct effect *e,
     }
     struct effect own = *staged;
     struct cursor key = {s->entry.at + before + 2, s->entry.at + s->entry.len};
-    /* The original key and meta bytes are about to be overwritten, so point to their
-     * copies. */
+    /* The key and meta bytes in the receive buffer are about to be overwritten, so point
+     * to their copies in the encoded effect. */
     const bool found = get_blob(&key, &own.key) &&
                        (e != staged || e->meta.len == 0 || get_blob(&key, &own.meta));
     check(found);
@@ -99,8 +101,9 @@ static bool emit_in_place(struct shard *s, const struct effect *e,
     return true;
 }
 
-/* Moves the current entry into a block that the shard owns, so that more effects can be
- * appended. */
+/* Moves the log entry that is being built into a reference-counted block of its own, so
+ * that more effects can be appended. An entry inside a request's receive buffer is copied
+ * out of that buffer. */
 static void entry_block_own(struct shard *s)
 {
     if (s->entry_block == NULL) {
@@ -114,8 +117,9 @@ static void entry_block_own(struct shard *s)
     }
 }
 
-/* Copies a large value only once, into the entry's block. The overlay and the log both
- * refer to that block. */
+/* Adds an effect with a large value to the current log entry. The value is copied at most
+ * once, into the block that holds the entry. The store's uncommitted state and the Raft
+ * log both refer to that block. */
 static void emit_large(struct shard *s, const struct effect *e,
                        const struct effect *staged)
 {
@@ -126,8 +130,9 @@ static void emit_large(struct shard *s, const struct effect *e,
     entry_block_own(s);
     struct buf *entry = &s->entry_block->bytes;
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)entry->at;
-    /* An earlier command of this EXEC put the value into the entry, so growing the entry
-     * may move the value. */
+    /* The value points into the log entry itself, where an earlier command of this EXEC
+     * put it. Growing the entry may move the value, so grow the entry first and then
+     * recompute the pointer. */
     if (at < entry->len) {
         buf_reserve(entry, effect_size_max(e));
         own.value.at = entry->at + at;

@@ -15,9 +15,13 @@ enum {
     /* When memory is full, a write waits for a checkpoint to free the memtable only if
      * the memtable exceeds 1/16 of the memory limit. */
     MEMORY_WORTH_PART = 16,
-    /* Sampling interval for shard_unchanged(). Most cross-shard reads take less time. */
+    /* Interval at which the leader samples its applied index, so that shard_unchanged()
+     * can tell how long a key has been unchanged. Most cross-shard reads take less time
+     * than this. */
     UNCHANGED_MS = 20,
-    ENTRY_KEPT_BYTES = 1 << 20, /* A larger entry buffer is freed after use. */
+    /* The buffer for building log entries is freed after use if it is larger than
+     * this. */
+    ENTRY_KEPT_BYTES = 1 << 20,
 };
 
 static enum shard_refusal may_serve(const struct shard *s)
@@ -127,7 +131,8 @@ bool shard_sees_deadline(struct shard *s, const struct shard_request *q)
 {
     enum { KEYS_MAX = 256 };
     struct wall first;
-    /* In MODE multi, expiry depends only on the time and is not logged first. */
+    /* In MODE multi each replica treats a key as absent once its expiry time has passed,
+     * without first logging a removal. */
     if (s->site != NULL) return false;
     if (!store_next_deadline(s->store, &first) || first.ms >= q->now.ms) return false;
 
@@ -156,8 +161,8 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
     if (s->site != NULL) site_begin(s, q->now);
     lock_undone(s, q);
     notifications_begin(s);
-    /* The reply may depend on changes that were just undone, so wait for all earlier
-     * entries. */
+    /* The reply may depend on data that the undone commands had read, so make the reply
+     * wait for all earlier log entries. */
     s->seen.v = s->saw.v = s->next_index.v - 1;
     if (q->far != NULL) far_drop(q->far);
     if (q->outbox != NULL && q->outbox->said != NULL) q->outbox->said->len = 0;
@@ -424,7 +429,9 @@ bool evaluation_dedup(struct shard *s, const struct shard_request *q, struct rep
     /* Keep large values inside the reply buffer, because dedup_record() needs the
      * complete reply. */
     const size_t start = reply->out->len;
-    const size_t entry_before = s->entry.len; /* In MODE paxos the ballot comes first. */
+    /* The log entry may be non-empty before the commands run: in MODE paxos it starts
+     * with the ballot. */
+    const size_t entry_before = s->entry.len;
     struct shard_request plain = *q;
     plain.far = NULL;
     const bool hold = evaluation_run(s, &plain, reply, true);
@@ -455,8 +462,9 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
         /* This is a retry. Once the record of the request id is committed, every future
          * leader has it. So the reply need not wait for a confirmation of leadership. */
         evaluation_end(s, READ_ANY, condition);
-        /* The first execution may still be uncommitted. Mark the reply as a write, so
-         * that WAIT counts its replicas. */
+        /* The request's first execution may still be uncommitted. Mark the repeated reply
+         * as a write, so that a later WAIT counts the replicas that have the first
+         * execution. */
         condition->wrote = condition->index.v != 0 || reply->out->at[start] != '-';
         return SHARD_TAKEN;
     }
@@ -571,8 +579,8 @@ enum shard_refusal evaluation_may_run(struct shard *s, const struct shard_reques
     return txn_makes_wait(s, q) ? SHARD_CLAIMED : SHARD_TAKEN;
 }
 
-/* Like evaluation_may_run(), but lets the simulator's deliberate bugs ignore transaction
- * locks. */
+/* Like evaluation_may_run(), but ignores transaction locks if the simulator has enabled
+ * the deliberate bug txn_bugs.overwrite or txn_bugs.look. */
 static enum shard_refusal may_run(struct shard *s, const struct shard_request *q)
 {
     const enum shard_refusal refusal = evaluation_may_run(s, q);
@@ -637,9 +645,9 @@ void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx)
     s->awaits_ctx = ctx;
 }
 
-/* Refuses WATCH if a watched key has expired and the removal cannot be logged now.
- * Without that entry, a new leader whose clock is behind ours would return the old value,
- * and EXEC would not notice a change. */
+/* Refuses WATCH if a watched key has expired and the key's removal cannot be logged now.
+ * Without a logged removal, a new leader whose clock is behind ours would return the
+ * expired value again, and EXEC would not notice a change. */
 static enum shard_refusal watched_may_end(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; s->site == NULL && i < q->n_watches; i++)

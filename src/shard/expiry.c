@@ -10,7 +10,8 @@ static bool is_due(struct shard *s, struct wall now)
     return store_next_deadline(s->store, &first) && first.ms < now.ms;
 }
 
-/* Removes pages of deleted collections until `staged_max` items are staged. */
+/* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
+ * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
 static void sweep_dead(struct shard *s, uint64_t staged_max)
 {
     uint8_t copy[SYSTEM_KEY_MAX];
@@ -44,7 +45,8 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (s->site != NULL) return site_expire(s, now);
     if (s->acceptor != NULL) return acceptor_expire(s, now);
-    /* A key expires only when `now` is after its expiry time. */
+    /* A key expires only when `now` is after its expiry time, so look for expiry times up
+     * to 1 ms before `now`. */
     const struct wall due = {now.ms - 1};
     if (shard_remembered(s) == 0 && !store_due(s->store, due, &steps, &key))
         return is_due(s, now);

@@ -8,7 +8,9 @@
 #include "meta/pattern.h"
 #include "shard/paxos/acceptor.h"
 
-enum { SLOT_SHIFT = 48 }; /* Bit position of the hash slot in a struct key_place. */
+/* Bit offset of the hash slot within a position in the store's key order (struct
+ * key_place). */
+enum { SLOT_SHIFT = 48 };
 
 static bool may_match_elsewhere(const struct shard *s, const struct key_pattern *pattern)
 {
@@ -30,11 +32,13 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
     return false;
 }
 
-/* Returns whether the request must be evaluated again later, and if so sets the shard's refusal. */
+/* Returns whether a script that lists keys must be evaluated again later. If so, sets
+ * s->refused to the reason. */
 static bool must_wait(struct shard *s)
 {
-    /* A Paxos read asks the other replicas only about the keys that it has found, and this replica may
-     * lack others.  The owner of the hash slot has all keys, so the request is run again as a write. */
+    /* A MODE paxos read asks the other replicas only about the keys that it has found,
+     * and this replica may lack other keys. The owner of the hash slot has all keys, so
+     * the request is run again as a write, which first makes this server the owner. */
     if (s->acceptor != NULL && s->acceptor->looking) {
         s->acceptor->needs_owner = true;
         s->refused = SHARD_BUSY;

@@ -8,12 +8,15 @@
 #include "shard/paxos/acceptor.h"
 
 enum {
-    KEPT_BYTES = 64 << 10, /* Larger buffers are freed when not in use. */
+    /* The buffers for changed keys and keyspace events are freed when not in use if they
+     * are larger than this. */
+    KEPT_BYTES = 64 << 10,
     /* Limit for one shard's keyspace events that wait for a commit. Further events are
      * dropped. */
     HELD_BYTES_MAX = 32 << 20,
-    /* Limit for the changed keys of one event loop iteration. Beyond it, all keys count
-     * as changed. */
+    /* Size limit for the list of keys that changed in one event loop iteration. Beyond
+     * the limit, all keys count as changed, which invalidates the clients' whole
+     * caches. */
     CHANGED_BYTES_MAX = 4 << 20,
     /* Maximum number of keys whose expiry is tracked for client-side caching. Beyond it,
      * the key that expires first is invalidated early. */
@@ -143,7 +146,8 @@ void notifications_site_expired(struct shard *s, struct bytes key)
 
 /* The header that precedes one request's events in shard.held_events. */
 struct held {
-    struct shard_position entry; /* The request's log entry; index 0 for a read. */
+    /* The log entry that the request wrote; index 0 if the request only read. */
+    struct shard_position entry;
     /* MODE paxos: the id (ticket) by which the write's outcome is looked up. If not 0, it
      * is used instead of `entry`. */
     uint64_t ticket;
@@ -196,7 +200,8 @@ bool shard_events(struct shard *s, struct bytes *events)
         s->held_at += sizeof h + h.len;
         if (fate == CONDITION_MET) return true;
     }
-    /* Compact the buffer only when half of it has been consumed. */
+    /* Remove the events that were already returned from the buffer only when they fill
+     * half of it, so that the rest is rarely moved. */
     if (s->held_at < all->len / 2) return false;
     buf_cut_front(all, s->held_at);
     s->held_at = 0;

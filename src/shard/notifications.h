@@ -34,15 +34,17 @@ struct notifications_change {
 };
 
 struct notifications {
-    /* Events of the current evaluation. No events are created if `events.flags` is 0. */
+    /* Keyspace events of the request being evaluated. No events are created if
+     * `events.flags` is 0. */
     struct events events;
 
-    bool tracked;     /* A client on some server uses client-side caching. */
-    bool all_changed; /* Any key may have changed. */
-    /* Encoded changes for notifications_next(). The code that reads them must empty the
-     * buffer. */
+    bool tracked; /* A client on some server uses client-side caching. */
+    /* Any key may have changed, so clients must drop all keys that they have cached. */
+    bool all_changed;
+    /* The keys that have changed, encoded for notifications_next(). The code that reads
+     * them must empty the buffer. */
     struct buf changed;
-    size_t last_at; /* Offset of the last change in `changed`. */
+    size_t last_at; /* Offset of the last changed key in the buffer `changed`. */
 
     /* Keys with a TTL that were read in MODE multi or MODE paxos, where no leader removes
      * them on time. The elements are struct lapse. */

@@ -40,9 +40,10 @@ void shard_cover_reply(struct shard *s, const struct shard_position *seen, bool 
         (condition->wrote && condition->index.v != 0))
         return;
 
-    /* By default the reply's position is this replica's own last durable write. Log a new
-     * entry only if that position does not cover the data in the reply, or if the client
-     * comes from another replica. */
+    /* By default the position sent with the reply names this replica's own last durable
+     * write. Log an empty entry, whose position covers all of this replica's data, only
+     * if the default position does not cover the data in the reply, or if the client's
+     * last position came from another replica. */
     const struct causal *core = s->site->causal;
     const bool moved = seen->index.v != 0 && seen->term.v != causal_last(core).writer;
     if (!moved && condition->saw.v <= causal_own_durable(core).v) return;
@@ -102,7 +103,8 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
         index = raft_base(s->raft);
         term = raft_term_at(s->raft, index);
     }
-    /* Under DURABILITY memory a power failure may lose committed entries. */
+    /* A committed entry is normally safe from loss (`settled`). Under DURABILITY memory
+     * it is not, because a power failure may lose committed entries. */
     const bool settled = index.v <= s->applied.v && !s->unsynced;
     return (struct shard_position){index, term, settled};
 }
@@ -118,8 +120,8 @@ enum shard_position_state shard_position(const struct shard *s,
     const struct term now = raft_term(s->raft);
     const bool settled = p->settled && term_epoch(p->term) == term_epoch(now);
     const struct log_index upto = s->ready ? raft_last(s->raft) : shard_shown(s);
-    /* If a leader of a later term lacks the entry, no majority had the entry and it can
-     * never be committed. */
+    /* The position names a log entry. If a leader of a later term lacks that entry, no
+     * majority had the entry, and it can never be committed. */
     const bool is_out = s->ready && !settled && p->term.v < now.v;
     if (p->term.v > now.v) return POSITION_AHEAD;
     if (p->index.v > upto.v) return is_out ? POSITION_LOST : POSITION_AHEAD;
@@ -128,8 +130,9 @@ enum shard_position_state shard_position(const struct shard *s,
     const struct term term = raft_term_at(s->raft, p->index);
     if (term.v == p->term.v) return POSITION_HERE;
     if (term.v == 0) {
-        /* The entry has been compacted, so its term is unknown. The position is valid if
-         * it was committed, or has the same term as the last compacted entry. */
+        /* The entry at the client's position has been compacted away, so its term is
+         * unknown. The position counts as reached if the client saw the entry committed,
+         * or if the position has the same term as the last compacted entry. */
         const bool same = raft_term_at(s->raft, raft_base(s->raft)).v == p->term.v;
         return settled || same ? POSITION_HERE : POSITION_LOST;
     }

@@ -13,7 +13,9 @@
  * that entry is applied. */
 #include "shard/shard_internal.h"
 
-enum { AHEAD_MAX = 2000 }; /* Maximum entries staged in total, and per call. */
+/* Maximum number of uncommitted entries that a follower makes visible to reads, both in
+ * total and per call of shard_show(). */
+enum { AHEAD_MAX = 2000 };
 
 void received_forget(struct shard *s)
 {
@@ -46,8 +48,8 @@ static bool waits_for_commit(const struct effect *e)
 }
 
 /* Makes one uncommitted entry visible to reads on this follower. Returns false, with
- * nothing changed, if the entry must wait for its commit. An entry that does not decode
- * is left to apply_payload(). */
+ * nothing changed, if the entry must wait for its commit. Also returns false if the entry
+ * does not decode; apply_payload() handles that once the entry is committed. */
 static bool stage(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);

@@ -6,8 +6,9 @@
 /* Maximum entries applied per event loop iteration, so that a replica that is catching up
  * does not block the loop. The next iteration follows immediately. */
 enum { APPLY_PER_ITERATION = 2000 };
-/* After entries were applied, the Raft core needs another event loop iteration. That is
- * scheduled with this delay; under load an iteration comes sooner anyway. */
+/* Applying entries sends an event to the Raft core, which then needs another event loop
+ * iteration. If that iteration is not urgent, it is scheduled with this delay. Under load
+ * an iteration comes sooner anyway. */
 enum { APPLIED_MS = 20 };
 
 /* ---- creation and recovery ---- */
@@ -96,8 +97,8 @@ static void raft_recreate(struct shard *s, const struct raft_start *start)
 void shard_found(struct shard *s, const struct raft_config *config, uint32_t epoch,
                  bool first)
 {
-    /* A new group starts at log index 1, so that a base index of 0 always means an empty
-     * replica. */
+    /* A new group starts as if it had a checkpoint at log index 1. A base index (the
+     * index of the checkpoint) of 0 therefore always means an empty replica. */
     const struct raft_start start = {
         .state.term = term_of_epoch(epoch),
         .base = {1},
@@ -115,7 +116,7 @@ void shard_found(struct shard *s, const struct raft_config *config, uint32_t epo
     s->want_checkpoint = true;
 }
 
-/* The record's tag holds the entry's kind. */
+/* The `tag` field of a WAL record holds the kind of the Raft entry. */
 bool shard_entry(const struct wal_record *r, struct raft_entry *out)
 {
     if (r->kind != WAL_ENTRY || r->tag < RAFT_NOOP || r->tag > RAFT_CONFIG) return false;
@@ -137,7 +138,9 @@ void shard_restore(struct shard *s, const struct wal_record *r)
         if (shard_entry(r, &e))
             raft_restore(s->raft, &e);
         else
-            /* The checksum is valid, but this version never writes such a record. */
+            /* The record's checksum is valid, but this version of sennit never writes an
+             * entry of this kind. The log now lacks the entry, so mark the replica for
+             * repair. */
             shard_doubt(s);
         return;
     }
@@ -190,9 +193,9 @@ void shard_return(struct shard *s, struct bytes promises)
 
 /* Every WAL segment starts with a record of the term and vote of every group. So if the
  * checkpoint is from a term that had an election, the WAL must contain such a record. If
- * it does not, the replica has lost its vote and the entries after the checkpoint. The
- * first term of an epoch is exempt, because that term begins without an election, when a
- * group is created or recovered. */
+ * the record is missing, the replica has lost its vote and the entries after the
+ * checkpoint. The first term after a group's creation or forced recovery (the first term
+ * of an epoch) is exempt, because that term begins without an election. */
 bool shard_lacks_log(const struct shard *s)
 {
     const struct term term = store_base(s->store).term;
@@ -241,8 +244,8 @@ static struct raft_event event_of(struct shard *s, enum raft_event_kind kind)
 void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now)
 {
     s->now = now;
-    /* Ignore snapshots until the first checkpoint is durable. Until then the replica
-     * cannot reply or install another state. */
+    /* A replica of a new group ignores snapshots until its first checkpoint is durable.
+     * Until then the replica can neither reply nor install a snapshot. */
     if (s->founding && m->kind == RAFT_SNAPSHOT) return;
     struct raft_event ev = event_of(s, RAFT_RECV);
     ev.msg = m;
@@ -418,8 +421,8 @@ static void apply_payload(struct shard *s, const struct raft_entry *entry, bool 
     struct cursor in = entry_effects(entry->payload, NULL);
     struct effect e;
     enum effect_result got;
-    /* Changes of collection elements are staged and committed together, so that each page
-     * is copied only once. */
+    /* Changes of collection elements are first collected in the store's overlay (staged)
+     * and then committed together, so that each B+tree page is copied only once. */
     bool stages = false;
     const uint8_t *ahead = in.at;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
@@ -460,7 +463,8 @@ static void expect_entries(struct shard *s, uint64_t from)
 
 static void apply_committed(struct shard *s, struct log_index commit)
 {
-    /* Staged entries are committed to the store in one batch, which is cheaper. */
+    /* Entries whose changes are already in the store's overlay (staged) are moved to the
+     * memtable in one batch, which is cheaper. This is the last such entry so far. */
     struct log_index staged_upto = {0};
     uint32_t n = 0;
 
@@ -537,8 +541,8 @@ static void follow_role(struct shard *s)
     if (!leads) return;
     received_forget(s);
     s->lead_term = info.term;
-    /* Deletes by earlier leaders were not tracked, so assume that the last entry was a
-     * delete. */
+    /* `cleared` is the last log entry that may have deleted a key. Deletes by earlier
+     * leaders were not tracked, so assume that the last entry was a delete. */
     s->cleared = info.last;
 }
 
@@ -800,8 +804,9 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
     if (s->applied.v < r.commit.v && !s->install.active) out->wake = now;
     if (store_fill(s->store)) out->wake = now;
-    /* Applying entries sent an event to the Raft core, which needs another iteration.
-     * That is urgent only for a leader that is not ready or has just become ready. */
+    /* Applying entries sent an event to the Raft core, which needs another event loop
+     * iteration to act on it. That iteration is urgent only for a leader that cannot
+     * serve yet or has just begun to serve. */
     const bool settled = s->lead_term.v == 0 || (s->ready && ready_before);
     if (s->applied.v != applied_before.v)
         out->wake = sooner(out->wake,
@@ -877,13 +882,21 @@ void shard_verify(const struct shard *s)
     raft_verify(s->raft);
     struct raft_info info;
     raft_info(s->raft, &info);
-    check(s->applied.v <= info.commit.v || s->install.active); /* S1 */
-    check(s->lead_term.v == 0 || s->received.upto.v == 0);     /* S2 */
+    /* The applied index never exceeds the commit index (S1 in shard_state.h). */
+    check(s->applied.v <= info.commit.v || s->install.active);
+    /* Only a follower shows reads the uncommitted entries that it has received (S2 in
+     * shard_state.h). */
+    check(s->lead_term.v == 0 || s->received.upto.v == 0);
+    /* The store has uncommitted changes only on a leader, or on a follower that shows
+     * uncommitted entries to reads (S2 in shard_state.h). */
     check(s->lead_term.v != 0 || s->received.upto.v > s->applied.v ||
-          !store_has_staged(s->store)); /* S2 */
+          !store_has_staged(s->store));
+    /* Each pending batch of log writes is newer than the last durable batch (S3 in
+     * shard_state.h). */
     for (uint32_t i = 0; i < s->n_pending; i++)
-        check(s->pending[(s->pending_at + i) % s->pending_cap].mark >
-              s->durable_mark);    /* S3 */
-    check_slow(close_is_sound(s)); /* S5 */
-    check_slow(lock_is_sound(s));  /* S6 */
+        check(s->pending[(s->pending_at + i) % s->pending_cap].mark > s->durable_mark);
+    /* Every refused key prefix is in the in-memory set (S5 in shard_state.h). */
+    check_slow(close_is_sound(s));
+    /* A ready leader has a timer for exactly the stored locks (S6 in shard_state.h). */
+    check_slow(lock_is_sound(s));
 }

@@ -42,16 +42,17 @@
 struct shard_position {
     struct log_index index; /* 0 if the client has no position yet. */
     struct term term;
-    /* The entry was committed, so only a forced recovery (a new epoch) could discard it.
-     * In MODE multi the flag instead means that the client uses SESSION; such a position
-     * is never reported as lost. */
+    /* True if the entry at `index` was committed, so that only a forced failover (which
+     * starts a new epoch) could discard it. In MODE multi the flag instead means that the
+     * client uses the SESSION command; such a position is never reported as lost. */
     bool settled;
 };
 
 /* How a client's position relates to the state of one replica. */
 enum shard_position_state {
     POSITION_HERE = 1, /* The replica has reached the position. */
-    POSITION_AHEAD,    /* The replica has not reached the position yet. */
+    /* The replica has not reached the client's position yet, but may do so later. */
+    POSITION_AHEAD,
     /* The replica's log has a different entry at the position, or can no longer prove
      * that it has the same entry. */
     POSITION_LOST,
@@ -60,15 +61,20 @@ enum shard_position_state {
 /* The conditions under which a reply may be sent. All of them must be met while the
  * replica still leads in `term`. */
 struct shard_reply_condition {
-    struct term term; /* Leader's term at evaluation; 0 if the reply need not wait. */
-    struct log_index index; /* Entry that must be committed; 0 if none. */
-    /* Round of leadership confirmation that a majority must acknowledge; 0 if none. */
+    /* The leader's term when it evaluated the request; 0 if the reply need not wait. */
+    struct term term;
+    /* Log entry that must be committed before the reply is sent; 0 if none. */
+    struct log_index index;
+    /* Number of the round of leadership confirmation (Raft ReadIndex) that a majority
+     * must acknowledge before the reply is sent; 0 if none. */
     uint64_t round;
     /* MODE paxos: `round` is the id (ticket) of a Paxos read or write, whose outcome
      * alone decides the condition. The caller must release the id with
      * shard_condition_end(). */
     bool agreed;
-    struct log_index saw; /* Newest entry whose data the reply may show. */
+    /* Newest log entry whose data the reply may show. The client's log position advances
+     * to this entry. */
+    struct log_index saw;
     /* The request wrote to the log. If the condition can no longer be met, the client
      * gets UNCERTAIN instead of NOLEADER. */
     bool wrote;
@@ -84,7 +90,8 @@ enum shard_refusal {
     SHARD_TAKEN = 0,
     /* This replica is not the leader; shard_leader() may know the leader. */
     SHARD_NOT_LEADER,
-    SHARD_NOT_READY, /* The leader's first entry is not committed yet. Retry later. */
+    /* This new leader has not yet committed the first entry of its term. Retry later. */
+    SHARD_NOT_READY,
     /* A temporary obstacle, such as a leader transfer or lagging followers. Retry
      * later. */
     SHARD_BUSY,
@@ -94,9 +101,12 @@ enum shard_refusal {
      * NOQUORUM. */
     SHARD_LONELY,
     SHARD_NO_ROOM, /* The disk is full. The client gets FULL. */
-    /* Memory is full and a command has CF_DENYOOM. The client gets FULL. */
+    /* Memory is full and a command of the request may need more memory (CF_DENYOOM). The
+     * client gets the error FULL. */
     SHARD_NO_MEMORY,
-    SHARD_DAMAGED, /* The only voter needs repair. The client gets READONLY. */
+    /* This replica is the group's only voter, and its log is corrupt or incomplete. The
+     * client gets the error READONLY. */
+    SHARD_DAMAGED,
     /* The shard does not serve a key's prefix because a keyspace with that prefix is
      * being created or dropped. Retry later. */
     SHARD_CLOSED,
@@ -104,26 +114,33 @@ enum shard_refusal {
     /* The replica has not reached request->position, or lacks other data that the request
      * needs. Retry later. */
     SHARD_BEHIND,
-    /* The keyspace uses last-writer-wins and this server's clock is wrong. */
+    /* The write is refused because the keyspace orders writes by timestamp
+     * (last-writer-wins) and this server's clock is wrong. */
     SHARD_CLOCK_OFF,
-    SHARD_LOST, /* This log will never contain request->position. */
+    /* The log entry that the client last saw (request->position) was lost, for example in
+     * a failover, and this replica will never have it. */
+    SHARD_LOST,
     /* A cross-shard transaction has locked one of the keys. Retry when shard_freed()
      * returns the value of shard_request.ticket. */
     SHARD_CLAIMED,
-    SHARD_PARKED, /* LOCK ACQUIRE has to wait; shard_parking() says for what. */
+    /* LOCK ACQUIRE has to wait, usually because the lock is held. shard_parking() returns
+     * what the request waits for. */
+    SHARD_PARKED,
 };
 
 /* A token bucket that limits the bandwidth for sending snapshots. All shards of a server
  * share one bucket. */
 struct shard_rate {
-    uint64_t bytes_per_s; /* 0 means unlimited. */
+    uint64_t bytes_per_s; /* Rate limit in bytes per second; 0 means unlimited. */
     uint64_t bytes;       /* Bytes that may be sent now. */
-    struct instant at;    /* Time of the last refill. */
+    struct instant at;    /* Time at which `bytes` was last refilled. */
 };
 
 /* Counters for INFO, summed over all shards of a server. */
 struct shard_counts {
-    uint64_t swept;        /* Deleted collections whose pages have all been removed. */
+    /* Number of deleted collections (hashes, lists, ...) whose B+tree pages the
+     * background cleanup has completely removed. */
+    uint64_t swept;
     uint64_t hits, misses; /* Key lookups by read commands. */
     uint64_t expired;      /* Expired keys that this server removed as leader. */
     /* Snapshots that this server began to send, sent again from the start because the
@@ -136,65 +153,90 @@ struct shard_counts {
 /* Deliberate lock bugs that the simulator enables to test its checkers. All are false in
  * production. */
 struct lock_bugs {
-    bool unlogged; /* A renewal with a longer TTL is not logged. */
-    bool unproved; /* LOCK RENEW replies without confirming leadership. */
-    bool shortens; /* LOCK RENEW can shorten the time for which a lock is held. */
-    bool forgets;  /* The last fencing token is ignored. */
-    /* A planned leader transfer does not log the locks' remaining times. */
+    bool unlogged; /* Bug: a lock renewal with a longer TTL is not written to the log. */
+    bool unproved; /* Bug: LOCK RENEW replies without confirming leadership. */
+    bool shortens; /* Bug: LOCK RENEW can shorten the time for which a lock is held. */
+    /* Bug: a new fencing token is computed from the clock alone, so it may be lower than
+     * the previous token. */
+    bool forgets;
+    /* Bug: before a planned leader transfer, the leader does not log how much time each
+     * lock has left, so the new leader restarts the full TTLs. */
     bool restarts;
-    bool stale_remainder; /* A renewal leaves the logged remaining time unchanged. */
+    /* Bug: a lock renewal does not update the remaining time in the log, so a new leader
+     * may end the lock too early. */
+    bool stale_remainder;
 };
 
 /* Deliberate MODE multi bugs that the simulator enables to test its checkers. All are
  * false in production. */
 struct site_bugs {
-    bool halves;    /* Only the first effect of another replica's log entry is applied. */
-    bool unnamed;   /* SET and DEL do not list the versions that they replace. */
-    bool last_wins; /* Under last-writer-wins, the write that arrives last wins. */
-    /* Log replay recomputes the key count instead of using the logged flags (W1 in
-     * multi/site.h). */
+    /* Bug: only the first change in another replica's log entry is applied. */
+    bool halves;
+    /* Bug: SET and DEL do not list the versions of the key that they replace. */
+    bool unnamed;
+    /* Bug: under last-writer-wins, the write that arrives last wins, whatever its
+     * timestamp. */
+    bool last_wins;
+    /* Bug: log replay recomputes how each write changed the number of keys. Replay must
+     * instead use the flags that were logged with the write (W1 in multi/site.h). */
     bool recounts;
-    /* Versions that two clients write in one event loop iteration get the same version id
-     * (dot). */
+    /* Bug: the values that two clients write in one event loop iteration get the same
+     * version id (dot), so VSET and VDEL cannot distinguish them. */
     bool one_dot;
-    /* A checkpoint contains writes that are not yet durable in the log. */
+    /* Bug: a checkpoint contains writes that are not yet durable in the log. */
     bool runs_ahead;
-    /* A state transfer drops the entries that were logged during the transfer. */
+    /* Bug: a replica that fetches another replica's whole state loses the entries that
+     * were added to its own log during that transfer. */
     bool unreplayed;
-    bool joins_early;    /* A new replica serves before catching up. */
-    bool sweeps_by_time; /* Removing expired elements also removes later writes. */
-    /* Under last-writer-wins, an element survives a later DEL that had not seen the
-     * element. */
+    bool joins_early; /* Bug: a new replica serves before catching up. */
+    /* Bug: removing an expired element of a collection also removes concurrent writes to
+     * that element. */
+    bool sweeps_by_time;
+    /* Bug: under last-writer-wins, an element of a collection survives a later DEL that
+     * had not seen the element. */
     bool leaves_behind;
-    /* Removing an element also removes versions that the writer had not seen. */
+    /* Bug: removing an element of a collection also removes versions that the removing
+     * replica had not seen. */
     bool removes_all;
-    /* A state transfer drops elements that only this replica has. */
+    /* Bug: a replica that fetches another replica's whole state loses the collection
+     * elements that only the fetching replica has. */
     bool own_elements_lost;
-    bool never_restores; /* A TTL extension does not restore expired elements. */
-    bool never_extends;  /* A TTL extension misses a concurrent PFADD or SETBIT. */
-    /* An increment discards expired increments that a concurrent TTL extension may still
-     * need. */
+    /* Bug: if a collection has expired at one replica while another extended its TTL, the
+     * expired elements are not restored. */
+    bool never_restores;
+    /* Bug: a TTL extension is not applied to the value that a concurrent PFADD or SETBIT
+     * wrote. */
+    bool never_extends;
+    /* Bug: an increment of a counter discards earlier increments that have expired,
+     * although another replica may have extended their TTL concurrently. */
     bool drops_rows;
-    bool ignores_rules; /* A received write is applied without its merge rule. */
-    bool hides_deletes; /* A delete that loses a conflict is not recorded. */
-    /* A collection removes tombstones before every replica has received them. */
+    /* Bug: a write from another replica is applied without its rule for merging with
+     * concurrent writes, such as "take the highest score" for ZADD GT. */
+    bool ignores_rules;
+    /* Bug: a delete that loses to a concurrent write is not recorded for the CONFLICTS
+     * command. */
+    bool hides_deletes;
+    /* Bug: a collection removes tombstones before every replica has received them. */
     bool forgets_early;
 };
 
 /* Deliberate bugs in cross-shard transactions that the simulator enables to test its
  * checkers. All are false in production. */
 struct txn_bugs {
-    bool unheld; /* Transactions are prepared while a backup has paused them. */
-    /* A shard prepares a transaction after reporting to another shard that it has no
-     * record of it. */
+    /* Bug: the shard prepares transactions although a backup has paused them. */
+    bool unheld;
+    /* Bug: a shard prepares a transaction after reporting to another shard that it has no
+     * record of that transaction. */
     bool unmarked;
-    bool overwrite; /* A single-shard write ignores transaction locks. */
-    bool read_here; /* A follower read ignores transaction locks. */
-    bool look;      /* A check of watched keys ignores transaction locks. */
-    bool free_read; /* Keys that a transaction only reads are not locked. */
-    bool undone;    /* A committed transaction leaves no DONE record. */
-    /* A shard reports that it has no record of a transaction without first confirming its
-     * leadership. */
+    bool overwrite; /* Bug: a single-shard write ignores transaction locks. */
+    bool read_here; /* Bug: a follower read ignores transaction locks. */
+    bool look;      /* Bug: a check of watched keys ignores transaction locks. */
+    bool free_read; /* Bug: keys that a transaction only reads are not locked. */
+    /* Bug: a shard keeps no record (TXN_DONE) that it has committed a transaction, so
+     * other shards cannot learn the outcome from it. */
+    bool undone;
+    /* Bug: a shard reports that it has no record of a transaction without first
+     * confirming its leadership. */
     bool unproved;
 };
 
@@ -240,12 +282,15 @@ struct shard_config {
     int64_t clock_skew_ms; /* Assumed maximum difference between two servers' clocks. */
     /* The bug fields are deliberate bugs for the simulator. All are false in
      * production. */
-    bool bug_once_unlogged;  /* Request ids are remembered only by the leader. */
-    bool bug_position_index; /* Positions are compared by index only. */
-    bool bug_part_is_whole;  /* A partial checkpoint is treated as complete. */
-    /* A follower skips effects on keys that have expired by its own clock. */
+    bool bug_once_unlogged; /* Bug: request ids are remembered only by the leader. */
+    /* Bug: a client's log position is compared with the log by index only, ignoring the
+     * term. */
+    bool bug_position_index;
+    /* Bug: a checkpoint that is only partly written is treated as complete. */
+    bool bug_part_is_whole;
+    /* Bug: a follower skips logged changes to keys that have expired by its own clock. */
     bool bug_expires_alone;
-    /* A follower keeps showing uncommitted entries of a deposed leader. */
+    /* Bug: a follower keeps showing uncommitted entries of a deposed leader. */
     bool bug_received_kept;
     /* Called for each committed effect on a key, in log order; may be NULL. The meta
      * shard uses this to update the cluster metadata. */
@@ -256,8 +301,9 @@ struct shard_config {
     /* Simulator bug: the shard serves key prefixes that are moving to another
      * keyspace. */
     bool bug_never_closed;
-    bool bug_lists_part;   /* A script may list keys that other shards can contain. */
-    bool bug_lists_locked; /* A script's KEYS ignores transaction locks. */
+    /* Bug: a script may list keys although other shards can contain matching keys. */
+    bool bug_lists_part;
+    bool bug_lists_locked; /* Bug: a script's KEYS ignores transaction locks. */
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
     struct tree_bugs tree_bugs;
@@ -294,8 +340,9 @@ void shard_doubt(struct shard *s);
 /* Appends the Raft hard state (term and vote) of a replica that is about to be removed.
  * Appends nothing if the replica does not know that state. */
 void shard_promises(const struct shard *s, struct buf *out);
-/* Gives the output of shard_promises() to a replica that is placed on this server again.
- * Call it before shard_restore(). If `promises` is empty, the replica needs repair. */
+/* Restores the Raft term and vote that shard_promises() saved when this server's earlier
+ * replica of the shard was removed. Call this before shard_restore(). If `promises` is
+ * empty or malformed, the replica is marked as needing repair. */
 void shard_return(struct shard *s, struct bytes promises);
 /* Returns whether the checkpoint proves that this replica had a log although none was
  * recovered. Call it after the last shard_restore(). */
@@ -332,30 +379,35 @@ struct shard_request {
      * keys count as changed. */
     struct shard_position position;
     struct wall now;
-    /* Monotonic time for lease checks; 0 means the time of the shard's last event. */
+    /* Current monotonic time, used to check whether leases have ended. If 0, the time of
+     * the shard's last event is used. */
     struct instant at;
     /* The receive buffer that contains the arguments, if the shard may keep a reference
-     * to it; otherwise NULL. A large value can then stay in the buffer without being
-     * copied. In that case the shard overwrites the bytes from `lent_at` up to the
-     * value. */
+     * to that buffer; otherwise NULL. The shard can then build the log entry for a large
+     * value inside the buffer, without copying the value. To do so, the shard may
+     * overwrite the bytes between offset `lent_at` and the value. */
     struct block *lent;
     size_t lent_at;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
     struct far *far;
-    /* Collects the messages of PUBLISH. outbox->said must be empty on entry. */
+    /* Collects the messages that the request's PUBLISH commands send. The buffer
+     * outbox->said must be empty when the request is passed to the shard. */
     const struct outbox *outbox;
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */
     bool exec;
-    bool memory_full; /* Refuse commands with CF_DENYOOM. */
-    bool log_full;    /* The disk has no space for the WAL: refuse all writes. */
-    /* With `log_full`: some space is left, so refuse only CF_DENYOOM commands. */
+    /* Memory is full: refuse commands that may need more memory (CF_DENYOOM). */
+    bool memory_full;
+    bool log_full; /* The disk has no space for the WAL: refuse all writes. */
+    /* Applies only if `log_full` is set: a little disk space is left, so refuse only
+     * commands that may add data (CF_DENYOOM). */
     bool log_low;
     bool log_behind; /* Too much of the WAL is waiting for the disk: refuse all writes. */
     bool clock_off;  /* This server's clock is wrong: refuse last-writer-wins writes. */
-    /* MODE paxos: run this read as an empty write, for example because the other replicas
-     * have repeatedly disagreed with its result. */
+    /* MODE paxos: run this read as a write that changes nothing, which makes a majority
+     * agree on the state that is read. This is needed, for example, when the other
+     * replicas have repeatedly disagreed with the read's result. */
     bool settles;
     enum policy_read read;
     /* An id that the caller chooses for the request. If the request is refused because of
@@ -369,14 +421,18 @@ struct shard_request {
      * based other shards' commands on them. Each is encoded as a u32 command index and
      * the reply as a blob. */
     struct bytes expects;
-    /* For keyspace events, one blob per command: the name of the client command that it
-     * was derived from, or empty. */
+    /* One blob per command, used for keyspace events. If the transaction's coordinator
+     * derived the command from another client command, such as DEL from RENAME, the blob
+     * is that client command's name. Otherwise the blob is empty. */
     struct bytes origins;
-    uint64_t asked; /* With `dedup`: a hash of the whole transaction. */
+    /* If the request has an id (`dedup`): a hash of the commands of the whole
+     * transaction, which detects the reuse of the id for other commands. */
+    uint64_t asked;
     /* The error that LOCK and FENCE get in this keyspace; ERROR_NONE if locks are
      * supported. */
     enum error_code no_locks;
-    /* Arrival time of the request, if earlier than `at`; otherwise 0. */
+    /* Time at which the request first arrived, if that was before the current time `at`;
+     * otherwise 0. Limits on waiting count from this time. */
     struct instant since;
     /* The requests that already wait for each lock: maps shard_parking.what to a struct
      * shard_line. NULL if this request is first in its queue or no request waits. */
@@ -396,7 +452,8 @@ MUST_USE enum shard_refusal shard_run(struct shard *s,
                                       const struct shard_request *request,
                                       struct reply *reply,
                                       struct shard_reply_condition *condition);
-/* Returns whether the shard would accept a write like this one now, ignoring its keys. */
+/* Returns SHARD_TAKEN if the shard would accept `request` as a write now, and otherwise
+ * the reason for refusing it. The request's keys are not checked. */
 MUST_USE enum shard_refusal shard_may_write(const struct shard *s,
                                             const struct shard_request *request);
 
@@ -415,10 +472,13 @@ struct shard_parking {
     uint64_t what;
     struct instant until;
 };
-struct shard_line { /* The first member of the caller's own queue struct. */
-    uint32_t n;     /* Number of waiting requests. */
+/* The header of a queue of requests that wait for one lock. The caller defines the
+ * queue's struct and makes this header its first member. */
+struct shard_line {
+    uint32_t n; /* Number of waiting requests. */
 };
-/* Returns what the last request refused with SHARD_PARKED waits for, and until when. */
+/* Describes the last LOCK ACQUIRE that was refused with SHARD_PARKED: returns what that
+ * request waits for, usually a lock, and when the wait ends. */
 struct shard_parking shard_parking(const struct shard *s);
 /* Gets the next event that waiting requests may be retried on, and stores it in `what`.
  * That is either the hash of a released lock, or the shard_request.ticket of a request
@@ -444,8 +504,9 @@ MUST_USE enum shard_refusal shard_may_run(struct shard *s,
  * The view may contain uncommitted data, which must not be sent to a client. */
 const struct view *shard_view(struct shard *s, struct wall now);
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
-/* Calls `staged` for each change that the leader logs from now on, before its commit.
- * Writes of string values are left out. Pass NULL to stop. */
+/* Calls `staged` for each change that the leader logs from now on, before the change is
+ * committed. Blocking commands such as BLPOP use this to notice new data. Writes of
+ * string values are not reported. Pass NULL to stop. */
 void shard_await(struct shard *s, shard_staged_fn *staged, void *ctx);
 /* Returns whether the shard has already executed a request with the CLIENT REQUEST id
  * `dedup`. Returns false for an empty id. */
@@ -465,7 +526,8 @@ MUST_USE bool shard_read_here(struct shard *s, const struct shard_request *reque
 /* Returns whether a key of the request has expired by this server's clock while the
  * removal is not yet logged. Only a leader may report such a key as absent. */
 bool shard_sees_deadline(struct shard *s, const struct shard_request *request);
-/* A value of shard_watch.change that never matches, so that EXEC fails. */
+/* A value for shard_watch.change that matches no log index, so that EXEC treats the
+ * watched key as changed. */
 #define SHARD_CHANGE_NEVER UINT64_MAX
 /* A flag in shard_watch.change for an absent key. The other bits are the log index of the
  * shard's last delete of any key. If that index is unchanged later, the key cannot have
@@ -539,7 +601,8 @@ MUST_USE enum shard_refusal shard_close(struct shard *s, struct bytes name,
 
 /* Progress of shard_count_prefix(). Zero the struct before the first call. */
 struct shard_count {
-    struct key_place place; /* Where the next call continues. */
+    /* Position in the store's key order at which the next call continues counting. */
+    struct key_place place;
     uint64_t keys, due; /* Live keys, and expired keys whose removal is not yet logged. */
     bool done;
 };
@@ -560,8 +623,8 @@ struct log_index shard_applied(const struct shard *s);
 /* Returns whether this replica has every write that was acknowledged at least
  * `lag_max_ns` ago (see Lag in raft.h). This is always true on a leader. */
 bool shard_is_fresh(const struct shard *s, struct instant now, uint64_t lag_max_ns);
-/* Returns whether this replica has caught up to everything that it may have applied
- * before the last restart. */
+/* Returns whether this replica has again applied every log entry that it may have applied
+ * before the server's last restart. */
 bool shard_regained(const struct shard *s);
 /* Returns, for WAIT, how many other replicas (including learners) have the entry at `p`.
  * An entry counts once synced, or once written under DURABILITY memory. */
@@ -596,9 +659,10 @@ bool shard_has_all_of(const struct shard *s, struct server_id leaver);
  * `index`. An entry that is no longer in memory is old enough to count as
  * acknowledged. */
 bool shard_told(struct shard *s, struct log_index index);
-/* Returns whether all MODE multi replicas in `ids` have caught up enough to serve. The
- * other replicas must also use the current list from shard_sites(). This replica counts
- * as ready once it has caught up, even if the list changes later. */
+/* Returns whether all MODE multi replicas in `ids` have caught up enough to serve.
+ * Another replica counts as ready only if it also uses the list of replicas that was last
+ * passed to shard_sites(). This replica counts as ready once it has caught up, even if
+ * the list changes later. */
 bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n);
 /* Processes a message from another replica in MODE multi or MODE paxos. Returns false if
  * the message is malformed. `has_room` says whether the WAL and memory have space for
@@ -611,16 +675,19 @@ MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes bo
 bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
                 struct causal_site *out);
 struct shard_site_info {
-    /* Approximate number of tombstones and expired keys that await removal, up to the
-     * caller's limit. They are kept until every replica has received them. */
+    /* Approximate number of keys whose tombstones or expired data await removal. Counting
+     * stops at the `count_most` argument of shard_site_info(). Such data is kept until
+     * every replica has received the delete or last write. */
     uint64_t to_forget;
-    uint64_t to_forget_ms;      /* How long the oldest of those keys has been waiting. */
-    struct server_id waits_for; /* The replica that is delaying the removal; 0 if none. */
+    /* How long the oldest key counted in `to_forget` has been awaiting removal. */
+    uint64_t to_forget_ms;
+    /* The replica whose lack of progress delays the removal of tombstones; 0 if none. */
+    struct server_id waits_for;
     /* Conflicts since startup, and in the last minute. */
     uint64_t conflicts, conflicts_lately;
 };
-/* Returns this MODE multi replica's tombstone and conflict statistics. Counts at most
- * `count_most` keys. */
+/* Returns this MODE multi replica's tombstone and conflict statistics. Stops counting the
+ * keys that await removal at `count_most`. */
 struct shard_site_info shard_site_info(struct shard *s, struct wall now,
                                        uint64_t count_most);
 
@@ -648,7 +715,8 @@ uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last);
 /* Returns whether the pass over the hash slots that shard_sweep() started with this
  * number, or a later one, has completed. */
 bool shard_swept(const struct shard *s, uint64_t sweep);
-/* Returns whether a pass that shard_sweep() started is still running. */
+/* Returns whether this MODE paxos replica is still acquiring the hash slots that
+ * shard_sweep() asked for. */
 bool shard_sweeps(const struct shard *s);
 
 /* ---- maintenance, events and output ---- */
@@ -663,7 +731,9 @@ bool shard_is_tidying(const struct shard *s);
  * These are mainly request ids and closed key prefixes. While any exist, the server must
  * call shard_expire() to remove old request ids, even if no key has a TTL. */
 uint64_t shard_remembered(const struct shard *s);
-bool shard_busy(const struct shard *s); /* Returns whether a storage job is running. */
+/* Returns whether a background job of the storage engine, such as a checkpoint, is
+ * running for this shard. */
+bool shard_busy(const struct shard *s);
 /* Returns whether this shard is waiting for a WAL write or sync. */
 bool shard_syncing(const struct shard *s);
 
@@ -708,15 +778,18 @@ bool shard_entry(const struct wal_record *record, struct raft_entry *out);
 /* Reports a new epoch that the meta shard has started (see Epochs in raft.h). Leaders of
  * older epochs are refused from now on. */
 void shard_fence(struct shard *s, uint32_t epoch, struct instant now);
-/* Makes this replica the first leader of a new epoch, with the membership `config`. */
+/* Completes a forced failover: makes this replica the leader without an election, with
+ * the membership `config`. `epoch` numbers the forced failover (see Epochs in raft.h). */
 void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *config,
                   struct instant now);
 /* Requests a checkpoint, so that the log can be truncated. */
 void shard_want_checkpoint(struct shard *s);
-/* Requests a digest of all data applied so far. The shard writes a checkpoint and then
- * hashes it. Poll shard_digest() for the result. */
+/* Requests a digest: a hash of all data applied so far, with which replicas can be
+ * compared. The shard writes a checkpoint and then hashes that checkpoint. Poll
+ * shard_digest() for the result. */
 void shard_want_digest(struct shard *s);
-/* Gets the requested digest. Returns false if the digest is not ready. */
+/* Gets the hash of the shard's data that shard_want_digest() requested. Returns false if
+ * the hash has not been computed yet. */
 bool shard_digest(const struct shard *s, struct digest *out);
 /* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint or too
  * many readers are open. */
@@ -736,29 +809,36 @@ struct shard_out {
     /* A MODE multi replica that sent malformed data; 0 if none. */
     struct server_id malformed;
     struct kv_job *job; /* Storage job to run; NULL if none. */
-    /* `job` installs a snapshot that discards uncommitted log entries. The caller must
-     * save those entries before running the job. */
+    /* `job` installs a snapshot that discards uncommitted log entries which a client may
+     * have seen acknowledged. The caller must save those entries before running the
+     * job. */
     bool gives_way;
     /* The caller must read the entries in `load` from the WAL and pass them to
      * shard_loaded(). */
     bool load_wanted;
     struct raft_load load;
     bool role_changed;
-    /* The replica has diverged from the leader of this epoch and must be recreated. */
+    /* A forced failover has appointed a leader that lacks entries which this replica has
+     * committed. The replica has therefore diverged and must be recreated. */
     bool apart;
-    struct log_index apart_from, apart_upto; /* See struct raft_out. */
+    /* If the replica has diverged (`apart`), the range of discarded log entries that are
+     * no longer in memory. They are missing from `discarded` and must be read from
+     * disk. */
+    struct log_index apart_from, apart_upto;
     /* The shard is idle and sends no Raft heartbeats. The server's own heartbeats stand
      * in for them. */
     bool quiet;
-    /* Discarded entries (see struct raft_out), valid until the end of the next
-     * iteration. */
+    /* Entries that were removed from this replica's log although a client may have seen
+     * them acknowledged. The caller must save them (see struct raft_out). The array is
+     * valid until the end of the next event loop iteration. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
     /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
     struct server_id accused;
     /* Replies that wait on this shard may now be ready, or have failed. */
     bool progressed;
-    /* The WAL may drop this shard's entries up to this index; 0 if unchanged. */
+    /* The WAL may drop this shard's entries up to this index; 0 if that index has not
+     * advanced since it was last reported. */
     struct log_index released;
     struct instant wake;
 };

@@ -5,15 +5,16 @@
 #include "shard/shard_state.h"
 #include "shard/txn/txn.h"
 
-/* close.c */
+/* ---- close.c ---- */
 /* Rebuilds the in-memory set of the key prefixes that the shard refuses, after the
  * store's contents were replaced. */
 void close_rebuild(struct shard *s);
 /* Adds a key prefix to the in-memory set of refused prefixes if the effect `e` closes
  * that prefix. */
 void close_note(struct shard *s, const struct effect *e);
-/* Returns whether every key prefix that the store marks as closed is in the in-memory set
- * (invariant S5 in shard_state.h). */
+/* Returns whether every key prefix that the store lists as refused ("closed", because the
+ * prefix is moving to another keyspace) is also in the in-memory set s->maybe_closed.
+ * This is invariant S5 in shard_state.h. */
 bool close_is_sound(const struct shard *s);
 /* Returns whether the request uses a key that the shard refuses because its prefix is
  * moving to another keyspace. */
@@ -22,16 +23,20 @@ bool close_refuses(struct shard *s, const struct shard_request *q);
  * moving to another keyspace. */
 bool close_refuses_key(struct shard *s, struct bytes key, bool writes);
 
-/* txn/txn.c */
+/* ---- txn/txn.c ---- */
 /* Frees the in-memory transaction state. */
 void txn_free(struct shard *s);
-/* Rebuilds the transaction state after the store's contents were replaced. */
+/* Rebuilds the in-memory state of cross-shard transactions from their records in the
+ * store, after the store's contents were replaced. */
 void txn_rebuild(struct shard *s);
-/* Updates the transaction state for a staged or applied effect. `inherited` means that an
- * earlier leader logged the effect. */
+/* Updates the in-memory state of cross-shard transactions if the effect `e`, whether
+ * committed or not, changes a transaction's record. `inherited` means that an earlier
+ * leader logged the effect. */
 void txn_note(struct shard *s, struct log_index index, const struct effect *e,
               bool inherited);
-/* Drops the transaction state that is valid for only one leader term. */
+/* Drops the parts of the cross-shard transaction state that are valid for only one leader
+ * term, such as the queues of waiting requests. Called when this replica stops
+ * leading. */
 void txn_term_ends(struct shard *s);
 /* Wakes the waiting requests whose keys are now unlocked, or all waiting requests if
  * `all` is true. */
@@ -40,7 +45,9 @@ void txn_wake(struct shard *s, bool all);
  * requests that wait for the same key. If so, a leader queues the request under
  * q->ticket. */
 bool txn_is_behind(struct shard *s, const struct shard_request *q);
-/* Like txn_is_behind(), with a fast path for shards without transactions. */
+/* Returns whether the request must wait because of cross-shard transactions. This calls
+ * txn_is_behind(), unless the shard has no such transactions and the request is not part
+ * of one. */
 static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q)
 {
     return (q->claims || s->claims != NULL) && txn_is_behind(s, q);
@@ -48,8 +55,8 @@ static inline bool txn_makes_wait(struct shard *s, const struct shard_request *q
 /* Returns whether a script must wait for a transaction lock on a key that the script did
  * not declare. If so, queues the request. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes);
-/* Like txn_meets(), for a script that lists keys. Such a script waits while any key has a
- * transaction's write lock. */
+/* Returns whether a script that lists keys must wait, which is the case while a
+ * transaction has a write lock on any key of the shard. If so, queues the request. */
 bool txn_meets_any_write(struct shard *s);
 /* Returns whether the log entry at `index` applies the writes of a cross-shard
  * transaction that is already committed. Readers need not wait for this entry: if it is
@@ -58,7 +65,7 @@ bool txn_has_decided(const struct shard *s, struct log_index index);
 /* Returns whether any prepared transaction has locked the key. */
 bool txn_has_claimed(const struct shard *s, struct bytes key);
 
-/* notifications.c */
+/* ---- notifications.c ---- */
 /* Starts or restarts collecting keyspace events for an evaluation. */
 static inline void notifications_begin(struct shard *s)
 {
@@ -86,7 +93,7 @@ void notifications_note(struct shard *s, const struct effect *e);
  * Call this only if notifications_is_tracked(). */
 void notifications_read(struct shard *s, struct bytes key, int64_t deadline_ms);
 
-/* txn/backup_hold.c */
+/* ---- txn/backup_hold.c ---- */
 /* Cancels this shard's part in a multi-shard backup, if there is one, so that
  * transactions can be prepared again. */
 void hold_end(struct shard *s);
@@ -95,10 +102,11 @@ bool hold_is_due(const struct shard *s);
 /* Opens the checkpoint that was just written for reading, if a backup waits for it. */
 void hold_copy(struct shard *s);
 
-/* checkpoint.c */
+/* ---- checkpoint.c ---- */
 /* Requests a checkpoint of an idle shard if that would free enough memory. */
 void checkpoint_on_idle(struct shard *s);
-/* Starts the next checkpoint, digest or cleanup job if one is due. */
+/* Starts the shard's next storage job if one is due: writing a checkpoint, hashing a
+ * checkpoint (digest), or deleting obsolete data from the storage engine. */
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out);
 /* Handles the end of a checkpoint job. */
@@ -106,29 +114,33 @@ void checkpoint_done(struct shard *s, int error);
 /* Returns the index up to which the log may be truncated. */
 struct log_index log_floor(const struct shard *s);
 
-/* transfer.c */
+/* ---- transfer.c ---- */
 /* Starts to send a snapshot to a follower, after writing a checkpoint if none exists. */
 void transfer_wanted(struct shard *s, struct server_id to);
-/* Starts the transfers that were waiting for a checkpoint. */
+/* Starts the snapshot transfers to followers that were waiting for a checkpoint to be
+ * written. */
 void transfer_ready(struct shard *s);
 /* Handles a follower's reply to a snapshot piece. */
 void transfer_reply(struct shard *s, const struct raft_msg *m);
-/* Rewinds the transfer to `peer` to the last acknowledged byte, or ends the transfer if
- * this replica no longer leads. */
+/* Handles a lost connection to `peer`. Rewinds the snapshot transfer to that peer to the
+ * last acknowledged byte, or ends the transfer if this replica no longer leads. */
 void transfer_peer_lost(struct shard *s, struct server_id peer);
 /* Queues the snapshot pieces that may be sent now. */
 void transfer_on_iteration(struct shard *s);
 /* Handles a snapshot piece from the leader. */
 void transfer_receive(struct shard *s, const struct raft_msg *m);
-/* Passes received snapshot data to the store and starts the next install job. */
+/* Passes received snapshot data to the store, and starts the next storage job that writes
+ * this data to disk. */
 void transfer_install_on_iteration(struct shard *s, struct shard_out *out);
-/* Handles the end of an install job, and switches to the snapshot if it is complete. */
+/* Handles the end of a storage job that wrote part of a received snapshot to disk. If the
+ * snapshot is now complete, makes it the replica's state. */
 void transfer_install_done(struct shard *s, int error);
 /* Aborts the incoming snapshot if this replica can now catch up from its log instead. */
 void transfer_overtaken(struct shard *s, struct log_index commit);
 /* Closes all outgoing snapshots. */
 void transfer_end_all(struct shard *s);
-/* Returns when transfer_on_iteration() must run again, or 0 if no transfer is active. */
+/* Returns when transfer_on_iteration() must run again, or 0 if no snapshot is being
+ * sent. */
 struct instant transfer_wake(const struct shard *s);
 
 /* Implements view.may_list (listing.c). Returns the error for a script that may not list
@@ -137,14 +149,16 @@ struct instant transfer_wake(const struct shard *s);
 enum error_code listing_check(void *ctx, const struct bytes *glob,
                               struct key_place *begin, struct key_place *end);
 
-/* command_view.c */
+/* ---- command_view.c ---- */
 /* Sets up s->view, through which commands access a new replica. */
 void evaluation_open(struct shard *s);
-/* Updates the options in s->view that depend on the cluster's feature level. */
+/* Updates the options in s->view that depend on the cluster's feature level, which says
+ * which features all servers support. */
 void evaluation_refresh_view(struct shard *s);
 /* Adds an effect to the current entry in the way that the shard's mode requires. */
 void shard_emit(struct shard *s, const struct effect *e);
-/* Returns the index of the key's last change for WATCH, or 0 if the key is absent. */
+/* Returns the log index of the key's last change, which WATCH records, or 0 if the key is
+ * absent. */
 struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now);
 /* Records that the reply shows this item, or its absence. The reply then waits until that
  * state is committed. */
@@ -157,9 +171,9 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
  * store itself. */
 void shard_log(struct shard *s, const struct effect *e);
 
-/* evaluate.c */
+/* ---- evaluate.c ---- */
 /* Returns whether the request has a script that must wait for the next event loop
- * iteration. */
+ * iteration, because scripts have used up their share of this iteration. */
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q);
 /* Runs the request's commands without checking watched keys or FENCE tokens. Returns
  * false if a script was stopped; this function has then undone all changes. */
@@ -167,7 +181,8 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
                              struct reply *reply, bool may_write_now);
 /* Begins a new log entry. Add effects with shard_emit(), then call evaluation_end(). */
 void evaluation_begin(struct shard *s, struct wall now);
-/* Proposes the current entry if it has effects, and sets the reply condition. */
+/* Proposes the current log entry if it contains changes. Sets `condition` to what must
+ * happen before the reply is sent, such as the commit of that entry. */
 void evaluation_end(struct shard *s, enum policy_read read,
                     struct shard_reply_condition *condition);
 /* Returns the reason why the request cannot be evaluated now, such as locked keys, or
@@ -179,12 +194,14 @@ MUST_USE enum shard_refusal evaluation_may_run(struct shard *s,
  * then undone in the store. */
 enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
                              struct reply *reply, struct buf *effects);
-/* Samples the applied index for shard_unchanged(). `applied` is the index from before
- * this event loop iteration. */
+/* Records the applied index with the current time, so that shard_unchanged() can tell how
+ * long a key has been unchanged. `applied` is the index from before this event loop
+ * iteration. */
 void evaluation_mark(struct shard *s, struct log_index applied);
 /* Returns whether the key, or one of its hash fields, has expired and is still stored. */
 bool evaluation_is_past(struct shard *s, struct bytes key, struct wall now);
-/* Requests stop sharing a log entry once it has this size. */
+/* Several requests may share one log entry. No further request is added once the entry
+ * exceeds this size. */
 enum { SHARED_BYTES = 16 << 10 };
 /* Returns how much an entry counts towards a per-iteration work limit. A larger entry
  * counts more, because several requests may share it. */
@@ -209,31 +226,38 @@ bool evaluation_run(struct shard *s, const struct shard_request *q, struct reply
 bool evaluation_dedup(struct shard *s, const struct shard_request *q,
                       struct reply *reply);
 
-/* paxos/: these functions require s->acceptor, except those that create or free it. */
-void acceptor_free(struct shard *s); /* Frees the acceptor, if there is one. */
-/* Turns the replica into an acceptor. */
+/* ---- paxos/ ----
+ *
+ * These functions require s->acceptor, the state of a MODE paxos replica, except those
+ * that create or free that state. */
+void acceptor_free(struct shard *s); /* Frees the MODE paxos state, if there is any. */
+/* Creates s->acceptor, which makes this a MODE paxos replica. */
 void acceptor_new(struct shard *s);
-/* Restores an acceptor from the data of acceptor_save(). Returns false if the checkpoint
- * belongs to another kind of shard. */
+/* Restores a MODE paxos replica from a checkpoint. `saved` is the output of
+ * acceptor_save(). Returns false if the checkpoint belongs to a shard of another mode. */
 bool acceptor_open(struct shard *s, struct cursor saved);
-/* Appends the byte that marks a checkpoint as an acceptor's. */
+/* Appends the byte that marks a checkpoint as belonging to a MODE paxos replica. */
 void acceptor_save(const struct shard *s, struct buf *out);
-/* Reports that the connection to a peer was lost, established, or both. */
+/* Reports to the Paxos state machine that the connection to a peer was lost (`lost`),
+ * established (`up`), or lost and established again. */
 void acceptor_peer(struct shard *s, struct server_id peer, bool lost, bool up);
-/* Resets the acceptor's per-entry state for a new entry. */
+/* Resets the MODE paxos state that describes the current log entry, for a new entry. */
 void acceptor_begin(struct shard *s);
 /* Returns whether the key is in the hash slot of the current request. */
 bool acceptor_has(const struct shard *s, struct bytes key);
-/* Adds an effect to the current entry and stages it with the entry's ballot. */
+/* Adds an effect to the current log entry, and applies it to the uncommitted state. The
+ * changed key is stored together with the entry's Paxos ballot. */
 void acceptor_emit(struct shard *s, const struct effect *e);
-/* Records a key that a read has looked up, so that other acceptors can confirm the
- * result. */
+/* Records a key that a MODE paxos read has looked up, so that the other replicas can
+ * confirm the result. */
 void acceptor_saw(struct shard *s, struct bytes key, bool found, const struct item *item);
-/* Records that the request has scanned the key order from `from` to `to`, or to the end
- * if `to` is NULL. A majority must later confirm that range. */
+/* Records that a MODE paxos request has scanned the store's key order from `from` to
+ * `to`, or to the end if `to` is NULL. Before the reply is sent, a majority must confirm
+ * that this replica has missed no write in that range. */
 void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to);
-/* Returns the position of a MODE paxos write. `saw` is shard_reply_condition.saw, which
- * in this mode holds the hash slot plus 1. */
+/* Returns the position by which a client identifies a MODE paxos write: the hash slot and
+ * its last accepted ballot. `saw` is shard_reply_condition.saw, which in this mode holds
+ * the hash slot plus 1. */
 struct shard_position acceptor_position(const struct shard *s, struct log_index saw);
 /* Reports a newly logged entry to the Paxos core, which replicates the entry if this
  * server wrote it. */
@@ -260,8 +284,10 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
 /* Advances the Paxos core and adds its messages and wake-up time to `out`. */
 void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 
-/* multi/: these functions require s->site, the state of a MODE multi replica, except
- * those that create or free it. */
+/* ---- multi/ ----
+ *
+ * These functions require s->site, the state of a MODE multi replica, except those that
+ * create or free that state. */
 /* Restores a MODE multi replica from the data of site_save(). Returns false if the format
  * is unknown. */
 MUST_USE bool site_open(struct shard *s, struct cursor saved, struct log_index base);
@@ -275,8 +301,8 @@ void site_begin(struct shard *s, struct wall now);
 void site_stays_here(struct shard *s);
 /* Converts a command's effect into CRDT writes and adds them to the current entry. */
 void site_emit(struct shard *s, const struct effect *e);
-/* Writes the final number of changes into the replication header of a complete log
- * entry. */
+/* Writes the number of changes that a finished log entry (`payload`) contains into that
+ * entry's replication header. */
 void site_count(struct shard *s, struct bytes payload);
 /* Reports a newly logged entry to the replication core and moves its effects to the
  * memtable. */
@@ -286,14 +312,18 @@ void site_logged(struct shard *s, struct log_index at);
 void site_note_writer(struct shard *s, const struct raft_entry *entry);
 /* Applies an entry during log replay. */
 void site_replay(struct shard *s, const struct raft_entry *entry);
-/* Reports that the whole log has been applied and will be discarded. */
+/* Reports to MODE multi replication that the log will be discarded, so that the applied
+ * entries can no longer be sent to other replicas. shard_replay() calls this after
+ * applying the whole log. */
 void site_log_ends(struct shard *s);
-/* Stores log entries that were read back from the WAL. */
+/* Keeps in memory the log entries that site_load_log() requested and the server has read
+ * from the WAL, so that site_entry() can return them. */
 void site_loaded(struct shard *s, const struct wal_read_done *done);
 /* Implements shard_expire() for MODE multi, including tombstone removal. */
 bool site_expire(struct shard *s, struct wall now);
-/* Returns the index up to which the log may be truncated: `base`, or less during a state
- * transfer. */
+/* Returns the index up to which the log may be truncated. That is the checkpoint's index
+ * `base`, or a lower index while this replica fetches another replica's whole state and
+ * must replay older entries afterwards. */
 struct log_index site_log_floor(const struct shard *s, struct log_index base);
 /* Combines the log index of a key's last change with a number that identifies this run of
  * the server. WATCH needs this in MODE multi and MODE paxos, where each replica has its
@@ -304,13 +334,17 @@ struct shard_position site_position(const struct shard *s);
 /* Implements shard_position() for MODE multi. */
 enum shard_position_state site_position_state(const struct shard *s,
                                               const struct shard_position *p);
-/* Returns a job that computes the digest, or NULL if that is not possible now. */
+/* Returns a storage job that hashes the data in this MODE multi replica's last
+ * checkpoint, so that replicas can be compared. Returns NULL if the store already has a
+ * job, the checkpoint is only partly written, or too many readers of the storage engine
+ * are open. */
 struct kv_job *site_digest(struct shard *s);
-/* Frees the state of the digest job. */
+/* Frees the decoder for CRDT values that site_digest() created for its hashing job. */
 void site_digest_done(struct shard *s);
 /* Implements shard_copies() for MODE multi. */
 uint32_t site_copies(const struct shard *s, const struct shard_position *p);
-/* Reports that the connection to a peer was lost, established, or both. */
+/* Reports to MODE multi replication that the connection to a peer was lost (`lost`),
+ * established (`up`), or lost and established again. */
 void site_peer(struct shard *s, struct server_id peer, bool lost, bool up);
 /* Advances replication and state transfer, and adds their messages and wake-up time to
  * `out`. */
@@ -319,10 +353,11 @@ void site_on_iteration(struct shard *s, struct shard_out *out);
 /* Looks up a key and returns the value that commands see. Returns false if the key is
  * absent or only a tombstone. */
 bool site_find(struct shard *s, struct bytes key, struct item *item);
-/* Converts a stored item to the value that commands see. */
+/* Converts a stored MODE multi item, which may hold several concurrent versions, to the
+ * single value that commands see. */
 void site_show(struct shard *s, struct bytes key, struct item *item);
 
-/* txn/dedup.c */
+/* ---- txn/dedup.c ---- */
 /* Returns whether a request with this CLIENT REQUEST id was already executed. If so,
  * writes the original reply, or an error if that reply is unavailable or the id belongs
  * to other commands. */
@@ -335,11 +370,11 @@ void dedup_record(struct shard *s, const struct shard_request *q, uint8_t resp,
                   struct bytes answer);
 /* Samples the applied index, from which the age of request ids is derived. */
 void dedup_age(struct shard *s, struct instant now);
-/* Continues the scan over request ids and adds deletes of old ids to the current
- * entry. */
+/* Continues the scan over the remembered request ids, and adds to the current log entry a
+ * delete for each id that has been kept long enough. */
 void dedup_sweep(struct shard *s);
 
-/* txn/lock.c */
+/* ---- txn/lock.c ---- */
 void lock_begin(struct shard *s); /* Initializes the lock state of a new replica. */
 /* Forgets the end times of all locks when leadership ends. */
 void lock_end(struct shard *s);
@@ -357,7 +392,8 @@ bool lock_is_sound(const struct shard *s);
 /* Queues `what` for shard_freed() to return. `what` is the hash of a released lock, or
  * the ticket of a request that may be retried. */
 void shard_note_freed(struct shard *s, uint64_t what);
-/* Returns whether the request is a LOCK ACQUIRE that has to wait (SHARD_PARKED). */
+/* Returns whether the request is a LOCK ACQUIRE that has to wait, usually because the
+ * lock is held. The caller then refuses the request with SHARD_PARKED. */
 bool lock_parks(struct shard *s, const struct shard_request *q);
 /* Restarts the timers (leases) of the locks that the request had released, after its
  * changes were undone. */
@@ -372,32 +408,34 @@ void lock_run(void *ctx, const struct command_call *call);
 bool lock_emit_remaining(struct shard *s, struct key_place *place, uint32_t *skip,
                          uint32_t most);
 
-/* txn/lock_carry.c */
-/* Returns true if a leadership transfer to `to` must wait until the remaining times of
- * the locks are logged. The shard then starts the transfer by itself. */
+/* ---- txn/lock_carry.c ---- */
+/* Returns true if a leadership transfer to `to` must wait until this leader has logged
+ * how much time each lock (LOCK ACQUIRE) has left. The shard then starts the transfer by
+ * itself. */
 bool lock_carry_delays_transfer(struct shard *s, struct server_id to);
 /* Returns true if the membership `next` removes this leader, and the change must wait
- * until the remaining times of the locks are logged. The caller must request the change
- * again later. */
+ * until the leader has logged how much time each lock (LOCK ACQUIRE) has left. The caller
+ * must request the change again later. */
 bool lock_carry_delays_change(struct shard *s, const struct raft_config *next);
-/* Logs the remaining times of the next batch of locks. Call this before Raft's output is
- * collected. */
+/* While this leader prepares to give up leadership, logs how much time each lock of the
+ * next batch has left. Call this before raft_end_iteration(). */
 void lock_carry_on_iteration(struct shard *s);
-/* Returns when lock_carry_on_iteration() must run again, or 0 if no remaining times are
- * being logged. */
+/* Returns when lock_carry_on_iteration() must run again, or 0 if this leader is not
+ * logging the remaining times of its locks. */
 struct instant lock_carry_wake(const struct shard *s);
 
-/* received.c */
+/* ---- received.c ---- */
 /* Drops the uncommitted entries that this follower has made visible to reads. */
 void received_forget(struct shard *s);
-/* Calls received_forget() if there is a new leader. */
+/* If there is a new leader, drops the previous leader's uncommitted entries that this
+ * follower has made visible to reads. */
 void received_follow(struct shard *s);
 /* Returns whether this follower has already made the entry visible to reads, before its
  * commit. If so, subtracts the entry's size from s->received.bytes. Call this when the
  * entry is about to be applied. */
 bool received_is_staged(struct shard *s, const struct raft_entry *entry);
 
-/* shard.c */
+/* ---- shard.c ---- */
 /* Queues a Raft message. The message is sent once the log writes that it depends on
  * (m->after) are durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);

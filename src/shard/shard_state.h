@@ -1,7 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The state of one shard replica. A "mark" is a number that the Raft core assigns to each
- * batch of log writes; a message can wait for a mark to become durable. These invariants
- * hold between calls:
+/* The state of one shard replica. The invariants below use these terms:
+ *
+ *  mark           a number that the Raft core assigns to each batch of log writes
+ *  lazy           a batch that counts as durable once written, without a sync
+ *  held message   an outgoing Raft message that waits for a mark to become durable
+ *  staged         applied to the store's overlay of uncommitted changes
+ *  closed prefix  a key prefix that the shard refuses to serve (close.c)
+ *  lease          the leader's timer for one lock (txn/lock.c)
+ *
+ * These invariants hold between calls:
  *
  *  S1  `applied` never exceeds the Raft commit index and never decreases.
  *  S2  Effects are staged only while this replica leads in `lead_term`, or while it is a
@@ -11,7 +18,8 @@
  *  S4  Every held message waits for a mark above `durable_mark`. For each mark there is
  *      at most one message per peer, term and kind. Rejections count as a separate kind.
  *  S5  Every closed prefix, whether staged or committed, is in `maybe_closed`.
- *  S6  A ready leader has a lease for exactly the locks in its newest state. */
+ *  S6  A ready leader has a lease for exactly the locks in its store, including staged
+ *      changes. */
 #pragma once
 
 #include "base/heap.h"
@@ -38,16 +46,18 @@ struct shard_round { /* The leader's reply to a follower's ReadIndex request. */
 
 /* The state of sending a snapshot to one follower. */
 struct shard_sender {
-    struct server_id to;         /* The follower; 0 if this sender is unused. */
-    struct store_snapshot *snap; /* NULL while waiting for a checkpoint. */
-    /* Offsets in the snapshot stream. `window` holds the bytes from `acked` on. */
+    struct server_id to; /* The follower; 0 if this sender is unused. */
+    /* Reader of the checkpoint being sent; NULL while waiting for a checkpoint. */
+    struct store_snapshot *snap;
+    /* Offsets in the snapshot stream up to which bytes were acknowledged and sent. The
+     * send buffer `window` holds the bytes from `acked` on. */
     uint64_t acked, sent;
     /* Offset that the receiver has reached, possibly in an earlier attempt. Bytes before
      * it are read but not sent. */
     uint64_t ahead;
     struct buf window;
-    bool end_read; /* `window` reaches the end of the stream. */
-    bool paced;    /* The rate limit is delaying the next piece. */
+    bool end_read; /* The send buffer `window` reaches the end of the snapshot stream. */
+    bool paced;    /* The rate limit is delaying the next piece of the snapshot. */
     /* Times of the last reply, of the last progress of `acked` (or the start), and of the
      * next retransmission. */
     struct instant heard, moved, resend;
@@ -58,7 +68,8 @@ struct shard_install {
     bool active;
     struct server_id from;
     struct store_base base;
-    struct buf extra;   /* Backing buffer for base.extra. */
+    /* Owns the bytes to which base.extra points: the snapshot's Raft membership. */
+    struct buf extra;
     uint64_t received;  /* Stream offset of the next expected byte. */
     struct buf backlog; /* Received bytes not yet passed to the store. */
     bool whole;
@@ -66,11 +77,13 @@ struct shard_install {
 
 /* The uncommitted entries that a follower shows to READ any clients (received.c). */
 struct shard_received {
-    struct term term; /* Term of the leader that sent the entries. */
+    struct term term; /* Term of the leader that sent the uncommitted entries. */
     /* Last entry that reads can see. If not above shard.applied, reads see no uncommitted
      * entry. */
     struct log_index upto;
-    /* An entry that must not be shown before it is applied; 0 if none was found. */
+    /* An entry that changes an internal record, such as a lock, and so must not be shown
+     * to reads before it is committed and applied; 0 if none was found. Later entries
+     * wait too. */
     struct log_index waits;
     uint64_t bytes; /* Total payload size of the uncommitted entries shown. */
 };
@@ -85,40 +98,52 @@ struct shard_age {
 struct shard_ages {
     struct shard_age at[SHARD_AGES_MAX]; /* A ring whose oldest sample is at `first`. */
     uint32_t first, n;
-    /* The last change of `applied`. `when` is 0 once the sample is in the ring. */
+    /* The applied index and the time at which it last changed. `when` is set to 0 once
+     * this sample has been copied into the ring `at`. */
     struct shard_age newest;
-    struct instant next; /* Time of the next sample. */
+    struct instant next; /* Time at which the applied index is sampled next. */
     /* Entries up to this index were applied at least `dedup_keep_ns` ago. */
     struct log_index old;
-    struct log_index older; /* The previous value of `old`. */
+    /* The previous value of `old`. In MODE paxos, a server that does not own a hash slot
+     * removes the slot's request ids only up to this index. */
+    struct log_index older;
 };
 
 /* The progress of logging each lock's remaining time before a leadership transfer
  * (txn/lock_carry.c). */
 struct lock_carry {
     bool active;
-    bool transfers;         /* A leader transfer starts when the pass ends. */
-    struct server_id to;    /* Target of the leader transfer; 0 for any voter. */
-    struct key_place place; /* With `skip`, the position of the next lock. */
+    /* A leader transfer starts once the remaining times of all locks are logged. */
+    bool transfers;
+    struct server_id to; /* Target of the leader transfer; 0 for any voter. */
+    /* Position in the store's key order of the next lock to log. The first `skip` locks
+     * at this position are already done. */
+    struct key_place place;
     uint32_t skip;
     uint32_t batches;
-    struct log_index awaited; /* The next batch waits until this entry is applied. */
+    /* The next batch of locks is logged only after this entry has been applied. */
+    struct log_index awaited;
     /* Logging is abandoned at this time unless another batch of locks has been logged. */
     struct instant give_up;
-    struct instant ended; /* When logging last ended; 0 if it never ran. */
+    /* When the leader last stopped logging the locks' remaining times; 0 if never. */
+    struct instant ended;
 };
 
 /* The leader's in-memory state of locks (txn/lock.c). */
 struct shard_locks {
-    struct term term;   /* Term in which `leases` was filled from the store; 0 if none. */
-    struct hmap leases; /* Maps the hash of a lock's name to its struct lease. */
-    struct heap ends;   /* The leases, ordered by end time. */
-    bool has_last;      /* The store has a record of the last fencing token. */
+    /* Term in which the lock timers (`leases`) were created from the locks in the store;
+     * 0 if they have not been created. */
+    struct term term;
+    struct hmap leases;   /* Maps the hash of a lock's name to its struct lease. */
+    struct heap ends;     /* The locks' timers (struct lease), ordered by end time. */
+    bool has_last;        /* The store has a record of the last fencing token. */
     struct instant begun; /* Time at which this replica became leader. */
     /* A new leader may have to wait before it issues the first fencing token. This is the
      * end of that wait if a request is waiting; otherwise 0. */
     struct instant early;
-    struct buf freed; /* Queue of u64 values for shard_freed(). */
+    /* Queue of the u64 values that shard_freed() returns: hashes of released locks, and
+     * ids of waiting requests that may be retried. */
+    struct buf freed;
     struct shard_parking parking;
     struct lock_carry carry;
 };
@@ -127,7 +152,7 @@ struct shard_locks {
 struct shard_hold {
     /* Id of the backup that has paused this shard's transactions; 0 if none. */
     uint64_t by;
-    /* The backup must include the log up to this index; 0 before shard_fix(). */
+    /* The backup must include the log up to this index; 0 until shard_fix() sets it. */
     struct log_index wanted;
     bool frozen, copied;
     struct store_export *copy;
@@ -165,8 +190,9 @@ struct shard {
     bool unsynced;
     struct prng prng;
 
-    /* Durability. */
-    struct shard_pending *pending; /* Ring of batches that are not yet durable. */
+    /* ---- durability ---- */
+    /* Ring of batches of log writes that are not yet durable. */
+    struct shard_pending *pending;
     uint32_t pending_at, n_pending, pending_cap;
     uint64_t durable_mark;
     /* Outgoing Raft messages that wait until the log writes they depend on are
@@ -176,22 +202,28 @@ struct shard {
     struct raft_msg *out_msgs;
     uint32_t out_cap;
     struct buf scratch; /* Reusable buffer for the body of a WAL record. */
-    /* A snapshot was installed, and its WAL_BASE record is still to be written. */
+    /* A snapshot was installed, and the WAL record that says where the log now begins
+     * (WAL_BASE) is still to be written. */
     bool log_base_wanted;
-    bool log_base_clears; /* That WAL_BASE record discards all earlier entries. */
+    /* The pending WAL_BASE record discards all of this shard's earlier log entries. */
+    bool log_base_clears;
 
-    /* Evaluation. */
+    /* ---- evaluation of requests ---- */
     struct view view; /* The interface through which commands read and write. */
     /* The current entry is not yet proposed, and more requests may add effects to it
      * (run_shared()). */
     bool open;
-    struct buf entry; /* Encoded effects of the current entry. */
-    /* Replaces `entry` once the entry contains a large value. */
+    /* Encoded changes (effects) of the log entry that is being built. */
+    struct buf entry;
+    /* Once the log entry that is being built contains a large value, this
+     * reference-counted block holds the entry instead of the buffer `entry`. */
     struct block *entry_block;
     /* If `entry_block` is the receive buffer of a request or message, the part of that
      * buffer that is the entry; otherwise empty. */
     struct bytes entry_lent;
-    struct block *lent; /* Copy of shard_request.lent for the current request. */
+    /* The current request's receive buffer, if the shard may build the log entry inside
+     * it (see shard_request.lent); otherwise NULL. */
+    struct block *lent;
     size_t lent_at;
     const struct shard_request *request; /* The request being evaluated, or NULL. */
     /* The reason to refuse the current request, if one was found only during its
@@ -201,12 +233,14 @@ struct shard {
      * misses. */
     struct wall reads_at;
     struct log_index next_index; /* Log index that the current entry will get. */
-    /* Newest possibly uncommitted entry that the evaluation has read. */
+    /* Newest log entry, possibly uncommitted, whose changes the current request has read.
+     * The reply must wait for this entry. */
     struct log_index seen;
     /* Newest log entry that the current reply depends on. If a key was absent, this
      * covers the entries that may have deleted it. */
     struct log_index saw;
-    /* Replies that depend only on entries up to this index may be sent. */
+    /* Replies that depend only on log entries up to this index may be sent to clients.
+     * This is normally the last entry that is committed and applied. */
     struct log_index acked;
     /* Hashes of the key prefixes that the shard refuses or once refused (close.c). */
     struct hmap maybe_closed;
@@ -220,20 +254,23 @@ struct shard {
     /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
     struct claims *claims;
 
-    shard_staged_fn *awaits; /* Callback set by shard_await(), or NULL. */
+    /* Called for changes that the leader logs, so that blocking commands notice new data
+     * (see shard_await()); NULL if not set. */
+    shard_staged_fn *awaits;
     void *awaits_ctx;
 
-    /* Keyspace events (notifications.c). */
-    /* Events of the current evaluation; NULL if events are disabled. */
+    /* ---- keyspace events (notifications.c) ---- */
+    /* Keyspace events of the request being evaluated; NULL if events are disabled. */
     struct events *events;
-    /* Events that wait for their commit, starting at offset `held_at`. */
+    /* Keyspace events that are held back until their writes are committed. The unsent
+     * events start at offset `held_at`. */
     struct buf held_events;
     size_t held_at;
 
-    /* Background removal of old request ids and deleted data. */
+    /* ---- background removal of old request ids and deleted data ---- */
     struct shard_ages ages;
-    /* The last cleanup entry that reached its size limit, until it is applied; otherwise
-     * 0. See shard_is_tidying(). */
+    /* If the last log entry of the background cleanup reached its size limit, that
+     * entry's index, until the entry is applied; otherwise 0. See shard_is_tidying(). */
     struct log_index tidying;
     /* Where the scan over request ids continues; 0 at the start. */
     struct key_place dedup_at;
@@ -249,20 +286,25 @@ struct shard {
     struct shard_round *rounds;
     uint32_t n_rounds, rounds_cap;
 
-    /* Checkpoints and snapshots. */
+    /* ---- checkpoints and snapshots ---- */
     struct shard_hold hold;
     struct kv_job *job; /* The running storage job, or NULL. */
     enum shard_job_kind job_kind;
     bool want_checkpoint, want_digest, digest_needs_checkpoint;
     /* Earliest time of the next storage job, for example after a failure. */
     struct instant retry_at;
-    /* Time of the next check for obsolete data in the storage engine. */
+    /* Time of the next check for data that the storage engine can delete, such as the
+     * data that FLUSHALL or a dropped shard has left behind. */
     struct instant sweep_at;
-    struct lsn appended;  /* WAL position after this shard's last record. */
-    struct lsn frozen_at; /* Value of `appended` when the memtable was frozen. */
-    uint64_t logged;      /* Bytes of entries applied since the memtable was frozen. */
+    struct lsn appended; /* WAL position after this shard's last record. */
+    /* WAL position after this shard's last record at the time when the memtable was
+     * frozen for a checkpoint. */
+    struct lsn frozen_at;
+    uint64_t logged; /* Bytes of entries applied since the memtable was frozen. */
     bool disk_full;
-    struct buf extra; /* Output of shard_save() for the checkpoint being written. */
+    /* Data that the checkpoint being written stores beside the keys, such as the Raft
+     * membership (see shard_save()). */
+    struct buf extra;
     /* Array of RAFT_SNAPSHOTS_MAX senders, allocated on first use. */
     struct shard_sender *senders;
     uint32_t n_senders;

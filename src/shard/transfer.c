@@ -38,7 +38,7 @@ static struct shard_sender *sender_free(struct shard *s)
     return sender_of(s, (struct server_id){0});
 }
 
-/* Restarts the transfer from the beginning of the newest checkpoint. */
+/* Restarts a snapshot transfer from the beginning of the newest checkpoint. */
 static void sender_rewind(struct shard *s, struct shard_sender *x)
 {
     if (x->snap != NULL) store_snapshot_close(x->snap);
@@ -83,7 +83,9 @@ void transfer_wanted(struct shard *s, struct server_id to)
 {
     if (sender_of(s, to) != NULL) return;
     struct shard_sender *x = sender_free(s);
-    if (x == NULL) { /* All senders are still busy with transfers to former members. */
+    /* No sender is free if all are still sending snapshots to former members of the
+     * group. In that case, report to the Raft core that this transfer has failed. */
+    if (x == NULL) {
         const struct raft_event ev = {
             .kind = RAFT_SNAPSHOT_SENT, .now = s->now, .peer = to};
         raft_step(s->raft, &ev);
@@ -144,7 +146,7 @@ void transfer_reply(struct shard *s, const struct raft_msg *m)
     struct shard_sender *x = sender_of(s, m->from);
     if (x == NULL || x->snap == NULL) return;
     if (m->index.v != store_snapshot_base(x->snap).index.v)
-        return; /* The reply belongs to an earlier snapshot. */
+        return; /* The reply belongs to an earlier snapshot, so ignore it. */
     x->heard = s->now;
     if (m->flags & RAFT_REJECT) {
         sender_end(s, x, false);
@@ -154,7 +156,7 @@ void transfer_reply(struct shard *s, const struct raft_msg *m)
         sender_end(s, x, true);
         return;
     }
-    if (m->offset < x->acked) { /* The receiver has started over. */
+    if (m->offset < x->acked) { /* The receiver has restarted the snapshot transfer. */
         if (s->config.counts != NULL) s->config.counts->snapshots_restarted++;
         sender_rewind(s, x);
         return;
@@ -184,7 +186,9 @@ static void fill_window(struct shard *s, struct shard_sender *x)
 
 /* ---- rate limit ---- */
 
-enum { RATE_PARTS = 10 }; /* A burst is at most 1/10 of the rate per second. */
+/* A burst of snapshot data is at most 1/10 of the bytes allowed per second, or one piece
+ * if that is larger. */
+enum { RATE_PARTS = 10 };
 
 static uint64_t rate_burst(const struct shard *s)
 {
@@ -202,7 +206,8 @@ static void rate_fill(struct shard *s)
 
     if (ns > SEC_NS) ns = SEC_NS;
     const uint64_t more = ns * (r->bytes_per_s / 1000) / MS_NS;
-    /* Keep `at` unchanged, so that fractions of a byte accumulate. */
+    /* Less than one byte has accrued. Keep the time of the last refill (`at`) unchanged,
+     * so that fractions of a byte accumulate. */
     if (more == 0 && r->at.ns != 0) return;
     r->bytes = r->bytes + more < burst ? r->bytes + more : burst;
     r->at = s->now;
@@ -344,14 +349,16 @@ void transfer_overtaken(struct shard *s, struct log_index commit)
 {
     struct raft_entry e;
     if (!s->install.active || s->job != NULL || commit.v <= s->applied.v) return;
-    /* The next entry is in our log, so a leader is now sending entries instead. The rest
-     * of the snapshot may never arrive. */
+    /* The entry after the last applied one is in our log, so a leader is now sending log
+     * entries instead of the snapshot. The rest of the snapshot may never arrive, so
+     * abort its installation. */
     if (raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e))
         install_abort(s);
 }
 
-/* Starts an install from the first piece, which begins with the membership. Sets `rest`
- * to the remaining bytes. Returns false if the piece is malformed. */
+/* Starts to install a snapshot, given its first piece, which begins with the Raft
+ * membership. Sets `rest` to the bytes after the membership. Returns false if the piece
+ * is malformed. */
 static bool install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
 {
     struct shard_install *in = &s->install;
@@ -404,8 +411,8 @@ void transfer_receive(struct shard *s, const struct raft_msg *m)
         answer(s, 0);
 }
 
-/* Passes the received bytes to the store. Call this only while the store has no batch to
- * write. */
+/* Passes the received snapshot bytes to the store. Call this only while the store has no
+ * earlier snapshot data waiting to be written to disk. */
 static void feed(struct shard *s)
 {
     struct shard_install *in = &s->install;
@@ -447,9 +454,9 @@ void transfer_install_done(struct shard *s, int error)
     struct shard_install *in = &s->install;
     if (!in->active) return;
     if (error != 0) {
-        /* The old state is intact and the sender will start over. Also request a
-         * checkpoint, which clears `disk_full` once space is available even if no
-         * snapshot follows. */
+        /* Writing the snapshot failed. The replica's old state is intact, and the sender
+         * will start over. Also request a checkpoint: its success clears `disk_full` once
+         * space is available, even if no further snapshot arrives. */
         s->disk_full = s->want_checkpoint = true;
         s->retry_at.ns = s->now.ns + SEC_NS;
         answer(s, RAFT_REJECT);
@@ -472,8 +479,9 @@ void transfer_install_done(struct shard *s, int error)
     raft_step(s->raft, &ev);
     s->applied = in->base.index;
     s->applied_term = in->base.term;
-    /* Compute `log_base_clears` now. By the time that the WAL_BASE record is written,
-     * entries after the snapshot may have arrived. */
+    /* A WAL_BASE record will say that the log now begins at the snapshot. Decide now
+     * whether that record discards all earlier entries (`log_base_clears`). By the time
+     * that the record is written, entries after the snapshot may have arrived. */
     struct raft_info info;
     raft_info(s->raft, &info);
     s->log_base_wanted = true;

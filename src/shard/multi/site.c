@@ -10,7 +10,9 @@ enum {
     SAVED_FORMAT = 1,
     FORGET_PER_ENTRY = 128,
     FORGET_STEPS = 512,
-    TIME_KNOWN_MS = 100,      /* Polling interval while the wall-clock time is unknown. */
+    /* Interval at which a starting replica checks whether the wall-clock time is known
+     * yet. The replica cannot serve before that. */
+    TIME_KNOWN_MS = 100,
     BACK_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
 };
 
@@ -41,7 +43,8 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->conflict = lww ? CONFLICT_LWW : CONFLICT_SIBLINGS;
     s->view.many = &site_many;
     site->causal = site_core(s, saved, base);
-    check(site->causal != NULL); /* This server saved the data, so it must decode. */
+    /* This server saved the replication state itself, so that state must decode. */
+    check(site->causal != NULL);
     site->cell = cell_new(mem, lww);
     site->element = cell_new(mem, false);
     site->grew = vector_new(mem);
@@ -116,7 +119,8 @@ void site_put_saved(const struct shard *s, struct causal *c, struct buf *out)
 
 void site_save(struct shard *s, struct buf *out)
 {
-    /* The checkpoint covers the log up to `applied`. */
+    /* Report to the replication state machine that the log is durable up to `applied`,
+     * because the checkpoint covers it that far. */
     causal_durable(s->site->causal, s->applied);
     site_put_saved(s, s->site->causal, out);
 }
@@ -138,7 +142,8 @@ struct cells *site_cells(struct shard *s, const struct store_base *base)
     struct causal *core = site_core(s, site_saved(base->extra), base->index);
     struct buf vector = buf_new(s->config.mem);
 
-    check(core != NULL); /* This server saved the data, so it must decode. */
+    /* This server saved the replication state itself, so that state must decode. */
+    check(core != NULL);
     struct cells *cells = cells_new(s->config.mem, s->site->lww, causal_writers(core));
     vector_encode(&vector, causal_vector(core));
     cells->position = hash64(buf_bytes(&vector));
@@ -147,9 +152,9 @@ struct cells *site_cells(struct shard *s, const struct store_base *base)
     return cells;
 }
 
-/* The digest leaves out data that expires before the end of the current minute. Replicas
- * remove expired data at different times, and this common cutoff keeps their digests
- * comparable. */
+/* The hash of the checkpoint (digest) leaves out data that expires before the end of the
+ * current minute. Replicas remove expired data at different times, and this common cutoff
+ * keeps their digests comparable. */
 struct kv_job *site_digest(struct shard *s)
 {
     const struct store_base base = store_base(s->store);
@@ -297,7 +302,7 @@ bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out)
 
 void site_load_log(struct shard *s, struct log_index from, struct shard_out *out)
 {
-    /* A read is in progress. The caller asks again later. */
+    /* Only one read from the WAL runs at a time. The caller asks again later. */
     if (s->site->loading) return;
     s->site->loading = out->load_wanted = true;
     out->load = (struct raft_load){from, raft_last(s->raft), BACK_BYTES_MAX};
@@ -329,8 +334,8 @@ struct log_index site_change(const struct shard *s, struct log_index change)
     const uint64_t incarnation = s->config.causal.start &
                                  ((UINT64_C(1) << INCARNATION_BITS) - 1);
 
-    /* The extra high bit distinguishes the value from the last bytes of an error reply
-     * and from SHARD_CHANGE_ABSENT. */
+    /* The constant high bit keeps the result from being mistaken for the last bytes of an
+     * error reply, or for a value with the flag SHARD_CHANGE_ABSENT. */
     return (struct log_index){UINT64_C(1) << (INDEX_BITS + INCARNATION_BITS) |
                               incarnation << INDEX_BITS | change.v};
 }
@@ -385,7 +390,8 @@ bool shard_told(struct shard *s, struct log_index index)
     if (s->site == NULL) return true;
     while (index.v > 0 && site_entry(s, index, &e) && meta.len == 0) {
         (void)entry_effects(e.payload, &meta);
-        /* If this entry is not replicated, the loop checks the one before it. */
+        /* If this entry has no replication header, it is not sent to other replicas, and
+         * the loop checks the entry before it instead. */
         index.v--;
     }
     return meta.len == 0 || !stamp_decode(meta, &s->site->grew, &stamp) ||
@@ -394,9 +400,9 @@ bool shard_told(struct shard *s, struct log_index index)
 
 /* ---- tombstone removal ---- */
 
-/* Cleans up the next string key that is due. Removes the key's tombstones and expired
- * versions from before `before_ms`, provided that every replica has received the key's
- * last change (log index at most `seen`). Returns true if the caller should continue with
+/* Cleans up the next string key that has tombstones or expired versions from before
+ * `before_ms`. Removes them, provided that every replica has received the key's last
+ * change (log index at most `seen`). Returns true if the caller should continue with
  * another key. */
 static bool forget_next(struct shard *s, int64_t before_ms, struct log_index seen,
                         uint32_t *steps)
@@ -420,8 +426,9 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
     return true;
 }
 
-/* Cleans up the next key that is due, if that key is a collection. This uses a separate
- * log entry, because unlike the cleanup of strings it may have to be replicated. */
+/* Cleans up the next key that has tombstones or expired data to remove, if that key is a
+ * collection. This uses a separate log entry, because unlike the cleanup of strings it
+ * may have to be replicated. */
 static bool forget_crdt_collection(struct shard *s, struct wall now,
                                    struct settled settled, uint32_t *steps)
 {
@@ -477,7 +484,8 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
 {
     s->now = now;
     if (s->acceptor != NULL) return acceptor_receive(s, from, body, block, has_room);
-    /* Not ready yet. The sender will retransmit. */
+    /* This replica has not finished starting, so drop the message. The sender will
+     * retransmit. */
     if (s->site == NULL || !s->site->begun) return true;
     s->site->has_room = has_room;
     evaluation_close(s);

@@ -54,10 +54,12 @@ struct site_conflict {
     /* The encoded conflict: u8 policy, blob key, then the winning value and each losing
      * value. A value is u32 server, u8 (1 for a delete) and a possibly truncated blob. */
     struct buf told;
-    struct buf error; /* Error text of the CONFLICT merge script, if it failed. */
+    /* Error text of the keyspace's merge script (option `CONFLICT merge`), if the script
+     * failed on this key. */
+    struct buf error;
 };
 struct site_conflicts {
-    /* Ring of SITE_CONFLICTS records, allocated on first use. */
+    /* Ring of the last SITE_CONFLICTS conflicts, allocated on first use. */
     struct site_conflict *at;
     uint64_t n;
     struct minute lately;
@@ -71,8 +73,12 @@ struct site_intent {
     bool overwrites;
     bool pops; /* The client receives the elements that the command removes. */
     bool pushes_left;
-    struct buf ranges;  /* For MERGE_BITS, an array of struct bit_range. */
-    struct buf encoded; /* The encoded rule or exact result of the current write. */
+    /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
+     * of struct bit_range. */
+    struct buf ranges;
+    /* Buffer for extra data that is replicated with the current write: its encoded rule
+     * for merging with concurrent writes, or the exact result of an increment. */
+    struct buf encoded;
 };
 
 struct site {
@@ -81,19 +87,22 @@ struct site {
     bool lww;
     enum policy_conflict conflict;
     bool strict;
-    /* Source of the CONFLICT merge script; empty for other policies. */
+    /* Lua source of the script that merges concurrent values (option `CONFLICT merge`);
+     * empty for other conflict policies. */
     struct buf script;
-    struct merge *merge; /* The compiled script; NULL until first use. */
+    struct merge *merge; /* The compiled merge script; NULL until first use. */
     struct causal *causal;
     uint64_t list; /* Version of the list of replicas in `ids`. */
     struct server_id ids[CAUSAL_SITES_MAX];
     uint32_t n_ids;
     struct site_back back;
-    /* `loading`: a read from the WAL is in progress. `causal_loads`: replication
-     * (`causal`) is waiting for such a read. */
+    /* `loading` is set while old log entries are being read from the WAL. `causal_loads`
+     * is set if the replication state machine (`causal`) is waiting for those entries. */
     bool loading, causal_loads;
-    struct site_sender *sender;     /* Outgoing state transfer, or NULL. */
-    struct site_receiver *receiver; /* Incoming state transfer, or NULL. */
+    /* The transfer of this replica's whole state to another replica, or NULL. */
+    struct site_sender *sender;
+    /* The transfer of another replica's whole state to this replica, or NULL. */
+    struct site_receiver *receiver;
     /* Requests are paused while this replica switches to the store that a full state
      * transfer has built. */
     bool switches;
@@ -110,19 +119,25 @@ struct site {
      * extended the TTL (site_expiry.c). `to_restore_joined` is processed after a state
      * transfer has replaced the store. */
     struct buf to_restore, to_restore_joined;
-    /* TTL extensions that are still to be applied (site_extend.c). */
+    /* Queue of TTL extensions from other replicas that must still be applied to a
+     * HyperLogLog or bitmap that this replica changed concurrently (site_extend.c). */
     struct buf extensions;
-    struct cells *digested; /* Decodes stored CRDT values for the running digest job. */
-    /* This newly added replica has caught up. It becomes `ready` after the next
-     * checkpoint. */
+    /* Decodes stored CRDT values for the running job that hashes the checkpoint
+     * (site_digest()); NULL if no such job runs. */
+    struct cells *digested;
+    /* This newly added replica has caught up with the other replicas. The flag `ready` is
+     * set after the next checkpoint. */
     bool joined;
-    /* The replica has all data that the other replicas had when it was added. */
+    /* This replica has all data that the other replicas had when this replica was added
+     * to the shard. */
     bool ready;
     /* Log replay is complete, and messages from other replicas are accepted. */
     bool begun;
     /* A replica that sent malformed data, to be reported in shard_out.malformed. */
     struct server_id malformed;
-    bool has_room; /* The server last reported free space for other replicas' entries. */
+    /* At the last received message, this server had enough disk space and memory to
+     * accept other replicas' entries. */
+    bool has_room;
     /* The memtable contains the log entries up to this index, even if they are not yet
      * durable. That is safe because this replica is the only writer of its local log and
      * never discards entries. But a checkpoint must contain only durable entries. So
@@ -138,35 +153,44 @@ struct site {
      * that key. */
     bool has_found, has_cell;
 
-    /* Progress of the search for elements that a last-writer-wins DEL had not seen
-     * (site_tombstones.c). */
+    /* Progress of the search for collection elements that a last-writer-wins DEL must
+     * still remove. Those elements are older than the DEL, but the replica that executed
+     * the DEL had not received them (site_tombstones.c). */
     struct site_search {
         struct dot of; /* Id of the DEL write. */
         struct buf key;
-        /* With `field`, the element at which the search continues. */
+        /* The collection type and element name (`field`) at which the search
+         * continues. */
         enum item_type type;
         struct buf field;
     } search;
 
-    /* State of the log entry that is being built. */
+    /* ---- the log entry that is being built ---- */
     struct wall now;
     struct stamp stamp;
     bool stamped, stays_here;
-    /* The current request is never undone, so its changes may go directly to the
-     * memtable. */
+    /* The current request will never be undone, so its changes may go directly to the
+     * memtable instead of the store's overlay of uncommitted changes. */
     bool stands;
     uint32_t changes; /* Number of this replica's writes in the entry so far. */
     struct site_intent intent;
 
-    /* Reusable buffers. */
-    struct cell cell;    /* CRDT state of the current string key. */
-    struct cell element; /* CRDT state of the current collection element or head. */
-    struct vector grew;  /* Version vector changes from the last decoded entry header. */
-    struct buf whole;    /* A large value, assembled from its pieces. */
-    struct buf meta, packed; /* The encoded form of `cell` or `element`. */
+    /* ---- reusable buffers ---- */
+    struct cell cell; /* CRDT state of the current string key. */
+    /* CRDT state of the current collection element, or of the record with the
+     * collection's creation time and TTL (head). */
+    struct cell element;
+    /* The version vector entries in the replication header that was decoded last. A
+     * header lists only the entries that have grown. */
+    struct vector grew;
+    /* A large value that the store keeps in pieces, read into one buffer. */
+    struct buf whole;
+    /* Buffers for encoded CRDT state: the metadata and the value of a stored item. */
+    struct buf meta, packed;
     /* The encoded list of the versions that the current write has seen and supersedes. */
     struct buf seen;
-    struct buf shown; /* A merged value that a lookup computed. */
+    /* The value that the last lookup computed by merging a key's concurrent versions. */
+    struct buf shown;
 };
 
 /* ---- site_cell.c: reading and writing the cell of a string key ---- */
@@ -174,14 +198,17 @@ struct site {
 /* Loads a key's item and decodes the CRDT state of its string value into site->cell.
  * Returns whether the item counts as a string key, even an expired one. */
 bool site_load(struct shard *s, struct bytes key, struct item *item);
-/* Reads a large value from the store if `value` has only its length. */
+/* Reads a large value of `key` from the store if `value` has only a length and no bytes.
+ * Otherwise does nothing. */
 void site_read(struct shard *s, struct bytes key, struct bytes *value);
 struct site_write {
     struct write write;
     struct bytes key;
-    struct block *block; /* The block that contains the value, or NULL. */
-    /* During log replay, points to the change of the key count that the log entry
-     * recorded (W1). Otherwise NULL. */
+    /* The reference-counted buffer that contains the written value, or NULL. */
+    struct block *block;
+    /* During log replay, points to the amount by which this write changed the number of
+     * keys. Replay takes that amount from the log entry instead of recomputing it (W1 at
+     * the top of this file). Otherwise NULL. */
     const int8_t *more;
 };
 /* Merges a write into the CRDT state that site_load() loaded. `was_key` is the result of
@@ -194,14 +221,16 @@ MUST_USE bool site_join(struct shard *s, const struct site_write *w, bool was_ke
  * `was_key` is the result of site_load(). */
 void site_store(struct shard *s, struct bytes key, bool was_key, struct effect *out);
 
-/* Returns the time at which the key in site->cell has expired data or tombstones to
- * remove, or 0 for never. `alone` means that the key has a single version. */
+/* Returns the time at which the key whose CRDT state is in site->cell has expired data or
+ * tombstones to remove, or 0 for never. `alone` means that the key has a single
+ * version. */
 int64_t site_due_ms(const struct site *site, bool alone);
 
 /* ---- site_collection.c: keys with elements ---- */
 
-/* Returns whether the effect writes a part of a collection. This depends only on the
- * effect, not on the stored key. */
+/* Returns whether the effect writes a part of a collection (hash, set, sorted set or
+ * list), such as an element or the collection's TTL. This depends only on the effect, not
+ * on the stored key. */
 bool site_is_collection_key(const struct effect *e);
 /* Returns the type of the collection that clients see in a stored item, or ITEM_STRING if
  * they see none. */
@@ -211,27 +240,31 @@ enum item_type site_shown_type(const struct shard *s, struct item item);
  * data left; the caller must then apply `e` as a plain string write. */
 MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
                                    const struct item *item);
-/* Flag in the first (type) byte of a collection effect's `meta`. The flag carries
- * `only_seen` of struct write, and marks the removal of expired data. */
+/* Flag in the first (type) byte of a collection effect's `meta`. The flag marks a removal
+ * as background cleanup, such as that of expired data. Such a removal affects only the
+ * versions that its writer had seen (`only_seen` in struct write). */
 enum { SITE_ONLY_SEEN = 0x80 };
-/* Another flag in the type byte of a collection effect's `meta`, from feature level 4 on.
- * With this flag, a REMOVE effect sets an element's expiry time instead of removing the
- * element. The time follows the type byte as i64. EFFECT_DEADLINE cannot serve this
- * purpose, because it cannot name an element. */
+/* Flag in the first (type) byte of a collection effect's `meta`, used once all servers
+ * support feature level 4. With this flag, a REMOVE effect sets an element's expiry time
+ * instead of removing the element. The time follows the type byte as i64. EFFECT_DEADLINE
+ * cannot serve this purpose, because it cannot name an element. */
 enum { SITE_EXPIRY = 0x40 };
-/* Returns the name of the element, collection head or string value that the effect `e`
- * writes. Fills in the fields of `w` that are encoded in e->meta. */
+/* Returns which part of a key the effect `e` writes: an element, the record with the
+ * collection's TTL (head), or the string value. Fills in the fields of `w` that are
+ * encoded in e->meta. */
 struct cell_name site_cell_name(const struct effect *e, struct write *w);
 /* Returns whether a collection effect from another replica is well formed. */
 MUST_USE bool site_collection_takes(const struct effect *e, struct write w, bool lww);
-/* Merges one effect of a replicated log entry into its collection and stages the result.
- * Records conflicts for the CONFLICTS command if `records` is true. */
+/* Merges one effect of a replicated log entry into its collection, and puts the result
+ * into the store's overlay of uncommitted changes. Records conflicts for the CONFLICTS
+ * command if `records` is true. */
 void site_collection_join(struct shard *s, struct log_index index, const struct effect *e,
                           struct write w, bool records);
 /* Records a conflict if concurrent writes have given the key several data types. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb);
-/* Decodes the CRDT state of the part `name` of a key into site->cell (for a string value)
- * or site->element, and returns it. */
+/* Decodes and returns the CRDT state of one part of a key, such as an element. `name`
+ * selects the part. The state is stored in site->cell for a string value, and otherwise
+ * in site->element. */
 struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
                                   struct cell_name name);
 /* Removes one element as background cleanup, not for a client. */
@@ -241,49 +274,57 @@ void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
 void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
                                 enum item_type type, uint64_t most);
 
-/* Restores (EFFECT_DEADLINE) or removes (EFFECT_REMOVE) an element that was hidden
- * because its collection had expired (site_expiry.c). */
+/* Restores (EFFECT_DEADLINE) or finally removes (EFFECT_REMOVE) a hidden element. A
+ * hidden element belongs to an expired collection; it is invisible, but kept in case
+ * another replica has extended the TTL (site_expiry.c). */
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
                                   const struct crdt_collection_hidden *x,
                                   enum effect_kind kind);
 
 /* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
 
-/* Restores at most `most` elements that were hidden when their collection expired, if
- * another replica concurrently extended the TTL. Returns the number of restored
+/* Makes at most `most` elements of an expired collection visible again, if another
+ * replica concurrently extended the collection's TTL. Returns the number of restored
  * elements. */
 uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_t most);
-/* Queues the key for site_restore_queued() if it has elements of this type that were
- * hidden by an expiry. */
+/* Queues the key for site_restore_queued() if it has hidden elements of this type. Those
+ * are elements of an expired collection that are kept in case another replica has
+ * extended the TTL. */
 void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type);
-/* Restores the hidden elements of some keys that site_restore_later() has queued, in
- * separate log entries. Returns true if more keys are queued. */
+/* For some of the keys that site_restore_later() has queued, makes expired elements
+ * visible again if another replica has extended their TTL. Each key gets its own log
+ * entry. Returns true if more keys are queued. */
 bool site_restore_queued(struct shard *s);
-/* Removes the elements that an expiry has hidden, when a client deletes or overwrites
- * their key. */
+/* Removes the key's hidden elements: those of an expired collection that were kept in
+ * case another replica has extended the TTL. Called when a client deletes or overwrites
+ * the key. */
 void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb);
-/* Makes the final decision on an element that an expiry has hidden, once every replica
- * has received that change. Restores the element if the TTL was extended concurrently,
- * and otherwise removes it. Returns false if the element is not hidden. */
+/* Makes the final decision on a hidden element: an element of an expired collection that
+ * was kept in case another replica has extended the TTL. Call this once every replica has
+ * received the write that hid the element. Restores the element if the TTL was extended
+ * concurrently, and otherwise removes it. Returns false if the element is not hidden. */
 bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                          struct cell_name name);
 
 /* ---- site_intent.c: the options of writes at feature level 4 ---- */
 
-/* Returns whether the cluster's feature level allows merge rules. */
+/* Returns whether all servers support merge rules, which combine concurrent writes such
+ * as two PFADDs instead of choosing one (enum merge_rule). */
 bool site_may_merge(const struct shard *s);
 /* Sets the rule by which the running command's write merges with concurrent writes. For
  * bitmaps, also records a changed range of `bits`. */
 void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits);
-/* Sets the merge rule of the write `w`, and the time from which `w` keeps expired data.
- * `c` is the CRDT state that `w` changes, and `type` is its data type. */
+/* Sets two options of the write `w`. The first is the rule by which `w` merges with
+ * concurrent writes. The second is `keeps_from_ms`: `w` keeps data that expired at or
+ * after this time, because another replica may have extended its TTL. `c` is the CRDT
+ * state that `w` changes, and `type` is its data type. */
 void site_choose_options(struct shard *s, const struct cell *c, enum item_type type,
                          struct write *w);
 /* Returns the value to replicate with the increment `e`. That is the exact result that
  * the client saw, because floating-point sums depend on the order of additions. Returns
- * an empty value if the sum is the same in any order, or if the feature level is too
- * low. */
+ * an empty value if the sum is the same in any order, or if some servers are too old to
+ * support such a result. */
 struct bytes site_exact_result(struct shard *s, const struct cell *c,
                                const struct write *w, const struct effect *e,
                                int64_t now_ms);
@@ -314,26 +355,30 @@ void site_note_delete(struct shard *s, const struct site_cell *at, const struct 
  * Returns whether either replica had a write that the other lacked. */
 bool site_check_join(struct shard *s, const struct site_cell *joined,
                      const struct site_side *ours, const struct site_side *theirs);
-/* Marks the recent deletes that some replica has not received yet. Called when a state
- * transfer begins. */
+/* Records the current time in each recent delete that some replica has not received yet.
+ * Writes up to that time can then be recognized as concurrent with the delete. Called
+ * when a transfer of a replica's whole state begins. */
 void site_note_lacked_deletes(struct shard *s);
 /* Frees the table of recent deletes. */
 void site_losses_free(struct shard *s);
 
 /* ---- site_extend.c: TTL extensions concurrent with PFADD or SETBIT ---- */
 
-/* Queues a TTL extension from another replica if that replica had not seen a HyperLogLog
- * or bitmap version that this replica wrote. Returns whether the extension was queued. */
+/* Handles a TTL extension `w` from another replica. If that replica had not seen a
+ * HyperLogLog or bitmap version that this replica wrote, the extension does not cover
+ * that version. This function then queues the extension for site_extend_queued() and
+ * returns true. */
 bool site_extend_later(struct shard *s, const struct site_cell *at,
                        const struct write *w);
-/* Updates the queued TTL extensions of `key` if the write `w` replaces, by its merge
- * rule, a version that an extension has missed. The new version inherits the short TTL,
- * so the extension must apply to that version. */
+/* Keeps the queued TTL extensions of `key` up to date. Each extension waits to be applied
+ * to a version that still has the old, shorter TTL. If the write `w`, such as a PFADD,
+ * merges that version into a new one, the new version inherits the old TTL. The extension
+ * is then redirected to the new version. */
 void site_extend_follow(struct shard *s, struct bytes key, const struct write *w);
-/* Applies some of the TTL extensions that site_extend_later() has queued, in separate log
- * entries. */
+/* Applies some of the TTL extensions that site_extend_later() has queued, by writing each
+ * key's value again with the longer TTL. Each key gets its own log entry. */
 void site_extend_queued(struct shard *s);
-/* Frees the queued TTL extensions. */
+/* Frees the queue of TTL extensions that site_extend_later() fills. */
 void site_extensions_free(struct shard *s);
 
 /* ---- site_tombstones.c: cleanup of collections ---- */
@@ -358,8 +403,8 @@ enum error_code site_admit(void *ctx, const struct command_call *call);
 struct write site_write_of(const struct effect *e, const struct stamp *stamp);
 /* Prepares a local effect `e` for replication and returns it as a CRDT write. Other
  * replicas must know which versions the write supersedes. So the versions in the current
- * state `c` are appended to site->seen, which becomes e->meta. `only_ms` is copied to the
- * write's field of that name. */
+ * state `c` are appended to site->seen, which becomes e->meta. If `only_ms` is not 0, the
+ * write affects only the versions with exactly that expiry time. */
 struct write site_see(struct shard *s, const struct cell *c, struct effect *e,
                       int64_t only_ms);
 /* Returns whether the replica can append a log entry now. */
@@ -367,13 +412,16 @@ bool site_may_log(const struct shard *s);
 /* Gives the current log entry its replication header (struct stamp) if it has none
  * yet. */
 void site_put_stamp(struct shard *s);
-/* Applies an effect of the current entry directly to the memtable, if that is allowed.
- * Returns false if the caller must stage the effect instead. */
+/* Applies an effect of the current log entry directly to the memtable. Returns false,
+ * without applying the effect, if the request may still be undone, a checkpoint is
+ * waiting, or the store has uncommitted changes. The caller must then put the effect into
+ * the store's overlay of uncommitted changes. */
 bool site_applies(struct shard *s, const struct effect *e);
 /* Returns whether the memtable contains entries that are not yet durable. */
 bool site_is_ahead(const struct shard *s);
-/* Returns whether the memtable may be frozen for a checkpoint. If not, new entries are
- * staged until the log has caught up, so that a later call succeeds. */
+/* Returns whether the memtable may be frozen for a checkpoint, which requires that all
+ * its entries are durable in the log. If not, new entries are kept out of the memtable
+ * until the log has caught up, so that a later call succeeds. */
 bool site_may_freeze(struct shard *s);
 /* Logs and merges the next entry from another replica. Returns false if the entry is
  * malformed or cannot be logged now. This implements causal_config.take. */
@@ -393,7 +441,8 @@ void site_send(struct shard *s, struct server_id to, struct bytes body);
 bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out);
 /* Asks the server to read log entries from the WAL, starting at `from`. */
 void site_load_log(struct shard *s, struct log_index from, struct shard_out *out);
-/* Returns the output of causal_save() within a checkpoint's extra data. */
+/* Returns the saved replication state (the output of causal_save()). `extra` is the data
+ * that a checkpoint stores beside the keys. */
 struct bytes site_saved(struct bytes extra);
 /* Appends this replica's flags and the replication state `c`, for a checkpoint. */
 void site_put_saved(const struct shard *s, struct causal *c, struct buf *out);
@@ -402,26 +451,31 @@ void site_put_saved(const struct shard *s, struct causal *c, struct buf *out);
 struct cells *site_cells(struct shard *s, const struct store_base *base);
 
 /* ---- site_state.c ---- */
-/* Returns whether a message belongs to a state transfer. */
+/* Returns whether a message belongs to a transfer of a replica's whole state, as opposed
+ * to ordinary replication. */
 bool site_is_state(struct bytes body);
 /* Handles a state transfer message. Returns false if the message is malformed. */
 bool site_state_receive(struct shard *s, struct server_id from, struct bytes body);
 /* Starts to fetch the whole state of `from`, unless a transfer is already running. */
 void site_state_want(struct shard *s, struct server_id from);
-/* Advances the state transfers and handles their timeouts. */
+/* Advances the incoming and outgoing transfers of a replica's whole state, and handles
+ * their timeouts. */
 void site_state_on_iteration(struct shard *s, struct shard_out *out);
-/* Handles the end of a storage job of the incoming transfer. */
+/* Handles the end of a storage job that was started for fetching another replica's whole
+ * state. */
 void site_state_job_done(struct shard *s, int error);
-/* Returns when site_state_on_iteration() must run again, or 0. */
+/* Returns when site_state_on_iteration() must run again, or 0 if it needs no timer. */
 struct instant site_state_wake(const struct shard *s);
-/* Ends all state transfers and frees their memory. */
+/* Ends the incoming and outgoing transfers of a replica's whole state, and frees their
+ * memory. */
 void site_state_free(struct shard *s);
 
 /* ---- site_versions.c: VGET, VSET, VDEL and CONFLICTS ---- */
 
-/* A context is the list of versions that VGET returns and that VSET or VDEL replaces. The
- * limit covers all concurrent values that clients can write at five partitioned
- * replicas. */
+/* A context is the list of a key's versions that VGET returns and that VSET or VDEL
+ * replaces. SITE_CONTEXT_MAX limits the versions in a context. The limit is large enough
+ * for five partitioned replicas at each of which clients write the maximum of 100
+ * concurrent values. */
 enum { SITE_CONTEXT_MAX = 512, SITE_CONTEXT_BYTES = 1 + SITE_CONTEXT_MAX * 18 + 8 };
 struct site_context {
     struct dot dots[SITE_CONTEXT_MAX];

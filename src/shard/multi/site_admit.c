@@ -6,9 +6,12 @@
 
 enum use {
     USE_REFUSED = 0,
-    USE_NO_KEY,   /* The command writes no key itself. */
-    USE_ELEMENTS, /* The command changes a collection in place. */
-    USE_WHOLE,    /* The command may remove or copy a whole collection. */
+    USE_NO_KEY, /* The command itself writes no key, as with EVAL or LOCK. */
+    /* The command changes elements or the TTL of an existing key, as HSET or EXPIRE
+     * does. */
+    USE_ELEMENTS,
+    /* The command may replace, remove or copy a whole key, as SET or DEL does. */
+    USE_WHOLE,
 };
 
 #define ELEMENTS(id) [COMMAND_##id] = USE_ELEMENTS

@@ -68,8 +68,9 @@ static void compile_merge(struct shard *s, struct buf *why)
                                                           buf_bytes(&site->script), why);
 }
 
-/* Runs the keyspace's merge script on all live versions. Returns false if there is
- * nothing to merge or the script fails. */
+/* Runs the keyspace's Lua merge script on the key's concurrent versions that are neither
+ * deleted nor expired, and sets `out` to the result. Returns false if there are fewer
+ * than two such versions or the script fails. */
 static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
 {
     struct site *site = s->site;
@@ -93,8 +94,8 @@ static bool show_merged(struct shard *s, struct bytes key, struct bytes *out)
     return ok;
 }
 
-/* Computes the visible value of an item that holds several versions, a counter or a
- * collection. */
+/* Replaces the encoded CRDT state in `item` with the value that commands see. The item
+ * holds several concurrent versions, a counter or a collection. */
 static void show_packed(struct shard *s, struct bytes key, struct item *item)
 {
     struct site *site = s->site;
@@ -104,7 +105,8 @@ static void show_packed(struct shard *s, struct bytes key, struct item *item)
         return;
     decode(s, key, item);
     if (!cell_shown(&site->cell, site->now.ms, &shown)) {
-        /* No version is alive, so present the key as long expired. */
+        /* All versions of the key are deleted or expired, so present the key as long
+         * expired. */
         item->deadline_ms = 1;
         item->value = (struct bytes){NULL, 0};
         return;
@@ -154,7 +156,8 @@ static void fetch(struct shard *s, struct bytes key)
         site_read(s, key, &c->reg.at[i].value);
 }
 
-/* An item with a single live version uses that version's expiry time. */
+/* If the key has a single version that is not a tombstone, the result is that version's
+ * expiry time. */
 int64_t site_due_ms(const struct site *site, bool alone)
 {
     const struct reg *r = &site->cell.reg;

@@ -66,7 +66,8 @@ struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
     return c;
 }
 
-/* The conflict record shows the type names as the conflicting values. */
+/* A conflict record normally lists the conflicting values. For a conflict between data
+ * types, the record lists the names of the types instead. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb)
 {
     struct crdt_collection *b = &sb->crdt;
@@ -99,7 +100,7 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
     struct cell *c = site_collection_load(s->site, &sb.crdt, name);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (s->config.bugs.sweeps_by_time) w.only_seen = false;
-    /* site_collection_takes() has validated the write. */
+    /* The write cannot fail, because site_collection_takes() validated it on arrival. */
     check(cell_write(c, &w, &clash));
     const struct site_cell at = {e->key, name, c};
     if (records) site_check_write(s, &at, &w, &clash);
@@ -112,8 +113,8 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
 
 /* Logs and applies a local write to one part (`name`) of a collection, such as an
  * element. The function fills in the key, field and meta of `e`. The flag EFFECT_EXPIRED
- * marks a REMOVE as background cleanup. `only_ms` is copied to the field of that name in
- * struct write. */
+ * marks a REMOVE as background cleanup. If `only_ms` is not 0, the write affects only the
+ * versions with exactly that expiry time. */
 static void write_parts(struct shard *s, struct store_crdt_collection *sb,
                         struct cell_name name, struct effect e, int64_t only_ms)
 {
@@ -174,8 +175,8 @@ static void write_head(struct shard *s, struct store_crdt_collection *sb,
 
 struct removal {
     uint64_t most; /* Maximum number of elements to remove. */
-    /* A client requested the removal. Otherwise the elements have expired or belong to
-     * another type. */
+    /* True if a client requested the removal. False if the elements are removed because
+     * they have expired or belong to another data type than the one being written. */
     bool asked;
     /* Hide expired elements instead of removing them, so that a concurrent TTL extension
      * can restore them (site_expiry.c). */
@@ -199,8 +200,9 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb,
     buf_free(&field);
 }
 
-/* Removes the key's collection of one type. The head, which holds the expiry time, is
- * removed last. Until then that time keeps the remaining elements invisible. */
+/* Removes the key's collection of one data type. The record with the collection's expiry
+ * time (head) is removed last, because in an expired collection that time keeps the
+ * remaining elements invisible. */
 static void remove_type(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type, struct removal how)
 {
@@ -225,10 +227,10 @@ static void remove_but(struct shard *s, struct store_crdt_collection *sb,
         if (type != kept) remove_type(s, sb, type, how);
 }
 
-/* Sets `number`, the position of the first element of a new list. The key may still have
- * hidden elements of an expired list, which a concurrent TTL extension can restore. The
- * new position is before (LPUSH) or after those elements, so that the list is then in
- * order. */
+/* Adjusts `number`, the list position of the first element of a new list. The key may
+ * still have invisible (hidden) elements of an expired list, which a concurrent TTL
+ * extension can restore. The position is moved before those elements for LPUSH, and
+ * otherwise after them, so that the list is in order if they are restored. */
 static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *number)
 {
     const bool left = s->site->intent.pushes_left;
@@ -293,9 +295,10 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     struct store_crdt_collection sb;
 
     store_crdt_collection_open(&sb, s->store, e->key, s->next_index, s->site->now);
-    /* Before setting a TTL, restore the elements that an earlier expiry has hidden. The
-     * new TTL replaces all earlier ones, including a concurrent extension that entitles
-     * those elements to be restored (site_expiry.c). */
+    /* Before setting a TTL, restore the elements that became invisible when the
+     * collection expired but whose TTL another replica has extended (site_expiry.c). The
+     * new TTL replaces all earlier ones, including that extension, so the elements could
+     * not be restored afterwards. */
     if (e->kind == EFFECT_DEADLINE && shown != ITEM_STRING)
         (void)site_restore(s, &sb, MANY_REMOVED_MAX);
     if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))
@@ -306,8 +309,9 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     if (asked && s->site->lww && !e->emptied)
         write_cell(s, &sb, CELL_CLEARED, (struct effect){.kind = EFFECT_REMOVE});
     /* No collection data remains, so let the caller write a plain string. Log replay will
-     * also see a plain string here. It then needs the flags for the key count, which only
-     * the plain string path logs (W1 in site.h). */
+     * also find a plain string here. Replay then needs the logged flags that say how the
+     * write changed the number of keys (W1 in site.h), and only the code for plain
+     * strings logs those flags. */
     if (!clears && type == ITEM_STRING && sb.crdt.cells.c.tree.count == 0) {
         store_crdt_collection_stage(&sb);
         return false;

@@ -21,8 +21,9 @@
 #include "shard/multi/site.h"
 
 enum {
-    /* Size limit of the queue of keys to restore. A key that does not fit is restored
-     * later by the background cleanup, once every replica has received the expiry. */
+    /* Size limit of the queue of keys whose expired elements may have to be restored. A
+     * key that does not fit is handled later by the background cleanup, once every
+     * replica has received the write that made the elements invisible. */
     QUEUE_BYTES_MAX = 1 << 20,
     KEYS_PER_CALL = 128,
 };
@@ -44,9 +45,10 @@ static const struct reg *load_head(struct shard *s, struct crdt_collection *b,
     return &site_collection_load(s->site, b, (struct cell_name){.type = type})->reg;
 }
 
-/* Finds an element that an expiry has hidden but that a concurrent TTL extension keeps
- * alive, and stores it in `x`. Only the first candidate for each version of the TTL is
- * checked, so this takes O(log n). */
+/* Finds an element that was made invisible (hidden) when its collection expired, but
+ * whose TTL another replica has extended concurrently. Stores the element in `x`, or
+ * returns false if there is none. For each concurrent version of the collection's TTL,
+ * only the first candidate element is checked, so this takes O(log n). */
 static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_type type,
                          struct buf *room, struct crdt_collection_hidden *x)
 {
@@ -189,7 +191,8 @@ bool site_restore_queued(struct shard *s)
 
         if (!site->ready || !site_may_log(s)) return false;
         left -= restore_key(s, pop_key(queue), left);
-        /* Keep the key queued, because it may have more elements to restore. */
+        /* This call's limit on restored elements is reached. Keep the key queued, because
+         * it may have more elements to restore. */
         if (left == 0) queue->len = len;
     }
     if (queue->len == 0) buf_free(queue);

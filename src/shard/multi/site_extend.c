@@ -5,23 +5,28 @@
  * A TTL applies only to the versions that its writer had seen. PFADD and SETBIT write a
  * new version, which inherits the old TTL, so a concurrent extension misses that version.
  * The site that wrote the version always receives the extension afterwards. That site
- * then writes the merged value again, with the longer TTL and the same merge rule. This
- * is an ordinary write, so the sites converge. A write of the TTL alone could miss the
- * next version in the same way.
+ * then writes the merged value again, with the longer TTL and the same rule for merging
+ * concurrent values. This is an ordinary write, so the sites converge. A write of the TTL
+ * alone could miss the next version in the same way.
  *
  * One case is not covered. A site that has the extension may receive the missed version
- * first, and change that version before the rewrite arrives. The change then keeps the old
- * TTL, and expires unless a later write merges the change into a longer-lived version. */
+ * first, and change that version before the rewrite arrives. The change then keeps the
+ * old TTL, and expires unless a later write merges the change into a longer-lived
+ * version. */
 #include "data/multi/merged.h"
 #include "shard/multi/site.h"
 
-/* Queue limit. Further extensions are recorded as conflicts. */
+/* Maximum number of TTL extensions that wait to be applied. Further extensions are not
+ * applied to the versions that they missed, and are recorded as conflicts. */
 enum { EXTENSIONS_MAX = 1024 };
 
 struct site_extension {
     struct buf key;
-    int64_t written_ms, until_ms; /* `until_ms` is INT64_MAX for PERSIST. */
-    /* The version that the extension missed, or the latest version derived from that one. */
+    /* When the TTL extension was written, and the expiry time that it sets (INT64_MAX for
+     * PERSIST). */
+    int64_t written_ms, until_ms;
+    /* The version of the key that the TTL extension did not cover because it was written
+     * concurrently, or the latest version derived from that one. */
     struct dot missed;
 };
 
@@ -31,9 +36,12 @@ static struct site_extension *queued(const struct site *site, size_t *n)
     return (struct site_extension *)(void *)site->extensions.at;
 }
 
-/* Returns a version that was alive when the extension was written but ends before it, and that is
- * either of this site or x->missed. Returns NULL if there is none, or if the cell does not merge
- * exactly. Versions that `w` names, if it is given, are ignored. */
+/* Returns a version in the key's CRDT state `c` that the TTL extension `x` should have
+ * covered. Such a version was unexpired when the extension was written, but expires
+ * before the extended time. It has a merge rule, and either was written by this replica
+ * or is x->missed. If `w` is not NULL, versions that the write `w` had seen are ignored.
+ * Returns NULL if there is no such version, or if the key's versions cannot be merged
+ * without loss. */
 static const struct version *find_missed(const struct shard *s, const struct cell *c,
                                          const struct site_extension *x,
                                          const struct write *w)
@@ -61,7 +69,8 @@ bool site_extend_later(struct shard *s, const struct site_cell *at, const struct
     struct site_extension *all = queued(s->site, &n);
 
     if (s->config.bugs.never_extends) return false;
-    /* If the key is already queued, only update its expiry time. */
+    /* If an extension for this key is already queued, and had not expired when the new
+     * extension was written, only update the queued expiry time. */
     for (size_t i = 0; i < n; i++) {
         if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||
             all[i].until_ms < x.written_ms)
@@ -104,7 +113,8 @@ static void rewrite(struct shard *s, const struct site_extension *x,
     site_read(s, buf_bytes(&x->key), &value);
     buf_put(&copy, value.at, value.len);
     site_put_stamp(s);
-    /* Write as of the extension's time, because the versions may have expired since. */
+    /* Evaluate the write at the time when the TTL extension was written, because the
+     * versions to extend may have expired since. */
     site->now.ms = x->written_ms;
     shard_emit(
         s, &(struct effect){.kind = EFFECT_PUT,

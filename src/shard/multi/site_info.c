@@ -3,7 +3,8 @@
  * replica of a MODE multi shard) for status output. */
 #include "shard/multi/site.h"
 
-enum { LOOK_BACK = 4096 /* Maximum number of log entries to search. */ };
+/* Maximum number of log entries that written_us() searches backwards. */
+enum { LOOK_BACK = 4096 };
 
 /* Returns the time of the oldest of this replica's last `n` changes, or 0 if it is
  * unknown. If that change is too far back in the log, returns the time of a newer

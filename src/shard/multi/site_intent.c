@@ -27,7 +27,9 @@ void site_merge_by(void *ctx, enum merge_rule rule, const struct bit_range *bits
         buf_put(&intent->ranges, bits, sizeof *bits);
 }
 
-/* Appends the edit history of a write that changes bits in place. */
+/* Appends to `rule` the history of the bit ranges that the write `w`, such as a SETBIT,
+ * and its predecessors have changed. Replicas use that history to combine concurrent
+ * changes to different bits. */
 static void put_edits(struct shard *s, const struct cell *c, const struct write *w,
                       struct buf *rule)
 {
@@ -73,8 +75,8 @@ void site_choose_options(struct shard *s, const struct cell *c, enum item_type t
 
     if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_may_merge(s)) return;
     if (merges) w->rule = rule_of(s, c, w, type);
-    /* Every replica's writes from before this time have arrived. So a TTL that ended
-     * earlier can no longer be extended by a concurrent write. */
+    /* All writes that any replica made before `settled_ms` have arrived here. So a TTL
+     * that ended before that time can no longer be extended by a concurrent write. */
     const int64_t settled_ms = causal_settled(s->site->causal).time_ms -
                                s->config.clock_skew_ms;
     w->keeps_from_ms = settled_ms > 0 ? settled_ms : 1;
@@ -116,7 +118,7 @@ struct bytes site_exact_result(struct shard *s, const struct cell *c,
     if (LIKELY(sum_is_exact(c, e)) || !site_may_merge(s)) return (struct bytes){NULL, 0};
     struct cell after = cell_new(s->config.mem, false);
     const struct vector nothing = vector_new(s->config.mem);
-    /* Copy `c` into `after` by merging `c` with itself. */
+    /* Copy the CRDT state `c` into `after`; merging a state with itself yields a copy. */
     cell_join(&after, c, &nothing, c, &nothing);
     check(cell_write(&after, w, NULL));
     out->len = 0;

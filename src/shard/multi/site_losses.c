@@ -22,11 +22,16 @@
 enum { DELETES = 1024 };
 
 struct site_delete {
-    uint64_t hash; /* Hash of the key, type and field. */
+    /* Hash of the deleted key, its data type and, in a collection, the element's name. */
+    uint64_t hash;
     struct dot dot;
-    struct dot removed; /* One of the versions that the delete had seen. */
-    int64_t lacked_us;  /* Until this time, some replica had not received the delete. */
-    bool popped;        /* A client of this replica received the removed element. */
+    /* Id of one of the versions that the delete removed. A write from another replica
+     * that replaces the same version is concurrent with the delete. */
+    struct dot removed;
+    /* The latest wall-clock time at which some replica is known not to have received this
+     * delete. */
+    int64_t lacked_us;
+    bool popped; /* A client of this replica received the removed element. */
 };
 
 void site_losses_free(struct shard *s)
@@ -133,8 +138,8 @@ static bool record_clash(struct shard *s, const struct site_cell *at, struct ver
     return true;
 }
 
-/* Records a conflict if increments are invisible because the key's value is not a
- * number. */
+/* Records a conflict if concurrent increments are invisible to clients because the value
+ * that they would be added to is not a number. */
 static void check_increments(struct shard *s, const struct site_cell *at)
 {
     const struct cell *c = at->cell;
@@ -163,13 +168,14 @@ static void check_ttl(struct shard *s, const struct site_cell *at, const struct 
     struct shown shown;
 
     if (!cell_shown(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
-    /* For a HyperLogLog or bitmap (a value with a merge rule), the replica that wrote the
-     * value applies the TTL extension to it (site_extend.c). So nothing is lost. */
+    /* If another replica wrote the value and it has a merge rule, as a HyperLogLog or
+     * bitmap does, that replica applies the TTL extension to the value itself
+     * (site_extend.c). So nothing is lost. */
     if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v)
         return;
-    /* Record nothing if the visible value lives at least as long as the new TTL. The
-     * exception is a later write without a TTL: a client may have made that write only
-     * because it found the old value expired. */
+    /* Record no conflict if the visible value expires no earlier than the extended TTL.
+     * The exception is a value without a TTL that was written after the extension: a
+     * client may have written that value only because it found the old value expired. */
     if (shown.deadline_ms == 0
             ? shown.value->time < w->time
             : w->deadline_ms != 0 && w->deadline_ms <= shown.deadline_ms)
@@ -207,8 +213,8 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
     if (UNLIKELY(s->site->extensions.len > 0)) site_extend_follow(s, at->key, w);
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
-    /* Judge the versions as of the time of the write, because they may have expired while
-     * the write was in transit. */
+    /* Decide which versions are unexpired as of the time when the write was made, because
+     * versions may have expired while the write was in transit. */
     const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000
                                                        : CRDT_COLLECTION_NOW_MS;
     if (UNLIKELY(clash->any) && record_clash(s, at, clash->lost, at_ms)) return;
@@ -269,10 +275,10 @@ bool site_check_join(struct shard *s, const struct site_cell *joined,
         if (record_clash(s, joined, lost, time_of(s, joined))) return true;
     }
     struct site_delete *d = b != NULL && !b->gone ? find_delete(s, joined) : NULL;
-    /* A write of the other replica conflicts with our delete if it had not seen the
-     * delete. Its version vector alone does not show that, because it may have merged our
-     * state first. So also count a write from a time when some replica still lacked the
-     * delete. */
+    /* A write of the other replica conflicts with our delete if the write was made
+     * without knowing the delete. The other replica's version vector alone does not show
+     * that, because that replica may have merged our state after making the write. So
+     * also count a write from a time when some replica still lacked the delete. */
     if (d != NULL && vector_sees(ours->seen, d->dot) &&
         (!vector_sees(theirs->seen, d->dot) || b->time <= d->lacked_us))
         record_delete(s, joined, d);

@@ -23,7 +23,9 @@
 #include "store/multi/crdt_collections.h"
 
 enum {
-    STATE_WANT = 0x40, /* Above all message kinds in causal.h. */
+    /* The message kinds of this file are higher than all those in causal.h, so that the
+     * first byte of a message distinguishes the two protocols. */
+    STATE_WANT = 0x40,
     STATE_PART,
     PART_BYTES = 512 * 1024,
     /* Maximum collection elements per message of a state transfer. A message is merged in
@@ -56,9 +58,11 @@ struct site_sender {
     struct server_id to;
     uint64_t number;
     struct store *store;
-    /* Start of the next message, and of the last message sent. */
+    /* Positions in the scan over the checkpoint at which the next message starts (`at`)
+     * and at which the last message started (`before`). */
     struct cell_walk at, before;
-    uint64_t given, given_before; /* Number of items before each of those positions. */
+    /* Number of items that precede the positions `at` and `before` in the scan. */
+    uint64_t given, given_before;
     struct instant asked;
     struct buf part;
 };
@@ -137,15 +141,17 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
     if (g == NULL) {
         struct term term;
         if (taken != 0 || store_mixed(s->store, &term).v != 0)
-            /* This replica has no transfer to resume, or its checkpoint is only partly
-             * written. The receiver will try again. */
+            /* Either the receiver asks to continue a transfer that this replica does not
+             * know, or this replica's checkpoint is only partly written. Ignore the
+             * request; the receiver will try again. */
             return;
         g = site->sender = sender_new(s, from, number);
         site_note_lacked_deletes(s);
         if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     }
     g->asked = s->now;
-    /* The last part was lost, so send it again. */
+    /* The receiver asks again for the part that was sent last, so that message was lost.
+     * Rewind the scan to send the part again. */
     if (taken == g->given_before && g->given > 0) {
         g->at = g->before;
         g->given = g->given_before;
@@ -158,16 +164,21 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
 
 /* ---- receiver ---- */
 
+/* The steps in which a replica fetches another replica's whole state. The "merged store"
+ * is a temporary store that receives the data of both replicas, and finally replaces the
+ * "live store" that serves clients. */
 enum state_step {
-    STATE_CLEARS = 0, /* Drop the store that an earlier attempt left behind. */
-    STATE_MARKS,      /* Wait for a local checkpoint. */
+    /* Delete the temporary store that an earlier transfer attempt left behind. */
+    STATE_CLEARS = 0,
+    STATE_MARKS, /* Wait until this replica has written a checkpoint of its own data. */
     /* Receive and merge the sender's keys and elements. */
     STATE_TAKES,
-    STATE_ADDS,  /* Add the keys and elements that only this replica has. */
-    STATE_KEEPS, /* Write the merged store to disk. */
-    /* Replay the local log into the merged store. */
+    /* Add to the temporary store the keys and elements that only this replica has. */
+    STATE_ADDS,
+    STATE_KEEPS, /* Write the temporary store with both replicas' merged data to disk. */
+    /* Replay this replica's log entries after its checkpoint into the temporary store. */
     STATE_REPLAYS,
-    /* Replace the live store with the merged store. */
+    /* Replace the store that serves clients with the temporary store. */
     STATE_SWITCHES,
 };
 
@@ -178,20 +189,27 @@ struct site_receiver {
     bool ended;
     struct instant asked, heard;
     struct store *next, *own;
-    /* Replication state of the merged store, of this replica's checkpoint, and of the
-     * sender's checkpoint. */
+    /* Replication state (version vector and table of writers) of the merged data
+     * (`joined`), of this replica's checkpoint (`ours`), and of the sender's checkpoint
+     * (`theirs`). */
     struct causal *joined, *ours, *theirs;
-    struct cell_walk at;      /* Position of the scan over the local checkpoint. */
-    struct log_index applied; /* Last local entry that `next` contains. */
+    struct cell_walk at; /* Position of the scan over this replica's own checkpoint. */
+    /* Last entry of this replica's log that the new, merged store (`next`) contains. */
+    struct log_index applied;
     struct term applied_term;
     struct cell mine, other;
-    /* Hash of the last key for which either replica lacked a write of the other. */
+    /* Hash of the last merged key for which one of the two replicas had a write that the
+     * other lacked. Only such a key can have a new conflict between data types. */
     uint64_t new_key;
     struct buf room, whole;
     struct kv_job *job;
-    bool loads;  /* The next entry to replay must be read from the WAL. */
-    bool near;   /* The merged store is nearly up to date on disk. */
-    bool failed; /* The transfer is aborted once its job has ended. */
+    bool loads; /* The next entry to replay must be read from the WAL. */
+    /* The new, merged store has caught up with the log once, and a checkpoint of it was
+     * requested. Requests may now be paused for the final switch to that store. */
+    bool near;
+    /* The transfer has failed, and is aborted as soon as none of its storage jobs
+     * runs. */
+    bool failed;
 };
 
 static void receiver_end(struct shard *s)
@@ -216,7 +234,7 @@ void site_state_free(struct shard *s)
 {
     if (s->site->sender != NULL) sender_end(s, s->site->sender);
     if (s->site->receiver == NULL) return;
-    /* The shard is being freed, so the job will never run. */
+    /* The shard is being freed, so the transfer's pending storage job will never run. */
     s->site->receiver->job = NULL;
     receiver_end(s);
 }
@@ -392,8 +410,8 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
     if (t == NULL || t->step != STATE_TAKES || t->ended || t->failed) return;
     if (t->from.v != from.v || t->number != number || t->taken != before) return;
     t->heard = s->now;
-    /* A checkpoint of the merged store is running. The part is requested again
-     * afterwards. */
+    /* The store that collects the merged data is being written to disk and must not
+     * change meanwhile. Drop the received part; it is requested again afterwards. */
     if (t->job != NULL) return;
     if (!get_u8(in, &last) || !take_part(s, t, in, last == 1)) {
         s->site->malformed = from;
@@ -445,13 +463,14 @@ static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *jo
     out->job = job;
 }
 
-/* Writes the memtable of the new, merged store to disk if it is large, or unconditionally
- * if `all` is true.
+/* Writes the memtable of the new store, which collects both replicas' merged data, to
+ * disk. Does so only if the memtable is large, unless `all` is true.
  *
- * A store treats an item as written once the checkpoint's log index reaches the item's
- * index, and all merged items have the same index. So until merging ends, the checkpoint
- * uses the index before that one. Nothing is merged while the job runs, because the end
- * of the job empties the memtable. */
+ * A store treats an item as written to disk once the checkpoint's log index reaches the
+ * item's log index. All merged items have the same index, t->applied. So until merging
+ * ends, the checkpoint uses t->applied - 1; otherwise items that are merged later would
+ * count as written. Nothing is merged while the job runs, because the end of the job
+ * empties the memtable. */
 static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool all,
                                   struct shard_out *out)
 {
@@ -481,8 +500,9 @@ static void mark(struct shard *s, struct site_receiver *t)
     ask(s, t);
 }
 
-/* Copies to the merged store the keys and elements that only this replica has. The others
- * were merged when they arrived from the sender. */
+/* Copies the keys and elements that only this replica has to the new store that the state
+ * transfer builds. All other keys and elements were merged when they arrived from the
+ * sender. */
 static void add_own(struct shard *s, struct site_receiver *t)
 {
     struct cell_found our;
@@ -499,8 +519,8 @@ static void add_own(struct shard *s, struct site_receiver *t)
     }
 }
 
-/* Copies the shard's internal records (system items), such as request ids, to the merged
- * store. */
+/* Copies the shard's internal records (system items), such as request ids, to the new
+ * store that the state transfer builds. */
 static void add_system(struct site_receiver *t)
 {
     struct key_place from = system_kind_place(0), place;
@@ -522,15 +542,17 @@ static void add_system(struct site_receiver *t)
     }
 }
 
-/* Replays the local log after the checkpoint into the merged store. Entries that the
- * sender had already seen are skipped. */
+/* Replays this replica's log entries after its checkpoint into the new store that the
+ * state transfer builds. Entries that the sender's state already contains are skipped. */
 static void replay(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
     struct causal *const causal = s->site->causal;
 
     t->loads = false;
-    s->site->has_found = false; /* The cached key belongs to the live store. */
+    /* Invalidate the cache of the last key lookup. That key was found in the store that
+     * serves clients, which is swapped out below. */
+    s->site->has_found = false;
     s->store = t->next;
     s->site->causal = t->joined;
     for (uint32_t n = 0; n < REPLAY_PER_ITERATION && t->applied.v < s->applied.v; n++) {
@@ -549,15 +571,16 @@ static void replay(struct shard *s, struct site_receiver *t)
     s->site->causal = causal;
 }
 
-/* Brings the merged store of a state transfer up to date on disk, and then makes it the
- * live store. Its checkpoint must cover the whole local log, or a restart would replay
- * old entries into a state that has seen newer writes. Most of the work happens while the
- * shard serves; requests pause only for the last entries. */
+/* Brings the new store that a state transfer has built up to date on disk, and then makes
+ * it the store that serves clients. The new store's checkpoint must cover this replica's
+ * whole log, or a restart would replay old entries into a state that has seen newer
+ * writes. Most of the work happens while the shard serves; requests pause only for the
+ * last entries. */
 static void approach(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
     s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;
-    /* Even entries without effects must be replayed, because they advance the version
-     * vector. */
+    /* The new store must replay the log to its very end. Even entries without changes
+     * must be replayed, because they advance the version vector. */
     if (t->applied.v < raft_last(s->raft).v) {
         checkpoint_next_store(s, t, false, out);
     } else if (store_base(t->next).index.v < t->applied.v) {
@@ -596,8 +619,8 @@ static void step(struct shard *s, struct site_receiver *t, struct shard_out *out
     }
 }
 
-/* Makes the merged store the live store in memory. The storage engine has already
- * switched. */
+/* Ends a state transfer by switching the shard's in-memory state to the new, merged
+ * store. On disk, the storage engine has already replaced the old store. */
 static void take_over(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
@@ -626,7 +649,9 @@ void site_state_job_done(struct shard *s, int error)
 
     store_job_done(t->next, t->job, error);
     t->job = NULL;
-    if (error != 0) { /* The disk is probably full. The transfer starts over later. */
+    /* If the storage job failed, the disk is probably full. The state transfer is aborted
+     * and starts over later. */
+    if (error != 0) {
         s->site->switches = false;
         receiver_end(s);
         return;
@@ -655,11 +680,13 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
         step(s, t, out);
 }
 
-/* Returns whether the receiver waits for an event that will wake the shard anyway. */
+/* Returns whether the incoming state transfer waits for an event that will wake the shard
+ * anyway, such as the end of a storage job, so that no timer is needed. */
 static bool waits(const struct shard *s, const struct site_receiver *t)
 {
     if (t->job != NULL || s->job != NULL || t->loads) return true;
-    if (s->site->store_waits) return true; /* Waiting for a WAL sync. */
+    /* The next checkpoint is waiting for a WAL sync. */
+    if (s->site->store_waits) return true;
     if (s->retry_at.ns > s->now.ns) return true;
     return t->step == STATE_REPLAYS && t->applied.v == s->applied.v;
 }

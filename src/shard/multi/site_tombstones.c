@@ -54,9 +54,10 @@ static bool is_hidden(struct shard *s, struct crdt_collection *b, struct cell_na
            crdt_collection_hidden_part(site_collection_load(s->site, b, name), 0, &x);
 }
 
-/* Makes the final decision on elements that an expiry has hidden: restores or removes
- * those that are due (site_expiry.c). Returns false if the first element that is due is
- * not hidden. */
+/* Makes the final decision on hidden elements: those of an expired collection that were
+ * kept in case another replica has extended the TTL (site_expiry.c). Restores or removes
+ * the hidden elements whose last write every replica has received. Returns false if the
+ * first element that is ready for cleanup is not hidden. */
 static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
                            struct settled settled, struct buf *room)
 {
@@ -69,10 +70,10 @@ static bool resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
     return n > 0;
 }
 
-/* Removes the element tombstones that are due. The tombstone of a last-writer-wins DEL
- * must stay until search() has removed the elements older than the DEL. The caller runs
- * that search only for the first item that is due, so such a tombstone is removed only if
- * it comes first. */
+/* Removes the collection's tombstones that every replica has received. The tombstone of a
+ * last-writer-wins DEL must stay until search() has removed the elements older than the
+ * DEL. The caller runs that search only for the first item that is ready for cleanup, so
+ * a DEL's tombstone is removed here only if it is that first item. */
 static void forget_cells(struct shard *s, struct store_crdt_collection *sb,
                          struct settled settled, struct buf *room)
 {
@@ -139,7 +140,8 @@ static bool search(struct shard *s, struct store_crdt_collection *sb, struct buf
         x->type = name.type;
         x->field.len = 0;
         buf_put(&x->field, name.field.at, name.field.len);
-        /* Appending a zero byte gives the next possible name. */
+        /* Continue after this element next time. Appending a zero byte to its name gives
+         * the next possible name in sort order. */
         buf_put_u8(&x->field, 0);
     }
     return n > 0;

@@ -53,8 +53,8 @@ static void reply_context(const struct shard *s, struct bytes key, struct reply 
     struct buf text = buf_new(s->config.mem);
     struct site_context c = {.n = 0};
 
-    /* Versions beyond the limit are omitted, so a VSET with this context will not replace
-     * them. */
+    /* Versions beyond SITE_CONTEXT_MAX are left out of the list that VGET returns (the
+     * context), so a VSET with that list will not replace them. */
     for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++)
         c.dots[c.n] = r->at[c.n].dot;
     site_context_put(s, key, &c, &text);
@@ -82,7 +82,8 @@ bool site_context(const struct shard *s, struct bytes key, struct bytes text,
     bool ok = false;
 
     out->n = 0;
-    /* An empty context means that the client has not read the key. */
+    /* An empty context (list of versions from VGET) is valid, and means that the client
+     * has not read the key. */
     if (text.len == 0) return true;
     if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_get(text, &bytes) && bytes.len > 8) {
         const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
@@ -206,9 +207,8 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
     const struct reg *r = &s->site->cell.reg;
     for (uint32_t i = 0; i < r->n; i++)
         beside += !dot_is_among(r->at[i].dot, context.dots, context.n);
-    /* The context of this VDEL lists none of the existing versions, so reply OK without
-     * writing. Under last-writer-wins, a logged delete would wrongly remove all
-     * versions. */
+    /* This VDEL names none of the key's existing versions, so reply OK without writing.
+     * Under last-writer-wins, a logged delete would wrongly remove all versions. */
     if (!adds && beside == r->n) {
         reply_ok(reply);
         return false;
@@ -224,7 +224,8 @@ static bool may_replace(void *ctx, struct bytes key, struct bytes text, bool add
 
 /* ---- conflicts ---- */
 
-/* Appends the member of a set, or the score and the member of a sorted set. */
+/* Appends the text that a conflict record shows for an element: the member of a set, or
+ * the score and the member of a sorted set. */
 static void put_member(struct buf *out, struct cell_name name, struct bytes value)
 {
     const struct bytes member = part_member(name.field);
@@ -303,7 +304,9 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
 {
     struct site_conflict *one = conflict_of(s, key);
 
-    if (one == NULL) { /* The conflict's record was overwritten, or lost in a restart. */
+    /* The key's conflict record may have been overwritten by newer records, or lost in a
+     * restart. In that case, record the conflict again. */
+    if (one == NULL) {
         site_record_conflict(s, key, CELL_STRING, &s->site->cell.reg,
                              &(struct version){0});
         one = conflict_of(s, key);

@@ -163,7 +163,8 @@ void site_emit(struct shard *s, const struct effect *e)
     } else if ((e->flags & EFFECT_SYSTEM) != 0) {
         site_put_stamp(s);
         shard_put(s, e, e);
-        /* Expiry is not a write, so it is not replicated. */
+        /* The removal of an expired key is not logged or replicated here, because each
+         * replica treats the key as absent once its expiry time has passed. */
     } else if ((e->flags & EFFECT_EXPIRED) == 0) {
         emit(s, &own);
     }
@@ -179,8 +180,11 @@ struct joined {
     const struct stamp *stamp;
     struct block *block;
     bool again; /* The entry is already in the log and is being replayed. */
-    bool noted; /* The entry's flags already have the key count changes for this store. */
-    /* Apply to the memtable directly. Allowed if nothing is staged and no checkpoint is
+    /* The flags in the entry's effects already say how each effect changes this store's
+     * number of keys, so that is not recomputed. */
+    bool noted;
+    /* Apply the entry's changes directly to the memtable, not to the store's overlay of
+     * uncommitted changes. This is allowed if the overlay is empty and no checkpoint is
      * waiting. */
     bool direct;
 };
@@ -238,7 +242,9 @@ static void drop_rule(struct write *w)
     w->seen.at = rule.at + rule.len;
 }
 
-/* Merges one effect. `flags` points to the effect's flags byte inside the entry. */
+/* Merges one effect of a replicated log entry into the key's CRDT state. `flags` points
+ * to the effect's flags byte inside the entry, where this function records how a newly
+ * arrived effect changed the number of keys. */
 static void join_effect(const struct joined *j, struct log_index index, struct effect *e,
                         uint8_t *flags)
 {
@@ -261,8 +267,9 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     };
     if (s->config.bugs.last_wins) w.write.time = INT64_MAX;
     if (s->config.bugs.ignores_rules && !site_is_collection_key(e)) drop_rule(&w.write);
-    /* Note whether the key is an expired collection. Another replica may be the first to
-     * remove it, and the `expired` event must then be created below. */
+    /* Note whether the key has already expired here. If it is a collection, this effect
+     * from another replica may finish removing it before this replica's own cleanup does.
+     * The `expired` keyspace event must then be created below. */
     const bool was_over = UNLIKELY(s->events != NULL) && !j->again &&
                           site_find(s, e->key, &item) && item.deadline_ms != 0 &&
                           item.deadline_ms < s->wall.ms;
@@ -276,7 +283,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
         return;
     }
     const bool ok = site_join(s, &w, was_key, &out, &more);
-    check(ok); /* is_sound() has validated the entry. */
+    check(ok); /* The merge cannot fail, because is_sound() has validated the entry. */
     if (!j->again) note_more(flags, e->kind, more);
     if (out.kind != 0) to_store(j, index, &out);
 }
@@ -300,8 +307,9 @@ bool site_may_log(const struct shard *s)
     return s->ready && !s->site->switches && raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
-/* Validates a whole entry before any part is applied (W3 in site.h). Also prefetches the
- * entry's keys. */
+/* Returns whether every effect of another replica's entry is well formed. This is checked
+ * first, because such an entry must be applied completely or not at all (W3 in site.h).
+ * Also prefetches the entry's keys into the CPU cache. */
 static bool is_sound(struct shard *s, const struct causal_entry *entry)
 {
     struct cursor in = entry_effects(entry->payload, NULL);
@@ -373,7 +381,8 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     const bool ok = stamp_decode(meta, &site->grew, &stamp);
     check(ok);
     causal_logged(site->causal, entry->index, &stamp);
-    /* The wall-clock time is not yet known during startup. */
+    /* Use the entry's own timestamp, because the wall-clock time is not yet known during
+     * startup. */
     site->now.ms = stamp.time / 1000;
     const struct joined j = {.s = s,
                              .stamp = &stamp,
@@ -392,9 +401,10 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry)
     struct effect e;
     struct cursor in = entry_effects(entry->payload, &meta);
 
-    /* An entry without a replication header is local. Apply only its internal records,
-     * and skip its tombstone removals, because the merged state may contain those
-     * versions again. */
+    /* An entry without a replication header concerns only this replica. Apply only its
+     * changes to internal records, such as request ids. Skip its tombstone removals,
+     * because the data merged from the other replica may contain the deleted versions
+     * again. */
     if (meta.len == 0) {
         const struct joined j = {.s = s, .again = true, .direct = true};
         while (effect_decode(&in, &e) == EFFECT_OK)

@@ -66,7 +66,9 @@ static void load(struct shard *s)
     while (store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const bool ok = key.len == 3 && paxos_load(s->acceptor->core,
                                                    acceptor_bucket_of(key), item.value);
-        check(ok); /* This server saved the record, so it must decode. */
+        /* This server saved the hash slot's Paxos state itself, so that state must
+         * decode. */
+        check(ok);
         s->acceptor->n_records++;
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
@@ -398,7 +400,9 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
 {
     struct acceptor *a = s->acceptor;
 
-    if (!s->ready) return true; /* Not ready yet. The sender will retransmit. */
+    /* Drop the message if this replica has not finished starting. The sender will
+     * retransmit. */
+    if (!s->ready) return true;
     a->refuses = !has_room;
     const bool ok = paxos_receive(a->core, from, body, block, s->now);
     a->refuses = false;

@@ -29,17 +29,20 @@
  * maximum number of slots that it acquires concurrently. */
 enum { ACCEPTOR_SWEEPS = 128 };
 struct acceptor_sweep {
-    /* Numbers of the last sweep that started and the last that completed. */
+    /* Numbers that identify the last pass over the hash slots (sweep) that was started,
+     * and the last one that completed. */
     uint64_t number, done;
     bool active;
     uint64_t epoch;
     uint32_t next, last, n;
     struct acceptor_swept {
         uint32_t bucket;
-        /* Id of the read or write that confirms the slot with a majority. 0 while the
-         * slot is still being acquired. */
+        /* Id of the Paxos read or write by which a majority confirms that this server
+         * owns the hash slot. 0 while the slot is still being acquired. */
         uint64_t ticket;
-        /* A majority did not confirm the last attempt, so the next attempt must write. */
+        /* A majority did not confirm the last attempt for this hash slot. The next
+         * attempt must therefore be a Paxos write, even if the slot is empty and a read
+         * would do. */
         bool differs;
     } at[ACCEPTOR_SWEEPS];
 };
@@ -53,20 +56,26 @@ struct acceptor {
     /* State of the log entry that is being built, valid if `stamped` is set. */
     struct paxos_stamp stamp;
     bool stamped, is_own, deletes;
-    bool changes; /* The entry has at least one effect. */
+    /* The log entry that is being built has at least one change (effect). */
+    bool changes;
     /* The entry's ballot, encoded as it is stored with each changed key. */
     struct buf change;
     /* Id by which the outcome of this server's last write is looked up. */
     uint64_t ticket;
-    /* Counter values that were already added to shard_counts. */
+    /* The values of the Paxos counters when they were last added to the server's totals
+     * (struct shard_counts). */
     struct paxos_counts counted;
 
-    /* State of the current request. */
+    /* The hash slot of the current request; PAXOS_BUCKETS if the request has no keys. */
     uint32_t bucket;
-    bool looking; /* A read is recording its lookups for other acceptors to confirm. */
+    /* A read is recording its key lookups in `looks`, so that the other replicas can
+     * confirm the results. */
+    bool looking;
     /* A read-only script listed keys and must run again as a write (listing.c). */
     bool needs_owner;
-    /* The recorded lookups, each as blob key, u8 (1 if found), ballot. */
+    /* The key lookups of the current read. Each is a blob with the key, a u8 (1 if
+     * found), and the ballot of the key's last change or, if absent, the slot's last
+     * delete. */
     struct buf looks;
     /* Range of hash slots that the request has scanned; empty if first > last. */
     uint32_t walked_first, walked_last;
@@ -86,7 +95,7 @@ struct acceptor {
  * id's hash slot, and the caller adds the removal to it. dedup_sweep() calls this. */
 bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
 
-/* acceptor_range.c */
+/* ---- acceptor_range.c ---- */
 /* Sets `condition` to wait until a majority confirms that this replica has missed no
  * write in the hash slots `first` to `last`. The condition is unchanged if the shard has
  * none of those slots. */
@@ -104,14 +113,14 @@ bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
  * order at which FLUSHALL continues. */
 void acceptor_flush_bucket(struct shard *s, struct reply *reply);
 
-/* acceptor_sweep.c */
+/* ---- acceptor_sweep.c ---- */
 /* Continues to acquire hash slots for the pass that shard_sweep() started, if one is
  * running. */
 void acceptor_sweep_on_iteration(struct shard *s);
 /* Cancels the pass over all hash slots that shard_sweep() started. */
 void acceptor_sweep_end(struct shard *s);
 
-/* acceptor_log.c */
+/* ---- acceptor_log.c ---- */
 /* The callbacks through which the Paxos core reads and writes this shard. */
 extern const struct paxos_log acceptor_log;
 /* Returns the hash slot in the key of an internal record (system item). The slot number

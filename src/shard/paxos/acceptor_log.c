@@ -158,7 +158,9 @@ static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
            acceptor_bucket_of(key) == bucket;
 }
 
-/* Validates a whole entry before any part is applied (B2 in acceptor.h). */
+/* Returns whether every effect of another server's entry is well formed and belongs to
+ * the hash slot `bucket`. This is checked first, because such an entry must be applied
+ * completely or not at all (B2 in acceptor.h). */
 static bool is_sound(struct bytes payload, uint32_t bucket)
 {
     struct cursor in = entry_effects(payload, NULL);
@@ -222,7 +224,9 @@ struct known {
     struct key_place place;
     struct bytes key, meta;
     bool system;
-    bool there; /* The list includes the item's value. */
+    /* The list that another replica sent includes this item's value, not only its key and
+     * ballot. */
+    bool there;
     struct item item;
 };
 
@@ -309,8 +313,8 @@ static struct known *list_room(struct mem *mem, struct known *list, uint32_t n,
     return list;
 }
 
-/* Returns the effect that stores this item. The caller adds EFFECT_CREATED if the key is
- * new. */
+/* Returns the effect that stores the item `k`, which another replica has sent. The caller
+ * adds EFFECT_CREATED if the key is new. */
 static struct effect put_of(const struct known *k)
 {
     return (struct effect){.kind = EFFECT_PUT,
@@ -380,9 +384,10 @@ static void put_value(struct shard *s, struct bytes key, const struct item *item
         store_read(s->store, key, 0, item->value.len, out);
 }
 
-/* Appends a hash slot's items in the format of put_known(). An item that the receiver's
- * list `known` lacks gets the flag LISTED_VALUE, followed by u8 type, i64 expiry time,
- * blob value. */
+/* Appends all items of a hash slot for a replica that has missed writes, in the format of
+ * put_known(). `known` lists the items that this receiver already has. An item that is
+ * missing there or has another ballot gets the flag LISTED_VALUE, followed by u8 type,
+ * i64 expiry time, blob value. */
 static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
 {
     struct shard *s = ctx;

@@ -23,8 +23,10 @@
 #include "store/disk/export.h"
 
 enum hold_state {
-    HOLD_NONE = 0, /* This backup does not hold the shard. */
-    HOLD_BEGUN,    /* New transactions are paused, but some are still prepared. */
+    HOLD_NONE = 0, /* The backup has not paused this shard's transactions. */
+    /* The backup has paused new transactions, but earlier ones are still prepared and
+     * await their outcome. */
+    HOLD_BEGUN,
     HOLD_QUIET,
     HOLD_FIXING,
     HOLD_FROZEN,
@@ -38,8 +40,9 @@ MUST_USE bool shard_hold(struct shard *s, uint64_t by);
 bool shard_holds(const struct shard *s);
 /* Returns how far the backup with id `by` has progressed in this shard. */
 enum hold_state shard_held(const struct shard *s, uint64_t by);
-/* Sets the current end of the log as the index that the backup must include. The state
- * must be HOLD_QUIET. */
+/* Sets the current end of the log as the index that the backup with id `by` must include.
+ * The state must be HOLD_QUIET: new transactions are paused, and none is prepared any
+ * more. */
 void shard_fix(struct shard *s, uint64_t by);
 /* Ends this shard's part in the backup, and returns a reader of the checkpoint. The
  * caller must close the reader. Returns NULL if too many readers of the storage engine

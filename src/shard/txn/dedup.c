@@ -13,7 +13,8 @@
  *    value   u8 format 1, u8 reply kept, u64 fingerprint of the commands, reply
  *
  * A request is remembered even if it changed nothing. A request that got an error is not
- * remembered, so a retry executes it again.
+ * remembered, so a retry executes it again. The exception is a script that failed after
+ * writing, because its writes remain.
  *
  * The age of an id does not depend on wall clocks, because a clock jump must not remove
  * ids early. Each replica samples the applied index on the local monotonic clock. Entries
@@ -26,9 +27,10 @@ enum {
     DEDUP_FORMAT = 1,
     DEDUP_HEAD = 1 + 1 + 8,
     DEDUP_ANSWER_MAX = 4096,
-    SWEEP_ENTRY_MAX = 256, /* Maximum ids removed per log entry. */
+    SWEEP_ENTRY_MAX = 256, /* Maximum number of old request ids removed per log entry. */
     SWEEP_STEPS_MIN = 64,
-    /* A scan over all ids takes about this many calls of shard_expire(). */
+    /* The scan for old request ids is paced so that visiting all ids takes about this
+     * many calls of shard_expire(). */
     SWEEP_CALLS = 600,
 };
 static_assert(DEDUP_HEAD + DEDUP_ANSWER_MAX <= SYSTEM_VALUE_MAX,
@@ -159,9 +161,10 @@ void dedup_age(struct shard *s, struct instant now)
     struct shard_ages *a = &s->ages;
     const uint64_t keep_ns = s->config.dedup_keep_ns;
 
-    /* An idle follower runs no event loop iterations, so its next sample may come minutes
-     * after the last entry. Record the time at which the applied index changed, so that
-     * request ids do not seem younger than they are. */
+    /* An idle follower runs no event loop iterations, so it may sample the applied index
+     * only minutes after applying the last entry. Record the time at which the applied
+     * index changed and use that time for the sample, so that request ids do not seem
+     * younger than they are. */
     if (a->newest.applied.v != s->applied.v)
         a->newest = (struct shard_age){now, s->applied};
     while (a->n > 0 && a->at[a->first].when.ns + keep_ns <= now.ns) {
@@ -207,12 +210,12 @@ void dedup_sweep(struct shard *s)
             .kind = EFFECT_CLEAR, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
         if (s->acceptor != NULL && !acceptor_forgets(s, e.key, item.change)) continue;
         shard_emit(s, &e);
-        /* The deleted item no longer appears in the scan, so do not count it among the
-         * items to skip. */
+        /* `skip` counts the items already visited at this position in the store's key
+         * order. The deleted item no longer appears in the scan, so do not count it. */
         skip--;
         forgotten++;
     }
-    /* Continue at the next hash position. Any remaining items with the current hash are
-     * left to the next scan. */
+    /* The store orders request ids by hash. Let the next call continue at the next hash
+     * value. Any remaining ids with the current hash are left to the next full scan. */
     s->dedup_at.v++;
 }

@@ -59,7 +59,8 @@ struct lease {
 struct lock {
     uint64_t token;
     uint32_t ttl_ms;
-    /* Points into the store and is valid until the next store call. */
+    /* The OWNER argument of LOCK ACQUIRE. The bytes are in the store and are valid until
+     * the next store call. */
     struct bytes owner;
     /* Part of the TTL that had already elapsed when the lock was last logged; less than
      * `ttl_ms`, or 0. */
@@ -438,11 +439,14 @@ uint64_t shard_patience(const struct command *command, const struct bytes *args,
 
 enum standing {
     STANDING_FREE = 1,
-    STANDING_OWN, /* The requesting OWNER already holds the lock. */
+    /* The lock is already held by the owner that the request names with OWNER. */
+    STANDING_OWN,
     /* Another client holds the lock, or earlier requests are waiting for it. */
     STANDING_HELD,
-    /* This is the first leader to issue a fencing token in this epoch, and it must first
-     * wait out the possible clock difference between servers. */
+    /* The lock is free, but this new leader must first wait out the possible clock
+     * difference between servers. No fencing token has been issued since the shard was
+     * created or last recovered by force, so the next token depends on the clock alone to
+     * be higher than all earlier ones. */
     STANDING_EARLY,
 };
 
@@ -536,8 +540,8 @@ static void grant(struct shard *s, const struct ask *ask, struct wall now,
 }
 
 /* Extends a lock to at least `ttl_ms` from now; never shortens it. A new leader would
- * restart the lock with the remaining time in the log. So the extension is logged if
- * `ttl_ms` exceeds that time. */
+ * restart the lock's timer with the remaining time that was last logged for the lock. So
+ * the extension must be logged if `ttl_ms` exceeds that logged time. */
 static void prolong(struct shard *s, struct bytes name, struct lock *lock,
                     uint32_t ttl_ms)
 {
@@ -732,7 +736,8 @@ void lock_run(void *ctx, const struct command_call *call)
         case COMMAND_LOCK_RELEASE: o = release(s, call); break;
         case COMMAND_LOCK_INFO: o = info(s, q, call); break;
         case COMMAND_LOCK_LIST: o = list(s, q, call); break;
-        /* lock_fences() has already checked the token. */
+        /* FENCE only replies OK here, because lock_fences() has checked its token before
+         * the request's commands ran. */
         case COMMAND_FENCE: reply_ok(call->reply); break;
         }
     }

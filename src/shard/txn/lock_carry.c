@@ -19,13 +19,15 @@
 
 enum {
     BATCH_LOCKS = 128,
-    /* After this many batches, the leader waits for their commit. Otherwise the followers
-     * could fall so far behind that the leadership transfer times out. */
+    /* After logging this many batches of locks, the leader waits for their commit.
+     * Otherwise the followers could fall so far behind that the leadership transfer times
+     * out. */
     WINDOW_BATCHES = 64,
-    /* After logging all locks, the leader does not start again within these times.
-     * Without that pause it would never finish: a stopping server requests a transfer in
-     * every event loop iteration, and a membership change is requested again
-     * periodically. */
+    /* After logging the remaining times of all locks, the leader does not log them again
+     * within these intervals. The first applies to a leadership transfer and the second
+     * to a membership change. Without that pause the logging would restart forever: a
+     * stopping server requests a transfer in every event loop iteration, and a membership
+     * change is requested again periodically. */
     TRANSFER_REPEAT_MS = 100,
     CHANGE_REPEAT_MS = 1000,
 };

@@ -20,7 +20,8 @@ struct claims {
     struct hmap open; /* Maps the hash of a transaction id to its struct txn_open. */
     /* The locked keys: maps claim_key() to CLAIM_WRITES or the reader count. */
     struct hmap keys;
-    /* Hashes of the transaction ids that must not be prepared in this term. */
+    /* Hashes of the transaction ids that must not be prepared in this term, because this
+     * shard has reported to another shard that it has no record of them. */
     struct hmap marks;
     uint32_t n_prepared, n_writes;
     /* The waiting requests: maps shard_request.ticket to a struct want. */
@@ -43,7 +44,8 @@ struct want {
     struct place {
         uint64_t claim;
         struct want *want;
-        /* The first waiter's `prev` points to the last waiter. */
+        /* Neighbours in the key's queue of waiting requests. The first request's `prev`
+         * points to the last request. */
         struct place *next, *prev;
     } of[];
 };
@@ -52,7 +54,7 @@ struct want {
  * CLAIM_WRITES for one writer, or CLAIM_READER times the number of readers. */
 enum { CLAIM_WRITES = 1, CLAIM_READER = 2 };
 /* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A
- * transaction's lock on any key also counts as a lock on this one. */
+ * transaction's lock on any key also counts as a lock on this pseudo-key. */
 enum { CLAIM_ALL = 0 };
 
 /* ---- items ---- */
@@ -88,7 +90,8 @@ static uint64_t id_hash(const struct txn_id *id)
 struct head {
     uint8_t state, n_groups;
     uint32_t parts;
-    struct cursor rest; /* The bytes after the list of groups. */
+    /* The rest of the transaction's record, after the list of participating shards. */
+    struct cursor rest;
 };
 
 /* Decodes the header of a transaction record. The WAL and the storage engine have
@@ -164,8 +167,9 @@ static void clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
 
 static uint64_t claim_key(uint64_t claim)
 {
-    /* A lock (claim) is the key's hash, with the lowest bit set for a write. Setting that
-     * bit gives read and write locks the same hash table key, which is never 0. */
+    /* A transaction's lock on a key (claim) is the key's hash, with the lowest bit set
+     * for a write lock. Always setting that bit here maps the read and write locks of one
+     * key to the same hash table key, which is never 0. */
     return claim | 1;
 }
 
@@ -251,8 +255,9 @@ static void line_leave(struct claims *c, const struct place *p)
         first->prev = p->prev;
 }
 
-/* Returns whether an earlier waiter needs one of the same keys (C3 in txn.h). Two reads
- * of a key do not conflict. */
+/* Returns whether a request that has waited longer than `w` needs one of the same keys. A
+ * later transaction must not overtake such a request (C3 in txn.h). Two reads of a key do
+ * not conflict. */
 static bool is_behind(const struct claims *c, const struct want *w)
 {
     if (line_first(c, CLAIM_ALL) != NULL) return true;
@@ -274,8 +279,8 @@ static bool may_go(const struct claims *c, const struct want *w)
 /* Wakes the requests in one key's queue that can now proceed. */
 static void line_look(struct shard *s, uint64_t claim)
 {
-    /* Set once the loop has passed a waiting transaction that writes the key. Later
-     * transactions must not overtake that one. */
+    /* Set once the loop has passed a waiting transaction that writes the key.
+     * Transactions later in the queue must not overtake that writer. */
     bool barred = false;
 
     for (const struct place *p = line_first(s->claims, claim); p != NULL; p = p->next) {
@@ -583,8 +588,8 @@ static bool wait_for(struct shard *s, uint64_t claim)
     return true;
 }
 
-/* The request queues as a writer, so that no other transaction locks the key while the
- * request waits. */
+/* A script that waits for a locked key queues as a writer even if it only reads, so that
+ * no other transaction locks the key while the script waits. */
 bool txn_meets(struct shard *s, struct bytes key, bool writes)
 {
     return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
@@ -606,8 +611,8 @@ bool txn_has_claimed(const struct shard *s, struct bytes key)
 static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
                           struct bytes effects, struct wall now)
 {
-    /* Store the keyspace events in the record, so that any leader that commits the
-     * transaction can send them. */
+    /* Store the keyspace events in the transaction's PREPARED record, so that any leader
+     * that commits the transaction can send them. */
     const bool tells = s->events != NULL && s->events->out.len <= TXN_BYTES_MAX;
     const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
     struct buf whole = buf_new(s->config.mem);

@@ -44,7 +44,8 @@ enum {
 
 struct txn_id { /* Identifies one attempt of a transaction. */
     struct server_id server;
-    struct incarnation incarnation; /* The coordinator's incarnation. */
+    /* Identifies the run of the coordinating server's process. */
+    struct incarnation incarnation;
     uint64_t number;
 };
 
@@ -62,7 +63,9 @@ enum txn_vote {
     /* The request id was already executed; the original replies are returned. */
     TXN_KNOWN,
     TXN_CHANGED, /* A watched key has changed. */
-    TXN_LONG,    /* The key locks and changes together exceed TXN_BYTES_MAX. */
+    /* The transaction's key locks and changes in this shard together exceed
+     * TXN_BYTES_MAX. */
+    TXN_LONG,
     /* This shard's commands failed, for example on a FENCE. The reply is only the
      * error. */
     TXN_REFUSED,
@@ -99,18 +102,23 @@ MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *i
 MUST_USE enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id,
                                        bool prepared, enum txn_state *state,
                                        struct shard_reply_condition *condition);
-/* Removes the records of those transactions in `ids` that are DONE, in one log entry. */
+/* Removes the records of those transactions in `ids` that this shard has committed (state
+ * TXN_DONE). All removals go into one log entry. */
 MUST_USE enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids,
                                          uint32_t n);
 
 /* ---- transactions that have a record, whether committed or not ---- */
 struct txn_open {
     struct txn txn;
-    enum txn_state state;    /* TXN_PREPARED or TXN_DONE. */
-    struct log_index change; /* The entry that set this state. */
-    struct instant since;    /* When this server learned of this state. */
-    /* For resolving in-doubt transactions (src/txn/in_doubt.c): one bit for each shard in
-     * txn.groups that has reported its state. `asked` is the time of the last query. */
+    enum txn_state state; /* TXN_PREPARED or TXN_DONE. */
+    /* The log entry that gave the transaction its current `state`. */
+    struct log_index change;
+    /* When this server learned that the transaction has its current `state`. */
+    struct instant since;
+    /* Used to resolve a transaction whose coordinator sent no decision
+     * (src/txn/in_doubt.c). `heard` has one bit for each shard in txn.groups that has
+     * reported its state of the transaction. `asked` is when those shards were last
+     * asked. */
     uint64_t heard;
     struct instant asked;
     /* The coordinator may never send a decision, because it gave up or the shard's leader
@@ -119,12 +127,14 @@ struct txn_open {
     uint32_t n_claims;
     uint64_t claims[];
 };
-/* Returns the record of a PREPARED or DONE transaction, or NULL. */
+/* Returns this shard's record of the transaction `id`, which is prepared (TXN_PREPARED)
+ * or committed (TXN_DONE). Returns NULL if there is no record. */
 struct txn_open *shard_open(const struct shard *s, const struct txn_id *id);
-/* Iterates over the records and returns NULL at the end. Start with `*at` set to 0. No
- * record may be added or removed during the iteration. */
+/* Iterates over this shard's transaction records and returns NULL at the end. Start with
+ * `*at` set to 0. No record may be added or removed during the iteration. */
 struct txn_open *shard_open_next(const struct shard *s, uint64_t *at);
-/* Returns the number of records, and stores the number of PREPARED ones in `prepared`. */
+/* Returns the number of this shard's transaction records, and stores the number of those
+ * in state TXN_PREPARED in `prepared`. */
 uint32_t shard_n_open(const struct shard *s, uint32_t *prepared);
 /* Returns whether every transaction that was prepared up to this index has been committed
  * or aborted. */

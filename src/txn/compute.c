@@ -67,8 +67,9 @@ static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
 static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
                                        const struct bytes *dumps, struct reply *out)
 {
-    /* The leaders of the source keys have already dropped expired data. Use the earliest
-     * possible time, so that no further hash field expires here. */
+    /* The leaders that sent the source values have already left out expired data. Give
+     * the temporary store the earliest possible current time (1 ms), so that no further
+     * hash field expires here. */
     struct workbench *w = workbench_new(p->server->mem, (struct wall){1});
     uint64_t bytes = 0;
 

@@ -15,9 +15,14 @@
 #include "txn/transact.h"
 
 enum {
-    ASKS_MAX = 4096,  /* Maximum transactions per request. */
-    AGAIN_MS = 500,   /* Delay before asking about the same transaction again. */
-    FORGET_MS = 1000, /* Minimum age of a DONE record before its removal starts. */
+    /* Maximum number of transactions in one status request to another shard. */
+    ASKS_MAX = 4096,
+    /* Delay before asking the other shards again for the state of the same
+     * transaction. */
+    AGAIN_MS = 500,
+    /* Minimum age of a committed transaction's record (TXN_DONE) before the leader asks
+     * the other shards whether the record can be removed. */
+    FORGET_MS = 1000,
     /* A prepared transaction without a decision counts as in doubt this long after the
      * request timeout has passed. */
     LATE_MS = 1000,
@@ -108,8 +113,8 @@ static void forget(struct server *s, struct group_state *gs)
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
 
-/* Returns whether the reply consists of `n` state bytes. Otherwise it is an error
- * message. */
+/* Returns whether a shard's reply to a status request consists of `n` bytes that are each
+ * an enum txn_state. Any other reply is an error message. */
 static bool are_states(struct bytes reply, uint32_t n)
 {
     for (uint32_t i = 0; i < reply.len; i++)
@@ -176,8 +181,8 @@ static bool is_missing(const struct txn_open *o, struct group_id group)
     return (bit_of(&o->txn, group) & ~o->heard) != 0;
 }
 
-/* Moves the transactions that lack a reply from `group` to the front of `ids`, and
- * returns their number. */
+/* Moves to the front of `ids` the transactions in which the shard `group` takes part but
+ * has not yet reported its state. Returns their number. */
 static uint32_t pick(const struct group_state *gs, struct group_id group,
                      struct txn_id *ids, uint32_t n)
 {
@@ -210,8 +215,8 @@ static void hear_known(struct server *s, struct group_state *gs, const struct tx
     const struct txn_open *o = shard_open(gs->shard, id);
     const struct txn txn = o->txn;
 
-    /* This shard's own state may already decide the outcome, if no other shard takes
-     * part. */
+    /* Count this shard's own state like a report from another shard. If no other shard
+     * takes part, that already decides the outcome. */
     heard(s, gs, id, gs->group, o->state);
     for (uint32_t i = 0; i < txn.n_groups; i++)
         if (is_gone(s, txn.groups[i])) heard(s, gs, id, txn.groups[i], TXN_NOTHING);

@@ -13,8 +13,9 @@ bool move_is(const struct command *c)
            c->id == COMMAND_RENAMENX || c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
 }
 
-/* Returns whether the key is expected to exist. The first guess is that it does not,
- * which is usually right and saves a round trip. */
+/* Adds an EXISTS of `key` to the plan, and returns whether the plan expects the key to
+ * exist. The first attempt guesses that the key is absent, which is usually right and
+ * saves a round trip. */
 static bool is_taken(struct plan *p, struct bytes key)
 {
     const struct bytes reply = plan_ask(p, ":0\r\n", PLAN_ARGS(BYTES_OF("EXISTS"), key));

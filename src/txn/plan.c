@@ -11,21 +11,24 @@
 #include "txn/streams.h"
 #include "txn/take.h"
 
-/* Flag in the first byte of an element of plan.rests. plan_require() sets it for a
- * command that must reply OK. */
+/* Flag in the first byte of an expected reply in plan.rests. plan_require() sets the flag
+ * for a command that must reply OK. */
 enum { REST_REQUIRED = 0x80 };
 
 /* How the shards' replies are joined into the reply to one client command. */
 enum joining {
     JOIN_NOT = 0,
-    JOIN_ONE, /* There is only one reply. */
+    JOIN_ONE, /* The command runs in one shard, whose reply is passed on unchanged. */
     JOIN_OK,
     JOIN_SUM,
-    JOIN_LIST, /* Concatenate one-element arrays. */
-    /* Use the reply that the command's plan_fn wrote, or else the last reply. */
+    /* Each key's reply is a one-element array; concatenate them, as for MGET. */
+    JOIN_LIST,
+    /* Use the reply that the command's planning function (plan_fn) wrote. If it wrote
+     * none, use the reply to the last single-shard command. */
     JOIN_TOLD,
     JOIN_STREAMS,
-    /* The replies are dumped values, on which the coordinator runs the command. */
+    /* The shards' replies are serialized values (TXDUMP). The coordinator runs the
+     * command, such as SINTER, on those values. */
     JOIN_COMPUTED,
 };
 
@@ -81,7 +84,8 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
     const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
     uint32_t i = 0;
 
-    /* The cluster metadata has not arrived yet. */
+    /* No shard is found for the key if this server has not received the cluster metadata
+     * yet. */
     if (shard == NULL) p->failure = ERROR_NOLEADER;
     if (key.len > KEY_MAX) p->failure = ERROR_KEY_LONG;
     if (p->failure != ERROR_NONE) return NULL;
@@ -119,8 +123,9 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
      * The script may access undeclared keys, and only a PREPARE detects and refuses
      * that. */
     p->writes |= (c->flags & CF_WRITE) != 0 || command_reaches_keys(c);
-    /* Treat FENCE as a write too. It can make the whole transaction fail, and only the
-     * reply to a PREPARE can report that. */
+    /* Treat FENCE as a write, so that the transaction uses two-phase commit. FENCE can
+     * make the whole transaction fail, and only the reply to a PREPARE can report
+     * that. */
     p->writes |= c->id == COMMAND_FENCE;
     p->locks |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
@@ -327,9 +332,10 @@ enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
 }
 
 /* Checks the plan's limits, and sets the log position that each shard must have reached
- * for this client. A shard with watched keys must have reached all that the client has
- * seen. client_ctx_must_see() no longer reports that position, because EXEC has already
- * cleared the client's watches, so client_ctx_position() is used there. */
+ * for this client. That is normally client_ctx_must_see(). A shard with watched keys must
+ * have reached everything that the client has seen, but client_ctx_must_see() no longer
+ * reports that, because EXEC has already cleared the client's watches. So
+ * client_ctx_position() is used for such a shard. */
 static enum error_code look_over(struct plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;

@@ -26,29 +26,36 @@
 struct plan_part { /* The commands and watched keys that one shard executes. */
     struct group_id group;
     uint8_t database;
-    struct buf watches, commands; /* Encoded as in struct forward. */
+    /* This shard's watched keys and commands, encoded as in a request that is forwarded
+     * to a leader (struct forward). */
+    struct buf watches, commands;
     uint32_t n_watches, n_commands;
-    /* The commands' keys, encoded as watches. Complete only if the plan is read-only. */
+    /* The keys of this shard's commands, in the same encoding as watched keys. A
+     * read-only transaction uses them to check that the keys have not changed. The list
+     * is incomplete if the plan writes. */
     struct buf keys;
     uint32_t n_keys;
-    struct buf origins; /* The value for shard_request.origins. */
+    /* For each command, the name of the client command from which it was derived, such as
+     * RENAME for a DEL. Used for keyspace events (see shard_request.origins). */
+    struct buf origins;
     /* The log position that the shard must have reached for this client. */
     struct shard_position position;
-    /* Other commands of the plan are derived from a reply of this shard, and that reply
-     * has not been fetched yet. */
+    /* Other commands of the plan must be derived from one of this shard's replies, such
+     * as the value that RENAME moves, and that reply has not been fetched yet. */
     bool unknown;
 };
 
 struct plan {
     struct server *server;
     uint8_t resp;
-    bool exec;                    /* The client gets an array of replies. */
+    bool exec; /* The plan is for an EXEC, so the client gets an array of replies. */
     const struct command *origin; /* The client command that is being planned. */
     /* The client's commands and watches, encoded as in struct forward. */
     struct buf watches, commands;
     uint32_t n_watches, n_commands;
-    struct buf watched_in; /* The database of each watch, as u8. */
-    /* Version of the cluster metadata with which the watches were routed. */
+    struct buf watched_in; /* The database number of each watched key, one u8 each. */
+    /* Version of the cluster metadata with which the watched keys were assigned to
+     * shards. */
     uint64_t routed;
     struct buf dedup; /* Id from CLIENT REQUEST; empty if none. */
     /* The earliest expiry time of a key or hash field that any attempt has moved; 0 if
@@ -58,30 +65,35 @@ struct plan {
     /* ---- computed by plan_make() ---- */
     /* The reason why the transaction cannot run, or ERROR_NONE. */
     enum error_code failure;
-    struct group_id wrong_mode; /* The shard that caused ERROR_TXN_MODE. */
+    /* If the plan failed with ERROR_TXN_MODE, the shard whose mode does not support
+     * cross-shard transactions. */
+    struct group_id wrong_mode;
     uint64_t made; /* Version of the cluster metadata with which the plan was made. */
-    /* The database for the next planned key. At the end, the database after the last
-     * SELECT. */
+    /* While the plan is made, the number of the database that the next command uses.
+     * Afterwards, the database that the last SELECT has chosen. */
     uint8_t database;
     bool writes;
     /* The transaction has a LOCK command. That is refused, because an aborted attempt
      * cannot undo changes to the leader's lock timers. */
     bool locks;
-    /* Some entry of `parts` has `unknown` set. The next attempt only fetches the replies
-     * of those shards and prepares nothing. */
+    /* The plan needs a reply that has not been fetched yet, so some entry of `parts` has
+     * `unknown` set. The next attempt only fetches the replies of those shards and
+     * prepares nothing. */
     bool unknown;
     uint32_t n_parts;
     struct plan_part parts[TXN_GROUPS_MAX];
-    /* The replies that the plan expects because other commands were derived from them, in
-     * order. Each is u8 index in `parts` (with REST_REQUIRED for plan_require()), u32
-     * command index in that part, and the reply as a blob. */
+    /* The replies that the plan expects from the shards, in order. The plan has derived
+     * other commands from these replies, or requires them to be OK (plan_require()). Each
+     * is a u8 index into `parts` (with the flag REST_REQUIRED for plan_require()), the
+     * u32 index of the command in that part, and the reply as a blob. */
     struct buf rests;
-    /* While the plan is made again: the entries of the previous `rests` that have not
-     * been consumed yet. */
+    /* While plan_make() runs again: the replies learned in the previous attempt (the old
+     * `rests`) that plan_ask() has not returned yet. */
     struct cursor learned;
-    /* How to build each client command's reply: u8 enum joining, u32 n, then n * u8
-     * naming the part that has each sub-reply. For JOIN_TOLD, the planned reply follows
-     * as a blob. */
+    /* How to build the reply to each client command from the shards' replies. Per
+     * command: u8 method (enum joining in plan.c), u32 number of shard replies, then for
+     * each of those a u8 index into `parts`. For JOIN_TOLD, the reply that was written
+     * during planning follows as a blob. */
     struct buf joins;
 };
 
@@ -140,5 +152,6 @@ void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args);
  * so the reply must be fetched first. */
 struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
                       uint32_t n_args);
-/* If `reply` is an error, copies it to `told` and returns true. */
+/* If a shard's `reply` is an error, appends it to `told`, the reply for the client, and
+ * returns true. */
 bool plan_tells_error(struct reply *told, struct bytes reply);

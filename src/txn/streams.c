@@ -41,8 +41,9 @@ static bool is_id(const struct plan *p, struct bytes id)
     return good;
 }
 
-/* Returns the index of the first of the `n` streams that XREADGROUP will refuse, or `n`
- * if there is none. */
+/* Returns the index of the first of the `n` streams for which XREADGROUP will return an
+ * error, such as for a missing consumer group or an invalid id. Returns `n` if there is
+ * none. */
 static uint32_t first_refused(struct plan *p, const struct bytes *args, uint32_t keys,
                               uint32_t n)
 {
@@ -97,8 +98,9 @@ void streams_reply(const struct bytes *replies, uint32_t n, struct reply *out)
 {
     uint32_t found = 0;
 
-    /* The first replies are from the XPENDING checks that first_refused() added. Search
-     * backwards, so that the error of the read itself takes precedence over theirs. */
+    /* Look for an error reply. For XREADGROUP, `replies` starts with those of the
+     * XPENDING checks that first_refused() added. Search backwards, so that an error of
+     * the read itself takes precedence over an error of a check. */
     for (uint32_t i = n; i-- > 0;) {
         if (plan_tells_error(out, replies[i])) return;
         found += stream_of(replies[i], out->version).len > 0;

@@ -4,8 +4,9 @@
 
 #include "store/workbench.h"
 
-/* When take_plan() calls one of the functions below, `told` holds the command's reply for
- * absent keys. The function replaces that reply if the source key exists. */
+/* take_plan() first runs the command on an empty store, and then calls one of the
+ * functions below. So `told`, the reply for the client, initially holds the command's
+ * reply for absent keys. The function replaces that reply if the source key exists. */
 
 static void move_member(struct plan *p, const struct plan_call *call, struct reply *told)
 {
@@ -36,8 +37,9 @@ static void move_element(struct plan *p, const struct plan_call *call, struct re
     const struct bytes end = bytes_of_str(from_left ? "0" : "-1");
     const struct bytes found = plan_ask(p, "",
                                         PLAN_ARGS(BYTES_OF("LINDEX"), source, end));
-    /* An empty LRANGE checks only the type: it gives the same reply for every list and
-     * for an absent key. */
+    /* Check only that the target is a list or absent. LRANGE with an empty range gives
+     * the same reply for every list and for an absent key, so concurrent changes to the
+     * list do not invalidate the plan. */
     const struct bytes takes = plan_ask(
         p, "*0\r\n", PLAN_ARGS(BYTES_OF("LRANGE"), target, BYTES_OF("1"), BYTES_OF("0")));
     struct cursor in = cursor_of(found);
@@ -54,7 +56,9 @@ static void move_element(struct plan *p, const struct plan_call *call, struct re
  * that exists. */
 static void pop_first(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    enum { ARGS_MAX = 7 }; /* Name, timeout, numkeys, key, side, COUNT and count. */
+    /* The longest command has 7 arguments: BLMPOP timeout numkeys key side COUNT
+     * count. */
+    enum { ARGS_MAX = 7 };
     const struct command *c = call->command;
     const uint32_t first = command_next_key(c, 0, call->args, call->n_args);
     uint32_t chosen = 0, last = 0, n = 0;
@@ -100,8 +104,8 @@ bool take_is(const struct command *c)
     return planner_of(c) != NULL;
 }
 
-/* The command first runs on an empty temporary store (workbench). That reports any
- * invalid argument with the command's own error text. */
+/* The command first runs on an empty temporary store (workbench). That run validates the
+ * arguments, so that an invalid argument gets the command's own error text. */
 void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
 {
     struct workbench *w = workbench_new(p->server->mem, p->server->wall);

@@ -30,17 +30,20 @@ struct round {
     struct task *task;
     struct txn txn;
     enum forward_kind kind;
-    /* The transaction no longer waits for this attempt. call_done() frees the struct
-     * after the last reply. */
+    /* The transaction no longer waits for this attempt. call_done() frees this struct
+     * after the last shard has replied. */
     bool left;
-    /* The decision to send to shards that vote yes after `left` was set. TXN_COMMITS
-     * means that nothing is sent. */
+    /* The decision to send to shards whose yes vote arrives after the transaction has
+     * stopped waiting for this attempt (`left`). If the value is TXN_COMMITS, nothing is
+     * sent, because no decision is needed or it was already sent. */
     enum txn_end end;
     uint32_t n_out;
     /* The shard that is prepared first, so that the commands for the other shards can be
      * derived from its replies; 0 if none. */
     struct group_id first;
-    bool fitted; /* The plan has been adapted to the replies of `first`. */
+    /* The commands for the other shards have been derived again from the actual replies
+     * of the shard `first`. */
+    bool fitted;
     struct instant begun;
     struct call of[];
 };
@@ -149,23 +152,27 @@ static void round_leave(struct server *s, struct round *c, enum txn_end end)
 /* ---- starting an attempt ---- */
 
 struct transaction {
-    struct task task; /* Must be the first member. */
+    /* Must be the first member, because transaction_of() casts a pointer to it. */
+    struct task task;
     struct plan *plan;
     struct round *round; /* The current attempt; NULL between attempts. */
     bool in_turn;        /* Ask the shards one at a time, and wait for locked keys. */
     /* The shard that first refused because another transaction had locked a key, or
      * NULL. */
     struct group_state *busy;
-    /* The last shard that returned an unexpected reply, or 0. */
+    /* The last shard whose reply differed from the reply that the plan expected, or 0.
+     * The next attempt prepares this shard first. */
     struct group_id restless;
-    uint32_t reads;       /* Number of failed attempts to read without locking keys. */
-    uint32_t doubled;     /* Number of times that the retry delay has doubled. */
+    uint32_t reads; /* Number of failed attempts to read without locking keys. */
+    /* Number of times that the delay between attempts has been doubled. */
+    uint32_t doubled;
     enum error_code last; /* The reason why the last attempt failed. */
     struct instant begins, ends;
     /* Start time of the transaction, so that each attempt computes the same expiry
      * times. */
     struct wall wall;
-    /* A reply that the plan depends on has differed from the expected one. */
+    /* In an earlier attempt, a shard's reply from which the plan derives other commands
+     * differed from the reply that the plan expected. */
     bool unstable;
 };
 
@@ -194,8 +201,9 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
     const struct plan_part *part = &x->plan->parts[i];
 
     buf_put(&r->body, part->watches.at, part->watches.len);
-    /* This is the second read of a read-only transaction. Watch each key with the log
-     * index of its last change, as the first read (FORWARD_LOOK) returned it. */
+    /* FORWARD_EXEC is the second read of a read-only transaction, which checks that no
+     * key has changed. Watch each key with the log index of its last change, as the first
+     * read (FORWARD_LOOK) returned it. */
     if (r->kind == FORWARD_EXEC) {
         struct cursor keys = cursor_of(buf_bytes(&part->keys));
         struct forward f = {.n_watches = part->n_keys, .watches = keys};
@@ -205,18 +213,19 @@ static void put_watches(struct request *r, const struct transaction *x, uint32_t
             struct forward_watch w;
             forward_next_watch(&f, &w);
             const bool there = get_u64(&changes, &w.change.v);
-            check(there); /* look_done() has checked the length. */
+            /* look_done() has checked that the reply has a log index for every key. */
+            check(there);
             forward_put_watch(&r->body, &w);
         }
     }
     if (r->kind == FORWARD_LOOK) buf_put(&r->body, part->keys.at, part->keys.len);
 }
 
-/* Returns the latest time at which the shards may evaluate this attempt; 0 lets each
- * leader use its own clock. A fixed time makes replies the same in each attempt, and
- * keeps a key that moves between shards from expiring on the way. The time is sent only
- * where one of these matters, because it shortens the TTLs that the transaction sets if
- * this server's clock is behind. */
+/* Returns the latest wall-clock time that the shards may use to evaluate this attempt; 0
+ * lets each leader use its own clock. A fixed time has two benefits: replies are the same
+ * in each attempt, and a key that moves between shards cannot expire on the way. The time
+ * is sent only if the plan needs one of these benefits, because it shortens the TTLs that
+ * the transaction sets if this server's clock is behind. */
 static int64_t evaluation_limit_ms(const struct transaction *x)
 {
     const struct plan *p = x->plan;
@@ -291,8 +300,9 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     request_submit(s, r);
 }
 
-/* Records the current leader term of each shard (X1 in transact.h). Returns false if a
- * leader is unknown. */
+/* Records the current leader term of each shard. Every PREPARE must name a term that was
+ * known before the attempt's first PREPARE was sent (X1 in transact.h). Returns false if
+ * a leader is unknown. */
 static bool know_terms(struct server *s, struct transaction *x, struct round *c)
 {
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
@@ -402,7 +412,8 @@ static void note_positions(const struct transaction *x)
         client_ctx_note(client_ctx, c->txn.groups[i], c->of[i].position, x->plan->writes);
 }
 
-/* Returns the size of the header that precedes the array of replies in a LOOK reply. */
+/* Returns the size of the header in shard i's reply to the first read of a read-only
+ * transaction (FORWARD_LOOK). The array of command replies follows that header. */
 static size_t look_head(const struct transaction *x, uint32_t i)
 {
     return TXN_LOOK_HEAD + x->plan->parts[i].n_keys * sizeof(uint64_t);
@@ -509,8 +520,8 @@ static bool answer(struct server *s, struct transaction *x)
     }
     if (news) return replan(s, x);
     const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
-    /* The replies come from sennit servers that support this request, so they must match
-     * the plan. */
+    /* Joining the shards' replies cannot fail. They come from sennit servers that support
+     * cross-shard transactions, so they match the plan's commands. */
     check(joined);
     note_positions(x);
     if (x->task.answer->client_ctx != NULL)
@@ -593,7 +604,9 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
                        reply.len > 0;
 
     if (x->round->kind == FORWARD_EXEC && reply.len > 0 && reply.at[0] != '-') {
-        x->reads++; /* A key has changed since the first read. */
+        /* The second read of a read-only transaction found that a key has changed since
+         * the first read, so the transaction is retried. */
+        x->reads++;
         return retry(s, x, ERROR_TXNABORT);
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
@@ -638,7 +651,8 @@ static bool look_done(struct server *s, struct transaction *x)
 
     for (uint32_t i = 0; i < c->txn.n_groups; i++) {
         const struct buf *reply = &c->of[i].reply;
-        /* A server that supports LOOK always sends this header. */
+        /* The reply must start with the full header, because every server that supports
+         * FORWARD_LOOK sends one. */
         check(reply->len > look_head(x, i));
         unchanged = unchanged && load_u64le(reply->at + 1) / 2 >= s->now.ns - c->begun.ns;
     }
@@ -649,9 +663,10 @@ static bool look_done(struct server *s, struct transaction *x)
     return false;
 }
 
-/* Makes the plan again with the replies of the first shard, which is prepared while no
- * other shard has been asked. Returns false if the attempt cannot continue because the
- * new plan has different shards, or different commands for the first shard. */
+/* Makes the plan again with the actual replies of the shard that was prepared first
+ * (c->first). At this point no other shard has been asked. Returns false if the attempt
+ * cannot continue because the new plan has different shards, or different commands for
+ * the shard that is already prepared. */
 static bool fit_to_first(struct transaction *x)
 {
     struct round *c = x->round;
@@ -680,8 +695,9 @@ static bool has_earlier(const struct pending_reply *own)
     const struct pending_reply *a = own->client_ctx != NULL ? own->client_ctx->answers
                                                             : own;
 
-    /* Skip pending replies with the same command number. An EXEC that is split into
-     * several steps keeps its own reply open in front of each step's reply. */
+    /* Skip the pending replies that belong to the same client command as `own`. An EXEC
+     * that runs in several steps has a pending reply of its own, queued before the reply
+     * of each step. That reply is not an earlier request. */
     while (a != own && (a->state == PENDING_REPLY_READY || a->command == own->command))
         a = a->next;
     return a != own;

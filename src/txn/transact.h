@@ -42,10 +42,12 @@ void doubt_sweep(struct server *s, struct group_state *gs);
 /* Statistics on prepared transactions in the shards that this server leads. */
 struct doubts {
     uint32_t prepared; /* Prepared transactions, which hold locks on keys. */
-    uint32_t late;     /* Those that have been prepared for a second or more. */
+    /* Number of prepared transactions that have awaited their outcome for a second or
+     * more. */
+    uint32_t late;
     uint32_t n_groups;
-    /* Up to 8 of the shards that have not reported their state for the `late`
-     * transactions. */
+    /* Up to 8 of the other participating shards that have not reported their state of a
+     * transaction counted in `late`. */
     struct group_id groups[8];
 };
 /* Returns the current statistics on prepared transactions. */

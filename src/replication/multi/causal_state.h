@@ -262,7 +262,7 @@ static inline bool causal_is_early(const struct causal *c, int64_t time, struct 
     return time > wall.ms * 1000 + c->config.ahead_us_max;
 }
 
-/* --- causal.c --- */
+/* ---- causal.c ---- */
 /* Returns the peer with this server id, or NULL if there is none. */
 struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id);
 /* Returns true if time `at_ns` has been reached. Otherwise requests a wakeup at that time
@@ -273,7 +273,7 @@ bool causal_due(struct causal *c, uint64_t at_ns);
 void causal_post(struct causal *c, struct causal_peer *p, size_t at, size_t len,
                  const struct far *far);
 
-/* --- stamp.c --- */
+/* ---- stamp.c ---- */
 /* Decodes the header (struct stamp) at the start of the log entry `payload`, like
  * stamp_decode(). Returns false if the header is missing or malformed. */
 MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew,
@@ -282,7 +282,7 @@ MUST_USE bool causal_read_stamp(struct bytes payload, struct vector *grew,
  * must have a valid header. */
 struct dot causal_dot_of(struct bytes payload);
 
-/* --- spans.c --- */
+/* ---- spans.c ---- */
 /* Appends an empty element to c->spans, for the range of the log that starts at index
  * `from`, and returns the element. Each element summarizes the writes in its range. */
 struct causal_span *causal_span_new(struct causal *c, struct log_index from);
@@ -299,11 +299,11 @@ bool causal_lacks(const struct causal *c, const struct causal_peer *p,
 struct log_index causal_first_for(const struct causal *c, const struct causal_peer *p,
                                   struct log_index from);
 
-/* --- checkpoint.c --- */
+/* ---- checkpoint.c ---- */
 /* Restores the state written by causal_save(). Returns false if `saved` is malformed. */
 MUST_USE bool causal_load(struct causal *c, struct bytes saved, struct log_index base);
 
-/* --- send.c --- */
+/* ---- send.c ---- */
 /* Queues at most one ENTRIES message for each connected peer. */
 void causal_send(struct causal *c);
 /* Stops counting entries as in flight to peer `p` if the peer's version vector now
@@ -313,7 +313,7 @@ void causal_send_heard(struct causal *c, struct causal_peer *p);
  * sent all entries that it lacks, whichever replica wrote them. Always returns true. */
 bool causal_send_all(struct causal *c, struct causal_peer *p);
 
-/* --- receive.c --- */
+/* ---- receive.c ---- */
 /* Handles the body of an ENTRIES message by delivering or buffering each entry. Returns
  * false if the message is malformed. */
 MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
@@ -321,7 +321,7 @@ MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor
 /* Discards all received entries that are still waiting for delivery. */
 void causal_take_none(struct causal *c);
 
-/* --- message.c --- */
+/* ---- message.c ---- */
 /* Returns the sum of the random process ids (causal_config.start) of all replicas, as far
  * as this replica knows them. The sum changes when any replica restarts. */
 uint64_t causal_starts(const struct causal *c);
@@ -333,7 +333,7 @@ int64_t causal_clock(struct causal *c, struct wall wall);
  * sets *cut to a peer whose checkpoint must be fetched instead. */
 void causal_tell(struct causal *c, struct wall wall, struct server_id *cut);
 
-/* --- settled.c --- */
+/* ---- settled.c ---- */
 /* Runs the protocol that decides when tombstones can be removed (causal stability).
  * `forgets` is true if any are waiting for removal. Returns true if c->settled has
  * advanced. */

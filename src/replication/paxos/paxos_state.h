@@ -274,7 +274,7 @@ static inline bool paxos_keeps(const struct paxos *p, enum paxos_rule rule)
     return LIKELY(p->config.without != rule);
 }
 
-/* --- paxos.c --- */
+/* ---- paxos.c ---- */
 /* Returns the state of hash slot `number`, and creates the state if necessary. */
 struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number);
 /* Returns true if the set `members` is a quorum: a majority of the member list, and
@@ -292,7 +292,7 @@ struct paxos_ticket *paxos_ticket(struct paxos *p);
  * already called paxos_drop(). */
 void paxos_settle(struct paxos *p, struct paxos_ticket *t, enum paxos_outcome outcome);
 
-/* --- message.c --- */
+/* ---- message.c ---- */
 /* Queues a message to the member at position `to`, unless that member is disconnected. */
 void paxos_say(struct paxos *p, uint32_t to, const struct paxos_heard *m);
 /* Queues an ACCEPT that carries the log entry `payload`. */
@@ -307,12 +307,12 @@ void paxos_give(struct paxos *p, struct paxos_out *out);
 /* Discards the queued messages, which the caller has sent or no longer needs. */
 void paxos_given(struct paxos *p);
 
-/* --- acceptor.c --- */
+/* ---- acceptor.c ---- */
 /* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or ASK request. Returns false if the
  * request is malformed. */
 bool paxos_answer(struct paxos *p, const struct paxos_heard *m);
 
-/* --- proposer.c --- */
+/* ---- proposer.c ---- */
 /* Handles a reply to one of this server's requests. Always returns true. */
 bool paxos_hear(struct paxos *p, const struct paxos_heard *m);
 /* Handles another server's request to give up a hash slot (ASK). Gives up the slot once
@@ -342,7 +342,7 @@ void paxos_tell_again(struct paxos *p, uint32_t member);
  * the write's handle (ticket), or 0 if the log is full. */
 uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
 
-/* --- survey.c --- */
+/* ---- survey.c ---- */
 /* Handles a SURVEY request, which asks for this server's ballots in a range of hash
  * slots. Returns false if the request is malformed. */
 bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m);

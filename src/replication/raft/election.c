@@ -207,7 +207,7 @@ void raft_elect_on_vote(struct raft *raft, const struct raft_msg *msg)
     reply(raft, msg, RAFT_VOTE_REPLY, raft->state.term, granted);
 }
 
-/* --- campaigning --- */
+/* ---- campaigning ---- */
 
 static void request_votes(struct raft *raft, enum raft_msg_kind kind, struct term term)
 {

@@ -75,11 +75,11 @@ static void differs_below_commit(struct raft *raft, const struct raft_msg *msg,
     raft->apart_upto.v = raft->log.mem_first.v - 1;
 }
 
-/* Handles a conflict with the leader's log whose first index cannot be found, because
- * that part of our log has been compacted. All entries after the last compacted index
- * (log.base) count as conflicting. Compacted entries may be lost too, which
- * `apart_unknown` records. Index 1 cannot be lost, because that entry is the same on all
- * replicas of a group. */
+/* Handles a conflict with the leader's log when the first conflicting index cannot be
+ * found, because that part of our log has been compacted. After a forced failover, all
+ * entries after the last compacted index (log.base) then count as lost. Compacted entries
+ * may be lost too, so `apart_unknown` is set to log.base. That is unnecessary if only
+ * index 1 was compacted, because that entry is the same on all replicas of a group. */
 static void cant_compare(struct raft *raft, const struct raft_msg *msg)
 {
     differs_below_commit(raft, msg, raft->log.base);
@@ -191,9 +191,11 @@ static void note_stamp(struct raft *raft, const struct raft_msg *msg)
 
     if (msg->last.v > raft->leader_last.v) raft->leader_last = msg->last;
     if (msg->stamp_ns <= newest || msg->stamp_ns > raft->now.ns) return;
-    /* Each stored timestamp waits until the log index stored with it has been applied. If
-     * the array is full, replace the newest timestamp. Dropping the oldest instead could
-     * keep a slow follower from ever reaching the index of any stored timestamp. */
+    /* Store the timestamp that the leader echoed, together with the leader's last log
+     * index. Once that index is applied, our state is known to be at least as recent as
+     * the timestamp. If the array is full, replace the newest timestamp. Dropping the
+     * oldest instead could keep a slow follower from ever reaching the index of any
+     * stored timestamp. */
     if (raft->n_stamps == RAFT_STAMPS_MAX) raft->n_stamps--;
     raft->stamps[raft->n_stamps++] = (struct raft_stamp){msg->stamp_ns, msg->last};
     raft_follow_applied(raft);
@@ -210,8 +212,9 @@ void raft_follow_applied(struct raft *raft)
     memmove(raft->stamps, raft->stamps + n, raft->n_stamps * sizeof *raft->stamps);
 }
 
-/* Returns false if the in-memory log is over its limit and committed entries are still
- * waiting to be applied. New entries are then rejected, and the leader resends them. */
+/* Returns true if this follower has memory for more log entries. Returns false if the
+ * in-memory log is over its limit and committed entries are still waiting to be applied.
+ * New entries are then rejected, and the leader resends them. */
 static bool has_room(const struct raft *raft)
 {
     return raft->log.bytes <= raft->settings.log_bytes_max ||
@@ -269,7 +272,7 @@ void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg)
     if (msg->flags & RAFT_IDLE) raft_idle_follow(raft, msg);
 }
 
-/* --- snapshots --- */
+/* ---- snapshots ---- */
 
 void raft_follow_on_snapshot(struct raft *raft, const struct raft_msg *msg)
 {
@@ -330,7 +333,7 @@ void raft_follow_on_installed(struct raft *raft, const struct raft_event *event)
     }
 }
 
-/* --- replies to the leader --- */
+/* ---- replies to the leader ---- */
 
 static void emit_ack(struct raft *raft, struct log_index match, uint64_t after)
 {
@@ -368,7 +371,9 @@ static void emit_refusal(struct raft *raft)
     };
 }
 
-/* Returns true if the acknowledgement may be delayed and batched (ACK async only). */
+/* Returns true if this follower may delay its AppendEntries reply, to acknowledge several
+ * requests together. That is allowed only in a keyspace with the option ACK async, where
+ * no client waits for followers. */
 static bool may_wait(const struct raft *raft)
 {
     if (raft->ack.at_once || raft->ack.reject || raft->ack.large) return false;
@@ -377,10 +382,11 @@ static bool may_wait(const struct raft *raft)
            raft_answers_at_once(raft);
 }
 
-/* Returns the latest time for sending a delayed acknowledgement. That time is three times
- * the usual delay (RAFT_UNHURRIED_NS), so that normally the next AppendEntries request
- * triggers the acknowledgement before the timer does. A timer shorter than one kernel
- * tick would cost as much CPU time as the message that the delay saves. */
+/* Returns the latest time at which this follower must send an AppendEntries reply that it
+ * has delayed for batching. The limit is three times the usual delay (RAFT_UNHURRIED_NS),
+ * so that normally the next request triggers the reply before the timer does. A timer
+ * shorter than one kernel tick would cost as much CPU time as the message that the delay
+ * saves. */
 struct instant raft_follow_wake(const struct raft *raft)
 {
     return (struct instant){raft->ack.due ? raft->ack_sent.ns + 3 * RAFT_UNHURRIED_NS

@@ -67,8 +67,8 @@ void raft_idle_on_iteration(struct raft *raft)
     raft->woken = false;
 }
 
-/* Returns true if `msg` is a duplicate of the append with RAFT_IDLE that made this
- * follower idle. */
+/* Returns true if `msg` is a duplicate of the leader's final heartbeat (an AppendEntries
+ * request with the flag RAFT_IDLE), which made this follower idle. */
 static bool is_duplicate_idle_append(const struct raft *raft, const struct raft_msg *msg)
 {
     return msg->kind == RAFT_APPEND && msg->from.v == raft->leader.v &&
@@ -126,8 +126,9 @@ static uint64_t quiet_at(const struct raft *raft)
     return raft->busy_at.ns + raft->settings.idle_after_ns;
 }
 
-/* This function is called once per event loop iteration, after the leader has updated its
- * commit index and read rounds. */
+/* Returns true if the leader has no work left and should make the group idle, which stops
+ * its heartbeats. This function is called once per event loop iteration, after the leader
+ * has updated its commit index and its confirmed ReadIndex reads. */
 bool raft_idle_is_due(const struct raft *raft)
 {
     if (raft->quiet || raft->settings.idle_after_ns == 0) return false;
@@ -158,7 +159,9 @@ void raft_idle_follow(struct raft *raft, const struct raft_msg *msg)
     if (msg->index.v != raft->log.last.v || !is_settled(raft)) return;
     if (raft->read_asked != raft->read_answered || raft->ack.reject) return;
     raft->quiet = true;
-    raft->ack = (struct raft_ack){0}; /* The idle leader expects no reply. */
+    /* Drop the pending AppendEntries reply. The leader is now idle and expects no
+     * reply. */
+    raft->ack = (struct raft_ack){0};
 }
 
 void raft_idle_on_peer_up(struct raft *raft, struct server_id id)
@@ -206,15 +209,21 @@ void raft_idle_verify(const struct raft *raft)
 {
     if (!raft->quiet) return;
 
+    /* An idle replica is the leader or knows the leader. Its whole log is committed and
+     * durable, it has no pending disk write or leadership transfer, and it is not
+     * awaiting repair after a data loss (I11 in raft_state.h). */
     check(raft->role == RAFT_LEADER ||
-          (raft->role == RAFT_FOLLOWER && raft->leader.v != 0)); /* I11 */
-    check(raft->commit.v == raft->log.last.v);                   /* I11 */
-    check(raft->durable.v == raft->log.last.v);                  /* I11 */
-    check(raft->n_writes == 0 && !raft->state_dirty);            /* I11 */
-    check(raft_trust_counts(raft->state.trust));                 /* I11 */
-    check(raft->transfer_to.v == 0);                             /* I11 */
+          (raft->role == RAFT_FOLLOWER && raft->leader.v != 0));
+    check(raft->commit.v == raft->log.last.v);
+    check(raft->durable.v == raft->log.last.v);
+    check(raft->n_writes == 0 && !raft->state_dirty);
+    check(raft_trust_counts(raft->state.trust));
+    check(raft->transfer_to.v == 0);
     if (raft->role != RAFT_LEADER) return;
-    check(raft_is_ready(raft) && raft->confirmed == raft->round); /* I12 */
-    for (uint32_t i = 0; i < raft->n_peers; i++)                  /* I12 */
+    /* An idle leader has committed an entry of its term, and no read is waiting for a
+     * round of heartbeats (I12 in raft_state.h). */
+    check(raft_is_ready(raft) && raft->confirmed == raft->round);
+    /* Every connected member has the idle leader's whole log (I12 in raft_state.h). */
+    for (uint32_t i = 0; i < raft->n_peers; i++)
         check(raft->peers[i].gone || raft->peers[i].match.v == raft->log.last.v);
 }

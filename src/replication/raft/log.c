@@ -391,8 +391,9 @@ void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max)
     drop_behind(log);
 }
 
-/* Copies the remaining entries, at most LOG_REST_BYTES, into allocations of exactly the
- * required size and frees the old ones. */
+/* Minimizes the memory of an idle group's log. Copies the entries that are still in
+ * memory, at most LOG_REST_BYTES, into allocations of exactly the required size and frees
+ * the old allocations. */
 static void repack(struct log *log)
 {
     const uint64_t n = count_in_memory(log);
@@ -472,7 +473,8 @@ static uint32_t run_of(const struct log *log, struct log_index index)
     const struct log_run *runs = log->runs + log->runs_head;
     uint32_t lo = 0, hi = log->n_runs - 1;
 
-    if (runs[hi].from.v <= index.v) return hi; /* The common case. */
+    /* Check the newest term first, because most lookups are for recent entries. */
+    if (runs[hi].from.v <= index.v) return hi;
     while (lo < hi) {
         const uint32_t mid = lo + (hi - lo + 1) / 2;
         if (runs[mid].from.v <= index.v)

@@ -37,7 +37,8 @@ enum { LOG_SPARE_MAX = 4, LOG_REST_BYTES = 2048, LOG_REST_STEP = 4 << 20 };
 enum { LOG_PIECE = MEM_PART / sizeof(struct raft_entry) };
 static_assert(LOG_PIECE * sizeof(struct raft_entry) == MEM_PART, "a piece is a part");
 
-/* Consecutive entries with the same term, from index `from` up to the next run. */
+/* A run of consecutive log entries with the same term. The run starts at index `from` and
+ * ends before the start of the next run. */
 struct log_run {
     struct log_index from;
     struct term term;
@@ -45,7 +46,8 @@ struct log_run {
 
 struct log_chunk {
     struct log_chunk *next, *prev;
-    struct log_index first; /* The first entry whose payload is in this chunk. */
+    /* The index of the first log entry whose payload is stored in this buffer. */
+    struct log_index first;
     /* The reference-counted buffer that holds the large payload of entry `first`, or NULL
      * if the payloads are in `data`. */
     struct block *block;
@@ -77,7 +79,9 @@ struct log {
 
     struct log_chunk *oldest, *newest, *spare;
     uint32_t n_spare;
-    uint64_t bytes; /* The sum of log_cost() over the entries in memory. */
+    /* The total size of the entries in memory: their payloads plus one struct raft_entry
+     * each (log_cost()). */
+    uint64_t bytes;
 };
 
 /* Initializes an empty log whose first entry will be base + 1. */
@@ -90,8 +94,8 @@ void log_free(struct log *log);
  * that block and is referenced instead of copied. */
 struct log_index log_append(struct log *log, struct term term, enum raft_entry_kind kind,
                             struct bytes payload, struct block *block);
-/* Appends an entry of which only the term is recorded, as if the entry had already been
- * evicted. The log must have no entries in memory. */
+/* Appends an entry of which only the term is recorded, like an old entry whose payload is
+ * only on disk. The log must have no entries in memory. */
 void log_pass(struct log *log, struct term term);
 /* Prepends the terms in `before` to `log`, so that `log` also knows the terms of those
  * older entries. The last index of `before` must be log->base, the index just before the
@@ -102,9 +106,10 @@ void log_truncate(struct log *log, struct log_index last);
 /* Evicts the oldest entries from memory until at most `bytes_max` bytes remain, but
  * evicts no entry after index `upto`. */
 void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max);
-/* Shrinks the log of an idle group to at most LOG_REST_BYTES in memory and frees all
- * spare capacity. To limit its running time, one call evicts about LOG_REST_STEP bytes.
- * Returns false if another call is needed. */
+/* Reduces the memory use of an idle Raft group's log: evicts entries until at most
+ * LOG_REST_BYTES remain in memory, and frees all spare capacity. To limit its running
+ * time, one call evicts about LOG_REST_STEP bytes. Returns false if another call is
+ * needed. */
 MUST_USE bool log_rest(struct log *log);
 /* Removes all entries up to and including index `base`, which must be between log->base
  * and log->last. */
@@ -126,8 +131,8 @@ const struct raft_entry *log_at(const struct log *log, struct log_index index);
  * entries may follow after those *n. */
 const struct raft_entry *log_slice(const struct log *log, struct log_index index,
                                    uint64_t *n);
-/* Returns the size with which an entry counts towards byte limits: its payload plus its
- * descriptor. */
+/* Returns the number of bytes that an entry with this payload counts towards memory
+ * limits: the payload's length plus the size of struct raft_entry. */
 uint64_t log_cost(struct bytes payload);
 
 /* Checks the consistency of the data structure and aborts on failure. */

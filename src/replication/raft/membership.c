@@ -56,7 +56,7 @@ struct raft_progress *raft_member_find(const struct raft *raft, struct server_id
     return NULL;
 }
 
-/* --- quorums --- */
+/* ---- quorums ---- */
 
 /* One voter set of a configuration, with its quorum rules. */
 struct set {
@@ -160,10 +160,13 @@ uint64_t raft_member_quorum(const struct raft *raft, enum raft_count what)
     return v < v_old ? v : v_old;
 }
 
-/* --- replies before commit (MODE primary) --- */
+/* ---- replies before commit (MODE primary) ---- */
 
-/* Returns true if the leader waits for `learner` before replying to a write, in a group
- * with a single voter. Under ACK all, the leader does not wait for a new learner that is
+/* Returns true if the leader counts `learner` among the followers that it waits for
+ * before replying to a write. This applies to a MODE primary group with a single voter,
+ * whose followers are all learners.
+ *
+ * With the keyspace option ACK all, the leader does not wait for a new learner that is
  * still receiving its initial data, which can take long. That loses no redundancy,
  * because the member that the new learner replaces stays in the group until the learner
  * has caught up. */
@@ -276,7 +279,7 @@ bool raft_member_can_ack(const struct raft *raft)
     return heard >= (c->rules.ack == RAFT_ACK_ALL ? all : c->rules.ack);
 }
 
-/* --- votes --- */
+/* ---- votes ---- */
 
 /* Counts the votes of one voter set. The candidate wins with a quorum of voters that have
  * lost no data, or with the votes of all voters; see "Power loss" in trust.h. Sets
@@ -332,7 +335,7 @@ bool raft_member_is_unsure(const struct raft *raft)
     return tally_all(raft, &unsure) == RAFT_TALLY_WON && unsure;
 }
 
-/* --- the array of peers --- */
+/* ---- the array of peers ---- */
 
 static void add_peer(struct raft *raft, struct raft_progress *fresh, uint32_t *n,
                      struct server_id id)
@@ -396,7 +399,7 @@ static void rebuild_peers(struct raft *raft)
     raft->n_peers = n;
 }
 
-/* --- the list of configurations --- */
+/* ---- the list of configurations ---- */
 
 static struct server_id *put_ids(struct server_id *at, const struct server_id *ids,
                                  uint16_t n)
@@ -438,7 +441,8 @@ static void push(struct raft *raft, struct log_index index,
                  const struct raft_config *config)
 {
     if (raft->n_configs == raft->configs_cap) {
-        /* Grow by one, since there are rarely more than two configurations. */
+        /* Grow the array by one element, because it rarely holds more than two
+         * configurations. */
         const uint32_t cap = raft->configs_cap + 1;
         raft->configs = mem_resize(raft->mem, raft->configs,
                                    raft->configs_cap * sizeof *raft->configs,
@@ -469,7 +473,8 @@ void raft_member_appended(struct raft *raft, const struct raft_entry *entry)
     struct raft_config config;
     const bool sound = raft_config_decode(entry->payload, &config);
 
-    /* Entries from peers and from disk were validated before they were appended. */
+    /* Decoding the configuration cannot fail, because entries from peers and from disk
+     * were validated before they were appended. */
     check(sound);
     push(raft, entry->index, &config);
     rebuild_peers(raft);
@@ -545,7 +550,7 @@ struct log_index raft_placed_at(const struct raft *raft)
                                                               : (struct log_index){0};
 }
 
-/* --- membership changes --- */
+/* ---- membership changes ---- */
 
 static void propose(struct raft *raft, const struct raft_config *config)
 {

@@ -10,7 +10,7 @@
  * entries that have already been applied. */
 enum { LOG_ROOM_PART = 32 };
 
-/* --- pending disk writes --- */
+/* ---- pending disk writes ---- */
 
 static struct raft_write *write_at(const struct raft *raft, uint32_t nth)
 {
@@ -67,7 +67,7 @@ static void on_durable(struct raft *raft, uint64_t mark)
     }
 }
 
-/* --- appending to the log --- */
+/* ---- appending to the log ---- */
 
 struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
                              struct term term, struct bytes payload, struct block *block)
@@ -106,7 +106,7 @@ static void clamp(struct raft *raft, struct log_index last)
         if (write_at(raft, i)->upto.v > last.v) write_at(raft, i)->upto = last;
 }
 
-/* --- entries that a new leader overwrites --- */
+/* ---- entries that a new leader overwrites ---- */
 
 bool raft_answers_early(const struct raft *raft)
 {
@@ -139,7 +139,8 @@ void raft_note_discarded(struct raft *raft, struct log_index kept)
             raft->discarded_cap = cap;
         }
         raft->discarded[raft->n_discarded] = *e;
-        /* The payload is copied below. */
+        /* buf_put() below copies the payload, so the saved entry holds no reference to
+         * the payload's original buffer (block). */
         raft->discarded[raft->n_discarded++].block = NULL;
         buf_put(&raft->discarded_bytes, e->payload.at, e->payload.len);
     }
@@ -156,8 +157,8 @@ static void give_discarded(struct raft *raft, struct raft_out *out)
         struct raft_entry e = raft->discarded[i];
         e.payload.at = at;
         at += e.payload.len;
-        /* Skip an entry that is back in the log. Another leader may have sent the entry
-         * again after the truncation. */
+        /* Do not report an entry as discarded if it is in the log again. Another leader
+         * may have resent the entry after the truncation. */
         if (raft->apart || log_term_at(&raft->log, e.index).v != e.term.v)
             raft->discarded[n++] = e;
     }
@@ -200,7 +201,7 @@ bool raft_is_ready(const struct raft *raft)
     return raft->role == RAFT_LEADER && raft->commit.v >= raft->noop_index.v;
 }
 
-/* --- messages --- */
+/* ---- messages ---- */
 
 struct raft_msg *raft_emit(struct raft *raft)
 {
@@ -346,7 +347,7 @@ static void on_message(struct raft *raft, const struct raft_msg *msg)
     }
 }
 
-/* --- other events --- */
+/* ---- other events ---- */
 
 static bool is_active(const struct raft *raft, const struct raft_progress *peer)
 {
@@ -386,7 +387,8 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
     if (upto <= raft->log.base.v) return;
     log_compact(&raft->log, (struct log_index){upto});
     raft_member_compacted(raft);
-    /* The checkpoint has made these entries durable. */
+    /* The compacted entries count as durable even if their log write has not completed,
+     * because the checkpoint on disk includes them. */
     if (raft->durable.v < upto) raft->durable.v = upto;
     if (raft->unwritten.v > 0 && raft->unwritten.v <= upto)
         raft->unwritten.v = upto < raft->log.last.v ? upto + 1 : 0;
@@ -486,7 +488,7 @@ struct log_index raft_propose(struct raft *raft, struct bytes payload,
     return raft_append(raft, RAFT_COMMAND, raft->state.term, payload, block);
 }
 
-/* --- the end of an event loop iteration --- */
+/* ---- the end of an event loop iteration ---- */
 
 static void lead(struct raft *raft)
 {
@@ -682,7 +684,7 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     raft_verify(raft);
 }
 
-/* --- creation and destruction --- */
+/* ---- creation and destruction ---- */
 
 struct raft *raft_new(const struct raft_settings *settings,
                       const struct raft_start *start)
@@ -709,7 +711,8 @@ struct raft *raft_new(const struct raft_settings *settings,
     raft->discarded_bytes = buf_new(raft->mem);
     log_init(&raft->log, raft->mem, start->base, start->base_term);
     raft->commit = raft->applied = raft->durable = raft->verified = start->base;
-    /* The index applied before the restart is unknown until raft_restored(). */
+    /* `once` is an upper bound on the log index that this replica had applied before its
+     * restart. Assume the maximum until raft_restored() computes the bound. */
     raft->once.v = UINT64_MAX;
     raft_member_init(raft, &start->config);
     raft_own_up_to_term(raft, start->base_term);
@@ -742,7 +745,7 @@ void raft_free(struct raft *raft)
     mem_free(mem, raft, sizeof *raft);
 }
 
-/* --- status and invariant checks --- */
+/* ---- status and invariant checks ---- */
 
 void raft_info(const struct raft *raft, struct raft_info *out)
 {
@@ -856,23 +859,32 @@ static void verify_peers(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *peer = &raft->peers[i];
-        check(peer->match.v < peer->next.v);                        /* I7 */
-        check(peer->next.v <= raft->log.last.v + 1);                /* I7 */
-        check(peer->inflight_count <= raft->settings.inflight_max); /* I10 */
+        /* For every peer of a leader, matchIndex < nextIndex <= last log index + 1 (I7 in
+         * raft_state.h). */
+        check(peer->match.v < peer->next.v);
+        check(peer->next.v <= raft->log.last.v + 1);
+        /* At most inflight_max AppendEntries requests to the peer are unacknowledged (I10
+         * in raft_state.h). */
+        check(peer->inflight_count <= raft->settings.inflight_max);
     }
 }
 
 static void verify_lists(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_writes; i++) {
-        check(write_at(raft, i)->upto.v <= raft->log.last.v);                   /* I3 */
-        check(i == 0 || write_at(raft, i - 1)->mark < write_at(raft, i)->mark); /* I3 */
+        /* No pending disk write covers an index beyond the end of the log, and the
+         * writes' sequence numbers (marks) increase (I3 in raft_state.h). */
+        check(write_at(raft, i)->upto.v <= raft->log.last.v);
+        check(i == 0 || write_at(raft, i - 1)->mark < write_at(raft, i)->mark);
     }
     for (uint32_t i = 0; i < raft->n_configs; i++) {
         const struct log_index at = raft->configs[i].index;
-        check(i > 0 ? at.v > raft->log.base.v : at.v <= raft->applied.v); /* I9 */
-        check(at.v <= raft->log.last.v);                                  /* I9 */
-        check(i == 0 || raft->configs[i - 1].index.v < at.v);             /* I9 */
+        /* The configurations are ordered by log index, and none is beyond the end of the
+         * log. The first has been applied, and the others are in entries that have not
+         * been compacted (I9 in raft_state.h). */
+        check(i > 0 ? at.v > raft->log.base.v : at.v <= raft->applied.v);
+        check(at.v <= raft->log.last.v);
+        check(i == 0 || raft->configs[i - 1].index.v < at.v);
     }
 }
 
@@ -881,19 +893,31 @@ void raft_verify(const struct raft *raft)
     const bool stands = raft->role == RAFT_CANDIDATE || raft->role == RAFT_LEADER;
     const enum raft_trust trust = raft->state.trust;
 
-    check(raft->log.base.v <= raft->applied.v);                             /* I1 */
-    check(raft->applied.v <= raft->commit.v);                               /* I1 */
-    check(raft->commit.v <= raft->log.last.v);                              /* I1 */
-    check(raft->log.base.v <= raft->durable.v);                             /* I2 */
-    check(raft->durable.v <= raft->log.last.v);                             /* I2 */
-    check(log_term_at(&raft->log, raft->log.last).v <= raft->state.term.v); /* I5 */
-    check(raft->verified.v <= raft->log.last.v);                            /* I6 */
-    check(!stands || raft->state.vote.v == raft->settings.self.v);          /* I8 */
-    check(!stands || raft_trust_elects(trust));                             /* I8 */
-    check(raft->role != RAFT_LEADER || raft_trust_counts(trust));           /* I8 */
+    /* Only applied entries are compacted, only committed entries are applied, and the
+     * commit index is within the log (I1 in raft_state.h). */
+    check(raft->log.base.v <= raft->applied.v);
+    check(raft->applied.v <= raft->commit.v);
+    check(raft->commit.v <= raft->log.last.v);
+    /* The durable index is between the last compacted index and the end of the log (I2 in
+     * raft_state.h). */
+    check(raft->log.base.v <= raft->durable.v);
+    check(raft->durable.v <= raft->log.last.v);
+    /* The last entry's term is at most the current term (I5 in raft_state.h). */
+    check(log_term_at(&raft->log, raft->log.last).v <= raft->state.term.v);
+    /* The index up to which the log is known to match the leader's is within the log (I6
+     * in raft_state.h). */
+    check(raft->verified.v <= raft->log.last.v);
+    /* A candidate or leader has voted for itself. A candidate has lost no data that would
+     * bar it from elections, and a leader is not awaiting repair after any data loss (I8
+     * in raft_state.h). */
+    check(!stands || raft->state.vote.v == raft->settings.self.v);
+    check(!stands || raft_trust_elects(trust));
+    check(raft->role != RAFT_LEADER || raft_trust_counts(trust));
     if (raft->role == RAFT_LEADER) {
+        /* The no-op entry with which this leader began has the current term, unless that
+         * entry has been compacted (I4 in raft_state.h). */
         check(log_term_at(&raft->log, raft->noop_index).v == raft->state.term.v ||
-              raft->noop_index.v < raft->log.base.v); /* I4 */
+              raft->noop_index.v < raft->log.base.v);
         verify_peers(raft);
     }
     raft_idle_verify(raft);

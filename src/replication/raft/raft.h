@@ -238,9 +238,9 @@ struct raft_msg {
     /* In an append reply, the send time on the follower's clock. Later appends echo the
      * value, which lets the follower measure its staleness. */
     uint64_t stamp_ns;
-    /* In an AppendEntries request that echoes a follower's stamp_ns, the leader's last
-     * log index. Once the follower has applied this index, its state is at least as
-     * recent as stamp_ns. */
+    /* In an AppendEntries request, the leader's last log index. The request also echoes
+     * in stamp_ns the send time of one of the follower's earlier replies. Once the
+     * follower has applied this index, its state is at least as recent as that time. */
     struct log_index last;
     uint32_t n_entries; /* Number of entries in an append, starting at index + 1. */
     const struct raft_entry *entries;
@@ -254,9 +254,9 @@ struct raft_msg {
 /* Appends the wire encoding of a message to `out`. See docs/internals/wire-format.md. */
 void raft_msg_encode(struct buf *out, const struct raft_msg *m);
 /* Encodes a message like raft_msg_encode(), but avoids copying a large payload. If the
- * message has exactly one entry and its payload is in a block, omits the payload, sets
- * *at to the offset in `out` where the payload belongs, and returns the entry. Otherwise
- * encodes the whole message and returns NULL. */
+ * message has exactly one entry and its payload is in a reference-counted buffer (struct
+ * block), omits the payload, sets *at to the offset in `out` where the payload belongs,
+ * and returns the entry. Otherwise encodes the whole message and returns NULL. */
 const struct raft_entry *raft_msg_encode_around(struct buf *out, const struct raft_msg *m,
                                                 size_t *at);
 /* Decodes a message and stores its entries in `entries`. Payloads and `data` point into
@@ -274,8 +274,8 @@ struct raft_state {
     enum raft_trust trust;
     uint64_t boot; /* The machine's boot id when this record was written. */
     /* A log index that is known to be committed and whose entry was on disk before this
-     * state was written. The index is stored in the header of the write-ahead log record,
-     * so raft_state_encode() omits this field. */
+     * struct was written. The header of the write-ahead log record stores the index, so
+     * raft_state_encode() omits this field from the record's body. */
     struct log_index commit;
 };
 /* Appends the encoding of the persistent state to `out`. */
@@ -350,8 +350,9 @@ enum raft_event_kind {
      * timeout. */
     RAFT_PEER_LOST,
     RAFT_PEER_UP, /* The connection to `peer` is established. */
-    /* `peer` was the leader of this idle group, but the server-level heartbeats from
-     * `peer` no longer confirm that. The replica restarts its election timer. */
+    /* `peer` was the leader of this idle group, which sends no heartbeats of its own. The
+     * heartbeats between the two servers no longer confirm that `peer` leads the group,
+     * so the replica restarts its election timer. */
     RAFT_WAKE,
     /* This group is idle, and the server `peer` has become unreachable. `peer` is the
      * leader, or a follower if this replica is the leader. */
@@ -361,15 +362,17 @@ enum raft_event_kind {
     RAFT_CHANGE,
     /* Transfers leadership to `peer`, or to the most up-to-date voter if `peer` is 0. */
     RAFT_TRANSFER_TO,
-    /* The store's checkpoint includes all entries up to `index`, so the log may drop the
-     * entries up to index - keep. */
+    /* The state machine's checkpoint on disk includes all entries up to `index`, so the
+     * log may drop those entries, except for the last `keep` of them. */
     RAFT_COMPACT,
     /* The snapshot requested for `peer` in raft_out.snapshots_wanted is ready. Its last
      * entry is (index, term). */
     RAFT_SNAPSHOT_READY,
     /* The snapshot transfer to `peer` has ended; `ok` is true on success. */
     RAFT_SNAPSHOT_SENT,
-    /* The local store has switched to the received snapshot (index, term, config). */
+    /* The local state machine has switched to a snapshot received from the leader.
+     * `index` and `term` identify the snapshot's last entry, and `config` is its
+     * configuration. */
     RAFT_INSTALLED,
     /* Delivers the entries requested by raft_out.load. n_entries is 0 if they are no
      * longer on disk. */
@@ -408,8 +411,8 @@ struct raft_load {
  * for which raft_read() returned a number of at most `round`. */
 struct raft_read_done {
     uint64_t round;
-    /* The reads may execute once this index is applied. 0 means that they failed because
-     * no leader confirmed them. */
+    /* The read index: the pending reads may execute once this log index is applied. 0
+     * means that the reads failed because no leader confirmed them. */
     struct log_index index;
 };
 
@@ -423,9 +426,12 @@ struct raft_out {
     /* The range of entries to write, or 0 and 0 for none. Fetch them with
      * raft_entry_at(). They replace all entries on disk from append_from onward. */
     struct log_index append_from, append_upto;
-    /* The sequence number of this write; 0 if there is nothing to write. */
+    /* The sequence number of this iteration's disk write, which the caller passes back
+     * with RAFT_DURABLE. 0 if there is nothing to write. */
     uint64_t mark;
-    bool lazy; /* True if the caller may report RAFT_DURABLE without an fsync. */
+    /* True if the caller may report this iteration's disk write as durable (RAFT_DURABLE)
+     * without an fsync, because the keyspace has the option DURABILITY memory. */
+    bool lazy;
 
     const struct raft_msg *msgs;
     uint32_t n_msgs;
@@ -457,8 +463,9 @@ struct raft_out {
     /* True if this replica has diverged: a forced failover appointed a leader that lacks
      * entries which this replica has committed. See "Epochs" at the top of this file. */
     bool apart;
-    /* If this replica has diverged (`apart`), the range of discarded entries that are no
-     * longer in memory. They are missing from `discarded` and must be read from disk. */
+    /* If a forced failover has overridden entries that this replica had committed
+     * (`apart`), the range of those entries that are no longer in memory. They are
+     * missing from `discarded`, so the caller must read them from disk to save them. */
     struct log_index apart_from, apart_upto;
     bool quiet; /* True if the group is idle and needs no timer; see idle.c. */
     /* On a leader, a peer that was found in this iteration to have lost acknowledged
@@ -467,7 +474,7 @@ struct raft_out {
     struct instant wake; /* When to send the next RAFT_TICK; 0 if none is needed. */
 };
 
-struct raft; /* Defined in raft_state.h. */
+struct raft; /* One replica of a Raft group. The struct is defined in raft_state.h. */
 
 /* Creates a replica in the follower role. To recover from disk, pass the log records to
  * the raft_restore*() functions in the order in which they were written, and then call
@@ -487,9 +494,10 @@ void raft_restore(struct raft *raft, const struct raft_entry *entry);
 void raft_return(struct raft *raft, const struct raft_state *state);
 /* Restores a state record found on disk. A record with an older term is ignored. */
 void raft_restore_state(struct raft *raft, const struct raft_state *state);
-/* Restores a record which says that a snapshot ending at (index, term) was installed. If
- * `clears` is true, that snapshot also discarded all later entries. If the store is older
- * than the snapshot, data was lost and the replica needs repair. */
+/* At startup, restores a write-ahead log record which says that a snapshot ending at
+ * (index, term) was installed. If `clears` is true, that snapshot also discarded all
+ * later entries. If the state machine's checkpoint is older than the snapshot, data was
+ * lost and the replica needs repair. */
 void raft_restore_base(struct raft *raft, struct log_index index, struct term term,
                        bool clears);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
@@ -498,10 +506,11 @@ void raft_doubt(struct raft *raft);
  * the group's only voter, all restored entries are committed, even if later entries were
  * lost. */
 void raft_restored(struct raft *raft);
-/* Raises the commit index to `index` because the store already contains data from the
- * committed entry (index, term). Call this after raft_restored(). Returns false if the
- * log lacks that entry. The store and the log then disagree, so the replica is marked as
- * diverged (`apart`), except in a group with a single voter. */
+/* At startup, raises the commit index to `index` because the state machine's data on disk
+ * already reflects the committed entry (index, term). Call this after raft_restored().
+ * Returns false if the log lacks that entry. The data and the log then disagree, so the
+ * replica is marked as diverged (`apart`) and must be rebuilt, except in a group with a
+ * single voter. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
                                   struct term term);
 
@@ -532,13 +541,15 @@ enum raft_propose_result {
  * The caller checks this before evaluating a command. */
 enum raft_propose_result raft_may_propose(const struct raft *raft);
 /* Returns true if this leader has had replies from a quorum within the last election
- * timeout. In that case RAFT_FULL is likely to be temporary. */
+ * timeout. In that case entries are probably still being committed, so a proposal that
+ * was rejected for too many uncommitted bytes (RAFT_FULL) is worth retrying. */
 bool raft_is_answered(const struct raft *raft);
 /* Returns the size of the leader's uncommitted entries, in bytes. */
 uint64_t raft_uncommitted_bytes(const struct raft *raft);
 /* Appends a command to the leader's log and returns its index. Returns 0 if this replica
- * is not the leader or is giving up leadership. The payload is copied if `block` is NULL,
- * and must otherwise be in `block`. */
+ * is not the leader or is giving up leadership. If `block` is NULL, the payload is
+ * copied. Otherwise `block` must be the reference-counted buffer that contains the
+ * payload, and the log takes a reference. */
 struct log_index raft_propose(struct raft *raft, struct bytes payload,
                               struct block *block);
 
@@ -650,9 +661,10 @@ bool raft_entry_at(const struct raft *raft, struct log_index index,
 /* Returns true if the caller should accept the data of this RAFT_SNAPSHOT message. The
  * message must just have been passed to raft_step(). */
 bool raft_snapshot_welcome(const struct raft *raft, const struct raft_msg *msg);
-/* Returns true if installing the snapshot (index, term) would discard entries after the
- * commit index that a client may have seen acknowledged. The caller must save those
- * entries first. */
+/* Returns true if installing the snapshot (index, term) would discard uncommitted entries
+ * that a client may have seen acknowledged. That can happen in MODE primary, which
+ * replies before commit, and after a forced failover. The caller must save those entries
+ * first. */
 bool raft_gives_way(const struct raft *raft, struct log_index index, struct term term);
 /* Returns true if any configuration still in the log allows replies before commit (MODE
  * primary). Uncommitted entries may then have been acknowledged to clients. */

@@ -1,31 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The internal state of the Raft core, and the functions that its files share. Only
- * src/replication/raft, its tests and the simulator's checkers may include this file. A
- * mark is the sequence number of a disk write. A read round is a numbered round of
- * ReadIndex heartbeats. An epoch is the high bits of a term, which only a forced failover
- * raises. `base` is the last compacted log index. raft.h has the details.
+ * src/replication/raft, its tests and the simulator's checkers may include this file.
  *
- * These invariants hold between calls:
+ * A mark is the sequence number of a disk write. A read round is a numbered round of
+ * ReadIndex heartbeats. An epoch is the high bits of a term, which only a forced failover
+ * raises. An idle group has no work and sends no heartbeats (idle.c). raft.h has the
+ * details.
+ *
+ * These invariants hold between calls. `base` is the last compacted log index, `last` the
+ * last index in the log, and `durable` the last index on disk.
  *
  *  I1   base <= applied <= commit <= last. Only committed entries are applied.
  *  I2   base <= durable <= last. `durable` refers to the entries now in the log, never
  *       to entries that were truncated.
  *  I3   The marks of pending disk writes increase, and no pending write covers an index
  *       above `last`.
- *  I4   All entries of a leader's log from noop_index onward have the leader's term.
+ *  I4   All entries of a leader's log from its initial no-op entry (noop_index) onward
+ *       have the leader's term.
  *  I5   The term of the last entry is at most the current term.
- *  I6   A follower has acknowledged no entry above `verified`, and verified <= last.
+ *  I6   A follower has acknowledged no entry above `verified`, the index up to which its
+ *       log is known to match the leader's, and verified <= last.
  *  I7   For every peer of a leader, match < next <= last + 1.
- *  I8   A candidate or leader has voted for itself. A candidate's trust state allows
- *       elections, and a leader's trust state is WHOLE (trust.h).
- *  I9   `configs` is ordered by index. The first is at or below `base` (after a restart,
- *       at the store's index), the others are above `base`, and none is above `last`.
- *  I10  A peer's inflight window holds the appends that were sent but not acknowledged,
- *       at most inflight_max of them.
+ *  I8   A candidate or leader has voted for itself. A candidate has lost no data that
+ *       would bar it from elections, and a leader is not awaiting repair after any data
+ *       loss (its state in trust.h is WHOLE).
+ *  I9   The configurations in `configs` are ordered by index. The first is at or below
+ *       `base` (after a restart, at the checkpoint's index), the others are above `base`,
+ *       and none is above `last`.
+ *  I10  A peer's inflight window holds the AppendEntries requests that were sent but not
+ *       acknowledged, at most inflight_max of them.
  *  I11  An idle replica is the leader or knows the leader. Its whole log is durable and
  *       committed, and no disk write is pending.
  *  I12  An idle leader has committed an entry of its term and has no read waiting for a
- *       round. Every member whose server is reachable has the leader's whole log. */
+ *       read round. Every member whose server is reachable has the leader's whole log. */
 #pragma once
 
 #include "base/prng.h"
@@ -41,9 +48,11 @@ enum {
     /* After copying this many bytes in one event loop iteration, the leader postpones
      * further entries to the next iteration. */
     RAFT_ITERATION_BYTES = 4 << 20,
-    /* An unacknowledged large entry is resent after RAFT_LOST_TIMEOUTS election timeouts
-     * plus RAFT_LOST_NS_PER_BYTE for each byte. That allows for a link as slow as 1 MB/s.
-     * Detectable losses, such as a broken connection, cause a resend much earlier. */
+    /* A log entry above append_bytes_max takes long to transfer. If the follower does not
+     * acknowledge such an entry, the leader resends it after RAFT_LOST_TIMEOUTS election
+     * timeouts plus RAFT_LOST_NS_PER_BYTE for each byte. That allows for a link as slow
+     * as 1 MB/s. Detectable losses, such as a broken connection, cause a resend much
+     * earlier. */
     RAFT_LOST_TIMEOUTS = 2,
     RAFT_LOST_NS_PER_BYTE = 1000,
     /* The leader sends a new commit index after at most 1 / RAFT_NOTIFY_PARTS of a
@@ -53,9 +62,9 @@ enum {
      * new commit index to a follower. Applies in MODE primary, where the leader announces
      * each commit without waiting for further entries. */
     RAFT_NOTICES_NS = 300000,
-    /* Under ACK async no client waits for followers, so a follower delays its
-     * acknowledgement until this much time has passed or this many entries have
-     * arrived. */
+    /* With the keyspace option ACK async, no client waits for followers. A follower
+     * therefore delays its AppendEntries reply until RAFT_UNHURRIED_NS have passed or
+     * RAFT_UNHURRIED_ENTRIES entries have arrived since its previous reply. */
     RAFT_UNHURRIED_NS = 4000000,
     RAFT_UNHURRIED_ENTRIES = 16,
 };
@@ -76,8 +85,11 @@ enum raft_doubt {
     /* The leader found that the peer lost acknowledged entries. Appends carry
      * RAFT_NEEDS_REPAIR to inform the peer. */
     RAFT_REPAIR_ACCUSED,
-    RAFT_REPAIR_TOLD, /* The peer itself reports that it needs repair. */
-    /* The repair is complete. Appends carry RAFT_CLEARED to inform the peer. */
+    /* The peer itself reports that it may have lost data. The leader is restoring the
+     * peer's log (repair). */
+    RAFT_REPAIR_TOLD,
+    /* The leader has restored the log of a peer that had lost data. AppendEntries
+     * requests carry the flag RAFT_CLEARED until the peer has acknowledged that. */
     RAFT_REPAIR_CLEARING,
 };
 
@@ -91,14 +103,17 @@ struct raft_inflight {
  * configuration change; members that remain keep their state. */
 struct raft_progress {
     struct server_id id;
-    bool voter, learner; /* A voter may be in the new or the old voter set. */
+    /* Whether the peer is a voter or a learner. During joint consensus, `voter` is true
+     * if the peer is in either the new or the old voter set. */
+    bool voter, learner;
 
     /* Used while this replica is a candidate or pre-candidate. `unsure` means that the
      * peer may have lost log entries, so its vote counts only if all voters vote for this
      * replica (trust.h). */
     bool answered, granted, unsure;
 
-    /* Used while this replica is the leader. */
+    /* `flow` and the following fields, except `gone`, are used only while this replica is
+     * the leader. */
     enum raft_flow flow;
     struct log_index match, next;
     struct log_index told;  /* The highest commit index sent to the peer. */
@@ -113,14 +128,18 @@ struct raft_progress {
     /* The index of the last entry sent that exceeds append_bytes_max. The entry is still
      * in flight while large > match. */
     struct log_index large;
-    struct instant large_lost; /* When to assume that the large entry was lost. */
-    struct instant heard;      /* When the peer's last reply in this term arrived. */
-    /* The timestamp in the peer's latest reply, on the peer's clock, or 0. Appends echo
-     * this value. */
+    /* When to assume that the oversized entry at index `large` was lost, and to resend
+     * the entry. */
+    struct instant large_lost;
+    struct instant heard; /* When the peer's last reply in this term arrived. */
+    /* The send time of the peer's latest reply, on the peer's clock, or 0. AppendEntries
+     * requests echo this value, so that the peer can measure how stale its data is. */
     uint64_t stamp_ns;
     struct instant sent; /* When the last append was sent to the peer. */
     uint64_t round_sent, round_heard;
-    /* The send time of the latest append with RAFT_LEASE that the peer has replied to. */
+    /* The send time of the latest AppendEntries request with the flag RAFT_LEASE that the
+     * peer has replied to. The peer has promised not to vote for another server for an
+     * election timeout from this time. */
     uint64_t lease_ns;
     /* The leader's lease is invalid until the peer has replied to the heartbeat round
      * with this number. Until then, the peer may still act on the TimeoutNow of an
@@ -128,38 +147,43 @@ struct raft_progress {
      * lease. */
     uint64_t lease_barrier;
 
-    /* `filling` is true while a new member is far behind. Writes under ACK all do not
-     * wait for such a member. When `filling` ends, `whole_at` records the leader's last
-     * index. Once the member has that entry, the member has every write that was
-     * acknowledged without waiting for the member. */
+    /* `filling` is true while a new member is far behind. Even with the keyspace option
+     * ACK all, writes do not wait for such a member. When `filling` ends, `whole_at`
+     * records the leader's last index. Once the member has that entry, the member has
+     * every write that was acknowledged without waiting for the member. */
     bool filling;
     struct log_index whole_at;
 
     enum raft_doubt doubt;
-    struct instant matched; /* When `match` last increased. */
-    struct instant cleared; /* When the state changed to RAFT_REPAIR_CLEARING. */
-    /* The leader's last index when the repair began. The peer must catch up to this
-     * index. */
+    struct instant matched; /* When the peer's match index last increased. */
+    /* When the leader finished restoring this peer's log after a data loss, and `doubt`
+     * changed to RAFT_REPAIR_CLEARING. */
+    struct instant cleared;
+    /* The leader's last log index when the leader learned that this peer had lost data.
+     * The peer must catch up to this index before it counts in quorums again. */
     struct log_index doubt_last;
-    /* The number of the first ReadIndex heartbeat round sent after the peer's repair
-     * began. */
+    /* The number of the first round of heartbeats sent after the leader learned that this
+     * peer had lost data. The other voters must reply to that round before the peer
+     * counts in quorums again (trust.h). */
     uint64_t doubt_round;
     /* True if the peer reports that it lost entries but not its term and vote. */
     bool remembers;
 
-    /* True if the caller was asked to send a snapshot and has not finished. */
+    /* True if the caller was asked to send this peer a snapshot and has not yet reported
+     * the end of the transfer. */
     bool snapshotting;
     /* True if a snapshot is needed but not yet requested from the caller. */
     bool snapshot_wanted;
     bool snapshot_ready;
-    /* After a failed transfer, the earliest time for the next attempt. */
+    /* After a failed snapshot transfer to this peer, the earliest time for the next
+     * attempt. */
     struct instant snapshot_after;
     struct log_index snapshot_index;
 
-    /* The peer's pending ReadIndex requests. Each pair of fields holds a request number
-     * and the heartbeat round that a quorum must confirm before the leader replies. The
-     * `_next` pair covers all requests that arrived after the first pair's round
-     * began. */
+    /* The ReadIndex requests from this follower that the leader has not replied to yet.
+     * read_number is the follower's number for a request, and read_round is the round of
+     * heartbeats that a quorum must confirm before the leader replies. The two `_next`
+     * fields stand for all requests that arrived after that round began. */
     uint64_t read_number, read_round;
     uint64_t read_number_next, read_round_next;
 
@@ -169,10 +193,12 @@ struct raft_progress {
 /* A disk write that was handed to the caller and is not yet durable. */
 struct raft_write {
     uint64_t mark;
-    /* The log is durable up to this index once the write completes. Truncation lowers the
-     * index. */
+    /* The log is durable up to this index once the disk write completes. If the log is
+     * truncated in the meantime, this index is lowered to the new end of the log. */
     struct log_index upto;
-    struct instant at; /* When the write was issued or the disk last made progress. */
+    /* When the disk write was issued, or when the disk last made progress. Used to detect
+     * a stuck disk. */
+    struct instant at;
 };
 
 /* A follower's timestamp that the leader echoed, with the leader's last index at the time
@@ -185,13 +211,17 @@ struct raft_stamp {
 /* A configuration and the index of its log entry. */
 struct raft_config_at {
     struct log_index index;
-    struct server_id *ids; /* One allocation for the three arrays of `config`. */
+    /* One allocation that holds the server ids of `config`: its voters, old voters and
+     * learners. */
+    struct server_id *ids;
     struct raft_members config;
 };
 
 /* A follower's pending reply, which covers all appends of an event loop iteration. */
 struct raft_ack {
-    bool due, reject; /* `due`: send an acknowledgement. `reject`: send a rejection. */
+    /* Whether the follower must send the leader an acknowledgement (`due`), a rejection
+     * (`reject`), or both. */
+    bool due, reject;
     /* True if a heartbeat or a new ReadIndex round arrived. The follower then replies
      * without waiting for its disk. */
     bool at_once;
@@ -216,7 +246,9 @@ struct raft {
     bool state_dirty;
     /* The sequence number of the disk write that persists `state`. */
     uint64_t state_mark;
-    bool note_wanted; /* True if `state` should be written to persist the commit index. */
+    /* True if raft_note_commit() has requested that the next disk write persist the
+     * commit index, which is stored in `state`. */
+    bool note_wanted;
 
     enum raft_role role;
     struct server_id leader;
@@ -227,8 +259,8 @@ struct raft {
     /* The log is known to match the current leader's log up to this index. */
     struct log_index verified;
     /* An upper bound on the log index that this replica had applied before its last
-     * restart. Local reads could go back in time until the replica has applied this index
-     * again. */
+     * restart. Until the replica has applied this index again, a local read could return
+     * older data than a read before the restart did. */
     struct log_index once;
     struct instant appended_at;
 
@@ -241,7 +273,8 @@ struct raft {
 
     struct raft_progress *peers; /* All members of the group except this replica. */
     uint32_t n_peers;
-    uint32_t n_snapshotting; /* Number of peers with `snapshotting` set. */
+    /* Number of peers to which a snapshot is being sent (raft_progress.snapshotting). */
+    uint32_t n_snapshotting;
 
     /* Election state. */
     struct instant deadline; /* When the election timer expires. */
@@ -255,7 +288,8 @@ struct raft {
     /* The highest ReadIndex heartbeat round received from the leader in this term. */
     uint64_t round_seen;
 
-    /* Used while this replica is the leader. */
+    /* The fields from `acked` to `round_wanted` are used only while this replica is the
+     * leader. */
     /* Entries up to this index have reached enough followers for their clients to get a
      * reply; see raft_out.acked. */
     struct log_index acked;
@@ -269,10 +303,11 @@ struct raft {
      * struct block. This part is limited by available memory, not by
      * uncommitted_bytes_max. */
     uint64_t uncommitted_blocks;
-    /* Entries up to this index have been subtracted from uncommitted_bytes. */
+    /* The last committed entry whose size has been subtracted from uncommitted_bytes. */
     struct log_index counted;
     struct server_id transfer_to;
-    /* True if the transfer target has the whole log and the whole log is committed. */
+    /* True if the target of a leadership transfer has the whole log, and the whole log is
+     * committed. */
     bool transfer_ready;
     bool transfer_sent;
     /* A leader that is giving up leadership finishes pending requests until this time at
@@ -282,7 +317,9 @@ struct raft {
      * iteration. */
     bool is_out;
     struct instant transfer_until;
-    bool lease_void; /* True if leases are disabled for the rest of this term. */
+    /* True if lease reads are disabled for the rest of this term, because a server that
+     * has left the group may still start an election in response to our TimeoutNow. */
+    bool lease_void;
     bool lease_used;
     uint64_t round, confirmed;
     /* The latest heartbeat round that a read on this leader waits for. */
@@ -297,7 +334,9 @@ struct raft {
     struct raft_entry *loaded;
     uint32_t n_loaded, loaded_cap;
     struct buf loaded_bytes;
-    struct block *loaded_block; /* Replaces loaded_bytes if the payloads are large. */
+    /* If the entries read back from disk are large, the reference-counted buffer that
+     * holds their payloads in place of loaded_bytes. Otherwise NULL. */
+    struct block *loaded_block;
 
     /* Timestamps that this follower sent and the leader echoed, each with the leader's
      * last log index at the time, oldest first. Once that index is applied, the
@@ -308,8 +347,10 @@ struct raft {
     uint64_t fresh_ns;
     struct log_index leader_last;
 
-    /* Entries for raft_out.discarded. Their payloads are concatenated in discarded_bytes,
-     * and the payload pointers are set only when the entries are output. */
+    /* Entries that were removed from the log although a client may have seen them
+     * acknowledged, to be reported in raft_out.discarded. Their payloads are concatenated
+     * in discarded_bytes, and the payload pointers are set only when the entries are
+     * output. */
     struct raft_entry *discarded;
     uint32_t n_discarded, discarded_cap;
     struct buf discarded_bytes;
@@ -317,9 +358,11 @@ struct raft {
     /* Commits up to this index are sent to followers without delay; see raft_hurry(). */
     struct log_index hurried;
 
-    /* Used while this replica is a follower. */
-    struct instant ack_sent; /* When the last acknowledgement was sent. */
-    struct log_index ack_of; /* The index in the last acknowledgement. */
+    /* The fields from `ack_sent` to `reads_out` are used only while this replica is a
+     * follower. */
+    /* When this follower last acknowledged entries to the leader. */
+    struct instant ack_sent;
+    struct log_index ack_of; /* The log index that this follower last acknowledged. */
     struct raft_ack ack;
     /* The numbers of the latest ReadIndex request and of the latest request that has a
      * result. The requests in between are pending. */
@@ -332,25 +375,29 @@ struct raft {
     struct raft_read_done reads_out[2];
 
     uint64_t iteration_bytes; /* Bytes appended or sent in this iteration. */
-    /* True if sending stopped at RAFT_ITERATION_BYTES and continues in the next
+    /* True if the leader stopped sending entries because it reached the limit for one
+     * event loop iteration (RAFT_ITERATION_BYTES). Sending continues in the next
      * iteration. */
     bool held_back;
 
     struct raft_msg *queue, *msgs;
     uint32_t n_queue, queue_cap, n_msgs, msgs_cap;
 
-    /* Used only during recovery at startup (restore.c). */
+    /* This field and the next two are used only during recovery at startup (restore.c).
+     * `other_history` is true while the replayed entries conflict with the state
+     * machine's checkpoint and are skipped. */
     bool other_history;
     /* The kind of data loss that recovery has detected, or 0. */
     enum raft_trust_event found;
-    /* The terms of the entries found at or below the log's base, or NULL if none were
-     * found. */
+    /* The terms of the replayed entries that the state machine's checkpoint already
+     * includes (those up to log.base), or NULL if there were none. */
     struct log *before;
 
     enum raft_role told_role;
     struct server_id told_leader;
     struct term told_term;
-    /* Idle state (idle.c). */
+    /* True if the group is idle: it has no work, sends no heartbeats and runs no timers
+     * (idle.c). */
     bool quiet;
     bool woken;             /* True if the group stopped being idle in this iteration. */
     struct instant busy_at; /* When the leader last had work to do. */
@@ -362,12 +409,16 @@ struct raft {
      * entries which this replica has committed. The replica then ignores all
      * AppendEntries requests. See "Epochs" in raft.h. */
     bool apart;
-    struct log_index apart_from, apart_upto; /* See struct raft_out. */
-    struct log_index apart_unknown;          /* See struct raft_info. */
+    /* The range of committed entries that a forced failover has overridden and that are
+     * no longer in memory. Reported in struct raft_out. */
+    struct log_index apart_from, apart_upto;
+    /* After a forced failover, the index up to which entries were compacted before they
+     * could be compared with the new leader's log, or 0. Reported in struct raft_info. */
+    struct log_index apart_unknown;
     uint64_t elections, refused, accusations, power_losses;
 };
 
-/* --- raft.c --- */
+/* ---- raft.c ---- */
 /* Queues a copy of `msg` to be sent at the end of the event loop iteration. */
 void raft_enqueue(struct raft *raft, const struct raft_msg *msg);
 /* Adds a message to the current output and returns the message for the caller to fill in.
@@ -379,8 +430,9 @@ struct log_index raft_append(struct raft *raft, enum raft_entry_kind kind,
                              struct term term, struct bytes payload, struct block *block);
 /* Removes all entries after `last`, which must not be below the commit index. */
 void raft_truncate(struct raft *raft, struct log_index last);
-/* Copies the in-memory command entries after index `kept`, to be reported in
- * raft_out.discarded. */
+/* Saves copies of the in-memory command entries after index `kept`, which conflict with a
+ * new leader's log. They are reported in raft_out.discarded, because a client may have
+ * seen them acknowledged. */
 void raft_note_discarded(struct raft *raft, struct log_index kept);
 /* Discards the whole log, which then continues after a snapshot that ends at `base`. */
 void raft_reset_log(struct raft *raft, struct log_index base, struct term base_term);
@@ -390,7 +442,7 @@ uint64_t raft_mark_of(const struct raft *raft, struct log_index index);
 /* Returns true if this replica is the leader and has committed an entry of its term. */
 bool raft_is_ready(const struct raft *raft);
 
-/* --- trust.c --- */
+/* ---- trust.c ---- */
 /* Applies `event` to raft->state.trust, which records whether this replica may have lost
  * data. Schedules a disk write if the value changes. */
 void raft_trust_move(struct raft *raft, enum raft_trust_event event);
@@ -401,20 +453,22 @@ void raft_trust_judge(struct raft *raft, struct raft_progress *peer,
 /* Restarts an unfinished repair of `peer`, a replica that has lost data. Called when
  * messages to the peer were dropped or its connection broke. */
 void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer);
-/* Moves `peer` to RAFT_REPAIR_CLEARING if its repair is complete. */
+/* If `peer` had lost data and the leader has finished restoring its log, moves the peer
+ * to RAFT_REPAIR_CLEARING, so that the next AppendEntries request informs the peer. */
 void raft_trust_clear(struct raft *raft, struct raft_progress *peer);
 
-/* --- restore.c --- */
+/* ---- restore.c ---- */
 /* Keeps this replica from voting for one election timeout after a restart, because a
  * leader may still hold a read lease that this replica granted before the restart. */
 void raft_keep_still(struct raft *raft);
-/* Raises the current term to `term`, if that is higher, and treats the vote in that term
- * as already cast. */
+/* Raises the current term to `term`, a term found on disk at startup, if that is higher.
+ * The record of this replica's vote in that term may be lost, so the vote is treated as
+ * already cast. */
 void raft_own_up_to_term(struct raft *raft, struct term term);
 /* Frees the memory that is used only during recovery. */
 void raft_restore_free(struct raft *raft);
 
-/* --- election.c --- */
+/* ---- election.c ---- */
 /* Becomes a follower of `leader` (0 if unknown), and adopts `term` if that is higher than
  * the current term. */
 void raft_elect_follow(struct raft *raft, struct term term, struct server_id leader);
@@ -455,7 +509,7 @@ bool raft_elect_may_campaign(const struct raft *raft);
  * become leader without waiting for the election timeout. */
 bool raft_elect_leads_at_once(const struct raft *raft);
 
-/* --- membership.c --- */
+/* ---- membership.c ---- */
 /* The per-member value for which raft_member_quorum() computes a quorum: the match index,
  * the latest ReadIndex heartbeat round replied to, the start of the lease, or the time of
  * the last reply. */
@@ -520,7 +574,7 @@ void raft_member_on_decree(struct raft *raft, const struct raft_config *config);
  * a voter. */
 bool raft_member_is_leaving(const struct raft *raft);
 
-/* --- replicate.c: the leader --- */
+/* ---- replicate.c: the leader ---- */
 /* Becomes leader and appends the no-op entry of the new term. `by` says whether the
  * replica was elected or appointed by a forced failover. */
 void raft_replicate_lead(struct raft *raft, enum raft_trust_event by);
@@ -556,13 +610,14 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out);
 /* Returns the time at which the leader's next timer expires. */
 struct instant raft_replicate_wake(const struct raft *raft);
 
-/* --- idle.c --- */
+/* ---- idle.c ---- */
 /* Records that the group has work now, which postpones becoming idle. */
 void raft_idle_busy(struct raft *raft);
 /* Wakes an idle group and restarts its timers. */
 void raft_idle_wake(struct raft *raft);
 /* If the leader stopped being idle in this event loop iteration, restarts its timers from
- * the current time. The wake-up itself may have used an outdated time. */
+ * the current time. raft_propose() can end the idle state without updating raft->now, so
+ * the timers may have been started from an outdated time. */
 void raft_idle_on_iteration(struct raft *raft);
 /* Wakes an idle group for a message, unless the message contains nothing new. */
 void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg);
@@ -572,16 +627,18 @@ void raft_idle_on_peer_up(struct raft *raft, struct server_id id);
 void raft_idle_on_silent(struct raft *raft, struct server_id id);
 /* Returns true if this leader should make the group idle now. */
 bool raft_idle_is_due(const struct raft *raft);
-/* Returns true if `peer` should receive the final append with RAFT_IDLE, which is the
- * case unless the peer is unreachable. */
+/* Returns true if `peer` should receive the leader's final heartbeat (flag RAFT_IDLE),
+ * which announces that the group becomes idle. That is the case unless the peer is
+ * unreachable. */
 bool raft_idle_tells(const struct raft *raft, const struct raft_progress *peer);
 /* Makes this follower idle after an append with RAFT_IDLE, if the follower is fully
  * caught up. */
 void raft_idle_follow(struct raft *raft, const struct raft_msg *msg);
-/* Checks the invariants I11 and I12. */
+/* If the group is idle, checks that it has no unfinished work (invariants I11 and I12 at
+ * the top of this file), and aborts otherwise. */
 void raft_idle_verify(const struct raft *raft);
 
-/* --- follower.c: the follower --- */
+/* ---- follower.c: the follower ---- */
 /* Handles an AppendEntries request from the current leader. */
 void raft_follow_on_append(struct raft *raft, const struct raft_msg *msg);
 /* Handles the Raft part of a snapshot chunk. The caller processes the chunk's data. */
@@ -596,7 +653,7 @@ struct instant raft_follow_wake(const struct raft *raft);
  * after more entries have been applied. See "Staleness" in raft.h. */
 void raft_follow_applied(struct raft *raft);
 
-/* --- read.c --- */
+/* ---- read.c ---- */
 /* Handles a follower's ReadIndex request. The leader replies once a quorum has confirmed
  * the next heartbeat round. */
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg);

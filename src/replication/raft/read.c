@@ -19,11 +19,12 @@
  * earlier incarnation of the server matches no pending request. */
 #include "replication/raft/raft_state.h"
 
-/* --- on the leader --- */
+/* ---- on the leader ---- */
 
-/* Returns true if no peer can still act on a TimeoutNow from this leader. In an election
- * started by TimeoutNow, followers vote even during the leader's lease. Lease reads are
- * therefore unsafe while this function returns false. */
+/* Returns true if no peer can still start an election in response to a TimeoutNow message
+ * that this leader sent for a leadership transfer. In such an election, followers vote
+ * even during the leader's lease. Lease reads are therefore unsafe while this function
+ * returns false. */
 static bool transfer_is_over(const struct raft *raft)
 {
     if (raft->transfer_to.v != 0 || raft->lease_void) return false;
@@ -57,7 +58,9 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
     raft_idle_busy(raft);
     if (mode == RAFT_READ_LEASE) {
         if (raft_lease_valid(raft, raft->now)) return 0;
-        raft->lease_used = true; /* From now on, appends carry RAFT_LEASE. */
+        /* There is no valid lease, so this read uses ReadIndex. To obtain a lease for
+         * later reads, AppendEntries requests carry the flag RAFT_LEASE from now on. */
+        raft->lease_used = true;
     }
     if (raft->settings.bug_stale_read_round && raft->round > 0) return raft->round;
     raft_idle_wake(raft);
@@ -68,7 +71,9 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
 
 static uint64_t read_at_follower(struct raft *raft)
 {
-    raft_idle_wake(raft); /* The ReadIndex request will wake the leader too. */
+    /* If the group is idle, restart this follower's timers. The leader leaves the idle
+     * state when our ReadIndex request arrives. */
+    raft_idle_wake(raft);
     if (!raft->read_to_send) {
         if (raft->read_asked == raft->read_answered) raft->read_since = raft->now;
         raft->read_asked++;
@@ -142,7 +147,7 @@ void raft_read_confirm(struct raft *raft)
     }
 }
 
-/* --- on a follower --- */
+/* ---- on a follower ---- */
 
 void raft_read_refuse(struct raft *raft)
 {

@@ -127,7 +127,9 @@ void raft_replicate_reset_peer(struct raft *raft, struct raft_progress *peer)
         .inflight = old.inflight,
         .inflight_cap = old.inflight_cap,
         .next = {raft->log.last.v + 1},
-        .heard = raft->now, /* Give the peer a full election timeout to reply. */
+        /* Treat the peer as if it had just replied, so that it has a full election
+         * timeout before it counts as unreachable. */
+        .heard = raft->now,
     };
 }
 
@@ -158,7 +160,7 @@ void raft_replicate_lead(struct raft *raft, enum raft_trust_event by)
                                    (struct bytes){NULL, 0}, NULL);
 }
 
-/* --- replies from followers --- */
+/* ---- replies from followers ---- */
 
 static void on_refused(struct raft *raft, struct raft_progress *peer,
                        const struct raft_msg *msg)
@@ -246,7 +248,7 @@ void raft_replicate_on_peer_lost(struct raft *raft, struct server_id id)
     peer->stamp_ns = 0;
 }
 
-/* --- snapshots, and entries loaded from disk --- */
+/* ---- snapshots, and entries loaded from disk ---- */
 
 static void want_snapshot(struct raft_progress *peer)
 {
@@ -264,7 +266,8 @@ void raft_replicate_on_snapshot_ready(struct raft *raft, const struct raft_event
     peer->snapshot_index = event->index;
 }
 
-/* After a successful transfer, probing continues at the snapshot's index. After a failed
+/* Handles the end of a snapshot transfer to a follower. After a successful transfer, the
+ * leader probes the follower's log starting at the snapshot's index. After a failed
  * transfer, the next attempt waits for one heartbeat interval. */
 void raft_replicate_on_snapshot_sent(struct raft *raft, const struct raft_event *event)
 {
@@ -323,8 +326,8 @@ void raft_replicate_on_loaded(struct raft *raft, const struct raft_event *event)
         n++;
     }
     raft->n_loaded = 0;
-    /* The entries are no longer on disk or have the wrong terms, so the peer needs a
-     * snapshot. */
+    /* The entries that a lagging follower needs are no longer on disk, or their terms on
+     * disk differ from those in our log. The follower needs a snapshot instead. */
     if (n == 0) {
         struct raft_progress *peer = raft_member_find(raft, raft->load_peer);
         if (peer != NULL && peer->next.v < raft->log.mem_first.v) want_snapshot(peer);
@@ -368,7 +371,7 @@ static const struct raft_entry *sendable(const struct raft *raft, struct log_ind
     return NULL;
 }
 
-/* --- sending --- */
+/* ---- sending ---- */
 
 static void emit_append(struct raft *raft, struct raft_progress *peer,
                         struct log_index prev, const struct raft_entry *entries,
@@ -481,15 +484,18 @@ static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progres
     return peer->sent.ns + raft->settings.heartbeat_ns;
 }
 
-/* Returns when the leader must send `peer` an empty append to announce a new commit
- * index, or UINT64_MAX if the peer already knows the index.
+/* Returns when the leader must send `peer` an empty AppendEntries request to announce a
+ * new commit index, or UINT64_MAX if the peer already knows the index.
  *
  * The commit index normally travels with the next entries, so the leader waits a fraction
  * of a heartbeat interval for those. In MODE primary, followers serve reads locally and a
  * delay would make those reads staler. There the leader announces the index immediately,
  * but at most once per RAFT_NOTICES_NS, since under load the next entries carry the index
- * anyway. Under ACK async, reads on a follower already include uncommitted entries, so
- * the normal delay applies unless raft_hurry() was called. */
+ * anyway.
+ *
+ * The exception in MODE primary is a keyspace with the option ACK async. Reads on its
+ * followers already include uncommitted entries, so the leader waits as usual, unless a
+ * request is waiting for the commit (raft_hurry()). */
 static uint64_t notify_due(const struct raft *raft, const struct raft_progress *peer)
 {
     const uint64_t known = min_u64(raft->commit.v, peer->match.v);
@@ -592,7 +598,7 @@ void raft_replicate_send(struct raft *raft, struct raft_out *out)
     }
 }
 
-/* --- committing --- */
+/* ---- committing ---- */
 
 /* Only an entry of the leader's current term is committed by counting replicas; earlier
  * entries are committed indirectly [RAFT 5.4.2]. An entry of an older term can still be
@@ -618,7 +624,7 @@ void raft_replicate_commit(struct raft *raft)
     }
 }
 
-/* --- timers --- */
+/* ---- timers ---- */
 
 /* Returns when the leader must step down unless a quorum replies again (CheckQuorum). */
 static uint64_t contact_until(const struct raft *raft)
@@ -669,7 +675,7 @@ struct instant raft_replicate_wake(const struct raft *raft)
     return (struct instant){at};
 }
 
-/* --- leadership transfer --- */
+/* ---- leadership transfer ---- */
 
 /* Returns the active, healthy voter with the highest match index, or 0 if none exists. */
 static struct server_id most_up_to_date_voter(const struct raft *raft)
@@ -743,13 +749,14 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
                        });
 }
 
-/* Returns true if a departing leader may give up leadership now.
+/* Returns true if a leader that is transferring leadership, or is being removed from the
+ * group, may give up leadership now.
  *
  * The leader accepts no new requests and first finishes the pending ones. Otherwise a
  * writing client would get an error with an unknown outcome, and a reading client would
  * get a no-leader error. The wait is limited to half an election timeout, because the
- * leader may be departing precisely because its disk, or a follower that the ACK rule
- * requires, is stuck. */
+ * leader may be giving up leadership precisely because its disk is stuck, or because a
+ * follower that writes must wait for (the keyspace's ACK option) is stuck. */
 static bool may_step_down(struct raft *raft)
 {
     if (raft->go_by.ns == 0)

@@ -8,11 +8,13 @@
  * that leader's lease. The replica therefore assumes the longest possible promise. */
 void raft_keep_still(struct raft *raft)
 {
-    /* In term 0 there has been no leader, so there is no promise. */
+    /* In term 0 there has been no leader, so this replica cannot have granted a read
+     * lease and may vote immediately. */
     if (raft->state.term.v == 0) return;
     raft->promised_until = raft->now.ns + raft->settings.election_ns;
-    /* Campaign soon after the promise expires instead of waiting for a full election
-     * timeout. The group may have had no quorum without this replica. */
+    /* Campaign soon after `promised_until`, when any lease from before the restart has
+     * expired, instead of waiting for a full election timeout. The group may have had no
+     * quorum, and so no leader, without this replica. */
     raft_elect_on_leader_lost(raft);
 }
 
@@ -28,9 +30,10 @@ void raft_own_up_to_term(struct raft *raft, struct term term)
     raft_keep_still(raft);
 }
 
-/* Marks this replica as having lost log entries. The loss is also remembered in `found`,
- * because recovery may replay another state record afterwards. That record was written
- * before the loss and must not mark the replica as healthy again. */
+/* Marks this replica as having lost log entries. The loss is also remembered in
+ * raft->found, because recovery may afterwards replay a record of the persistent state
+ * (struct raft_state). That record was written before the loss and must not mark the
+ * replica as healthy again. */
 void raft_doubt(struct raft *raft)
 {
     raft->found = RAFT_TRUST_ON_DAMAGE;
@@ -63,9 +66,10 @@ void raft_restore_state(struct raft *raft, const struct raft_state *state)
     if (raft->found != 0) raft_trust_move(raft, raft->found);
 }
 
-/* Records the term of an entry that the store's checkpoint already includes (index at
- * most log.base). With these terms, a leader can serve a lagging follower from the log on
- * disk, and a follower can find where its log diverges after a forced failover. */
+/* Records the term of a replayed entry that the state machine's checkpoint already
+ * includes (index at most log.base). With these terms, a leader can serve a lagging
+ * follower from the log on disk, and a follower can find where its log diverges after a
+ * forced failover. */
 static void restore_below(struct raft *raft, struct log_index index, struct term term)
 {
     struct log *before = raft->before;
@@ -89,8 +93,9 @@ void raft_restore_free(struct raft *raft)
     raft->before = NULL;
 }
 
-/* Prepends the terms that restore_below() collected to the log, provided that they end
- * exactly at the index and term of the store's checkpoint (log.base). */
+/* Extends the log backward with the terms of the entries that the state machine's
+ * checkpoint already includes, which restore_below() collected during replay. The terms
+ * are used only if they end exactly at the checkpoint's index (log.base) and term. */
 static void reach_back(struct raft *raft)
 {
     struct log *before = raft->before, *log = &raft->log;
@@ -105,7 +110,8 @@ void raft_restore_base(struct raft *raft, struct log_index index, struct term te
                        bool clears)
 {
     raft_own_up_to_term(raft, term);
-    /* The store is older than the installed snapshot, so data was lost. */
+    /* The log records a snapshot that is newer than the state machine's checkpoint on
+     * disk (log.base), so the snapshot's data was lost. */
     if (index.v > raft->log.base.v) {
         raft_doubt(raft);
         return;

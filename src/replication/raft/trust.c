@@ -61,10 +61,12 @@ void raft_trust_move(struct raft *raft, enum raft_trust_event event)
 
     if (trust == raft->state.trust) return;
     raft->state.trust = trust;
-    raft->state_dirty = true; /* Messages wait until the new state is durable. */
+    /* Schedule a disk write of the changed trust state. Outgoing messages wait until that
+     * write is durable. */
+    raft->state_dirty = true;
 }
 
-/* --- the leader's repair state for each peer --- */
+/* ---- the leader's repair state for each peer ---- */
 
 /* Starts or restarts the repair of `peer`, which has lost data. Resets the match index,
  * because the peer's earlier acknowledgements are no longer reliable. Also records the

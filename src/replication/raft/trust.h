@@ -58,14 +58,18 @@ enum raft_trust {
 };
 
 enum raft_trust_event {
-    /* Events detected during recovery at startup. */
-    RAFT_TRUST_ON_DAMAGE = 1, /* Log entries or the state record are missing. */
-    RAFT_TRUST_ON_POWER_CUT,  /* Writes that were not synced may have been lost. */
-    RAFT_TRUST_ON_RETURN,     /* The server rejoins a group after having left. */
-    /* Events that the leader reports in an append. */
-    RAFT_TRUST_ON_ACCUSED, /* The replica has lost acknowledged entries. */
+    /* The next three events are detected during recovery at startup. */
+    /* Log entries, or the record with the term and vote, are missing from disk. */
+    RAFT_TRUST_ON_DAMAGE = 1,
+    /* The machine has rebooted, so log entries that were not synced may be lost. */
+    RAFT_TRUST_ON_POWER_CUT,
+    RAFT_TRUST_ON_RETURN, /* The server rejoins a group after having left. */
+    /* The leader reports the next two events with flags in an AppendEntries request. */
+    /* The leader found that this replica has lost acknowledged entries. */
+    RAFT_TRUST_ON_ACCUSED,
     RAFT_TRUST_ON_CLEARED,
-    /* Events with which the replica becomes leader. */
+    /* With the next two events the replica becomes leader: by election, or by a forced
+     * failover. */
     RAFT_TRUST_ON_ELECTED,
     /* A forced failover appointed the replica, regardless of any lost data. */
     RAFT_TRUST_ON_DECREED,
@@ -74,10 +78,11 @@ enum raft_trust_event {
 
 /* Returns the state that a replica in state `trust` enters after `event`. */
 enum raft_trust raft_trust_after(enum raft_trust trust, enum raft_trust_event event);
-/* Returns true if a replica in this state may vote and become a candidate. */
+/* Returns true if a replica whose record of data loss is `trust` may vote and become a
+ * candidate. */
 bool raft_trust_elects(enum raft_trust trust);
-/* Returns true if a replica in this state counts in quorums. */
+/* Returns true if a replica whose record of data loss is `trust` counts in quorums. */
 bool raft_trust_counts(enum raft_trust trust);
-/* Returns true if the term and vote of a replica in this state are saved when the replica
- * leaves the group. */
+/* Returns true if a replica whose record of data loss is `trust` saves its term and vote
+ * on leaving the group, for use in case it rejoins. */
 bool raft_trust_recalls(enum raft_trust trust);

@@ -92,8 +92,9 @@ static bool read_change(struct change *c, enum command_id id)
         c->deleted = functions_library(&c->scripts->functions, c->args[2]);
         return c->deleted != NULL || refuse(c, "Library not found");
     }
-    /* The subcommand does not change libraries. Only a request from another server, not
-     * one from a client, can get this far. */
+    /* This FUNCTION subcommand does not change libraries, so a server never forwards it
+     * here on a client's behalf. Only a malformed request from another server reaches
+     * this line. */
     return refuse(c, "syntax error");
 }
 
@@ -108,8 +109,8 @@ static bool goes(const struct change *c, const struct library *l)
            (c->policy == REPLACE && is_incoming(c, l));
 }
 
-/* Returns whether the new libraries fit with the remaining ones: no name conflicts, and
- * no limit is exceeded. */
+/* Returns whether the function libraries that change `c` adds can coexist with the
+ * existing libraries that stay: no names conflict, and no limit is exceeded. */
 static bool fits(struct change *c)
 {
     const struct functions *now = &c->scripts->functions;

@@ -177,7 +177,9 @@ bool meta_returned(const struct meta *m, const struct meta_judge *judge,
 
 /* ---- becoming a member ---- */
 
-/* Server `to` replaces `from`, so servers whose successor was `from` now get `to`. */
+/* Updates the servers that had named server `from` as their successor, which is the
+ * server that takes over their replicas. Server `to` replaces `from`, so `to` becomes
+ * their successor. */
 static void pass_on(const struct meta *m, struct server_id from, struct server_id to,
                     struct meta_change *out)
 {

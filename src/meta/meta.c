@@ -234,7 +234,9 @@ static bool put_shard(struct meta *m, uint32_t group, struct bytes value)
     struct meta_shard record;
 
     if (!record_shard_decode(value, &record) || record.group.v != group) return false;
-    record.changed = m->version + 1; /* meta_apply() increments m->version afterwards. */
+    /* Record the metadata version that includes this change. meta_apply() increments
+     * m->version only after this function returns. */
+    record.changed = m->version + 1;
 
     struct meta_shard *s = hmap_find(&m->by_group, group);
     if (s == NULL) {
@@ -274,7 +276,9 @@ static bool apply_put(struct meta *m, const struct record_key *key, struct bytes
     case RECORD_CLUSTER: return put_cluster(m, value);
     case RECORD_SERVER: return put_server(m, key->id, value);
     case RECORD_KEYSPACE: return put_keyspace(m, key->name, value);
-    case RECORD_LIBRARY: return true; /* meta_function_apply() handles libraries. */
+    /* Function libraries are not kept in struct meta; meta_function_apply() applies these
+     * records. */
+    case RECORD_LIBRARY: return true;
     case RECORD_SHARD: return put_shard(m, key->id, value);
     }
     return false;
@@ -409,8 +413,8 @@ const struct meta_keyspace *meta_keyspace_named(const struct meta *m, struct byt
 
     if (k == NULL || bytes_equal(meta_text_bytes(&k->name), name)) return k;
 
-    /* Two names have the same hash, and the map holds only one of them. Search all
-     * keyspaces. */
+    /* m->by_name holds one keyspace per name hash, and returned a keyspace with a
+     * different name (a hash collision). Fall back to searching all keyspaces. */
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         if (bytes_equal(meta_text_bytes(&m->keyspaces[i]->name), name))
             return m->keyspaces[i];

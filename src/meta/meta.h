@@ -52,29 +52,36 @@ enum {
     META_FEATURE_TXN = 3,      /* Transactions that span several shards. */
     META_FEATURE_FUNCTION = 3, /* Function libraries (FUNCTION LOAD). */
     META_FEATURE_LOCK = 3,     /* The LOCK commands. */
-    META_FEATURE_DBS = 3,      /* Numbered databases. */
-    META_FEATURE_TYPES = 3,    /* Hashes, sets, sorted sets and lists. */
+    META_FEATURE_DBS = 3, /* Feature level for numbered databases, as chosen by SELECT. */
+    META_FEATURE_TYPES = 3, /* Hashes, sets, sorted sets and lists. */
     /* The ABSENCE message, which lists the servers that the meta shard's leader cannot
      * reach. */
     META_FEATURE_ABSENCE = 4,
-    META_FEATURE_LOCK_REMAINDER = 4, /* Stored locks that record their remaining time. */
-    /* Relaying messages through a third server when a link is broken. */
+    /* Feature level for stored lock records that include how much of the lock's TTL is
+     * already used. */
+    META_FEATURE_LOCK_REMAINDER = 4,
+    /* Feature level for relaying messages through a third server when the direct link
+     * between two servers is broken. */
     META_FEATURE_RELAY = 4,
     META_FEATURE_HASH_ORDER = 4, /* New hashes store the order of their fields. */
-    /* A shard evaluates the KEYS command as part of an EXEC. */
+    /* Feature level for a KEYS command inside MULTI/EXEC that the shard itself
+     * evaluates. */
     META_FEATURE_EXEC_KEYS = 4,
     /* In MODE multi, all work of a Lua merge function counts towards its step limit. */
     META_FEATURE_MERGE_COST = 4,
     /* MONITOR also shows the commands of scripts that run on other servers. */
     META_FEATURE_MONITOR = 4,
-    /* In MODE multi, rules that combine concurrent values (crdt/rule.h), and keeping
-     * recently expired data whose TTL another replica may have extended. */
+    /* Feature level for two additions to MODE multi: rules that combine concurrent values
+     * (crdt/rule.h), and keeping recently expired data, because another replica may have
+     * extended the TTL. */
     META_FEATURE_MERGE = 4,
-    /* The SURVEY and BALLOTS messages, with which MODE paxos confirms reads such as
-     * KEYS. */
+    /* Feature level for the SURVEY and BALLOTS messages. With these, a MODE paxos replica
+     * compares ballots with a majority to confirm a read that spans many hash slots, such
+     * as KEYS. */
     META_FEATURE_SURVEY = 4,
-    /* The COPIES message, which asks whether a replica has a write, and the reporting of
-     * write positions in MODE paxos. */
+    /* Feature level for the COPIES message, with which WAIT and WAITAOF ask a replica
+     * whether it has a client's write. From this level on, the reply to a MODE paxos
+     * write also carries the write's hash slot and ballot. */
     META_FEATURE_COPIES = 4,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
@@ -119,13 +126,15 @@ struct meta_server {
     struct server_id id;
     enum meta_server_state state;
     struct meta_text name, client, peer, zone;
-    struct incarnation joined; /* The id of the server process that asked to join. */
+    /* Identifies the run of the server process (incarnation) that sent the join request,
+     * so that a repeated request is recognized. */
+    struct incarnation joined;
     /* True if the operator gave SHRINK: the server is drained even if no other server can
      * take its replicas. */
     bool shrink;
     /* The server that should take over the replicas of this draining server, or 0 for any
-     * server. If this is the server's own id, its disk is lost and the next server that
-     * joins under its name replaces it (join.c). */
+     * server. A server that names itself here has lost its disk, and is replaced by the
+     * next server that joins under the same name (join.c). */
     struct server_id successor;
 };
 
@@ -178,11 +187,12 @@ struct meta_shard {
     uint32_t keyspace; /* Keyspace id, or 0 for the meta shard. */
     uint16_t slot_first, slot_last;
     uint32_t epoch;
-    /* The initial voter that starts the group's first election. Never changes. For the
-     * meta shard this is server 1. See meta_unborn(). */
+    /* The initial voter that starts the Raft group's first election. This field never
+     * changes. For the meta shard, the founder is server 1. See meta_unborn(). */
     struct server_id founder;
-    /* The version of the desired membership (`voters` and `learners`), from 0. Each Raft
-     * configuration of the shard records the version from which it was derived. */
+    /* The version of the desired membership (`voters` and `learners`), counted from 0.
+     * Each Raft configuration of the shard records the version from which the
+     * configuration was derived. */
     uint64_t version;
     /* True once the shard's leader has reported that the Raft membership matches `voters`
      * and `learners`. */
@@ -190,7 +200,9 @@ struct meta_shard {
     struct server_id lead; /* The preferred leader, or 0 for no preference. */
     /* True if an operator chose `lead`. Leader balancing then does not change `lead`. */
     bool pinned;
-    enum meta_decree decree; /* Progress of the forced failover to `epoch`. */
+    /* Progress of the forced failover (FAILOVER ... FORCE) that started the shard's
+     * current `epoch`. */
+    enum meta_decree decree;
     /* In state DECREE_NAMED: the leader that the forced failover appointed. */
     struct server_id named;
     /* In state DECREE_NAMED: the number of replicas that had reported their log position
@@ -210,7 +222,9 @@ struct meta {
     struct mem *mem;
     uint32_t speaks; /* Highest feature level that this server can read. */
     struct meta_cluster cluster;
-    bool founded;                 /* True if the cluster record (`cluster`) exists. */
+    /* True once the metadata contains the cluster-wide record, so that the field
+     * `cluster` is valid. */
+    bool founded;
     struct meta_server **servers; /* Sorted by id. */
     uint32_t n_servers;
     struct meta_keyspace **keyspaces; /* Sorted by id. */
@@ -219,7 +233,8 @@ struct meta {
     uint32_t n_shards;
     /* Incremented by every change. Routing caches compare this value. */
     uint64_t version;
-    /* The `version` of the last change to a record other than a shard. */
+    /* The value of `version` at the last change to any metadata record except a shard's
+     * record. */
     uint64_t version_others;
     /* The `version` of the last keyspace change that may have moved keys to another
      * shard. */
@@ -306,7 +321,8 @@ bool meta_has_acceptors(const struct meta *m, const struct meta_shard *s);
  * until the group's leader has reported its membership, which sets `settled`. After that,
  * no server creates the group again. */
 bool meta_unborn(const struct meta_shard *s);
-/* Returns whether meta_unborn() is true for any shard of the keyspace. */
+/* Returns whether the keyspace has a shard whose Raft group is not yet known to have
+ * started (see meta_unborn()). */
 bool meta_has_unborn(const struct meta *m, uint32_t keyspace);
 
 /* The members that a shard's Raft group should have: the voters and learners of its
@@ -317,7 +333,8 @@ struct meta_target {
     uint32_t n_voters, n_learners;
     struct server_id voters[META_REPLICAS_MAX], learners[META_SERVERS_MAX];
 };
-/* Fills `out` with the target membership of shard `s`. */
+/* Fills `out` with the voters and learners that the Raft group of shard `s` should
+ * have. */
 void meta_target_of(const struct meta *m, const struct meta_shard *s,
                     struct meta_target *out);
 
@@ -335,14 +352,15 @@ enum meta_health {
     /* The meta leader has recently received a message from the server. */
     HEALTH_ALIVE = 1,
     HEALTH_SILENT,
-    /* Unreachable for so long that its replicas should be rebuilt on other servers. */
+    /* The server has been unreachable for so long that its replicas should be rebuilt on
+     * other servers. */
     HEALTH_LOST,
 };
 /* Callbacks that report the live state of the cluster. A NULL pointer to this struct
  * means that all servers are alive and no leader is known. */
 struct meta_judge {
     enum meta_health (*health)(void *ctx, struct server_id id);
-    /* Returns 0 if the leader is unknown. */
+    /* Returns the leader of the Raft group, or 0 if the leader is unknown. */
     struct server_id (*leader)(void *ctx, struct group_id group);
     void *ctx;
     /* Returns whether the server's clock is wrong, so that the server should lead a shard
@@ -380,8 +398,9 @@ void meta_database_swap(const struct meta *m, const uint32_t databases[2],
 void meta_activate(const struct meta *m, const struct meta_judge *judge,
                    const struct meta_keyspace *old, struct meta_change *out);
 /* Returns the id of the keyspace whose shards must start refusing the keys of `k` before
- * `k` can be created or dropped. That is `default` for a creation, and `k` itself for a
- * drop. Returns 0 if `k` is not being created or dropped. */
+ * `k` can be created or dropped. For a creation this is keyspace `default`, which holds
+ * keys with the prefix of `k` until `k` exists. For a drop this is `k` itself. Returns 0
+ * if `k` is not being created or dropped. */
 uint32_t meta_closes(const struct meta_keyspace *k);
 /* Returns whether shard `s` has reported that it now refuses the keys of keyspace `k`,
  * which is being created or dropped. Sets `keys` to the number of keys with the prefix of
@@ -429,15 +448,21 @@ bool meta_update_self(const struct meta *m, struct server_id self, struct bytes 
 /* The planner's position, kept between calls of meta_plan(). A round is one pass of each
  * planning step over all shards. Zero this struct before the first call. */
 struct meta_planner {
-    /* The inputs when this planning round began: a hash of all servers' health, and
-     * meta.version_others. If either changes, the round starts over. */
+    /* A hash of all servers' health, and the value of meta.version_others, from when the
+     * planner began its current round over all shards. If either changes, the round
+     * starts over. */
     uint64_t health, others;
-    uint64_t version; /* The meta.version at the start of the planning round. */
-    /* The current planning step, the index of the next shard to examine, and the number
-     * of shards left in this step. */
+    /* The metadata version (meta.version) when the planner began its current round over
+     * all shards. */
+    uint64_t version;
+    /* `step` is the planner's current pass: required membership changes, balancing moves
+     * or preferred leaders. `at` is the index of the next shard to examine, and `left` is
+     * the number of shards left in this pass. */
     uint32_t step, at, left;
     uint32_t looked; /* Number of shards that the last meta_plan() call examined. */
-    bool rests;      /* True if the last planning round found nothing to change. */
+    /* True if the planner's last round over all shards found no replica or leader to
+     * move. */
+    bool rests;
 };
 /* Plans the next changes to the placement of replicas, in this order:
  *
@@ -518,21 +543,24 @@ struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters);
  * members. */
 struct meta_seen {
     bool (*caught_up)(void *ctx, struct server_id id);
-    /* Returns whether the member is new and still receiving its initial data. */
+    /* Returns whether server `id` is a new member of the shard that is still receiving
+     * the shard's initial data. */
     bool (*filling)(void *ctx, struct server_id id);
     void *ctx;
 };
-/* Computes the next membership on the way from `now` to `target`. Returns false if no
- * change is needed or possible yet.
+/* Sets `next` to the next Raft configuration on the way from the current membership `now`
+ * to the desired membership `target`. Returns false if no change is needed, or if the
+ * next change must wait, for example for a member to catch up.
  *
  * New members are first added as learners. The voters then change in one joint consensus
  * step, once every added voter and a majority of the target's voters have caught up. In a
  * shard with a single voter, no member leaves before the new members have their data. The
- * rules change together with the voters, or separately if the voters cannot or need not
- * change. */
+ * quorum rules, which `policy` determines, change together with the voters, or separately
+ * if the voters cannot or need not change. */
 bool meta_next_config(const struct meta_target *target, const struct policy *policy,
                       const struct raft_members *now, const struct meta_seen *seen,
                       struct raft_config *next);
-/* Returns whether the membership `now` has the members, rules and version of `target`. */
+/* Returns whether the Raft membership `now` has the members and version of the desired
+ * membership `target`, and the quorum rules that `policy` calls for. */
 bool meta_config_is(const struct meta_target *target, const struct policy *policy,
                     const struct raft_members *now);

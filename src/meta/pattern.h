@@ -19,8 +19,10 @@ struct key_pattern {
      * truncated. */
     uint8_t prefix[KEY_PATTERN_PREFIX_MAX];
     size_t prefix_len;
-    bool is_literal; /* True if the pattern has no wildcard, so only `prefix` matches. */
-    bool has_slot;   /* True if all matching keys are in the hash slot `slot`. */
+    /* True if the pattern has no wildcard, so the only matching key is `prefix`
+     * itself. */
+    bool is_literal;
+    bool has_slot; /* True if all matching keys are in the hash slot `slot`. */
     uint16_t slot;
 };
 

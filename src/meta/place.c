@@ -11,11 +11,16 @@ enum place_role { ROLE_NONE = 0, ROLE_LEARNER, ROLE_VOTER };
 /* The order of preference in which servers are chosen as voters or learners of a shard.
  * Lower tiers are chosen first. */
 enum tier {
-    TIER_VOTER,   /* The server is already a voter of the shard. */
-    TIER_LEARNER, /* The server already has a replica of the shard. */
+    TIER_VOTER, /* The server is already a voter of the shard. */
+    /* The server already has a replica of the shard, so no data must be copied. */
+    TIER_LEARNER,
     TIER_NEW,
-    TIER_LOST,    /* A lost server, kept only until a replacement is available. */
-    TIER_LEAVING, /* A draining server, kept only until a replacement is available. */
+    /* A long unreachable (lost) server, which keeps its replica only until a replacement
+     * is available. A new shard also puts other unreachable servers in this tier. */
+    TIER_LOST,
+    /* A server that is being drained or removed, which stays a voter only until a
+     * replacement is available. */
+    TIER_LEAVING,
     TIER_OUT,
 };
 
@@ -137,8 +142,8 @@ static bool goes_before(const struct place *p, const struct place_server *a,
 {
     const bool crowded_a = zone_has_voter(p, a), crowded_b = zone_has_voter(p, b);
 
-    /* Liveness matters more than zones, because unreachable voters cannot form a
-     * majority. */
+    /* Prefer a reachable server even over a server in a zone without voters, because
+     * unreachable voters cannot help to form a majority. */
     if (a->alive != b->alive) return a->alive;
     if (a->leader != b->leader) return a->leader;
     if (a->named != b->named) return a->named;
@@ -188,7 +193,8 @@ struct place_options place_options_of(const struct policy *policy)
 }
 
 /* Returns whether server `s` is being drained or removed and its designated replacement
- * is reachable. The two servers then count as only one possible voter. */
+ * is reachable. When counting the servers that could be voters, `s` and its replacement
+ * then count as one server. */
 static bool has_given_seat(const struct place *p, const struct place_server *s)
 {
     const struct place_server *next = s->active ? NULL : find(p, s->server->successor);
@@ -212,8 +218,9 @@ static uint32_t voters_wanted(const struct place *p, const struct place_options 
     if (options->sites && p->begins && alive > 0) n = alive;
     uint32_t voters = place_voters(n, options->one_voter ? 1 : options->replicas,
                                    options->sites);
-    /* For a new shard, reduce the number of voters until the reachable ones form a
-     * majority. */
+    /* A new shard may get unreachable servers as voters. Reduce its number of voters,
+     * keeping the number odd, until the reachable servers are a majority of the
+     * voters. */
     while (p->begins && alive > 0 && alive <= voters / 2)
         voters -= 2;
     return voters;
@@ -225,7 +232,8 @@ static bool role_put(struct place *p, struct server_id id, enum place_role role)
 {
     struct place_server *at = find(p, id);
 
-    if (at == NULL) return false; /* The server has left the cluster. */
+    /* The shard's record lists a server that is no longer in the cluster. */
+    if (at == NULL) return false;
     at->was = (uint8_t)role;
     if (role == ROLE_VOTER && p->zones[at->zone].was++ == 0) p->zones_were++;
     struct place_server *next = at->active ? NULL : find(p, at->server->successor);
@@ -319,13 +327,16 @@ static void choose_founder(struct place *p, struct meta_shard *s)
     s->founder = s->lead = found->server->id;
 }
 
-/* Fills next->old with the servers that may hold a replica according to `before` but are
- * not members of `next`. If `all` is set, also lists the servers that remain members. */
+/* Fills next->old, the list of former members in the shard's new record `next`. The list
+ * gets the servers that may hold a replica according to the previous record `before` but
+ * are not members in `next`. If `all` is set, the list also gets the servers that remain
+ * members. */
 static void note_old(const struct place *p, const struct meta_shard *before, bool all,
                      struct meta_shard *next)
 {
     next->n_old = 0;
-    /* Every server keeps a replica of the meta shard. */
+    /* The meta shard lists no former members, because every server keeps a replica of
+     * that shard. */
     if (next->group.v == META_GROUP) return;
     for (uint32_t i = 0; i < p->n_servers && next->n_old < META_REPLICAS_MAX; i++) {
         const struct server_id id = p->servers[i].server->id;
@@ -399,7 +410,8 @@ bool place_shard(struct place *p, const struct place_options *options,
         voters += p->servers[i].is == ROLE_VOTER;
     }
 
-    /* If no server can be a voter, the replicas stay where they are. */
+    /* Leave the shard's record unchanged if the planned members equal the current
+     * members, or if the plan has no voters or too many. */
     if (!changed || voters == 0 || voters > META_REPLICAS_MAX) return false;
     put_members(p, options, s);
     if (options->sites || options->accepts) s->lead.v = 0;
@@ -409,8 +421,11 @@ bool place_shard(struct place *p, const struct place_options *options,
 /* ---- optional moves ---- */
 
 struct move {
-    struct place_server *from, *to; /* NULL if no move was found. */
-    uint32_t zones;                 /* Number of zones with voters after the move. */
+    /* The servers from which and to which a replica would move. NULL if no useful move
+     * was found. */
+    struct place_server *from, *to;
+    /* Number of zones that would have a voter of the shard after the move. */
+    uint32_t zones;
 };
 
 static void swap_roles(struct place *p, struct place_server *a, struct place_server *b)

@@ -39,7 +39,8 @@
 struct place_server {
     const struct meta_server *server;
     bool active, alive, lost;
-    /* The server's clock is wrong, so the server leads only if no other server can. */
+    /* True if the server's clock is wrong. Such a server is chosen as a shard's leader
+     * only if no other server can lead. */
     bool unfit;
     /* True if the server is the designated replacement of a draining member of the shard
      * that is being placed. */
@@ -47,7 +48,8 @@ struct place_server {
     bool leader; /* True if the server is known to lead the shard that is being placed. */
     uint32_t replicas; /* Number of replicas on the server, excluding the meta shard. */
     uint32_t leads;    /* Number of shards that have this server as preferred leader. */
-    /* Index into place.zones. A server without a zone has its own entry. */
+    /* The server's zone, as an index into place.zones. A server without a configured zone
+     * counts as a zone of its own. */
     uint32_t zone;
     /* The server's previous (`was`) and planned (`is`) role, an enum place_role, in the
      * shard that is being placed. */
@@ -63,8 +65,11 @@ struct place_zone {
 struct place {
     struct mem *mem;
     const struct meta_judge *judge;
-    struct place_server *servers; /* Sorted by server id. */
-    struct place_zone *zones;     /* Has n_servers entries. */
+    /* The placement state of each server, sorted by server id. */
+    struct place_server *servers;
+    /* The voter counts of each zone, indexed by place_server.zone. The array has
+     * n_servers entries. */
+    struct place_zone *zones;
     uint32_t n_servers;
     /* The previous and planned number of zones with voters of the shard that is being
      * placed. */
@@ -80,8 +85,8 @@ struct place_options {
     uint32_t replicas, learners;
     bool one_voter; /* True for FAILOVER manual: a single voter, without elections. */
     bool sites;
-    /* True for MODE paxos: make one membership change at a time, and list all previous
-     * members in meta_shard.old. */
+    /* True for MODE paxos. Such a shard makes one membership change at a time. During the
+     * change, meta_shard.old lists all previous members, including those that stay. */
     bool accepts;
 };
 /* Returns the placement options that a keyspace's policy implies. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The planner, which chooses a target membership for each shard (meta_plan()), and the
- * steps that move a Raft membership toward its target (meta_next_config()). */
+/* Plans where the replicas of each shard should be. meta_plan() chooses each shard's
+ * desired voters and learners (its target). meta_next_config() computes the Raft
+ * configuration changes that move a shard's membership toward that target. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "meta/meta.h"
@@ -12,8 +13,8 @@ enum {
      * are changing their membership. This limits the number of unfinished moves. The
      * transfer rate is limited elsewhere. */
     MOVING_LEAST = 4,
-    /* A large cluster may exceed MOVING_LEAST, and run one balancing move per this many
-     * shards. */
+    /* Raises the limit on concurrent balancing moves in a large cluster. The limit is
+     * (number of shards / SHARDS_EACH_MOVES), but at least MOVING_LEAST. */
     SHARDS_EACH_MOVES = 256,
     /* Maximum number of shards that one meta_plan() call changes, so that losing a server
      * with many shards causes neither a huge log entry nor a burst of transfers. */
@@ -24,7 +25,8 @@ enum {
     PLAN_WORK_MAX = 1 << 18,
 };
 
-/* The meta shard has 3 voters, and 5 once there are five servers. */
+/* Returns the placement options of the meta shard: 3 voters, or 5 if the cluster has at
+ * least five active servers. */
 static struct place_options options_of_meta(const struct meta *m)
 {
     uint32_t n = 0;
@@ -107,7 +109,8 @@ static bool forget(const struct meta *m, struct meta_change *out)
 
 /* ---- the next step ---- */
 
-/* One planning step for one shard. Returns true if the step changed `s`. */
+/* Applies one pass of the planner to the shard record `s`: required membership changes,
+ * balancing moves, or the choice of a preferred leader. Returns true if `s` changed. */
 typedef bool plan_step(const struct meta *m, struct place *p, struct meta_shard *s);
 
 static bool step_place(const struct meta *m, struct place *p, struct meta_shard *s)
@@ -152,8 +155,9 @@ static uint32_t changes_max(const struct meta *m, uint32_t step, uint32_t moving
     return 0;
 }
 
-/* Runs the current placement planning step on the next shards, and returns how many of
- * them changed, at most `max`. Stops after a change to the meta shard. */
+/* Continues the planner's current pass over the shards, and appends each changed shard
+ * record to `out`. Returns the number of changed shards, which is at most `max`. Stops
+ * early after changing the record of the meta shard. */
 static uint32_t look(const struct meta *m, struct meta_planner *planner, struct place *p,
                      uint32_t max, struct meta_change *out)
 {
@@ -192,8 +196,8 @@ static bool go_on(const struct meta *m, struct meta_planner *planner, struct pla
     for (;;) {
         const uint32_t max = changes_max(m, planner->step, moving);
         if (look(m, planner, p, max, out) > 0) return true;
-        /* This call has examined as many shards as it may. The next call continues with
-         * the remaining shards. */
+        /* look() stopped at its work limit (PLAN_WORK_MAX) before it reached the last
+         * shard. The next call continues with the remaining shards. */
         if (planner->left > 0 && max > 0) return false;
         const bool round_ends = planner->step + 1 == STEPS;
         if (round_ends && planner->version == m->version) {
@@ -324,9 +328,10 @@ struct raft_rules meta_rules(const struct policy *policy, uint32_t n_voters)
         .memory = memory,
         .ack = policy->ack == ACK_ALL ? RAFT_ACK_ALL : policy->ack,
     };
-    /* If the ACK option is small, the leader and the followers that acknowledge a write
-     * are fewer than a majority. Use that number as the commit quorum, which makes
-     * elections need enough votes to include one of those replicas. */
+    /* With a small ACK option, the leader plus the ACK followers are fewer than a
+     * majority. Use that total (ACK + 1) as the commit quorum. An election then needs
+     * more than a majority of votes, enough to include at least one replica of every
+     * commit quorum. */
     if (policy->ack != ACK_ALL && policy->ack > 0 && policy->ack + 1u < n_voters / 2 + 1)
         r.copies = (uint8_t)(policy->ack + 1);
     return r;
@@ -382,8 +387,8 @@ static bool next_rules(const struct policy *policy, const struct raft_members *n
 }
 
 /* Returns whether a member of a single-voter shard is due to leave while a new learner is
- * still receiving its data. The member must wait, because the learners are the only
- * redundancy of such a shard. */
+ * still receiving the shard's data. The leaving member must stay until then, because the
+ * learners hold the only other copies of such a shard. */
 static bool relief_is_filling(const struct meta_target *target,
                               const struct raft_members *now,
                               const struct meta_seen *seen)
@@ -407,8 +412,9 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
 {
     struct raft_config c;
 
-    /* The Raft configuration was derived from newer cluster metadata than this server
-     * has. Wait, so as not to undo a previous leader's change. */
+    /* The shard's Raft configuration was derived from newer cluster metadata than this
+     * server has. Make no change until this server's metadata has caught up, so as not to
+     * undo a previous leader's membership change. */
     if (now->version > target->version) return false;
     if (now->n_old > 0 || target->n_voters == 0) return false;
     raft_members_config(now, &c);
@@ -435,8 +441,9 @@ bool meta_next_config(const struct meta_target *target, const struct policy *pol
                 return next_rules(policy, now, next);
             ready += is_ready;
         }
-        /* A majority of the new voters must be ready. A change that they cannot commit
-         * would stop the shard and could not be undone. */
+        /* A majority of the target's voters must have caught up before the voters change.
+         * A membership change that the new voters cannot commit would stop the shard and
+         * could not be undone. */
         if (ready <= target->n_voters / 2) return next_rules(policy, now, next);
         move_voters(target, &c);
         c.rules = meta_rules(policy, c.n_voters);

@@ -130,7 +130,8 @@ static const struct policy_option options[OPTION_END] = {
 };
 #undef IN
 
-/* Each array is indexed by enum value, starting at 1. */
+/* The names of the option values. Each array is indexed by the option's enum value, which
+ * starts at 1. */
 static const char *const mode_names[] = {NULL, "primary", "raft", "paxos", "multi"};
 static const char *const read_names[] = {NULL, "linearizable", "lease", "leader", "any"};
 static const char *const durability_names[] = {NULL, "fsync", "memory"};
@@ -196,9 +197,10 @@ struct policy policy_default(enum policy_mode mode)
     return p;
 }
 
-/* READ any normally needs no lease. But a paused or partitioned leader can have stale
- * data without knowing, and MAXLAG must limit the staleness of its replies too. So with
- * MAXLAG, the leader needs a lease. */
+/* With `READ any`, a leader normally replies to reads without holding a lease. But a
+ * paused or partitioned leader can have stale data without knowing, and the MAXLAG option
+ * limits the staleness of the leader's replies too. So with MAXLAG, the leader needs a
+ * lease. */
 enum policy_read policy_read_at_leader(const struct policy *p)
 {
     return p->read == READ_ANY && p->maxlag_ms > 0 ? READ_LEASE : p->read;
@@ -384,8 +386,8 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
         return false;
     }
 
-    /* Keep the options that both modes share. The other options take the new mode's
-     * defaults. */
+    /* KEYSPACE ALTER keeps the options that the old and the new mode share. The other
+     * options take the new mode's defaults. */
     const struct policy old = *p;
     *p = policy_default(mode);
     if (create) return true;

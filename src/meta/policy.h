@@ -13,8 +13,11 @@ enum policy_mode { MODE_PRIMARY = 1, MODE_RAFT, MODE_PAXOS, MODE_MULTI, MODE_END
 enum policy_read { READ_LINEARIZABLE = 1, READ_LEASE, READ_LEADER, READ_ANY, READ_END };
 enum policy_durability { DURABILITY_FSYNC = 1, DURABILITY_MEMORY, DURABILITY_END };
 enum policy_failover { FAILOVER_AUTO = 1, FAILOVER_MANUAL, FAILOVER_END };
-enum { ACK_ASYNC = 0, ACK_ALL = 255 }; /* Any other ACK value is a number of followers. */
-/* The CONFLICT option of MODE multi. The value is 0 in other modes. */
+/* The special values of the ACK option, `async` and `all`. Any other value is the number
+ * of followers that must have a write before the client gets its reply. */
+enum { ACK_ASYNC = 0, ACK_ALL = 255 };
+/* The values of the CONFLICT option, which says how MODE multi resolves concurrent
+ * writes. Keyspaces in other modes store 0. */
 enum policy_conflict {
     CONFLICT_CRDT = 1,
     CONFLICT_LWW,
@@ -53,9 +56,11 @@ enum { POLICY_REPLICAS_MAX = 5, POLICY_LEARNERS_MAX = 8, POLICY_SHARDS_MAX = 102
 /* Describes one option of KEYSPACE CREATE and KEYSPACE ALTER. */
 struct policy_option {
     const char *name;
-    uint8_t modes;          /* Bit (1 << mode) is set if that mode accepts the option. */
-    const char *modes_text; /* Completes the error "<name> requires ...". */
-    const char *help;       /* The description in the manual, as Markdown. */
+    uint8_t modes; /* Bit (1 << mode) is set if that mode accepts the option. */
+    /* The modes that accept the option, as text for the error message "<option name>
+     * requires <modes_text>". */
+    const char *modes_text;
+    const char *help; /* The description in the manual, as Markdown. */
 };
 
 /* Returns option number `i`, counting from 0, or NULL if there are no more options. */

@@ -25,8 +25,9 @@ enum record_kind {
 /* A decoded key of the meta shard: the kind of record, and its id or name. */
 struct record_key {
     enum record_kind kind;
-    uint32_t id;       /* Set for RECORD_SERVER and RECORD_SHARD. */
-    struct bytes name; /* Set for RECORD_KEYSPACE and RECORD_LIBRARY. */
+    uint32_t id; /* The server id for RECORD_SERVER, or the group id for RECORD_SHARD. */
+    /* The keyspace name for RECORD_KEYSPACE, or the library name for RECORD_LIBRARY. */
+    struct bytes name;
 };
 /* Decodes a key of the meta shard. Returns false if the key is not valid. */
 MUST_USE bool record_key_decode(struct bytes key, struct record_key *out);

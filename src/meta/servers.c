@@ -10,7 +10,9 @@
 struct leaving {
     const struct meta *m;
     const struct meta_judge *judge;
-    struct meta_server server; /* The server's record after the command. */
+    /* The metadata record that the command's target server will have after the
+     * command. */
+    struct meta_server server;
     struct reply *reply;
 };
 
@@ -35,8 +37,8 @@ static bool is_alive(const struct leaving *l, struct server_id id)
     return l->judge == NULL || l->judge->health(l->judge->ctx, id) == HEALTH_ALIVE;
 }
 
-/* Returns the number of other servers that can take replicas, and sets `alive` to how
- * many of those are reachable. */
+/* Returns the number of servers, other than the server that is leaving, that can take
+ * replicas. Sets `alive` to how many of those servers are reachable. */
 static uint32_t count_rest(const struct leaving *l, uint32_t *alive)
 {
     uint32_t n = 0;
@@ -145,11 +147,11 @@ static void on_replace(struct leaving *l, const struct bytes *args, uint32_t n_a
     leave(l, SERVER_LEAVING, out);
 }
 
-/* Returns whether MODE multi shards may already have dropped their replicas on this
- * server, which is being removed and is unreachable. The remaining replicas may then have
- * removed tombstones that are needed to merge this server's last writes. SERVER ACTIVATE
- * is refused until the server is running again, so that the server learns of this and
- * rebuilds its replicas. */
+/* Returns whether MODE multi shards may already have stopped waiting for their replicas
+ * on the server `l->server`, because that server is being removed and is unreachable. The
+ * remaining replicas may then have removed tombstones that are needed to merge that
+ * server's last writes. SERVER ACTIVATE is therefore refused until the server is running
+ * again, so that the server notices that its replicas were dropped and rebuilds them. */
 static bool may_be_given_up(const struct leaving *l)
 {
     if (l->server.state != SERVER_LEAVING || is_alive(l, l->server.id)) return false;
@@ -272,7 +274,9 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
         }
         s.epoch = begins;
         s.settled = s.pinned = false;
-        s.decree = DECREE_NONE; /* The new epoch supersedes any forced failover. */
+        /* Cancel any forced failover in progress, because the recovery starts a new epoch
+         * with this server as the only voter. */
+        s.decree = DECREE_NONE;
         s.named.v = s.heard = 0;
         s.lead.v = s.group.v == META_GROUP || meta_has_sites(m, &s) ? 0 : self.v;
         s.n_voters = 1;

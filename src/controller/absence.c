@@ -14,7 +14,8 @@
 enum {
     ROW_BYTES = 8,
     REPORT_EVERY_MS = 500,
-    /* Maximum age of a report that a new leader uses. Long enough for an election. */
+    /* A new meta leader uses the previous leader's report of unreachable servers only if
+     * the report is at most this old. The time is long enough for an election. */
     REPORT_VALID_MS = 5000,
 };
 
@@ -82,8 +83,9 @@ bool absence_message(struct server *s, const struct heard *heard)
 
     if (len == 0 || len % ROW_BYTES != 0 || len / ROW_BYTES > META_SERVERS_MAX)
         return false;
-    /* This server is now the meta leader, so the report is a late one from the previous
-     * leader. Ignore the report. */
+    /* Only the meta leader sends reports of unreachable servers. If this server is now
+     * the meta leader, the report is a late one from the previous leader, so ignore the
+     * report. */
     if (st->plans_since.ns != 0) return true;
     st->absences.len = 0;
     buf_put(&st->absences, heard->body.at, len);

@@ -38,8 +38,9 @@ struct controller_group { /* The controller's state for one Raft group. */
         RETIRE_KEEP,
         RETIRE_BURY,
         RETIRE_DROP,
-        /* This server was removed from the cluster and has saved its rollback files. The
-         * replica is deleted with the data directory. */
+        /* This server was removed from the cluster, and the replica's unreplicated log
+         * entries have been saved in rollback/. The replica's data stays on disk until
+         * the data directory is deleted. */
         RETIRE_KEPT
     } retiring;
     struct kv_job *retire_job;
@@ -48,14 +49,16 @@ struct controller_group { /* The controller's state for one Raft group. */
     struct log_index keep_from, keep_upto;
     /* Number of rollback files that are still being written (rollback.c). */
     uint32_t n_keeping;
-    /* The log may be trimmed up to this index once the rollback files are written. 0 if
-     * no trim is pending. */
+    /* The log index up to which the write-ahead log may drop this group's entries, once
+     * the discarded entries have been saved in rollback/. 0 if no such trim is
+     * pending. */
     struct log_index released;
     /* The cluster metadata version at which this shard last finished reopening key
      * prefixes. The shard closes a prefix when a keyspace of that name is created, and
      * reopens the prefix when that keyspace is deleted (keyspace_close.c). */
     uint64_t opened_version;
-    struct term opened_term; /* The leader term in which `opened_version` was recorded. */
+    /* The Raft term in which this server, as the shard's leader, set `opened_version`. */
+    struct term opened_term;
     /* In MODE paxos, a membership change needs a sweep, which copies the state of every
      * hash slot to the new members (sites.c). `sweep` is the id of the last sweep, and
      * `swept_version` is the version of the membership that the sweep was started for. */
@@ -67,7 +70,7 @@ struct controller_group { /* The controller's state for one Raft group. */
 
 enum { KEYSPACES_REFUSED_KEPT = 16 };
 struct keyspace_refused {
-    uint32_t keyspace; /* Keyspace id. */
+    uint32_t keyspace; /* Id of the keyspace whose creation was refused. */
     /* Number of keys in keyspace `default` that already have the new keyspace's name as
      * their prefix, and so would have become unreachable. */
     uint64_t keys;
@@ -87,14 +90,19 @@ struct controller {
     /* The last report of unreachable servers that this server received from the meta
      * leader (absence.c). */
     struct buf absences;
-    struct instant absences_at; /* When the report in `absences` arrived. */
+    /* When the meta leader's report of unreachable servers (`absences`) arrived. */
+    struct instant absences_at;
     /* When this server next reports the unreachable servers. */
     struct instant absences_due;
     struct meta_planner planner;
-    /* Earliest time for the next leadership transfers that balance leaders. */
+    /* Earliest time at which this server may again transfer leadership of shards to their
+     * preferred leaders. */
     struct instant lead_at;
-    bool telling; /* A meta command sent by reconcile_tell() is in flight. */
-    /* The last metadata version in which no local replica needed removal. */
+    /* True while a request that reconcile_tell() sent to the meta leader has no reply
+     * yet. */
+    bool telling;
+    /* The last cluster metadata version at which a check found that no local replica has
+     * to be removed. */
     uint64_t retire_seen;
     /* Ring buffer of the most recently refused keyspace creations. */
     struct keyspace_refused refused[KEYSPACES_REFUSED_KEPT];
@@ -112,8 +120,9 @@ struct controller {
 void reconcile_refuse_newer(struct server *s);
 /* Rebuilds the in-memory metadata from the meta shard's store. */
 void reconcile_rebuild(struct server *s);
-/* Runs the controller's periodic work: following the metadata, planning, reporting and
- * leader balancing. */
+/* Runs the controller's periodic work. Updates the local replicas to match the cluster
+ * metadata, plans replica placement if this server is the meta leader, sends reports to
+ * the meta leader, and transfers leadership to preferred leaders. */
 void reconcile_on_iteration(struct server *s);
 /* Reacts to changed metadata by creating replicas, updating peers and retrying waiting
  * requests. Does nothing if the metadata is unchanged. */
@@ -185,8 +194,9 @@ void keyspace_swap(struct server *s, struct client_ctx *c, const uint8_t databas
 void keyspaces_note(struct server *s, const struct effect *e);
 
 /* ---- keyspace_close.c ---- */
-/* Advances the closing of local shards, in which a shard stops accepting the keys of a
- * keyspace that is being created or dropped. Returns true if more work is ready. */
+/* Makes progress on closing the local shards. To close a shard is to make the shard stop
+ * accepting the keys of a keyspace that is being created or dropped. Returns true if more
+ * work is ready. */
 bool closings_on_iteration(struct server *s);
 /* Records on the meta leader that a shard on server `from` has stopped accepting the keys
  * of a keyspace that is being created or dropped (META_COMMAND_CLOSED). */
@@ -240,12 +250,13 @@ void retire_all(struct server *s);
 /* Advances the removal of a replica. Runs at the end of an event loop iteration, instead
  * of the shard's normal processing. */
 void retire_step(struct server *s, struct group_state *gs);
-/* Saves entries that were read from the write-ahead log in rollback/, and continues the
- * removal. */
+/* Handles a finished read of the write-ahead log for a replica that is being removed.
+ * Saves the entries that were read in a file in rollback/, and continues removing the
+ * replica. */
 void retire_loaded(struct server *s, struct group_state *gs,
                    const struct wal_read_done *done);
-/* Continues the removal after a storage job. Returns false if `job` is not a removal
- * job. */
+/* Continues removing the group's local replica after the storage job `job` has finished.
+ * Returns false if `job` is not part of that removal. */
 bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *job,
                      int error);
 /* Handles a STATUS message. Returns false if the message is malformed. */
@@ -253,9 +264,10 @@ heard_fn retire_message;
 /* Periodically finds local replicas that the metadata no longer places here, and starts
  * or requests their removal. */
 void retire_on_iteration(struct server *s);
-/* If this server had an earlier replica of the group and removed it, restores that
- * replica's Raft promises (such as its term and vote) from its tombstone into the new
- * replica. Returns false if there is no tombstone. */
+/* Restores the Raft state that must never be forgotten, such as the term and vote, into
+ * the group's new local replica. That state comes from the record (tombstone) that was
+ * left when an earlier replica of the group was removed from this server. Returns false
+ * if there is no such record. */
 bool retire_return(const struct server *s, struct group_state *gs);
 /* Frees the storage job that writes the tombstone of the group's replica, if such a job
  * is pending. */

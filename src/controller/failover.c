@@ -83,11 +83,13 @@ static bool can_lead_all(struct server *s, struct client_ctx *c,
 
 struct failover {
     struct task task;
-    /* The keyspace id, and the index of the next shard to transfer. */
+    /* The keyspace's id, and the index within the keyspace of the next shard whose
+     * leadership is transferred. */
     uint32_t keyspace, at;
     struct server_id to;
-    /* The last request was the one that pins the shard's new leader (prefer()), not the
-     * transfer itself. */
+    /* True if this task's last request asked the meta leader to record the shard's new
+     * leader as the preferred leader (prefer()). False if the last request was the
+     * leadership transfer itself. */
     bool told;
 };
 
@@ -110,8 +112,8 @@ static void hand_over(struct server *s, struct failover *f,
     struct request *r = request_new(s, FORWARD_LEAD, shard->group, 2);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, 2);
-    /* A transfer to a specific server is idempotent, so the request may be retried like a
-     * read. */
+    /* A leadership transfer to a specific server is idempotent, so the request may be
+     * retried like a read. A transfer to any server (f->to is 0) is not. */
     r->reads_only = f->to.v != 0;
     task_call(s, &f->task, r);
 }
@@ -139,8 +141,9 @@ static bool failover_step(struct server *s, struct task *t)
         prefer(s, f, (uint32_t)lead);
         return false;
     }
-    /* The transfer succeeded, so move to the next shard even if the request to record the
-     * new leader as the preferred leader failed. */
+    /* If f->told is set, the current shard's leadership transfer has succeeded. Move to
+     * the next shard, even if the later request to record the new leader as the preferred
+     * leader failed. */
     f->at += f->told;
     f->told = false;
     const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);

@@ -20,14 +20,16 @@
 
 enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 
-/* Flag in the epoch field of a report: the replica's log may lack entries that it
+/* A flag in the epoch field of a replica's report to the meta leader during a forced
+ * failover. The flag means that the replica's log may lack entries that the replica
  * acknowledged. Epoch numbers never reach this bit. */
 static const uint32_t row_doubtful = 1u << 31;
 static_assert(64 - TERM_EPOCH_SHIFT < 31, "an epoch must not use the row_doubtful bit");
 
 struct force_reports {
     uint32_t epoch, n;
-    struct instant since, newest; /* Arrival times of the first and the latest report. */
+    /* When the first and the latest report of a replica's log position arrived. */
+    struct instant since, newest;
     struct meta_fenced at[META_REPLICAS_MAX];
 };
 
@@ -64,8 +66,10 @@ static void begin_epoch(struct server *s, struct group_state *gs,
     group_state_touch(s, gs);
 }
 
-/* Advances the forced failover of the local replica of `shard`. Returns true if `row` was
- * filled with a report for the meta leader. */
+/* Takes the next step of a forced failover for the local replica of `shard`. First makes
+ * the replica refuse messages from the old leader, and later takes leadership if this
+ * server was chosen. Returns true if `row` was filled with the end of the replica's log,
+ * for the caller to report to the meta leader. */
 static bool look_at(struct server *s, const struct meta_shard *shard,
                     struct meta_command_row *row)
 {
@@ -148,8 +152,9 @@ void force_evaluate(struct server *s, const struct meta_command *o,
                        "changed; SHARD LIST shows the replicas");
 }
 
-/* Returns the number of reports to wait for, which is the number of reachable servers
- * that may hold a replica. */
+/* Returns how many reports of log positions the meta leader waits for in a forced
+ * failover of `shard`. That is the number of reachable servers that may hold a replica of
+ * the shard. */
 static uint32_t expected(const struct server *s, const struct meta_shard *shard)
 {
     uint32_t n = 0;
@@ -304,8 +309,10 @@ static bool is_member(struct server *s, struct client_ctx *c,
     return false;
 }
 
-/* Returns whether all shards of the keyspace have started, and replies with an error if
- * not. The voters of a shard must not change before the shard starts. */
+/* Returns whether the Raft groups of all shards of the keyspace are known to have
+ * started, and replies with an error if not. Each initial voter creates its group
+ * independently from the metadata, so the voters must not change before the group has
+ * started. */
 static bool has_begun(struct server *s, struct client_ctx *c,
                       const struct meta_keyspace *keyspace)
 {

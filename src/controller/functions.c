@@ -51,7 +51,9 @@ void functions_change(struct server *s, struct client_ctx *c, const struct bytes
                                           .too_late = change_too_late,
                                           .end = change_end};
 
-    /* A meta leader of an older version would treat the request as a KEYSPACE command. */
+    /* Refuse the command until all servers support functions. A meta leader that runs an
+     * older version would misread the forwarded FUNCTION command as a KEYSPACE
+     * command. */
     if (s->meta.founded && s->meta.cluster.feature < META_FEATURE_FUNCTION) {
         client_ctx_error_code(s, c, ERROR_NO_FUNCTIONS);
         return;

@@ -15,15 +15,19 @@
 #include "controller/propagation.h"
 
 enum {
-    WAIT_TIMEOUTS = 4, /* Wait this many request timeouts for the change to complete. */
-    /* Once the change is complete, wait at most this long for the other servers to apply
-     * it. */
+    /* A KEYSPACE command waits for its change to complete for this many times the request
+     * timeout. */
+    WAIT_TIMEOUTS = 4,
+    /* Once a keyspace change is complete in this server's cluster metadata, wait at most
+     * this long for the other servers to apply the change too. */
     HEAR_MS = 1000,
 };
 
 struct change {
     struct task task;
-    uint32_t keyspace; /* Keyspace id, or 0 until the meta leader has replied. */
+    /* Id of the keyspace that is being changed, or 0 until the meta leader's reply
+     * supplies the id. */
+    uint32_t keyspace;
     /* Log index of the keyspace command in the meta shard. Until this server has applied
      * that index, its metadata cannot show whether the change is complete. */
     struct log_index begun;
@@ -93,8 +97,9 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
     case CREATE:
         if (k == NULL) return true;
         if (k->state == KEYSPACE_CREATING) return false;
-        /* The keyspace exists. Wait for its shards to start, but only until the deadline,
-         * because a shard may lack a majority. */
+        /* The keyspace has been created. Wait until the Raft groups of its shards have
+         * started, but only until the command's timeout, because a shard may lack a
+         * majority. */
         return !meta_has_unborn(&s->meta, w->keyspace) ||
                s->now.ns >= w->task.deadline.ns;
     case ALTER: return k == NULL || (all_settled(s, w->keyspace) && all_have_heard(s, w));

@@ -14,14 +14,20 @@
 #include "shard/txn/txn.h"
 
 enum {
-    /* Interval for comparing the shards that this server leads with the metadata. */
+    /* Interval for checking the cluster metadata for keyspaces that are being created or
+     * dropped, whose keys the shards that this server leads must stop accepting. */
     CHECK_MS = 200,
-    REPORT_MS = 200,    /* Interval for repeating a report. */
-    COUNT_STEPS = 2048, /* Keys examined per iteration, for one keyspace in one shard. */
+    /* Interval at which a shard repeats its report to the meta leader that the shard has
+     * stopped accepting a keyspace's keys. */
+    REPORT_MS = 200,
+    /* Maximum number of keys that one shard examines per event loop iteration, while
+     * counting the keys that already have a new keyspace's prefix. */
+    COUNT_STEPS = 2048,
     /* Maximum number of key prefixes of deleted keyspaces that one shard reopens in one
      * event loop iteration. */
     OPENED_AT_ONCE = 32,
-    /* After this time, KEYSPACE DROP stops waiting for a shard that has no majority. */
+    /* KEYSPACE DROP waits for every shard to report that the shard has stopped accepting
+     * keys. After this time, DROP stops waiting for a shard that has no majority. */
     PASS_OVER_MS = 10000,
 };
 
@@ -29,13 +35,18 @@ enum {
  * keys of one keyspace that is being created or dropped. */
 struct closing {
     uint32_t keyspace;
-    enum meta_keyspace_state state; /* The keyspace's state when the closing started. */
+    /* The keyspace's state (being created or being dropped) when the shard began to
+     * close. */
+    enum meta_keyspace_state state;
     struct group_state *gs;
     struct term term;
     struct shard_count count;
-    /* Earliest times for the next count and the next report. */
+    /* Earliest times for counting the keys with the new keyspace's prefix again, and for
+     * sending the next report to the meta leader. */
     struct instant count_at, report_at;
-    struct request *report; /* The report in flight, or NULL. */
+    /* The request that reports to the meta leader that the shard is closed, while that
+     * request has no reply yet. Otherwise NULL. */
+    struct request *report;
     struct closing *next;
 };
 
@@ -78,10 +89,13 @@ static void report_done(struct server *s, struct request *r,
     struct closing *c = s->controller->closings;
 
     (void)reply;
-    (void)o; /* Errors are ignored, because the report is repeated anyway. */
+    /* Errors are ignored, because the report to the meta leader is repeated every
+     * REPORT_MS anyway. */
+    (void)o;
     while (c != NULL && c->report != r)
         c = c->next;
-    if (c == NULL) return; /* The closing has ended in the meantime. */
+    /* The struct closing that sent this report was freed before the reply arrived. */
+    if (c == NULL) return;
     c->report = NULL;
     c->report_at.ns = s->now.ns + REPORT_MS * MS_NS;
 }
@@ -137,7 +151,9 @@ static bool are_transactions_over(const struct shard *shard,
                     : shard_n_open(shard, &prepared) == 0;
 }
 
-/* Advances one closing. Returns true if more work is ready. */
+/* Takes the next step to make one shard stop accepting the keys of keyspace `k`, which is
+ * being created or dropped, and to report that to the meta leader. Returns true if more
+ * work is ready. */
 static bool closing_step(struct server *s, struct closing *c,
                          const struct meta_keyspace *k)
 {
@@ -147,8 +163,9 @@ static bool closing_step(struct server *s, struct closing *c,
     struct shard_closed closed;
 
     const bool is_closed = shard_closed(shard, name, &closed);
-    /* The shard has closed the prefix for a newer keyspace than `k`, so this server's
-     * metadata is out of date. */
+    /* The shard already refuses this key prefix on behalf of a keyspace with a higher id
+     * than `k`. That keyspace was created later, so this server's cluster metadata is out
+     * of date. */
     if (is_closed && closed.keyspace > k->id) return false;
     if (!is_closed || closed.keyspace != k->id) {
         close_shard(s, c, name, creating ? CLOSING_WRITES : CLOSING_ALL);
@@ -158,9 +175,10 @@ static bool closing_step(struct server *s, struct closing *c,
     if (closed.level == CLOSING_WRITES) {
         if (!c->count.done && count_step(s, c, name)) return true;
         if (!c->count.done) return false;
-        /* The shard has no keys with the prefix, so close the prefix for reads too. The
-         * prefix will soon belong to another shard, and an empty reply from this shard
-         * would then be wrong. */
+        /* The shard already refuses writes of keys with the new keyspace's prefix, and
+         * has no such keys. Now refuse reads of such keys as well. The prefix will soon
+         * belong to the new keyspace's shards, and a "key not found" reply from this
+         * shard would then be wrong. */
         if (c->count.keys == 0) {
             close_shard(s, c, name, CLOSING_ALL);
             return false;
@@ -171,9 +189,10 @@ static bool closing_step(struct server *s, struct closing *c,
     return false;
 }
 
-/* Returns whether the local replica leads the group. Unlike group_state_leads(), this
- * also returns true for a replica of a leaderless shard that serves no requests because
- * it is joining or leaving. */
+/* Returns whether the local replica is the leader of its Raft group. In MODE multi and
+ * MODE paxos, each replica leads a Raft group of its own. Unlike group_state_leads(),
+ * this function returns true for such a replica even while the replica serves no requests
+ * because it is joining or leaving the shard. */
 static bool leads(const struct group_state *gs)
 {
     return gs != NULL && gs->shard != NULL && gs->controller->retiring == RETIRE_NOT &&
@@ -345,8 +364,9 @@ static struct closing_report *report_of(struct settling *t, struct group_id grou
     return NULL;
 }
 
-/* Reports that do not match the current metadata are ignored. That limits the stored
- * reports to one per closing shard or site. */
+/* Ignores a report unless the current cluster metadata says that the shard must close for
+ * that keyspace. The meta leader therefore stores at most one report per closing shard,
+ * or one per replica (site) of a leaderless shard. */
 void closings_report(struct server *s, struct server_id from,
                      const struct meta_command *o)
 {
@@ -393,9 +413,10 @@ static bool takes_writes(const struct server *s, const struct policy *policy,
     return policy->ack == ACK_ALL ? all == members : all > policy->ack;
 }
 
-/* Returns whether every replica (site) of a leaderless shard has reported that it is
- * closed. Unreachable replicas are waited for only while `patient` is set. A server that
- * was skipped removes its replica when it learns that the keyspace was dropped. */
+/* Returns whether every replica (site) of a leaderless shard has reported that it no
+ * longer accepts the keys of the keyspace that is being created or dropped. Unreachable
+ * replicas are waited for only while `patient` is set. A server that was skipped removes
+ * its replica when it learns that the keyspace was dropped. */
 static bool all_sites_closed(const struct server *s, struct settling *t,
                              const struct meta_shard *shard, bool patient)
 {

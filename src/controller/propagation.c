@@ -7,7 +7,8 @@
 
 enum {
     AGAIN_MS = 20,
-    OF_META = 0, /* The keyspace id that selects the meta shard. */
+    /* The keyspace id that makes gather_open() ask the servers about the meta shard. */
+    OF_META = 0,
 };
 
 static bool has_heard(const struct gather_part *part, struct log_index upto)
@@ -25,7 +26,9 @@ bool hearing_is_done(struct server *s, struct hearing *h)
     if (s->now.ns < h->again.ns) return false;
     if (h->asks == NULL) h->asks = gather_open(s, REPORT_ASK_REPLICAS, OF_META);
     if (!gather_ended(s, h->asks)) return false;
-    for (uint32_t i = 1; i < h->asks->n_parts; i++) /* Part 0 is this server. */
+    /* parts[] has one report per server. Skip parts[0], which is this server's own
+     * report. */
+    for (uint32_t i = 1; i < h->asks->n_parts; i++)
         all &= has_heard(&h->asks->parts[i], h->upto);
     hearing_close(s, h);
     h->again.ns = s->now.ns + AGAIN_MS * MS_NS;

@@ -12,7 +12,9 @@
 #include "route/stats/report.h"
 
 struct hearing {
-    struct log_index upto; /* The meta shard index to wait for, set by the first call. */
+    /* The log index of the meta shard that the other servers must have applied. The first
+     * call of hearing_is_done() sets this index. */
+    struct log_index upto;
     struct gather *asks; /* The query to the other servers that is in flight, or NULL. */
     struct instant again;
 };

@@ -73,7 +73,9 @@ void reconcile_rebuild(struct server *s)
     }
     s->meta.version += version + 1;
     s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
-    s->controller->meta_seen = 0; /* Any record may have changed. */
+    /* Any metadata record may have changed in the rebuild, so force a new comparison of
+     * the local replicas with the metadata. */
+    s->controller->meta_seen = 0;
 }
 
 struct log_index reconcile_known(const struct server *s)
@@ -226,7 +228,8 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .self = s->identity.server,
         .kv = s->config.kv,
         .mem = s->mem,
-        /* The meta shard needs no read cache, because s->meta holds its items. */
+        /* The meta shard needs no read cache, because s->meta already keeps the cluster
+         * metadata in memory. */
         .kept = meta ? NULL : &s->kept,
         .checkpoint_part_keys = whole ? 0 : l->checkpoint_part_keys,
         .table_bytes_max = l->table_bytes_max,
@@ -309,8 +312,9 @@ static struct raft_config first_config(const struct server *s,
     return c;
 }
 
-/* Returns whether this server is an initial voter of a shard that has not started. Each
- * initial voter creates the group independently, with identical state. */
+/* Returns whether this server is an initial voter of a shard whose Raft group is not yet
+ * known to have started. Each initial voter creates the group independently, with
+ * identical state. */
 static bool begins(const struct server *s, const struct meta_shard *target)
 {
     return target != NULL && meta_unborn(target) &&
@@ -530,7 +534,7 @@ static void plan(struct server *s)
     }
     if (s->controller->plans_since.ns == 0) s->controller->plans_since = s->now;
     absence_report(s);
-    /* Make one metadata change at a time. */
+    /* Plan no metadata change while an earlier change is still uncommitted (staged). */
     if (store_has_staged(shard_store(gs->shard))) return;
     const struct meta_judge judge = reconcile_judge(s);
     struct buf effects = buf_new(s->mem);
@@ -557,7 +561,8 @@ static void told(struct server *s, struct request *r, const struct forward_reply
 {
     (void)r;
     (void)reply;
-    /* Errors are ignored, because the report is repeated as long as necessary. */
+    /* Errors are ignored, because the callers of reconcile_tell() send their report again
+     * until the cluster metadata reflects the report. */
     (void)o;
     s->controller->telling = false;
 }
@@ -658,7 +663,9 @@ static void tell_settled(struct server *s)
 
 /* ---- requests to the meta leader ---- */
 
-/* Evaluates a join request. The reply is an encoded struct joined. */
+/* Evaluates, on the meta leader, a server's request to join the cluster. Writes the
+ * metadata updates to `change`, and the decision to `reply` as an encoded struct
+ * joined. */
 static void evaluate_join(struct server *s, const struct meta_command *o,
                           struct meta_change *change, struct reply *reply)
 {

@@ -92,17 +92,20 @@ static void end(struct server *s, struct group_state *gs)
     gs->controller->keep_from.v = gs->controller->keep_upto.v =
         gs->controller->released.v = 0;
     gs->route->hint.v = 0;
-    pending_replies_check(s, gs); /* Tell waiting clients that the replica is gone. */
+    /* Recheck the replies that were waiting for this replica, now that the replica is
+     * gone. */
+    pending_replies_check(s, gs);
     requests_replica_gone(s, gs);
-    /* Check the placement again, because the shard may have moved back in the
-     * meantime. */
+    /* Force a new comparison of the local replicas with the cluster metadata, because the
+     * shard may have been assigned to this server again during the removal. */
     s->controller->meta_seen = 0;
     server_log(s, LOG_INFO, "removed the replica of shard %u from this server",
                gs->group.v);
 }
 
-/* Saves the remaining entries in rollback/, one file at a time. When all files are
- * written, continues with the removal of the replica. */
+/* Continues removing a replica. Reads the next log entries that must be saved in
+ * rollback/ (keep_from to keep_upto), one file at a time. Once all files are written,
+ * goes on to the next removal step. */
 static void keep_more(struct server *s, struct group_state *gs)
 {
     gs->controller->retiring = RETIRE_WAIT;
@@ -152,18 +155,24 @@ void retire_step(struct server *s, struct group_state *gs)
 {
     switch (gs->controller->retiring) {
     case RETIRE_NOT: return;
-    case RETIRE_WAIT: /* Wait for running jobs, log reads and rollback files. */
+    /* The removal waits until the replica has no storage job, log read or rollback file
+     * in progress. */
+    case RETIRE_WAIT:
         if (!shard_busy(gs->shard) && !gs->loading) keep_more(s, gs);
         return;
-    case RETIRE_KEEP: return; /* retire_loaded() continues. */
-    case RETIRE_KEPT: return; /* retire_all() exits the server. */
+    /* A log read is in progress, and retire_loaded() continues the removal. */
+    case RETIRE_KEEP: return;
+    /* This server has left the cluster, and retire_all() will exit the process. */
+    case RETIRE_KEPT: return;
+    /* A storage job is running, and retire_job_done() continues the removal. */
     case RETIRE_BURY:
-    case RETIRE_DROP: return; /* retire_job_done() continues. */
+    case RETIRE_DROP: return;
     }
 }
 
-/* Logs that entries up to `upto` cannot be saved in rollback/, because the write-ahead
- * log retains only a limited amount (wal-keep). */
+/* Logs an error that the entries up to index `upto` of a replica that is being removed
+ * cannot be saved in rollback/. Those entries are already gone, because the write-ahead
+ * log retains only a limited amount (setting wal-keep). */
 static void tell_unknown(struct server *s, struct group_state *gs, uint64_t upto)
 {
     s->stats.discarded_unknown++;
@@ -215,7 +224,9 @@ static void keep_unconfirmed(struct server *s, struct group_state *gs,
     rollback_keep_behind(s, gs, left_behind ? info.base : info.commit);
 }
 
-/* Starts removing the replica. If `target` is NULL, no entries are saved in rollback/. */
+/* Starts removing the group's local replica. `target` is the shard's metadata record, and
+ * is used to decide which log entries to save in rollback/. If `target` is NULL, no
+ * entries are saved. */
 static void begin(struct server *s, struct group_state *gs,
                   const struct meta_shard *target)
 {
@@ -261,7 +272,9 @@ bool retire_job_done(struct server *s, struct group_state *gs, struct kv_job *jo
     if (gs->controller->retiring == RETIRE_BURY) {
         tombstone_free(s, job);
         if (error != 0)
-            gs->controller->retiring = RETIRE_WAIT; /* Retry. */
+            /* Writing the record of the removed replica (tombstone) failed, so go back to
+             * the step that writes the record. */
+            gs->controller->retiring = RETIRE_WAIT;
         else {
             gs->controller->retiring = RETIRE_DROP;
             give_job(s, gs, store_drop(shard_store(gs->shard)));
@@ -288,7 +301,8 @@ void retire_free(struct server *s, struct group_state *gs)
 struct status {
     uint8_t kind;
     struct log_index index;
-    /* Index of the asking replica's last entry, or 0 if the message omits the index. */
+    /* In the leader's reply to a replica that asked whether it may be removed: the index
+     * of that replica's last log entry. 0 if the message omits the index. */
     struct log_index last;
     struct term last_term;
 };
@@ -328,14 +342,15 @@ static void answer_ask(struct server *s, struct group_state *gs, struct server_i
     if (info.joint || !info.config_committed || raft_members_has(&info.config, from) ||
         meta_server_has(target, from))
         return;
-    /* The asking replica's last entry is not committed yet. Reply to a later request
-     * instead. */
+    /* The replica on server `from` asks whether it may be removed, but its last log entry
+     * is not committed yet. Send no reply now; the replica will ask again. */
     if (last.v > info.commit.v && last.v <= info.last.v) return;
     struct status out = {.kind = STATUS_OUT, .index = info.config_index};
     if (last.v > 0 && last.v <= info.commit.v) {
-        /* If the requested entry has been trimmed from this log, send the term of the
-         * last trimmed entry (the base) instead. If the asking replica's entry has that
-         * same term, then the entry was also in this log. */
+        /* Send this log's term at index `last`, from which the asking replica learns
+         * whether its last entry was committed. If that index has been trimmed from this
+         * log, send the term of the last trimmed entry (the base) instead. If the asking
+         * replica's entry has that same term, then the entry was also in this log. */
         const struct log_index at = last.v > info.base.v ? last : info.base;
         out.last = last;
         out.last_term = raft_term_at(shard_raft(gs->shard), at);
@@ -381,8 +396,9 @@ static void ask(struct server *s, struct group_state *gs, const struct meta_shar
         say(s, target->voters[v], gs->group, &ask);
 }
 
-/* Returns whether the metadata is at least as new as before the last restart. Older
- * metadata may lack the record that placed a replica here. */
+/* Returns whether this server's copy of the cluster metadata is at least as new as before
+ * the last restart. An older copy may lack the record that assigned a replica to this
+ * server, and must not be used to remove replicas. */
 static bool view_is_regained(const struct server *s)
 {
     const struct group_state *meta = server_group_state_find(

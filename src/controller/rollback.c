@@ -67,8 +67,9 @@ static const char *change_name(const struct effect *e)
     return "unknown";
 }
 
-/* Appends the JSON fields for a change to a collection element. Hash fields and members
- * appear by name, and other elements by the raw bytes of their position. */
+/* Appends the JSON fields that describe a change to one element of a collection. A hash
+ * field or a member of a set or sorted set is identified by its name. Other elements are
+ * identified by the raw bytes of their position in the collection. */
 static void put_field(struct buf *out, const struct effect *e)
 {
     const bool has_value = e->kind == EFFECT_PUT && e->type != ITEM_SET;
@@ -91,8 +92,8 @@ static void put_field(struct buf *out, const struct effect *e)
         buf_putf(out, ",\"deadline_ms\":%lld",
                  has_value ? (long long)load_u64be(e->value.at) : 0);
     else if (has_value && e->type == ITEM_ZSET && isinf(score_load(e->value.at)))
-        buf_putf(out, ",\"score\":\"%g\"",
-                 score_load(e->value.at)); /* JSON has no number for infinity. */
+        /* JSON has no number for infinity, so write an infinite score as a string. */
+        buf_putf(out, ",\"score\":\"%g\"", score_load(e->value.at));
     else if (has_value && e->type == ITEM_ZSET)
         buf_putf(out, ",\"score\":%.17g", score_load(e->value.at));
     else if (has_value)

@@ -13,9 +13,10 @@ struct server;
 void server_rollback_done(struct server *s, struct group_id group);
 
 /* ---- decoding a SERVER_ROLLBACK action; safe on any thread ---- */
-/* Reads the shard id, which comes first in the action's bytes. Returns false if the input
- * is too short. */
+/* Reads the shard id from `in`, which must be at the start of the bytes of a
+ * SERVER_ROLLBACK action. Returns false if the input is too short. */
 MUST_USE bool server_rollback_shard(struct cursor *in, uint32_t *shard);
-/* Appends the JSON lines for the next entry in `in`. Returns false if no entry is
- * left. */
+/* Reads the next discarded log entry from `in`, the bytes of a SERVER_ROLLBACK action.
+ * Appends one JSON line to `out` for each change in that entry. Returns false if no entry
+ * is left. */
 MUST_USE bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out);

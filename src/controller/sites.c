@@ -65,11 +65,13 @@ void sites_follow(struct server *s, struct group_state *gs,
                       record->voters, record->n_voters, record->old,
                       changes ? record->n_old : 0);
     }
-    /* Never give this server's replica (site) a list of replicas that omits this server.
-     * The replica would forget which of its writes the other replicas have. */
+    /* Pass the list of the shard's replicas to the local MODE multi replica (site) only
+     * if the list includes this server. Given a list without this server, the local
+     * replica would forget which of its writes the other replicas have. */
     else if (meta_server_may_have(record, s->identity.server))
         shard_sites(gs->shard, record->version * 2 + record->settled, ids, n);
-    /* Inform the local replica which of the newly listed servers are connected. */
+    /* The shard's list of replicas may have new servers. Report to the local replica
+     * which servers are connected. */
     peers_tell(s, gs->shard);
     sites_look(s, gs, record);
 }

@@ -9,17 +9,20 @@
 #include "client/client.h"
 
 struct lifecycle {
-    bool wal_alive; /* A log operation has finished since the last iteration. */
+    /* True if a disk operation of the write-ahead log has finished since the last event
+     * loop iteration, which shows the shards that the disk is making progress. */
+    bool wal_alive;
     /* Index of the next group whose storage reader is moved to the storage engine's
      * latest state, so that old pages can be reused. */
     uint32_t renew_at;
-    uint32_t trim_at;      /* Index of the next group whose read cache is trimmed. */
-    uint32_t trim_in_vain; /* Number of consecutive groups that had nothing to trim. */
+    uint32_t trim_at; /* Index of the next group whose read cache is trimmed. */
+    /* Number of consecutive groups that had no item to evict from the read cache. */
+    uint32_t trim_in_vain;
     struct instant wal_wake;
     /* Time of the next sweep, which checks timeouts and expired keys. */
     struct instant next_sweep;
-    /* Cluster time of the last periodic check for timeouts and expired keys (the
-     * sweep). */
+    /* The cluster time (the time of day that the servers agree on) at the last periodic
+     * check for timeouts and expired keys. */
     struct wall swept_wall;
     /* When expired keys were last removed outside the 100 ms periodic check. */
     struct instant expired_at;
@@ -28,7 +31,9 @@ struct lifecycle {
     /* Rate limit for logging Raft role changes (role_log.c): the time at which a full
      * burst of log lines is allowed again. */
     struct instant role_lines_refilled;
-    uint64_t join_why; /* Hash of the last logged reason why the join is waiting. */
+    /* Hash of the last logged reason why this server cannot join the cluster yet, so that
+     * the same reason is not logged repeatedly. */
+    uint64_t join_why;
     /* The running storage job that saves this server's identity (cluster id, server id
      * and name), or NULL. */
     struct identity_job *identity_job;
@@ -38,12 +43,14 @@ struct lifecycle {
 };
 
 /* ---- server.c ---- */
-/* Processes the output of a call to the write-ahead log: queues its operations, and
- * delivers its progress and completed reads. */
+/* Processes the output of a call to the write-ahead log module. Queues the requested disk
+ * operations as actions, records how far the log is written and synced, and passes
+ * finished log reads to their groups. */
 void server_take_wal(struct server *s, const struct wal_out *out);
 
 /* ---- start.c ---- */
-/* Loads or creates the identity, and starts opening the log or joining a cluster. */
+/* Loads or creates this server's identity (cluster id, server id and name). Then starts
+ * opening the write-ahead log or joining a cluster. */
 void start_begin(struct server *s);
 /* Processes the write-ahead log's output during startup, by restoring the recovered
  * records. */
@@ -52,24 +59,27 @@ void start_wal_out(struct server *s, const struct wal_out *out);
 void start_join_on_iteration(struct server *s);
 /* Handles the reply to this server's join request. */
 void start_joined(struct server *s, const struct joined *j);
-/* Frees the write-ahead log, the identity job and the storage reader. */
+/* Frees the write-ahead log, any job that is saving the server's identity, and the
+ * storage engine reader. */
 void start_free(struct server *s);
-/* Starts a job that saves the identity. start_job_done() is called when the job
- * finishes. */
+/* Starts a storage job that saves this server's identity (cluster id, server id and
+ * name). start_job_done() is called when the job finishes. */
 void identity_save(struct server *s);
 /* Saves the identity record in a newer format once the cluster reaches feature level 3,
  * so that older versions refuse this data directory. From that level on, the directory
  * may contain shards that older versions cannot open. */
 void start_follow_level(struct server *s);
-/* Returns whether `job` is the job that saves the identity. */
+/* Returns whether `job` is the storage job that identity_save() started. */
 bool start_owns_job(const struct server *s, const struct kv_job *job);
-/* Continues startup or recovery after the identity job has finished. */
+/* Continues startup or `sennit recover` after the storage job of identity_save() has
+ * finished. `error` is 0 or an errno value. */
 void start_job_done(struct server *s, int error);
 
 /* ---- lost_disk.c ---- */
-/* Delays serving keys, because this server may be a member that lost its disk and created
- * a new cluster by mistake. A server of another cluster has addressed this server as a
- * member, and will send that cluster's join address. */
+/* Delays serving keys until it is known whether this server belongs to another cluster.
+ * Called when a server of another cluster has addressed this server as a member, and is
+ * about to send that cluster's join address. This server may then have lost its disk and
+ * created a new cluster by mistake. */
 void claimed_suspect(struct server *s);
 /* Records that the server at address `by` treats ("claims") this server as a member of
  * another cluster. `join` is that cluster's join address, and may be empty. The process
@@ -83,7 +93,8 @@ void claimed_refuse(struct server *s);
  * is a member of another cluster and lost its disk. Returns false if that is not the case
  * or that cluster's join address is unknown. */
 bool claimed_begin(struct server *s);
-/* Handles the result of removing one log file for claimed_begin(). */
+/* Handles the result of removing one write-ahead log file, while claimed_begin() clears
+ * the data directory so that this server can rejoin its old cluster. */
 void claimed_file_gone(struct server *s, int error);
 /* Uses the saved join address of this server's old cluster as if --join had been given.
  * Called after claimed_begin() has cleared the data directory. */
@@ -92,7 +103,8 @@ void claimed_join(struct server *s);
 /* ---- recover.c ---- */
 /* Starts `sennit recover`, once the write-ahead log is open. */
 void recover_begin(struct server *s);
-/* Continues the recovery after the identity has been saved. */
+/* Continues `sennit recover` after identity_save() has stored the server's identity
+ * record. */
 void recover_saved(struct server *s);
 /* Handles a finished checkpoint job of the recovery. Returns false if `job` is not such a
  * job. */

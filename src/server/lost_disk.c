@@ -17,8 +17,8 @@
 #include "base/file_error.h"
 #include "server/lifecycle.h"
 
-/* How long a server of this server's old cluster may take to send its join address.
- * Matches GREETING_MS in peer/connection.c. */
+/* How long to wait for a join address after a server of another cluster has addressed
+ * this server as a member. Matches GREETING_MS in peer/connection.c. */
 enum { WORD_MS = 5000 };
 
 void claimed_suspect(struct server *s)
@@ -43,8 +43,9 @@ void claimed_by(struct server *s, const char *by, struct bytes join)
                    "belong to that member",
                    by, s->identity.name);
     s->identity.state = IDENTITY_CLAIMED;
-    /* serves_keys() refuses all keys from now on, because the state is
-     * IDENTITY_CLAIMED. */
+    /* End the delay before serving keys. No key is served anyway, because serves_keys()
+     * returns false in state IDENTITY_CLAIMED (another cluster treats this server as its
+     * member). */
     s->keys_at = s->now;
     identity_save(s);
 }
@@ -71,8 +72,9 @@ void claimed_refuse(struct server *s)
 
 /* ---- the next start ---- */
 
-/* Saves the identity as IDENTITY_JOINS. The same job deletes everything else in the
- * storage engine. Continues in start_job_done(). */
+/* Discards the cluster that this server created by mistake. Saves the identity in state
+ * IDENTITY_JOINS, without a cluster id or server id. The same storage job deletes
+ * everything else in the storage engine. Startup continues in start_job_done(). */
 static void forget(struct server *s)
 {
     s->identity.state = IDENTITY_JOINS;

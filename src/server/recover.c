@@ -115,7 +115,9 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
     shard_save(gs->shard, &alone, &extra);
     const struct store_base base = {at, term_of_epoch(epoch), buf_bytes(&extra)};
     struct kv_job *job = store_checkpoint(shard_store(gs->shard), &base);
-    check(job != NULL); /* No other job runs during a recovery. */
+    /* store_checkpoint() must return a job, because the shard runs no other storage job
+     * during `sennit recover`. */
+    check(job != NULL);
     job->id = ++s->next_job;
     gs->controller->retire_job = job;
     server_act(s, SERVER_JOB)->job = job;
@@ -140,7 +142,8 @@ static void rewrite(struct server *s)
     struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
     struct buf effects = buf_new(s->mem);
 
-    /* Choose the new cluster id first, because the cluster record contains the id. */
+    /* Choose the new cluster id before rewriting the cluster metadata, because the
+     * metadata contains the id. */
     s->identity.was = s->identity.cluster;
     do
         s->identity.cluster.v = prng_next(&s->prng) | 1;
@@ -186,7 +189,8 @@ void recover_begin(struct server *s)
         return;
     }
     s->identity.state = IDENTITY_BEGUN;
-    identity_save(s); /* Continues in recover_saved(). */
+    /* `sennit recover` continues in recover_saved() once the identity is saved. */
+    identity_save(s);
 }
 
 void recover_saved(struct server *s)

@@ -5,9 +5,14 @@
 #include "server/lifecycle.h"
 
 enum {
-    BURST_LINES = 48,      /* Number of lines that may be logged without a pause. */
-    META_EXTRA_LINES = 16, /* Additional lines that only the meta shard may use. */
-    LINE_EVERY_MS = 5000,  /* After a burst, one more line is allowed per interval. */
+    /* Number of role changes that may be logged in one burst before the rate limit
+     * applies. */
+    BURST_LINES = 48,
+    /* Additional log lines, beyond BURST_LINES, that only role changes of the meta shard
+     * may use. */
+    META_EXTRA_LINES = 16,
+    /* Once a burst is used up, one more role change may be logged per this interval. */
+    LINE_EVERY_MS = 5000,
 };
 
 static enum logged_role role_of(const struct server *s, const struct raft_info *info)
@@ -24,7 +29,8 @@ static enum logged_role role_of(const struct server *s, const struct raft_info *
  * term, has not changed its role. */
 static bool is_change(const struct role_log *logged, const struct role_log *now)
 {
-    if (now->role == LOGGED_NOTHING) return false; /* Not in the membership. */
+    /* A replica that is not in its group's Raft membership has no role to log. */
+    if (now->role == LOGGED_NOTHING) return false;
     if (now->role >= LOGGED_CANDIDATE)
         return now->role != logged->role || now->term.v != logged->term.v;
     if (now->leader.v == 0)

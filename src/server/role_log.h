@@ -20,7 +20,8 @@ enum logged_role {
     LOGGED_LEADER
 };
 
-/* The state of one replica as last logged. All fields are zero before the first line. */
+/* The Raft role, term and leader of one replica, as last written to the server log. All
+ * fields are zero until the first role change is logged. */
 struct role_log {
     enum logged_role role;
     struct term term;

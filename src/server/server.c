@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects the modules of a server, and runs the event loop iteration that turns events
- * into actions. A sweep is the periodic work that runs every SWEEP_MS. A group is
- * "stepped" at the end of each iteration that touched the group. */
+ * into actions. A sweep is the periodic check for timeouts and expired keys, which runs
+ * every SWEEP_MS. To "touch" a Raft group is to mark the group as having pending work. To
+ * "step" the group is to produce its output (log entries, messages and replies), which
+ * happens at the end of the iteration. */
 #include "server/server.h"
 
 #include <stdio.h>
@@ -22,29 +24,34 @@ enum {
      * the write-ahead log for this long. The value is three times a shard's delay before
      * retrying a job. */
     STORE_ROOM_MS = 3000,
-    /* Maximum number of shards examined per iteration for a read cache to trim. */
+    /* When the read cache must shrink, one event loop iteration examines at most this
+     * many shards for cached items to evict. */
     TRIM_LOOKS = 64,
     /* Interval for checking reply timeouts, waiting requests and dead clients. */
     SWEEP_MS = 100,
     /* Maximum number of passes over the groups with pending work in one event loop
      * iteration. */
     PASSES_PER_ITERATION = 4,
-    /* While many keys have expired, one log entry that deletes expired keys is written
-     * per this interval, in addition to the periodic check (SWEEP_MS). */
+    /* While expired keys are waiting to be deleted, the server writes one extra log entry
+     * of deletes per this interval. The periodic check (SWEEP_MS) writes its own entries
+     * in addition. */
     EXPIRE_ENTRY_MS = 1,
     /* Maximum number of log entries that delete expired keys in one event loop iteration,
      * outside the periodic check. */
     EXPIRE_PER_ITERATION = 4,
     STOP_MS = 3000, /* Maximum time for transferring leadership at shutdown. */
-    /* Shutdown waits until no forwarded request has arrived for this long. */
+    /* Shutdown waits until no other server has forwarded a request to this server for
+     * this long. */
     STOP_QUIET_MS = 50,
     /* Maximum number of shard timers handled per event loop iteration, so that thousands
      * of elections do not starve clients. */
     TICKS_PER_ITERATION = 512,
-    /* Between checkpoints, the log may grow by at most free memory divided by this. */
+    /* Between two checkpoints, the write-ahead log may grow by at most (free memory /
+     * TABLES_PART) bytes, because the memtables hold the same changes in memory. */
     TABLES_PART = 4,
-    /* The log growth allowed between checkpoints rises with the size of the data in
-     * memory, divided by this value (see log_growth_max()). */
+    /* The more data is in memory, the more the write-ahead log may grow between two
+     * checkpoints. log_growth_max() computes that limit from (size of the data in memory
+     * / LOG_PART). */
     LOG_PART = 2,
     /* Number of shards whose storage reader is moved to the latest state after each
      * storage job (see renew_some()). */
@@ -126,7 +133,8 @@ void server_free(struct server *s)
     pubsub_free(s);
     route_free(s);
     peers_free(s);
-    /* Free the heaps first, because their nodes are inside the groups. */
+    /* Free the timer heaps before the groups, because the heap nodes are embedded in each
+     * struct group_state. */
     heap_free(&s->group_state_timers);
     heap_free(&s->due);
     groups_free(s);
@@ -145,7 +153,8 @@ void server_time(struct server *s, struct instant now, struct wall wall)
     s->now = now;
     s->wall = clocks_time(s, now, wall);
     if (s->config.mutant == MUTANT_deadlines_by_wall)
-        /* This mutant is a deliberate bug that tests the simulator's checkers. */
+        /* This deliberate bug (mutant) tests the simulator's checkers: keys expire by the
+         * local wall clock instead of the time that the servers agree on. */
         s->wall = wall;
 }
 
@@ -221,9 +230,10 @@ void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
     server_take_wal(s, &out);
 }
 
-/* Gives the store priority over the log for disk space, until no job has failed for
- * STORE_ROOM_MS. A successful store write lets the log be trimmed, whereas space used by
- * the log does not help the store. */
+/* Handles a storage job that failed for lack of disk space. Gives the storage engine
+ * priority over the write-ahead log for disk space, until no job has failed for
+ * STORE_ROOM_MS. A successful checkpoint lets the log be trimmed, which frees space,
+ * whereas further log writes only use up space. */
 static void store_lacks_room(struct server *s, int error)
 {
     out_of_space_in_store(s, error);
@@ -280,11 +290,13 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     renew_some(s);
     if (clocks_job_done(s, job)) return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
-    check(gs != NULL); /* Every other job belongs to a group. */
+    /* Every storage job that was not handled above belongs to a Raft group. */
+    check(gs != NULL);
     if (retire_job_done(s, gs, job, error)) return;
     check(gs->shard != NULL && shard_owns_job(gs->shard, job));
     shard_job_done(gs->shard, job, error, s->now);
-    /* Writes may be waiting for the memory that the job freed. */
+    /* Retry the group's waiting requests, because writes may be waiting for the memory
+     * that the finished storage job has freed. */
     group_state_retry(s, gs);
 }
 
@@ -298,7 +310,9 @@ static void stop_begin(struct server *s)
     }
     s->phase = PHASE_STOPPING;
     s->lifecycle->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
-    s->lifecycle->stop_noted = false; /* An earlier shutdown may have been aborted. */
+    /* This shutdown must write the commit indexes to the log, even if an earlier, aborted
+     * shutdown already did so. */
+    s->lifecycle->stop_noted = false;
     server_log(s, LOG_INFO, "stopping: transferring leadership");
 }
 
@@ -363,8 +377,9 @@ static void stop_on_iteration(struct server *s)
     const bool asked = s->route->forwarded_at.ns != 0 &&
                        s->now.ns < s->route->forwarded_at.ns + STOP_QUIET_MS * MS_NS;
     if ((leads || asked) && s->now.ns < s->lifecycle->stop_at.ns) return;
-    /* Write the commit indexes to the write-ahead log, so that the next start can apply
-     * the logs without the other servers. */
+    /* Write each shard's commit index to the write-ahead log. After the restart, this
+     * server can then apply the committed entries without contacting the other
+     * servers. */
     if (!s->lifecycle->stop_noted) {
         note_commits(s);
         return;
@@ -395,7 +410,8 @@ static void syncing_on_iteration(struct server *s)
     s->lifecycle->wal_alive = false;
 }
 
-/* Retries the requests that are waiting to ask again for their shard's leader. */
+/* Retries the requests that found no leader for their shard and are backing off, once the
+ * earliest backoff has ended. */
 static void asks_on_iteration(struct server *s)
 {
     if (s->route->ask_at.ns == 0 || s->now.ns < s->route->ask_at.ns) return;
@@ -431,7 +447,9 @@ static void send_messages(struct server *s, const struct shard_out *out,
     for (uint32_t i = 0; i < out->n_msgs; i++) {
         size_t start;
         struct buf *body = peer_say(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
-        if (body == NULL) continue; /* Drop the message. Raft tolerates message loss. */
+        /* No message can be sent to that server now, so drop the message. Raft tolerates
+         * message loss. */
+        if (body == NULL) continue;
         size_t at;
         const struct raft_entry *e = raft_msg_encode_around(body, &out->msgs[i], &at);
         if (e == NULL)
@@ -474,7 +492,8 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
     struct group_state *gs = server_group_state_find(s, heard->group);
     const bool has_room = s->wal_full == 0 && wal_room(s->wal) && mem_room(s->mem, 0);
 
-    if (gs == NULL || gs->shard == NULL) return true; /* The shard has no replica here. */
+    /* Ignore the message if this server has no replica of the shard. */
+    if (gs == NULL || gs->shard == NULL) return true;
     group_state_touch(s, gs);
     return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room,
                       s->now);
@@ -510,7 +529,9 @@ static void role_changed(struct server *s, struct group_state *gs)
     if (leader.v == s->identity.server.v) {
         gs->route->led = term;
     } else if (leader.v == 0 && gs->route->led.v == term.v) {
-        gs->route->led.v = 0; /* Later role changes in this term are not step-downs. */
+        /* This server has just stepped down as leader. Clear the term that it led, so
+         * that the step-down is handled only once. */
+        gs->route->led.v = 0;
         outage_deposed(s, gs);
     }
 }
@@ -626,8 +647,8 @@ static void expire(struct server *s, struct group_state *gs)
         return;
     }
     if (!store_next_deadline(shard_store(gs->shard), &first)) return;
-    /* A key is overdue but could not be removed now, so wait for the next periodic sweep
-     * instead of retrying immediately. */
+    /* A key has expired but shard_expire() deleted nothing. Schedule the shard for the
+     * next periodic expiry check instead of retrying immediately. */
     if (!expired && first.ms < s->wall.ms) first = s->wall;
     heap_set(&s->due, &gs->due, first.ms > 0 ? (uint64_t)first.ms : 0);
 }
@@ -664,7 +685,9 @@ static void sweep_group(struct server *s, struct group_state *gs)
     expire(s, gs);
     doubt_sweep(s, gs);
     reconcile_members(s, gs);
-    log_role(s, gs); /* Raft does not report a change between learner and follower. */
+    /* Check for a role change to log. This periodic check is needed because the Raft
+     * module produces no event when a learner becomes a follower or the reverse. */
+    log_role(s, gs);
     if (gs->route->awaiting != NULL) group_state_watch(s, gs);
 }
 
@@ -681,9 +704,9 @@ static void update_read_cache_limit(struct server *s)
     s->kept.bytes_max = room < most ? room : most;
 }
 
-/* Trims the read cache of one shard if the cache is too large or has unused items.
- * Returns true if more work remains. If no shard can free anything, trimming pauses until
- * the next sweep. */
+/* Evicts items of one shard from the read cache if the cache is too large or has unused
+ * items. Returns true if more work remains. If no shard can free anything, eviction
+ * pauses until the next periodic sweep (SWEEP_MS). */
 static bool read_cache_on_iteration(struct server *s)
 {
     const struct store_read_cache *k = &s->kept;
@@ -718,8 +741,8 @@ static void sweep_on_iteration(struct server *s)
         heap_remove(&s->due, &gs->due);
         group_state_watch(s, gs);
     }
-    /* Work on a copy of the list, because sweep_group() may add groups for the next
-     * sweep. */
+    /* Work on a copy of s->watched, the groups that need a periodic check, because
+     * sweep_group() may add groups to that list for the next check. */
     const uint32_t n = s->n_watched;
     for (uint32_t i = 0; i < n; i++)
         s->watched[i]->watched = false;
@@ -824,15 +847,16 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         expiry_on_iteration(s);
         reconcile_on_iteration(s);
         /* Run the blocked commands (such as BLPOP) that now have data, and the commands
-         * pipelined after them. They then share one log write with the pushes of this
-         * iteration. */
+         * pipelined after them. Running them now lets them share one log write with the
+         * commands (such as LPUSH) that supplied the data in this iteration. */
         if (blocked_turn(s)) clients_go_on(s);
         more = step_dirty_groups(s);
-        /* Reply to the blocked clients whose commands have run and may now be
-         * acknowledged. */
+        /* Stepping the groups may have made the writes of blocked commands (such as
+         * BLPOP) ready to be acknowledged. Reply to those clients. */
         (void)blocked_turn(s);
-        /* Apply metadata changes before any new command is routed, so that waiting
-         * requests reach their keys' new shards first. */
+        /* Apply changes of the cluster metadata before any new command is routed. If keys
+         * have moved to another shard, the requests that are already waiting then reach
+         * that shard before newer requests do. */
         reconcile_follow(s);
         start_follow_level(s);
         if (s->removed) retire_all(s);
@@ -853,7 +877,9 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     if (s->phase != PHASE_ENDED) {
         more = clients_end_iteration(s) || more;
         pubsub_end_iteration(s);
-        more = s->route->dirty != NULL || more; /* MONITOR clients may have new output. */
+        /* Run another iteration if a client has new output, which pubsub_end_iteration()
+         * may have just produced for MONITOR clients. */
+        more = s->route->dirty != NULL || more;
         peers_end_iteration(s);
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
@@ -903,7 +929,7 @@ void server_verify(const struct server *s)
         if (gs->shard != NULL) vouch_verify(s, gs);
         request_queues_verify(gs);
         for (const struct request *r = gs->route->rounds; r != NULL; r = r->next)
-            /* Invariant R1 of src/route: every waiting request has a timeout. */
+            /* Every waiting request has a timeout (invariant R1 in route/request.h). */
             check(r->timer.place != 0);
     }
     if (s->wal != NULL) wal_verify(s->wal);

@@ -31,7 +31,9 @@ struct identity_job {
     struct kv_job job;
     uint8_t value[48 + META_NAME_MAX + META_ADDRESS_MAX];
     size_t len;
-    bool alone; /* Delete everything else in the storage engine. */
+    /* True if the job also deletes everything in the storage engine except the identity
+     * record. */
+    bool alone;
 };
 
 static int clear_all(const struct kv_ops *ops, struct kv_txn *txn)
@@ -188,8 +190,9 @@ static struct group_state *group_state_with_shard(struct server *s, struct group
     return gs;
 }
 
-/* Opens every shard in the storage engine. A shard's root key is 'R' followed by the
- * u32be group id (store/store.h). */
+/* Opens every shard that has data in the storage engine. Each such shard has one root
+ * record, whose storage key is 'R' followed by the group id as a big-endian u32
+ * (store/store.h). */
 static void load_shards(struct server *s)
 {
     const struct kv_ops *ops = s->config.kv.ops;
@@ -210,11 +213,13 @@ static void load_shards(struct server *s)
 static void restore(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_MARK) return;
-    /* The group's earlier records belong to a replica that was removed. */
+    /* A WAL_FORGET record means that the group's earlier log records belong to a replica
+     * that was removed from this server. Discard what was restored from them. */
     if (r->kind == WAL_FORGET) {
         struct group_state *gs = server_group_state_find(s, r->group);
         if (gs == NULL || gs->shard == NULL) return;
-        /* The store has data, so the shard was later placed on this server again. */
+        /* If the storage engine still has data for the shard, the shard was assigned to
+         * this server again after the removal. Reopen the replica in that case. */
         const bool kept = shard_applied(gs->shard).v > 0;
         shard_free(gs->shard);
         gs->shard = NULL;
@@ -294,7 +299,8 @@ static void found(struct server *s)
     s->identity.cluster.v = prng_next(&s->prng) | 1;
     s->identity.server.v = 1;
     if (s->config.claim_ns > 0) s->keys_at.ns = s->now.ns + s->config.claim_ns;
-    identity_save(s); /* Continues in start_job_done(). */
+    /* Startup continues in start_job_done() once the identity is saved. */
+    identity_save(s);
 }
 
 /* Handles a data directory that `sennit recover` has changed, or whose server turned out
@@ -320,7 +326,8 @@ static bool is_unsound(struct server *s)
                     "recover --data DIR --yes again");
         return true;
     }
-    /* The recovery is complete, except that the caller must remove the log files. */
+    /* An earlier `sennit recover` has done everything except removing the write-ahead log
+     * files. Exit successfully, so that the host removes those files. */
     if (recovers) {
         server_exit(s, 0, "this server is now a single-server cluster");
         return true;
@@ -435,8 +442,9 @@ void start_job_done(struct server *s, int error)
     mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     s->lifecycle->identity_job = NULL;
     if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_SOUND &&
-        /* The server is running, so the job only saved the identity in a newer format
-         * (start_follow_level()). */
+        /* Startup has already finished, so this job only rewrote the identity record in a
+         * newer format (start_follow_level()). A transient error of that job is not
+         * fatal. */
         (error == 0 || file_error_is_transient(error))) {
         if (error != 0) s->identity.format = FORMAT_FIRST;
         return;

@@ -112,8 +112,9 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out,
                         uint64_t *position)
 {
     const struct meta *m = &s->meta;
-    /* The extra element collects the lag of Raft peers that are no longer cluster
-     * members, and is then ignored. */
+    /* Allocate one element per server, plus a scratch element. The scratch element
+     * receives the lag of Raft peers that are no longer cluster members, and is never
+     * reported. */
     struct admin_replica *all = mem_zero(s->mem, (m->n_servers + 1) * sizeof *all);
     uint32_t n = 0;
 
@@ -174,7 +175,8 @@ static void reply_role(const struct server *s, const struct client_ctx *c,
     reply_array(r, 3);
     reply_bulk_str(r, "master");
     reply_int(r, (int64_t)position);
-    /* If every server appears as a master, no replicas are listed. */
+    /* Under --present cluster every server appears as a master, so ROLE lists no
+     * replicas. */
     const uint32_t told = as.deals ? 0 : n;
     reply_array(r, told);
     for (uint32_t i = 0; i < told; i++) {

@@ -90,8 +90,9 @@ bool steer_away_from(const struct server *s, const struct meta_shard *shard);
 /* Returns whether the clients of every keyspace should use another server. */
 bool steer_serves_nothing(const struct server *s);
 /* Returns whether SENTINEL and CLUSTER should recommend server `id` to clients. Normally
- * they recommend the reachable servers. If `away` is set, this server has no quorum, so
- * they recommend the unreachable servers, among which the majority must be. */
+ * they recommend the servers that this server can reach. `away` means that this server
+ * cannot reach a quorum. Any working majority then includes servers that this server
+ * cannot reach, so those are recommended instead. */
 bool steer_offers(const struct server *s, bool away, struct server_id id);
 /* Guesses the master of a shard for which this server has no quorum. Returns a voter that
  * this server cannot reach, and that is therefore probably in the majority. Returns 0 if
@@ -107,7 +108,9 @@ struct present {
     /* The hash slots are divided among all servers, and each server appears as a master
      * (--present cluster, see struct deal). */
     bool deals;
-    bool replica; /* This server appears as a replica of `master` and not as a master. */
+    /* True if the client is shown this server as a Redis replica of the server `master`,
+     * and not as a master. */
+    bool replica;
     struct server_id master;
 };
 /* Returns the Redis version that HELLO and INFO report. */
@@ -128,8 +131,9 @@ void present_deal(const struct server *s, struct deal *out);
  * the range is exclusive. */
 struct slot_range deal_slots(const struct deal *d, uint32_t i);
 /* Returns the hash slots that whole-keyspace commands such as KEYS cover for client `c`.
- * Under --present cluster these are this server's slots, because the client combines the
- * replies of all masters. Otherwise they are all slots. */
+ * Under --present cluster, each server appears as the master of one range of slots, and
+ * the client combines the replies of all masters. The result is then this server's range.
+ * Otherwise the result is all slots. */
 struct slot_range present_slots(const struct server *s, const struct client_ctx *c);
 /* Records what a command reveals about the kind of client (standalone, cluster or
  * Sentinel). Returns an error text if the command is a CLUSTER or SENTINEL command and

@@ -100,8 +100,8 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
 
 /* ---- BEGIN ---- */
 
-/* Writes the reply to BEGIN, which identifies the shard and the log position of the
- * backup. */
+/* Writes the reply to BACKUP BEGIN, which identifies the shard and the log position of
+ * the backup. */
 static void reply_head(const struct server *s, const struct backup *b, struct reply *r)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, b->group);
@@ -214,8 +214,8 @@ static bool begin_step(struct server *s, struct task *t)
     const struct group_state *gs = server_group_state_find(s, w->group);
 
     if (t->deadline.ns == 0) {
-        /* This is the first step, and the leadership check has just succeeded or
-         * failed. */
+        /* The deadline is unset, so this is the task's first step. t->last holds the
+         * result of the read that checks whether a majority still accepts this leader. */
         if (t->last.outcome != ERROR_NONE) return task_fail(t, t->last.outcome);
         if (!group_state_leads(gs) || shard_term(gs->shard).v != w->term.v)
             return task_fail(t, ERROR_NOLEADER);
@@ -278,7 +278,8 @@ bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id grou
 
 struct request *backup_round(struct server *s, struct group_id group)
 {
-    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2}; /* A WATCH of no keys. */
+    /* The read is a WATCH request without keys, which reads no data. */
+    const struct forward f = {.kind = FORWARD_WATCH, .resp = 2};
     struct request *r = request_new(s, FORWARD_WATCH, group, 2);
 
     forward_encode(&r->body, &f);
@@ -299,7 +300,9 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
     const struct group_id group = backup_shard(number);
     struct store_export *fixed = backup_fixed(c->backup, group);
 
-    if (fixed != NULL && !is_known(s, group)) { /* The keyspace was dropped after FIX. */
+    /* BACKUP FIX opened a reader for this shard, but the shard's keyspace has been
+     * dropped since. */
+    if (fixed != NULL && !is_known(s, group)) {
         store_export_close(fixed);
         fixed = NULL;
     }
@@ -310,8 +313,9 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
         return;
     }
     if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
-        /* The backup of several shards was aborted. A new checkpoint of this shard would
-         * not be consistent with the shards that the client has already read. */
+        /* This client's backup of several shards was aborted. Do not fall back to a new
+         * checkpoint of this shard, which would not be consistent with the shards that
+         * the client has already read. */
         reply_timed_out(s, c);
         return;
     }

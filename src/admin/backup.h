@@ -37,10 +37,13 @@ struct backup {
     struct group_id group; /* The shard that is being streamed. */
     /* The checkpoint reader (export) that BACKUP NEXT reads from, or NULL. */
     struct store_export *source;
-    /* The backup was aborted because the client was too slow. NEXT returns an error. */
+    /* True if the backup was aborted because the client was too slow. BACKUP NEXT then
+     * returns an error. */
     bool ended;
     uint64_t given;
-    struct instant opened; /* Time at which streaming of `source` began. */
+    /* Time at which the server began to stream the checkpoint in `source` to the
+     * client. */
+    struct instant opened;
     /* Time of the client's last activity. 0 until the backup's data is ready to be
      * read. */
     struct instant used;
@@ -64,7 +67,8 @@ struct request *backup_round(struct server *s, struct group_id group);
 /* Executes BACKUP HOLD. `args` are the shard numbers. */
 void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args,
                  uint32_t n_args);
-/* Executes BACKUP FIX. */
+/* Executes BACKUP FIX, which freezes the state of the shards that BACKUP HOLD has paused,
+ * and opens a reader of that state for each shard. */
 void backup_fix(struct server *s, struct client_ctx *c);
 /* Resumes the cross-shard transactions that the backup has paused, and closes the
  * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */

@@ -22,12 +22,14 @@
 
 /* ---- slot assignment ---- */
 
-/* The slot assignment that is reported to one connection. */
+/* The assignment of hash slots to masters that the CLUSTER commands report to one
+ * client. */
 struct slot_view {
     struct server *s;
     bool away; /* This server has no quorum and sends clients to other servers. */
-    /* The assignment under --present cluster. If deal.n is 0, the masters are the leaders
-     * of the shards of `default`. */
+    /* Under --present cluster, the even division of the hash slots among the servers.
+     * Otherwise deal.n is 0, and the masters are the leaders of the shards of keyspace
+     * `default`. */
     struct deal deal;
 };
 
@@ -43,8 +45,9 @@ static struct slot_view current_view(struct server *s)
 struct part {
     uint32_t first, last;
     struct server_id master;
-    /* The shard with these slots, or NULL if the slots are divided evenly among the
-     * servers (--present cluster). */
+    /* The shard that holds this range of hash slots. NULL under --present cluster, where
+     * the ranges divide the slots evenly among the servers and do not correspond to
+     * shards. */
     const struct meta_shard *shard;
 };
 
@@ -103,9 +106,10 @@ static uint64_t epoch_of_deal(struct server *s, const struct deal *d)
     return s->admin->deal_epoch;
 }
 
-/* Returns the config epoch. Except under --present cluster, this is the Raft term of the
- * first shard of `default`, so it grows with each new leader and is equal on all servers
- * that know that leader. */
+/* Returns the config epoch that the Redis Cluster commands report. Except under --present
+ * cluster, this is the Raft term of the first shard of keyspace `default`. The epoch
+ * therefore grows with each new leader, and is equal on all servers that know that
+ * leader. */
 static uint64_t epoch(const struct slot_view *t)
 {
     struct server *s = t->s;
@@ -135,7 +139,7 @@ static bool is_host_name(const char *host)
     bool letters = false;
 
     for (; *host != 0; host++) {
-        if (*host == ':') return false; /* An IPv6 address. */
+        if (*host == ':') return false; /* Only an IPv6 address contains a colon. */
         letters |= (*host < '0' || *host > '9') && *host != '.';
     }
     return letters;
@@ -299,8 +303,9 @@ static uint64_t offset_of(const struct server *s, const struct meta_shard *shard
     return shard_applied(gs->shard).v;
 }
 
-/* Writes one node of CLUSTER SHARDS. Under --present cluster a slot range has no shard of
- * its own, so the offset is that of the first shard. */
+/* Writes the CLUSTER SHARDS entry of server `id` for the hash slot range `part`. Under
+ * --present cluster a range does not correspond to a shard, so the replication offset is
+ * taken from the first shard of keyspace `default`. */
 static void shard_node(const struct slot_view *t, const struct part *part,
                        struct server_id id, struct reply *r)
 {

@@ -25,13 +25,16 @@ struct servers {
     uint32_t n;
 };
 
-struct shard_view { /* What the servers' reports say about one shard. */
+/* The state of one shard, combined from what each server reports about its replica. */
+struct shard_view {
     const struct server *server;
     const struct gather *gather;
     const struct meta_shard *shard;
     const struct meta_keyspace *keyspace; /* NULL for the meta shard. */
-    bool has_sites; /* The shard has no leader (MODE multi or MODE paxos). */
-    bool agree;     /* Writes need a majority (MODE paxos). */
+    /* True if the shard's mode has no leader (MODE multi or MODE paxos). */
+    bool has_sites;
+    /* True if a majority of the replicas must agree on each write (MODE paxos). */
+    bool agree;
     /* Report of the leader with the highest term, or of any replica in a leaderless mode.
      * NULL if no such server replied. */
     const struct report_row *lead;
@@ -39,7 +42,9 @@ struct shard_view { /* What the servers' reports say about one shard. */
     /* All voters, the voters that did not reply, and the voters that replied but cannot
      * take part in writes. */
     struct servers voters, unreachable, impaired;
-    struct bytes impairment; /* The problem that the first impaired voter reported. */
+    /* The problem text that the first server in `impaired` reported. An impaired voter is
+     * reachable but cannot take part in writes. */
+    struct bytes impairment;
     struct raft_rules rules;
     uint32_t need; /* Number of working voters that writes require. */
     /* The reason why the leader refuses writes, or empty if writes are accepted. */
@@ -176,8 +181,9 @@ static void look_at_members(struct server *s, const struct gather *g,
         look_at_set(a, shard->old, shard->n_old, &rules);
 }
 
-/* Fills `a` for a shard. A MODE paxos shard without a working majority accepts no writes,
- * so it is treated like a shard without a leader. */
+/* Fills `a` with the state of `shard`, from the servers' reports in `g`. A MODE paxos
+ * shard without a working majority accepts no writes, so it is treated like a shard
+ * without a leader. */
 static void look_at(struct server *s, const struct gather *g,
                     const struct meta_shard *shard, struct shard_view *a)
 {
@@ -484,9 +490,10 @@ static void assess_shard(const struct shard_view *a, struct health *h)
 
 /* ---- health of a keyspace ---- */
 
-/* Returns whether `a` sorts before `b`. A worse level comes first, then a lower failure
- * tolerance. A keyspace that is being created or dropped is the last of its level. In a
- * tie, keyspaces come before the meta shard. */
+/* Returns whether the health result `a` sorts before `b`. The worse health level comes
+ * first, then the result that tolerates fewer server failures. A keyspace that is being
+ * created or dropped comes last within its health level. In a tie, keyspaces come before
+ * the meta shard, which stores the cluster metadata. */
 static bool is_worse(const struct health *a, const struct health *b)
 {
     if (a->level != b->level) return a->level > b->level;

@@ -38,7 +38,8 @@ struct health {
     /* Number of further servers, whichever they are, that can fail while writes continue.
      * -1 if unknown. */
     int32_t left;
-    /* The value that `left` would have if all servers were up. -1 if unknown. */
+    /* Number of server failures that writes would tolerate if all servers were up. -1 if
+     * unknown. */
     int32_t most;
     /* The cause, such as "2 of 3 replicas are unreachable (s2, s3)", and advice for the
      * operator. Both are empty if nothing is wrong. */

@@ -14,12 +14,15 @@
 
 enum {
     HOLD_MS = 5000,
-    WAIT_MS = 60000, /* Maximum time that FIX waits for checkpoints. */
+    /* Maximum time that BACKUP FIX waits for the shards to write their checkpoints. */
+    WAIT_MS = 60000,
 };
 
 struct fix {
     struct task task;
-    uint32_t n_asked; /* Number of shards whose leadership check has been started. */
+    /* Number of shards for which BACKUP FIX has sent the read that confirms that this
+     * server is still the leader. */
+    uint32_t n_asked;
 };
 
 static struct shard *shard_of(const struct server *s, const struct backup_part *p)
@@ -179,7 +182,8 @@ void backup_fix(struct server *s, struct client_ctx *c)
     bool good = b != NULL && b->held_until.ns != 0 && b->n_parts > 0;
 
     if (b != NULL && b->n_parts > 0 && b->used.ns != 0 && !b->ended) {
-        /* A repeated FIX is a keepalive from a client that is still reading another
+        /* BACKUP FIX has already completed. A client repeats the command as a keepalive,
+         * so that this server keeps the backup open while the client reads another
          * server's shards. */
         b->used = s->now;
         client_ctx_simple(s, c, "OK");

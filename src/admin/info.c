@@ -14,8 +14,8 @@
 
 enum { TO_FORGET_COUNTED = 100000 };
 
-/* Replication state toward one other server, summed over the MODE multi shards that it
- * shares with this server. */
+/* The state of MODE multi replication between this server and one other server, summed
+ * over the shards that have a replica on both. */
 struct info_site {
     bool is_one, is_up;
     /* Number of writes that the other server lacks, or -1 if it has not reported its
@@ -34,7 +34,8 @@ struct info {
     bool rated;
     struct clients_figures clients;
 
-    /* count_shards() has already computed the following sums over the local shards. */
+    /* True once count_shards() has filled in the fields below, which are sums over the
+     * local shards. */
     bool counted;
     uint64_t keys[DATABASES], table_bytes, changes, power_losses, locks;
     uint32_t led, followed, silent;
@@ -47,8 +48,10 @@ struct info {
     uint32_t n_reachable, n_slaves;
     uint64_t position;
 
-    struct info_site *sites; /* One element per server, in the order of meta.servers. */
-    uint32_t n_sites;        /* Number of local MODE multi shards. */
+    /* The state of MODE multi replication with each server, in the order of
+     * meta.servers. */
+    struct info_site *sites;
+    uint32_t n_sites; /* Number of local MODE multi shards. */
     /* Tombstone statistics of the shard with the oldest tombstone, except that the number
      * of tombstones (`to_forget`) is the total over all shards. */
     struct shard_site_info forgets;
@@ -103,8 +106,9 @@ static void look_at_clients(struct info *i)
     i->s->admin->clients(i->s, &i->clients);
 }
 
-/* Collects the values of the Replication section. A server lists no replicas if it
- * appears as a replica itself, or as one of several masters. */
+/* Collects the values of INFO's Replication section, which lists the other reachable
+ * servers as Redis replicas. The list is empty if this server appears to the client as a
+ * replica itself, or as one of several masters (--present cluster). */
 static void look_at_others(struct info *i)
 {
     count_shards(i);
@@ -116,7 +120,7 @@ static void look_at_others(struct info *i)
 static void add_site(struct info *i, const struct causal_site *other)
 {
     const uint32_t at = meta_server_place(&i->s->meta, other->id);
-    /* The server has just been removed from the cluster. */
+    /* Skip a replica whose server has just been removed from the cluster. */
     if (at == i->s->meta.n_servers) return;
     struct info_site *site = &i->sites[at];
     const uint64_t behind_ms = other->behind_ns / MS_NS;
@@ -313,12 +317,15 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 #undef LINES_ALIASED
 
 static const struct row {
-    const char *title; /* Title of a section, or NULL in the row of a field. */
+    /* Title of an INFO section, or NULL if this table row describes a field. */
+    const char *title;
     /* The section is omitted by default, as in Redis. Such a section is printed if
      * requested by name, or with "all" or "everything". */
     bool by_name;
     void (*look)(struct info *i);
-    const char *name;     /* Name of a field, or NULL if `put` writes whole lines. */
+    /* Name of the INFO field, or NULL if the `put` callback writes whole "name:value"
+     * lines. */
+    const char *name;
     const char *old_name; /* Earlier name of the section or field, or NULL. */
     bool (*put)(const struct info *i, struct buf *out);
 } rows[] = {

@@ -54,7 +54,8 @@ struct present present_to(const struct server *s, const struct client_ctx *c)
 
     if (shard != NULL) p.master = admin_master(s, shard);
     switch (as) {
-    /* The client may be checking for cluster support. */
+    /* The kind of client is not known yet. Report cluster_enabled:1, because the client
+     * may be checking for Redis Cluster support. */
     case PRESENT_AUTO: p.cluster = true; break;
     case PRESENT_SINGLE: break;
     case PRESENT_CLUSTER:

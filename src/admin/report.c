@@ -94,8 +94,8 @@ static uint32_t each_shard(struct server *s, const struct gather *g, struct repl
     return n;
 }
 
-/* Writes an array with the rows of all shards. The rows are buffered, because the array
- * header needs their number. */
+/* Replies with one array that holds the rows which the `rows` callback writes for each
+ * shard. The rows are buffered, because the RESP array header needs their number. */
 static void reply_rows(struct server *s, const struct gather *g, struct reply *r,
                        uint32_t (*rows)(struct server *s, const struct gather *g,
                                         const struct meta_shard *shard, struct reply *r))
@@ -211,7 +211,9 @@ static struct in_force rules_asked(const struct server *s, const struct meta_sha
 
 /* ---- SHARD LIST ---- */
 
-struct replica { /* One row of SHARD LIST. -1 means unknown. */
+/* The values in one row of SHARD LIST, which describes one replica. A number is -1 if
+ * unknown. */
+struct replica {
     struct server_id server;
     const char *role;
     struct server_id leader;
@@ -220,7 +222,8 @@ struct replica { /* One row of SHARD LIST. -1 means unknown. */
     struct bytes problem;
 };
 
-struct shard_view { /* What is known about a shard as a whole. */
+/* The state of a shard as a whole, from the reports of all its replicas. */
+struct shard_view {
     const struct meta_shard *shard;
     const struct gather *gather;
     uint64_t commit;  /* Highest commit index that any replica reported. */
@@ -289,7 +292,9 @@ static void fill_from_row(const struct shard_view *a, const struct report_row *r
     out->keys = (int64_t)row->keys;
     out->problem = row->problem;
     if (row->role == REPORT_LEADER && row->term.v < a->lead.v) {
-        out->role = "unknown"; /* Show at most one leader per shard. */
+        /* This replica claims to lead, but another replica leads in a newer term. SHARD
+         * LIST shows at most one leader per shard. */
+        out->role = "unknown";
         out->problem = BYTES_OF("stale leader: another replica leads in a newer term");
     }
     if (out->problem.len > 0 || !as_leader_sees(a, out->server, &p)) return;
@@ -324,7 +329,8 @@ static void fill_without_row(const struct shard_view *a, struct replica *out)
     if (last > p.match.v) out->lag = (int64_t)(last - p.match.v);
 }
 
-/* Writes the first five fields of a row, which are the same in every mode. */
+/* Writes the first five fields of a SHARD LIST row, which identify the shard and the
+ * server. These fields are the same in every replication mode. */
 static void reply_shard(const struct server *s, const struct meta_shard *shard,
                         struct server_id id, struct reply *r)
 {

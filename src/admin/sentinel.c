@@ -117,8 +117,9 @@ static void replicas(const struct server *s, const struct meta_keyspace *k,
     struct server_id all[2 * META_REPLICAS_MAX];
     const uint32_t n = replicas_of(shard, leader, all);
     const bool away = steer_away(s, k);
-    /* Without a quorum, replicas serve reads only in a keyspace with READ any and no
-     * MAXLAG. */
+    /* If this server cannot reach a quorum (`away`), report the replicas as down, unless
+     * they can serve reads without a quorum. Replicas can do that only in a keyspace with
+     * `READ any` and no MAXLAG. */
     const bool reads_stale = k->policy.read == READ_ANY && k->policy.maxlag_ms == 0;
     struct address at;
 

@@ -40,7 +40,8 @@ static void pair_text(struct reply *r, const char *name, const struct meta_text 
     reply_bulk(r, (struct bytes){(const uint8_t *)text->at, text->len});
 }
 
-/* Lists the servers that `id` reaches only through a relay. */
+/* Writes the SERVER LIST field that lists the broken links of server `id`: the servers
+ * that `id` reaches only through a third server, which relays the messages. */
 static void pair_broken_links(const struct server *s, struct server_id id,
                               struct reply *r)
 {

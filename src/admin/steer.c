@@ -47,8 +47,9 @@ bool steer_offers(const struct server *s, bool away, struct server_id id)
     return admin_is_up(s, id) != away;
 }
 
-/* Rotates through the unreachable voters every GUESS_MS. Some of them may really be down,
- * so a client that retries must get a different guess. */
+/* The guessed master changes every GUESS_MS, rotating through the voters that this server
+ * cannot reach. Some of those voters may really be down, so a client that retries must
+ * get a different guess. */
 struct server_id steer_guess_master(const struct server *s,
                                     const struct meta_shard *shard)
 {

@@ -24,7 +24,9 @@
 #include "host/os/memory.h"
 
 enum {
-    FDS_PEERS = 1024, /* Descriptors for two connections with each of 512 servers. */
+    /* File descriptors wanted for peer connections: two connections with each of up to
+     * 512 servers. */
+    FDS_PEERS = 1024,
     CLIENTS_MIN = 16,
     READERS_MAX = 1 << 17,
     /* How long a server that has created a new cluster waits before it serves keys. If
@@ -322,8 +324,8 @@ static int run_server(struct host *h, const char *version)
         .world = h,
     };
     config_limits(c, &sc.limits);
-    /* Limit the read cache even if --memory is unlimited, to leave memory for the
-     * kernel's page cache. */
+    /* Limit the read cache to half of the machine's memory, even if --memory is
+     * unlimited, to leave memory for the kernel's page cache. */
     if (half_of_memory() > 0) sc.limits.kept_bytes_max = half_of_memory();
     sc.limits.clients_max = h->clients_max;
 

@@ -23,8 +23,8 @@
 enum {
     SECOND_SIGNAL_MS = 2000,
     ROLLBACK_AGAIN_MS = 1000,
-    /* Minimum timer delay. Without this minimum, the timers of thousands of shards would
-     * wake the loop constantly. */
+    /* Minimum delay of the sub-millisecond timer. Without this minimum, the timers of
+     * thousands of shards would wake the event loop constantly. */
     FINE_NS = 250000,
 };
 
@@ -40,8 +40,8 @@ bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
     if (loop->exiting) return false;
     trace_put(&loop->trace, what, a, b);
     if (!loop->iteration_open) {
-        /* Update the core's time first, because the loop may have slept long since the
-         * last iteration. */
+        /* Pass the current time to the server core before the iteration's first event,
+         * because the loop may have slept long since the last iteration. */
         const struct instant now = loop_now(loop);
         server_time(loop->server, now, clock_wall());
         stopwatch_begin(&loop->watch, now.ns);
@@ -134,7 +134,8 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     log_stall(loop, loop_now(loop).ns, true);
     if (a->text != NULL && a->text[0] != 0)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
-    /* Closing a connection changes the map, so the scan restarts after each close. */
+    /* Closing a connection removes it from loop->conns, which invalidates the scan
+     * position. So the scan restarts after each close. */
     while (hmap_next(&loop->conns, &at, &id, &value)) {
         struct host_conn *c = value;
         if (c->state != CONN_LINGERING) {
@@ -169,8 +170,9 @@ static void on_rollback_again(uv_timer_t *timer)
         job_thread_push(loop->jobs, job);
 }
 
-/* Schedules a retry of a rollback file. Only the first failure is logged, so that a full
- * disk does not flood the server log. */
+/* Handles a failure to write a file of discarded log entries in rollback/, by scheduling
+ * a retry. Only a file's first failure is logged, so that a full disk does not flood the
+ * server log. */
 static void rollback_failed(struct loop *loop, const struct job_done *done)
 {
     if (!rollback_is_late(done->job))
@@ -211,7 +213,8 @@ static void perform(struct loop *loop, const struct server_action *a)
     struct host_conn *c = hmap_find(&loop->conns, a->conn.v);
 
     switch (a->kind) {
-    case SERVER_SEND: break; /* Already done by conns_send(). */
+    /* conns_send() has already performed this iteration's sends. */
+    case SERVER_SEND: break;
     case SERVER_CLOSE:
         if (c != NULL) conn_give_up(c);
         break;
@@ -222,7 +225,8 @@ static void perform(struct loop *loop, const struct server_action *a)
         if (c != NULL) conn_read(c, true);
         break;
     case SERVER_DIAL: dial_begin(conn_new(loop, a->conn, false), a->text); break;
-    case SERVER_WAL: break; /* Already done by submit_wal_ops(). */
+    /* submit_wal_ops() has already submitted this iteration's WAL operations. */
+    case SERVER_WAL: break;
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
     case SERVER_ROLLBACK:
         job_thread_push(loop->jobs,
@@ -261,7 +265,8 @@ static void take_wal_done(struct loop *loop, struct wal_thread *thread)
 
     for (size_t i = 0; i < n; i++) {
         const uint64_t took_ms = done[i].took_ns / MS_NS;
-        /* Creating a segment writes the whole file, which is slow on any disk. */
+        /* Do not warn about a slow WAL_OP_CREATE. Creating a WAL segment writes the whole
+         * file, which is slow on any disk. */
         if (took_ms >= SLOW_DISK_MS && done[i].kind != WAL_OP_CREATE)
             log_linef(loop->log, LOG_WARNING,
                       "slow disk: a %s of the write-ahead log took %llu ms",
@@ -431,9 +436,10 @@ static bool take_ready(struct loop *loop)
     return uv;
 }
 
-/* Polls once and ends the iteration if needed. libuv runs after the ready connections
- * have been read, because it may free connections. libuv also runs when a timer is due or
- * there are new descriptors to watch. */
+/* Polls once for events, and ends the event loop iteration if the server core has work.
+ * libuv's callbacks run only after the ready connections have been read, because the
+ * callbacks may free connections. libuv is run if it has events, a due timer or new
+ * descriptors to watch. */
 static void one_round(struct loop *loop)
 {
     bool uv = take_ready(loop);
@@ -500,7 +506,8 @@ static int open_descriptors(struct loop *loop)
     if (error != 0) return error;
     loop->ready_fd = epoll_create1(EPOLL_CLOEXEC);
     if (loop->ready_fd < 0) return errno;
-    /* The same clock as clock_monotonic_ns(). */
+    /* The timer must use the same clock as clock_monotonic_ns(), which supplies the
+     * timer's expiry times. */
     loop->fine_fd = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     if (!wait_for(loop, loop->fine_fd, &loop->fine_fd)) return errno;
     loop->done_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
@@ -564,7 +571,8 @@ int loop_run(struct loop *loop, struct server *server)
     check(uv_signal_start(&loop->interrupt, on_stop_signal, SIGINT) == 0);
     check(uv_signal_start(&loop->hangup, on_ignored_signal, SIGHUP) == 0);
     loop->events_max = SOCKET_BATCH_MAX;
-    /* The first iteration performs the actions that server_new() queued. */
+    /* Run the first iteration without waiting for an event, to perform the actions that
+     * server_new() queued. */
     loop->soon = true;
     while (!loop->ended)
         one_round(loop);
@@ -588,7 +596,9 @@ void loop_free(struct loop *loop)
     }
     uv_walk(&loop->uv, close_handle, NULL);
     while (uv_run(&loop->uv, UV_RUN_DEFAULT) != 0)
-        continue; /* A pending uv_stop() can end the first run early. */
+        /* Repeat until all handles are closed, because a pending uv_stop() can make
+         * uv_run() return early. */
+        continue;
     check(uv_loop_close(&loop->uv) == 0);
     close(loop->fine_fd);
     close(loop->done_fd);

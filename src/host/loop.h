@@ -27,8 +27,8 @@
 enum {
     /* Descriptors reserved for peers, the WAL, the store and the threads. */
     FDS_RESERVED = 512,
-    /* The part of FDS_RESERVED for connections beyond --maxclients, so that an operator
-     * can still connect. */
+    /* How many of the FDS_RESERVED descriptors may be used for client connections beyond
+     * --maxclients, so that an operator can still connect. */
     FDS_OPERATORS = 128,
     SEND_COPY_MAX = 256 << 10,
     DIAL_TIMEOUT_MS = 2000,
@@ -55,7 +55,8 @@ struct loop;
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]);
 /* Returns the monotonic time since loop_new(). */
 struct instant loop_now(const struct loop *loop);
-/* Runs the loop until the server exits, and returns the code of SERVER_EXIT. */
+/* Runs the event loop until the server core issues a SERVER_EXIT action, and returns that
+ * action's exit code. */
 int loop_run(struct loop *loop, struct server *server);
 /* Returns the number of files in the rollback directory, as last counted. */
 uint32_t loop_rollback_files(const struct loop *loop);

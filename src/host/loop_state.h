@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The private state of the event loop, shared by loop.c and by conn.c, dial.c and
- * listen.c in net/.
+ * listen.c in net/. The core is the server's state machine (server/server.h), which does
+ * no I/O. The invariants are:
  *
- *  L1  A connection is in `conns` from its creation until conn_close(). The core knows
- *      the connection exactly while its state is CONN_DIALING or CONN_OPEN.
- *  L2  `soon` is set whenever the core has received an event since the end of its last
- *      iteration. The exception is a server_sent() call that causes no new work. */
+ *  L1  A connection is in loop->conns from its creation until conn_close(). The core
+ *      knows the connection exactly while its state is CONN_DIALING or CONN_OPEN.
+ *  L2  loop->soon is set whenever the core has received an event since the end of its
+ *      last iteration. The exception is a server_sent() call that causes no new work. */
 #pragma once
 
 #include <uv.h>
@@ -37,12 +38,16 @@ struct host_conn {
     enum conn_state state;
     bool is_client, reading, failed;
 
-    uv_write_t write; /* The libuv write of `out`, in progress while `out` is not NULL. */
+    /* The libuv request that writes the copied output in `out`. The write is in progress
+     * while `out` is not NULL. */
+    uv_write_t write;
     uint8_t *out;
     /* The connection's last output is being written by a separate libuv write (struct
      * tail), after which the connection closes. */
     bool has_tail;
-    bool owes_writable; /* The core is waiting for server_writable(). */
+    /* True if the server core has unsent output for this connection, and the loop must
+     * call server_writable() once the socket can take more. */
+    bool owes_writable;
     /* The bytes of this iteration's SERVER_SEND that the socket did not accept and that
      * the host did not copy. They point into the core's buffer. */
     struct bytes unsent;
@@ -51,14 +56,16 @@ struct host_conn {
     uv_connect_t connect;
     struct addrinfo *addresses, *next_address;
     bool resolving, handle_closed;
-    bool again; /* Once the handle has closed, dial `next_address` with a new socket. */
-    int error;  /* libuv error code of the last failed connect or write. */
+    /* True if a connection attempt failed, and `next_address` must be tried with a new
+     * socket once the old socket's libuv handle has closed. */
+    bool again;
+    int error; /* libuv error code of the last failed connect or write. */
 
     /* Time at which connecting, or writing the last output before a close, times out.
      * Valid while the connection is in loop->timed. */
     uint64_t deadline_ns;
-    /* Links of the list loop->timed. `timed_link` is NULL if the connection is not in the
-     * list. */
+    /* Links of loop->timed, the list of connections that have a timeout. `timed_link` is
+     * NULL if the connection is not in that list. */
     struct host_conn *timed_next, **timed_link;
 };
 
@@ -71,7 +78,8 @@ struct sent {
  * address; "localhost" has an IPv4 and an IPv6 address. */
 enum { LISTENERS_MAX = 16 };
 struct listeners {
-    /* The sockets. A socket that could not be bound stays here in the closing state. */
+    /* The listening sockets. A socket that could not be bound keeps its element, with a
+     * libuv handle that is closing. */
     uv_tcp_t at[LISTENERS_MAX];
     uint32_t n;
     struct endpoint endpoint;
@@ -101,7 +109,9 @@ struct loop {
     int ready_fd;
     int done_fd; /* An eventfd that the threads signal when they have results. */
     struct socket_batch *batch;
-    uint8_t *slices; /* Receive buffers for a batched read, one slice per connection. */
+    /* Receive buffers for reading many sockets with one system call. Each connection in
+     * the batch gets one slice of this memory. */
+    uint8_t *slices;
 
     struct server *server;
     struct wal_thread *wal;
@@ -114,27 +124,33 @@ struct loop {
     /* List of failed rollback jobs, which the `rollback_again` timer retries. */
     struct kv_job *rollback_late;
 
-    struct mem mem;    /* Allocator for `conns`. */
+    struct mem mem;    /* The allocator that the map `conns` uses. */
     struct hmap conns; /* Maps a connection id to its struct host_conn. */
     /* Id for the next accepted connection. Accepted connections have odd ids. */
     uint64_t next_id;
     struct host_conn *timed;
-    /* Connections that failed while actions were being performed. */
+    /* Connections that failed while the loop was performing the server core's actions.
+     * The failures are reported to the core after the last action. */
     struct host_conn **failed;
     /* Results of this iteration's sends, reported to the core after all actions. */
     struct sent *sent;
     size_t n_failed, failed_cap, n_sent, sent_cap;
-    bool more; /* The core has more output queued after the bytes that were just sent. */
-    /* The loop performs this iteration's WAL writes itself instead of waking the WAL
-     * thread. */
+    /* True if the server core has more output queued after the bytes that were just sent,
+     * so that another iteration should follow soon. */
+    bool more;
+    /* True if the event loop's thread performs this iteration's write-ahead log writes
+     * itself, instead of waking the WAL thread. */
     bool writes;
 
-    bool iteration_open; /* An iteration has begun, and the core has received its time. */
-    /* Maximum number of epoll events for the next iteration. The limit is lower when each
-     * connection delivers much data. */
+    /* True if an event loop iteration has begun, which means that server_time() has
+     * passed the current time to the server core. */
+    bool iteration_open;
+    /* Maximum number of ready connections (epoll events) that the next iteration handles.
+     * The limit is lower when each connection delivers much data, so that the data of one
+     * iteration stays in the CPU caches. */
     uint32_t events_max;
-    /* The core has work pending, so the loop must end the iteration without sleeping
-     * first. */
+    /* True if the server core has work pending, so the loop must call
+     * server_end_iteration() without sleeping first. */
     bool soon;
     bool stopping, exiting, ended;
     uint64_t stop_ns;

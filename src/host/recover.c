@@ -29,8 +29,8 @@ struct world {
     int code;
 };
 
-/* Performs one action synchronously. Blocking is harmless here, because there are no
- * clients. */
+/* Performs one action of the server core synchronously. Blocking on the disk is harmless,
+ * because `sennit recover` serves no clients. */
 static void perform(struct world *w, const struct server_action *a)
 {
     uint64_t got = 0;
@@ -44,7 +44,9 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_JOB:
         server_job_done(w->server, a->job, kv_lmdb_run(w->engine, a->job));
         return;
-    case SERVER_LOG: /* Already printed by print_action(), while the text was valid. */
+    /* print_action() has already printed log and exit messages, before a call into the
+     * server core could invalidate their text. */
+    case SERVER_LOG:
     case SERVER_EXIT:
     case SERVER_READY:
     case SERVER_SEND:
@@ -52,7 +54,8 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_PAUSE:
     case SERVER_RESUME:
     case SERVER_ROLLBACK:
-    case SERVER_DIAL: return; /* There are no connections. */
+    /* `sennit recover` opens no connections, so network actions are ignored. */
+    case SERVER_DIAL: return;
     }
 }
 
@@ -67,8 +70,9 @@ static void print_action(struct world *w, const struct server_action *a)
             a->kind == SERVER_EXIT && a->code != 0 ? "sennit: " : "", a->text);
 }
 
-/* Runs one iteration. The actions are copied first, because the next call into the core
- * invalidates the core's list. */
+/* Runs one iteration of the server core and performs its actions. The actions are copied
+ * first, because performing an action calls into the core, which invalidates the core's
+ * list of actions. */
 static void run_iteration(struct world *w)
 {
     struct server_actions out;

@@ -131,8 +131,8 @@ bool endpoint_is_loopback(const struct endpoint *e)
 
 bool endpoint_is_wildcard(const struct endpoint *e)
 {
-    /* This also matches spellings such as "0" and "0:0::0". No real host has such a
-     * name. */
+    /* Match any host that consists only of zeros, dots and colons, which covers spellings
+     * such as "0" and "0:0::0". No real host has such a name. */
     return e->host[0] != 0 && strspn(e->host, "0.:") == strlen(e->host);
 }
 
@@ -159,8 +159,9 @@ static bool set_path(const struct place *p, struct bytes v, char *out,
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
         return refuse(why, "%s: %s must be a path of 1 to %d bytes", p->where,
                       p->setting->name, CONFIG_PATH_MAX);
-    /* A leading quote usually means that the value did not pass through a shell, as in an
-     * argument list or an environment file. */
+    /* Reject a path that starts with a quote. The user probably expected a shell to
+     * remove the quotes, but no shell processes an argument list or an environment
+     * file. */
     if (v.at[0] == '"' || v.at[0] == '\'')
         return refuse(why,
                       "%s: %s begins with a quote; remove the quotes, or write ./%.*s if "
@@ -225,8 +226,9 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
 
     if (!read_number(at, v, &number)) {
         setting_wanted(at, wanted);
-        /* After a semicolon, the text names the default unit of CONFIG SET. This flag
-         * defaults to seconds instead, so cut that part off. */
+        /* `wanted` describes the valid values. The part after the semicolon names the
+         * unit that CONFIG SET assumes for a bare number. A flag that assumes seconds
+         * instead must not show that part. */
         if (defaults_to_seconds(at)) wanted[strcspn(wanted, ";")] = 0;
         return refuse(why, "%s: %s must be %s, not '%.*s'", p->where, at->name, wanted,
                       (int)(v.len < 200 ? v.len : 200), (const char *)v.at);

@@ -58,7 +58,8 @@ struct config {
     uint64_t events, tracked_keys_max;
     enum server_log_level log_level;
     enum server_present present;
-    /* Marks the time settings that were given without a unit. */
+    /* For each setting, true if the setting is a duration that was given as a number
+     * without a unit. */
     bool without_unit[SETTINGS];
     /* The raw value of the config file's `data` line, including any comment and quotes.
      * Empty if the line has neither. Version 0.1.0 used this raw value as the path, and
@@ -99,7 +100,7 @@ void config_value(const struct config *c, enum setting_id id, char *out,
 
 /* Appends the description of every flag, for `sennit server --help`. */
 void config_help(struct buf *out);
-/* Copies the flags that are stored in struct server_limits to *out. */
+/* Copies the settings that have a field in struct server_limits from `c` to *out. */
 void config_limits(const struct config *c, struct server_limits *out);
 
 /* Returns the name that is most similar to `word`, for a "did you mean" hint. Returns

@@ -38,7 +38,8 @@ static void default_text(const struct config *c, enum setting_id id, char *out,
     config_value(c, id, value, sizeof value);
     if (value[0] == 0 || at->wants == NULL) return;
     if (setting_is_number(at)) {
-        /* The default depends on the machine. */
+        /* Show no default if the value is not a valid number for the setting. That is the
+         * case for a default that depends on the machine, such as that of --memory. */
         if (!setting_read(at, bytes_of_str(value), &v)) return;
         setting_plain(at, v, plain);
         snprintf(value, sizeof value, "%s", plain);

@@ -12,7 +12,8 @@
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
 
-/* Allows for UTF-16 and a line ending. */
+/* Buffer size for reading a password or cluster secret file. The longest secret fits even
+ * in UTF-16 and with a line ending. */
 enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 };
 
 PRINTF_LIKE(2, 3)

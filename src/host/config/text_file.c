@@ -72,8 +72,9 @@ const char *plain_decode(struct bytes in, uint8_t *out, size_t *len)
     return NULL;
 }
 
-/* Returns whether `b` is well-formed UTF-8. A path that an editor saved in a legacy code
- * page would name a different file. */
+/* Returns whether `b` is well-formed UTF-8. Other encodings are rejected, because a path
+ * that an editor saved in a legacy code page would name a different file than the user
+ * meant. */
 static bool is_utf8(struct bytes b)
 {
     while (b.len > 0) {
@@ -180,8 +181,9 @@ static bool has_curly_quotes(struct bytes b)
     return false;
 }
 
-/* Finds the length of an unquoted value, which ends at a comment. Returns NULL, or an
- * error message if some text may or may not be a comment. */
+/* Sets *len to the length of the unquoted config value at the start of `in`. The value
+ * ends where a comment begins. Returns NULL on success, or an error message if the line
+ * is ambiguous, such as `a# why`. */
 static const char *bare(struct bytes in, size_t *len)
 {
     size_t end = 0;

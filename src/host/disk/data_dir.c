@@ -92,13 +92,14 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
                       path, pid[0] != 0 ? pid : "unknown");
     }
     const int len = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
-    /* The process id is only informational. Errors are ignored, because the server must
-     * also start on a full disk. */
+    /* Write the process id to the LOCK file, where the id is only informational. Write
+     * errors are ignored, because the server must also start on a full disk. */
     if (ftruncate(d->lock_fd, 0) == 0) (void)!pwrite(d->lock_fd, pid, (size_t)len, 0);
     return true;
 }
 
-/* Writes FORMAT atomically: to a temporary file, which is synced and then renamed. */
+/* Writes the FORMAT file, which holds the version of the directory layout. For atomicity,
+ * the text goes to a temporary file, which is synced and then renamed. */
 static bool write_format(const char *path, const char *name, struct data_dir_error *why)
 {
     char aside[DATA_DIR_PATH_MAX + 16], text[32];
@@ -108,7 +109,9 @@ static bool write_format(const char *path, const char *name, struct data_dir_err
     snprintf(aside, sizeof aside, "%s/FORMAT.new", path);
     const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return refuse(why, 1, "cannot create %s: %s", aside, strerror(errno));
-    errno = ENOSPC; /* A short write sets no errno, so preset one. */
+    /* A short write() does not set errno, so preset ENOSPC as the error to report in that
+     * case. */
+    errno = ENOSPC;
     if (write(fd, text, (size_t)len) != len || fsync(fd) != 0) error = errno;
     close(fd);
     if (error == 0 && rename(aside, name) != 0) error = errno;
@@ -130,8 +133,9 @@ static void hide_from_git(const char *path)
     close(fd);
 }
 
-/* Returns whether the directory is empty, apart from hidden files, lost+found and the
- * files that this module creates before FORMAT. */
+/* Returns whether the directory is empty, apart from hidden files, lost+found, and the
+ * files that an interrupted first start may have created before it wrote the FORMAT
+ * file. */
 static bool is_fresh(DIR *dir)
 {
     bool fresh = true;
@@ -239,9 +243,10 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
     return false;
 }
 
-/* Syncs all ancestors of the data directory, which may be just as new (`mkdir -p`,
- * `sennit up`). Skips an ancestor that this user cannot read or that cannot be synced.
- * Returns 0 or an errno. */
+/* Syncs all ancestor directories of the data directory, because they may have just been
+ * created (`mkdir -p`, `sennit up`) and could otherwise vanish in a power failure. Skips
+ * an ancestor that this user cannot read or that cannot be synced. Returns 0 or an
+ * errno. */
 static int sync_above(const char *path)
 {
     char above[DATA_DIR_PATH_MAX];

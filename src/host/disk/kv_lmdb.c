@@ -30,7 +30,8 @@ enum { PROBE_BYTES = 2 << 20, UNEXPLAINED_MAX = 3 };
 
 struct kv_reader {
     struct kv_lmdb *l;
-    struct kv_reader *next; /* Next reader in the pool. */
+    /* Next reader in kv_lmdb.pool, the list of closed readers that are kept for reuse. */
+    struct kv_reader *next;
     MDB_txn *txn;
     MDB_cursor *cursor;
 };
@@ -237,8 +238,8 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
     MDB_val k = val_of(key), v;
 
-    /* Read through the cursor, which is then already positioned for the put that usually
-     * follows. */
+    /* Read through the transaction's cursor. A write of the same key usually follows, and
+     * then finds the cursor already positioned. */
     if (!found(mdb_cursor_get(txn->cursor, &k, &v, MDB_SET))) return false;
     *value = bytes_of(v);
     return true;
@@ -254,7 +255,8 @@ static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
  * an errno. */
 static int probe(const struct kv_lmdb *l)
 {
-    /* Not const, because a const array would be stored in the executable. */
+    /* The array is not const, because a const array would add 2 MB of zeros to the
+     * executable file. */
     static uint8_t zeros[PROBE_BYTES];
     struct rlimit most;
     struct stat st;
@@ -268,7 +270,8 @@ static int probe(const struct kv_lmdb *l)
     const ssize_t n = write(fd, zeros, sizeof zeros);
     int error = n < 0 ? errno : 0;
     if (n >= 0 && n < (ssize_t)sizeof zeros) error = ENOSPC;
-    /* A second write reveals the errno behind a short write. */
+    /* A short write() sets no errno. Write one more byte, so that the kernel reports the
+     * actual error. */
     if (write(fd, zeros, 1) < 0) error = errno;
     if (error == 0 && fdatasync(fd) != 0) error = errno;
     close(fd);
@@ -510,8 +513,8 @@ struct kv_lmdb *kv_lmdb_open(const struct kv_lmdb_config *config,
     if (rc == 0) rc = open_env_with_readers(l, config);
     if (rc != 0) return fail(l, config->dir, rc, error);
     check(mdb_env_get_maxkeysize(l->env) >= KV_KEY_MAX);
-    /* Clear the reader slots of a killed process, which would otherwise pin their pages
-     * forever. */
+    /* Clear the entries that a killed process left in LMDB's reader table. LMDB would
+     * otherwise never reuse the pages that those readers could see. */
     int dead;
     rc = mdb_reader_check(l->env, &dead);
     if (rc == 0) rc = open_db(l);

@@ -2,8 +2,10 @@
 /* Implements the storage engine interface (store/disk/kv.h) with LMDB. All shards of a
  * server share one LMDB environment.
  *
- * Readers belong to the event loop's thread, except that a digest job borrows its reader.
- * Only the checkpoint thread calls kv_lmdb_run(), which blocks on disk I/O.
+ * A reader is a read-only transaction, and a job is a unit of work that kv_lmdb_run()
+ * runs in a write transaction. Readers belong to the event loop's thread, except that a
+ * job that computes a shard's checksum (KEYSPACE DIGEST) borrows a reader. Only the
+ * checkpoint thread calls kv_lmdb_run(), which blocks on disk I/O.
  *
  * A job that fails with a transient error (file_error_is_transient()) should be run
  * again. EOVERFLOW means that the memory map is full. A full disk or quota is reported as
@@ -24,8 +26,9 @@ enum { KV_LMDB_DIR_MAX = 4200 };
 struct kv_lmdb_config {
     /* An existing directory whose path is at most KV_LMDB_DIR_MAX bytes long. */
     const char *dir;
-    /* Size of the memory map. 0 selects twice the disk size but at least 256 GB, or less
-     * if the system refuses that. */
+    /* Size of LMDB's memory map, which limits the amount of data. 0 selects twice the
+     * disk size but at least 256 GB, or a smaller size if the system refuses that much
+     * address space. */
     uint64_t map_bytes;
     uint32_t readers; /* Maximum number of readers that are open at the same time. */
     /* Log for messages about a page size conversion (lmdb_file.h). */
@@ -55,7 +58,8 @@ int kv_lmdb_run(struct kv_lmdb *l, struct kv_job *job);
 void kv_lmdb_rest(struct kv_lmdb *l);
 
 struct kv_lmdb_stats {
-    /* Size of the map, and the used size of the file including free pages. */
+    /* Size of LMDB's memory map, and the used size of data.mdb including its free
+     * pages. */
     uint64_t map_bytes, used_bytes;
     uint64_t entries;
     uint32_t readers_open;

@@ -15,9 +15,9 @@
 enum {
     PAGE_BYTES = 4096,
     META_PAGES = 2,
-    /* In a meta page, the page size follows the page header (a word and 8 bytes), the
-     * magic number, the version, and the address and the size of the map (a word
-     * each). */
+    /* Offset of the page size within an LMDB meta page. The page size follows the page
+     * header (one machine word and 8 bytes), the magic number and the version (4 bytes
+     * each), and the address and size of the memory map (one machine word each). */
     PAGE_SIZE_OFFSET = 3 * sizeof(size_t) + 16,
     /* Bytes copied per transaction, which limits the memory of a conversion. */
     COPY_BATCH_BYTES = 16 << 20,
@@ -27,8 +27,9 @@ struct paths {
     char data[KV_LMDB_DIR_MAX + 16], temporary[KV_LMDB_DIR_MAX + 16];
 };
 
-/* Opens a file for use by this thread alone. LMDB enlarges a map that is smaller than the
- * data. The caller closes *env, also after an error. */
+/* Opens the LMDB file `path` for use by this thread alone. `map_bytes` may be smaller
+ * than the file's data, because LMDB then enlarges the memory map. The caller must close
+ * *env, even after an error. */
 static int open_env(const char *path, size_t map_bytes, unsigned flags, MDB_env **env)
 {
     int rc = mdb_env_create(env);
@@ -50,7 +51,8 @@ static int sync_path(const char *path)
     return rc;
 }
 
-/* Rewrites the meta pages of an empty database for pages of PAGE_BYTES. */
+/* Changes the page size of an empty LMDB file from `old_bytes` to PAGE_BYTES, by
+ * rewriting the two header pages (LMDB's meta pages). */
 static int shrink_meta_pages(int fd, uint32_t old_bytes)
 {
     const uint32_t new_bytes = PAGE_BYTES;
@@ -84,8 +86,9 @@ static int create_empty(const char *path)
     return rc;
 }
 
-/* Appends the records that follow `from` to `to` in one transaction. Sets *done after the
- * last record. */
+/* Copies the next records from the cursor `from` to the database `to`, about
+ * COPY_BATCH_BYTES in one transaction. Sets *done once the last record has been
+ * copied. */
 static int copy_batch(MDB_cursor *from, MDB_env *to, bool *done)
 {
     MDB_val key, value;
@@ -161,7 +164,8 @@ static void convert(const struct paths *p, MDB_env *env, const struct log *log)
         log_linef(log, LOG_INFO, "converted %s to 4 KB pages", p->data);
         return;
     }
-    /* LMDB reports a write that a full disk cut short as EIO. */
+    /* EIO may only mean that the disk is full, because LMDB reports a short write as EIO.
+     * The message therefore names both causes. */
     log_linef(
         log, LOG_WARNING,
         "conversion of %s failed: %s. The file is unchanged and stays in use, but a "
@@ -180,7 +184,9 @@ int lmdb_file_prepare(const char *dir, const struct log *log)
 
     snprintf(p.data, sizeof p.data, "%s/data.mdb", dir);
     snprintf(p.temporary, sizeof p.temporary, "%s/data.new", dir);
-    (void)unlink(p.temporary); /* A crash may have left this file. */
+    /* Remove any temporary file that a crash left behind while data.mdb was being created
+     * or converted. */
+    (void)unlink(p.temporary);
     const bool exists = stat(p.data, &file) == 0;
     if (!exists && errno != ENOENT) return errno;
     if (exists && file.st_size > 0) {

@@ -25,7 +25,8 @@ static void remove_links(const struct lmdb_lock *lock)
     (void)rmdir(lock->dir);
 }
 
-/* Creates a directory in `parent` with links to `targets`, in the order of link_names. */
+/* Creates a temporary directory in `parent` with two symbolic links: data.mdb points to
+ * targets[0], and lock.mdb points to targets[1]. */
 static bool create_links(struct lmdb_lock *lock, const char *parent,
                          const char *const targets[2])
 {

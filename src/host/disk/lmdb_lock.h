@@ -23,6 +23,6 @@ struct lmdb_lock {
 /* Prepares a lock file with space for `readers` readers of the store in `store_dir`.
  * Returns 0 or an errno. */
 int lmdb_lock_prepare(struct lmdb_lock *lock, const char *store_dir, uint32_t readers);
-/* Removes the temporary directory. Call this function after mdb_env_open(), whatever the
- * result. */
+/* Removes the temporary directory of symbolic links that lmdb_lock_prepare() created.
+ * Call this function after mdb_env_open(), whatever the result. */
 void lmdb_lock_finish(struct lmdb_lock *lock);

@@ -50,8 +50,8 @@ static int sync_dir(const char *dir)
     return error;
 }
 
-/* Converts the entries to text and writes them in pieces, because the text can be six
- * times as large as the entries. */
+/* Converts the discarded log entries to JSON lines and writes the lines to `fd` in
+ * pieces, because the text can be six times as large as the entries. */
 static int write_lines(int fd, const struct rollback *r)
 {
     struct mem mem = memory_new(0);
@@ -71,9 +71,12 @@ static int write_lines(int fd, const struct rollback *r)
     return error;
 }
 
-/* Syncs the rollback directory and its parent, because the directory may be new too. This
- * is also needed for a file that already exists, because the process that created it may
- * have crashed before syncing. */
+/* Makes the name of a rollback file durable by syncing the rollback directory `dir`. Also
+ * syncs the parent of `dir`, because `dir` itself may have just been created. Returns 0
+ * or an errno.
+ *
+ * make_file() calls this function even if the rollback file already exists, because the
+ * process that wrote the file may have crashed before syncing the directories. */
 static int sync_names(const char *dir)
 {
     char above[PATH_BYTES + 4];

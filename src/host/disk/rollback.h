@@ -18,11 +18,11 @@ struct kv_job *rollback_job(const char *dir, struct group_id group, const char *
                             struct bytes entries);
 /* Returns whether the job was created by rollback_job(). */
 bool rollback_is(const struct kv_job *job);
-/* Returns the name of the job's file. */
+/* Returns the name of the file in rollback/ that the job writes. */
 const char *rollback_name(const struct kv_job *job);
-/* Returns the group whose entries the job saves. */
+/* Returns the Raft group whose discarded log entries the job saves. */
 struct group_id rollback_group(const struct kv_job *job);
-/* Returns whether the job has failed before. */
+/* Returns whether an earlier attempt to write the job's rollback file has failed. */
 bool rollback_is_late(const struct kv_job *job);
 /* Marks a job as failed, and adds it to a list of jobs to retry. */
 void rollback_put(struct kv_job **list, struct kv_job *job);

@@ -82,8 +82,8 @@ static struct wal_fd *oldest_fd(struct wal_dir *d)
 }
 
 /* Opens a file, and retries for a while if the process is out of descriptors, which is a
- * transient condition. Creating a file is not retried, because the core handles that
- * failure. */
+ * transient condition. Creating a file is not retried here, because the write-ahead log
+ * module (src/wal) handles a failed WAL_OP_CREATE itself. */
 static int open_patiently(const char *name, int flags)
 {
     static const struct timespec pause = {.tv_nsec = OPEN_PAUSE_MS * 1000000L};

@@ -17,7 +17,9 @@ enum { WAL_FDS_MAX = 16, WAL_DIR_MAX = 4200, WAL_ZEROS_BYTES = 64 << 10 };
 struct wal_fd {
     int fd; /* -1 if this cache entry is unused. */
     uint32_t file;
-    uint64_t used; /* Value of wal_dir.uses at the last use, for LRU eviction. */
+    /* Value of the counter wal_dir.uses when this descriptor was last used, for LRU
+     * eviction from the descriptor cache. */
+    uint64_t used;
 };
 
 struct wal_dir {

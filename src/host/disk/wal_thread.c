@@ -12,7 +12,8 @@
 #include "host/os/clock.h"
 #include "host/os/priority.h"
 
-/* The largest batch that the loop writes itself. Copying this many bytes takes a few
+/* Maximum total size of a batch of log writes that the event loop performs itself,
+ * instead of waking the WAL thread. Copying this many bytes to the page cache takes a few
  * microseconds. */
 enum { SHORT_BYTES = 16 << 10 };
 #define SLOW_NS (1 * MS_NS)
@@ -32,12 +33,14 @@ struct dones {
 };
 
 struct wal_thread {
-    /* These fields belong to the event loop. */
+    /* Only the event loop's thread uses `pushed`, `taken` and `slow_until_ns`. */
     struct ops pushed;
     struct dones taken;
-    uint64_t slow_until_ns; /* The loop performs no writes itself before this time. */
+    /* Until this time, the event loop passes even small log writes to the WAL thread,
+     * because a write that the loop performed itself was slow. */
+    uint64_t slow_until_ns;
 
-    /* These fields are shared, and protected by `lock`. */
+    /* Both threads use the fields from here to `busy`, which `lock` protects. */
     pthread_mutex_t lock;
     pthread_cond_t work;
     struct ops queue;
@@ -45,7 +48,7 @@ struct wal_thread {
     bool stopping;
     bool busy; /* The thread is performing a batch. */
 
-    /* These fields belong to the WAL thread. */
+    /* The fields from here on belong to the WAL thread. */
     struct wal_dir dir;
     struct ops batch;
     struct dones ready;
@@ -185,8 +188,9 @@ bool wal_thread_is_short(struct wal_thread *t)
 {
     size_t bytes = 0;
 
-    /* On btrfs, a write can block on the file's lock while another thread syncs the
-     * file. */
+    /* On a copy-on-write file system such as btrfs (dir.copies), a write can block on the
+     * file's lock while another thread syncs the file. The event loop must not block, so
+     * leave all writes to the WAL thread there. */
     if (t->pushed.len == 0 || t->dir.copies) return false;
     for (size_t i = 0; i < t->pushed.len; i++) {
         if (t->pushed.at[i].kind != WAL_OP_WRITE) return false;

@@ -41,13 +41,16 @@ struct wal_thread *wal_thread_start(const char *dir, bool can_wait,
 /* Adds a copy of an operation to the pending batch. The thread does not see the operation
  * until wal_thread_kick(). */
 void wal_thread_push(struct wal_thread *t, const struct wal_op *op);
-/* Passes the pending batch to the thread. */
+/* Passes the operations that wal_thread_push() has collected to the WAL thread, and wakes
+ * that thread. */
 void wal_thread_kick(struct wal_thread *t);
-/* Returns whether the caller should perform the pending batch itself: the batch has only
- * small writes, and the thread is idle. */
+/* Returns whether the caller should itself perform the operations that wal_thread_push()
+ * has collected. That is the case if they are only small writes and the WAL thread is
+ * idle. */
 bool wal_thread_is_short(struct wal_thread *t);
-/* Performs the pending batch on the calling thread, without calling `notify`. Allowed
- * only if wal_thread_is_short() has returned true. */
+/* Performs the operations that wal_thread_push() has collected on the calling thread,
+ * without calling the `notify` callback. Allowed only if wal_thread_is_short() has
+ * returned true. */
 void wal_thread_perform(struct wal_thread *t);
 /* Sets *done to the operations that finished since the last call, and returns their
  * number. The array is valid until the next call. */

@@ -21,7 +21,9 @@ enum {
      * plus connections that the core is about to close. */
     PEERS_MAX = 640,
     SLICE_BYTES = 16 << 10,
-    ITERATION_BYTES = 128 << 10, /* Target for the request bytes read in one iteration. */
+    /* Approximate number of bytes to read from all connections in one event loop
+     * iteration, so that the data stays in the CPU caches. */
+    ITERATION_BYTES = 128 << 10,
     EVENTS_MIN = 4,
     /* Maximum number of consecutive reads from one connection, so that other connections
      * are not starved. */
@@ -96,8 +98,8 @@ struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client)
     return c;
 }
 
-/* The connection cannot be freed earlier, because libuv uses its memory until the handle
- * is closed and the name lookup has finished. */
+/* Frees the connection only once its libuv handle is closed and any name lookup has
+ * finished, because libuv uses the connection's memory until then. */
 void conn_free_if_done(struct host_conn *c)
 {
     if (!c->handle_closed || c->resolving) return;
@@ -289,8 +291,9 @@ void conns_free(struct loop *loop)
 
 /* ---- writing ---- */
 
-/* Reporting the failure calls into the core, which would invalidate the list of actions.
- * So the report must wait until all actions are performed. */
+/* Reporting a failed connection calls into the server core, which would invalidate the
+ * list of actions that the loop is performing. So the connection is only queued here, and
+ * reported after the last action. */
 void conn_fail_later(struct host_conn *c, int error)
 {
     struct loop *loop = c->loop;
@@ -356,8 +359,9 @@ static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
     loop->sent[loop->n_sent++] = (struct sent){conn, taken};
 }
 
-/* Handles the result of a send. Up to SEND_COPY_MAX of the bytes that the socket did not
- * accept are copied and queued in libuv. */
+/* Handles the result of sending `bytes`, where `done` is the number of bytes sent or
+ * -errno. Of the bytes that the socket did not accept, up to SEND_COPY_MAX are copied and
+ * queued in libuv. */
 static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
 {
     size_t taken = done > 0 ? (size_t)done : 0;
@@ -370,8 +374,9 @@ static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
         write_copy(c, (struct bytes){bytes.at + taken, copied});
         taken += copied;
     }
-    /* Discard the output of a broken connection. The core learns of the failure right
-     * afterwards. */
+    /* If the connection is broken, count all its output as sent, which discards the
+     * output. The server core is notified of the failure after this iteration's
+     * actions. */
     if (c->failed) taken = bytes.len;
     c->unsent = (struct bytes){bytes.at + taken, bytes.len - taken};
     if (c->unsent.len > 0) c->owes_writable = true;
@@ -498,7 +503,8 @@ void conn_opened(struct host_conn *c, bool dialed)
     c->state = CONN_OPEN;
     check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
     conn_clear_deadline(c);
-    /* These calls cannot fail on a connected socket, and a failure would be harmless. */
+    /* The results of setting these socket options are ignored. The calls cannot fail on a
+     * connected socket, and a failure would be harmless. */
     uv_tcp_nodelay(&c->tcp, 1);
     uv_tcp_keepalive(&c->tcp, 1, KEEPALIVE_S);
     peer_address(&c->tcp, address);

@@ -11,7 +11,8 @@
 #include "host/net/uring_probe.h"
 #include "host/os/allocation.h"
 
-/* Smaller batches use plain system calls, because the ring has its own overhead. */
+/* Minimum number of sockets in a batch for using io_uring. Smaller batches use plain
+ * system calls, because io_uring has its own overhead. */
 enum { RING_MIN = 2 };
 
 struct socket_batch {

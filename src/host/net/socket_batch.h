@@ -32,9 +32,11 @@ struct socket_batch *socket_batch_new(void);
 bool socket_batch_uses_io_uring(const struct socket_batch *b);
 /* Frees a batch object. */
 void socket_batch_free(struct socket_batch *b);
-/* Receives into each of the `n` parts, and sets their `done` fields. */
+/* Reads from `n` sockets. Each element of `parts` gives a socket and a buffer, and gets
+ * the result in its `done` field. */
 void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts,
                           uint32_t n);
-/* Sends each of the `n` parts, and sets their `done` fields. */
+/* Writes to `n` sockets. Each element of `parts` gives a socket and the bytes to send,
+ * and gets the result in its `done` field. */
 void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts,
                        uint32_t n);

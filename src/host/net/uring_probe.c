@@ -10,8 +10,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-/* Submits one transfer of one byte. Returns whether it completed immediately with the
- * result `expected`. */
+/* Sends or receives one byte on socket `fd` through io_uring. Returns whether the
+ * operation completed immediately with the result `expected`. */
 static bool transfer(struct io_uring *ring, int fd, bool receive, int expected)
 {
     /* The buffer is static, because a receive that does not complete immediately may

@@ -9,8 +9,8 @@
 #include <string.h>
 #include <sys/random.h>
 
-/* getrandom(2) never returns part of such a small request. A signal can interrupt the
- * call only early after boot. */
+/* getrandom(2) never returns fewer bytes than requested for a request as small as 8
+ * bytes. A signal can interrupt the call only early after boot. */
 uint64_t entropy_u64(void)
 {
     uint64_t v;
@@ -45,7 +45,8 @@ uint64_t entropy_boot_at(const char *path)
     return v;
 }
 
-/* The kernel generates this random UUID at each boot; see proc(5). */
+/* The file boot_id holds a random UUID that the kernel generates at each boot; see
+ * proc(5). */
 uint64_t entropy_boot(void)
 {
     return entropy_boot_at("/proc/sys/kernel/random/boot_id");

@@ -16,8 +16,8 @@ void fatal_lend_trace(const struct trace *trace)
     atomic_store(&lent, trace);
 }
 
-/* Another thread may fail a check while the loop is writing to the trace. At worst, one
- * printed line is then wrong. */
+/* Reads the trace of recent events without a lock. Another thread may fail a check while
+ * the event loop is writing to the trace, but at worst one printed line is then wrong. */
 _Noreturn void check_failed(const char *what, const char *file, int line)
 {
     const struct trace *t = atomic_exchange(&lent, NULL);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The allocator of the real server. Three kinds of request get special handling: huge
- * pages (MEM_HUGE bytes), parts of huge pages (MEM_PART bytes), and small blocks. All
- * other sizes go directly to malloc(). */
+/* The memory allocator of the server process. Three sizes of allocation get special
+ * handling: a whole 2 MB huge page (MEM_HUGE bytes); a "part", which is a block of about
+ * 64 KB (MEM_PART bytes) cut from a huge page; and small blocks, which are reused through
+ * free lists. All other sizes go directly to malloc(). */
 #include "host/os/memory.h"
 
 #include <malloc.h>
@@ -21,7 +22,9 @@ enum {
     /* malloc() gives a block of at least this size its own mmap(). */
     MAPPED_BYTES = 128 << 10,
     PAGES_READY = 3,
-    SMALL_PAGE = 4 << 10, /* The smallest page size of any system. */
+    /* The smallest memory page size of any system. Writing one byte at this stride faults
+     * in every page of a block. */
+    SMALL_PAGE = 4 << 10,
     /* Free bytes that malloc() keeps at the top of the heap before it returns memory to
      * the kernel. */
     HEAP_SLACK = 16 << 20,
@@ -67,8 +70,9 @@ static void *pages_prepare(void *arg)
     priority_lower();
     for (;;) {
         uint8_t *page = page_new();
-        /* If memory has run out, just end this thread. Once no prepared page is left,
-         * page_take() allocates a page itself, and the failure is handled there. */
+        /* If memory has run out, just end this thread, which only prepares huge pages in
+         * advance. Once no prepared page is left, page_take() allocates a page itself and
+         * handles the failure. */
         if (page == NULL) return NULL;
         for (size_t at = 0; at < MEM_HUGE; at += SMALL_PAGE)
             page[at] = 0;
@@ -112,15 +116,18 @@ static bool page_put(void *page)
 
 enum { PARTS = 32, PARTS_AT = MEM_HUGE - PARTS * MEM_PART };
 
-struct parted { /* The header at the start of a huge page that is divided into parts. */
+/* The header at the start of a huge page that is divided into PARTS blocks ("parts") of
+ * MEM_PART bytes. */
+struct parted {
     struct parted *next, *prev;
-    uint32_t free; /* Bitmap of the free parts. */
+    uint32_t free; /* Bit i is set if block (part) i of this huge page is free. */
 };
 static_assert(sizeof(struct parted) <= PARTS_AT, "the header must end before PARTS_AT");
 
 static struct {
     pthread_mutex_t lock;
-    struct parted *first; /* List of the pages that have a free part. */
+    /* List of the huge pages that have at least one free block of MEM_PART bytes. */
+    struct parted *first;
 } parts = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 static void parted_add(struct parted *page)
@@ -161,8 +168,9 @@ static void *part_take(void)
     return part;
 }
 
-/* Frees a part. A page whose parts are all free is released, unless it is the only page
- * with free parts. */
+/* Returns a block of MEM_PART bytes (a part) to the huge page that it was cut from. A
+ * huge page whose parts are all free is released, unless no other page has a free
+ * part. */
 static void part_put(uint8_t *part)
 {
     const size_t at = (uintptr_t)part % MEM_HUGE;
@@ -192,7 +200,9 @@ enum { SMALL_KEPT = 32 };
 #endif
 
 static _Thread_local struct small {
-    void *first; /* Free list. Each block starts with the address of the next. */
+    /* List of the free blocks of one size class. Each block starts with the address of
+     * the next block. */
+    void *first;
     int n;
 } smalls[SMALL_SIZES];
 
@@ -247,8 +257,9 @@ static void *allocate(size_t size)
     return size == MEM_HUGE ? page_take() : malloc(size);
 }
 
-/* Resizes a block by allocating and copying. This replaces realloc() if the old or new
- * block is a part of a huge page, or if the new block is small. */
+/* Resizes a block by allocating a new block and copying. Used instead of realloc() if the
+ * old or new block is cut from a huge page (MEM_PART bytes), or if the new block is small
+ * enough for the free lists. */
 static void *move(void *old, size_t size_old, size_t size_new)
 {
     void *fresh = allocate(size_new);

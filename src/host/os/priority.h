@@ -3,6 +3,7 @@
  * when CPUs are scarce. */
 #pragma once
 
-/* Lowers the priority of the calling thread. The thread still gets about a quarter of a
- * CPU that the loop also wants, because checkpoints must keep up with writes. */
+/* Lowers the scheduling priority of the calling thread. When the thread competes with the
+ * event loop for a CPU, the thread still gets about a quarter of that CPU, because
+ * background work such as checkpoints must keep up with writes. */
 void priority_lower(void);

@@ -19,13 +19,16 @@ struct stall {
 };
 
 struct stall_log {
-    uint64_t quiet_until_ns; /* One minute after the last log line. */
-    uint64_t logged_ns;      /* Duration of the stall that was logged last. */
+    /* End of the rate limit's quiet period, which is one minute after a slow iteration
+     * was last logged. */
+    uint64_t quiet_until_ns;
+    uint64_t logged_ns; /* Duration of the slow iteration (stall) that was logged last. */
     /* The worst stall since the last log line. `worst.count` is 0 if there was none. */
     struct stall worst;
 };
 
-/* Records an iteration. An iteration shorter than 10 ms is ignored. */
+/* Records an event loop iteration as a candidate for the slow iteration log line. An
+ * iteration shorter than 10 ms is ignored. */
 void stall_log_add(struct stall_log *l, struct stall iteration);
 /* Returns true and sets *out to the slow iteration to log, if a log line is due. With
  * `flush`, the rate limit is ignored. */

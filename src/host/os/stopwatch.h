@@ -19,7 +19,8 @@ struct stopwatch {
 
 /* Starts timing an iteration, unless one is already being timed. */
 void stopwatch_begin(struct stopwatch *w, uint64_t now_ns);
-/* Ends the current step, and starts a step named `what`. */
+/* Ends the timing of the event loop iteration's current step, and starts timing a step
+ * named `what`. `coarse_ns` is the current time from clock_coarse_ns(). */
 void stopwatch_step(struct stopwatch *w, const char *what, uint64_t coarse_ns);
 /* Ends the iteration and returns its duration. `slowest` and `slowest_ns` then describe
  * its longest step. */

@@ -55,7 +55,8 @@ struct target target_default(void);
 /* A command-line option. Exactly one of `set`, `value` and `values` is non-NULL. */
 struct option {
     const char *name; /* The option's name, such as "--json". */
-    bool *set;        /* Set to true if this option, which takes no value, is present. */
+    /* For an option that takes no value: *set becomes true if the option is present. */
+    bool *set;
     /* Receives the option's value: the next argument, or the text after '='. */
     const char **value;
     struct words *values; /* Collects the values of a repeatable option. */
@@ -82,10 +83,12 @@ bool words_have(const struct words *w, const char *word);
 
 struct subcommand {
     const char *name;
-    int least, most;   /* Minimum and maximum number of arguments. */
-    const char *usage; /* Usage text that follows "sennit COMMAND ". */
-    const char *what;  /* One-line summary. */
-    const char *help;  /* Detailed help, with examples. */
+    int least, most; /* Minimum and maximum number of arguments. */
+    /* The subcommand's name and arguments, as printed after "sennit COMMAND " in the
+     * usage line. */
+    const char *usage;
+    const char *what; /* One-line summary of the subcommand, for the help text. */
+    const char *help; /* Detailed help, with examples. */
 };
 enum { SUBCOMMANDS_MAX = 8 };
 

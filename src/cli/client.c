@@ -102,7 +102,9 @@ bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_m
     freeaddrinfo(found);
     if (c->fd < 0) return fail(c, what, strerror(last_error));
     if (password == NULL || password->len == 0) return true;
-    c->strict_timeout = true; /* AUTH is fast, so a timeout means failure. */
+    /* A server replies to AUTH quickly. So fail at the timeout, instead of waiting longer
+     * for as long as the server replies to PING. */
+    c->strict_timeout = true;
     const bool known = authenticate(c, password);
     c->strict_timeout = false;
     return known;

@@ -23,7 +23,9 @@ enum { CLIENT_REPLY_MAX = 64 << 20, CLIENT_DEPTH_MAX = 16 };
 enum value_kind {
     VALUE_SIMPLE = 1,
     VALUE_ERROR,
-    VALUE_INTEGER, /* The digits are also available in `text`. */
+    /* An integer reply. The number is in value.integer, and its digits are in
+     * value.text. */
+    VALUE_INTEGER,
     VALUE_BULK,
     VALUE_NULL,
     VALUE_ARRAY,

@@ -340,9 +340,10 @@ static const struct value *row_of_id(const struct value *servers, int64_t id)
     return NULL;
 }
 
-/* Returns the id of the server whose departure to wait for, or 0 if the name is unknown.
- * After `replace NAME`, the server rejoins under the same name with a new id. If it has
- * already rejoined, the result is its old id. */
+/* Returns the id of the server that must lose its replicas before the drain, remove or
+ * replace command is complete, or 0 if the name is unknown. After `replace NAME`, the
+ * server rejoins under the same name with a new id. If the server has already rejoined,
+ * the result is its old id. */
 static int64_t id_to_watch(const struct value *servers, const struct options *o)
 {
     const int64_t id = number_of(row_of(servers, o->words.all[1]), "id");

@@ -26,8 +26,10 @@ enum grid_tone {
 /* Flags that describe a column. */
 enum grid_kind {
     GRID_TEXT = 0,
-    GRID_NUMBER = 1, /* Right-aligned. */
-    GRID_EXTRA = 2,  /* Omitted if space is short, unless `all` is set. */
+    GRID_NUMBER = 1, /* The column is right-aligned. */
+    /* The column is optional: it is omitted if the table is too wide, unless grid.all is
+     * set. */
+    GRID_EXTRA = 2,
 };
 
 struct grid_column {
@@ -36,22 +38,26 @@ struct grid_column {
 };
 
 struct grid_cell {
-    size_t at, len; /* Offset and length within the grid's `text`. */
+    size_t at, len; /* Offset and length of the cell's text within grid.text. */
     enum grid_tone tone;
 };
 
 struct grid {
     const struct grid_column *columns;
     uint32_t n_columns, n_cells, cells_cap;
-    /* Number of leading columns that identify a row. The default is 1. */
+    /* Number of leading columns that identify a row, and that are repeated when a wide
+     * table is split into sections. The default is 1. */
     uint32_t n_names;
-    /* Width that the table must fit into, by omitting optional (GRID_EXTRA) columns and
-     * then by folding. 0 means no limit. */
+    /* Width that the table must fit into, first by omitting optional (GRID_EXTRA)
+     * columns, and then by moving columns to a second table below (folding). 0 means no
+     * limit. */
     uint32_t width;
-    /* Optional (GRID_EXTRA) columns are also omitted to fit this width, even if the
-     * output is a pipe. The table is not folded for this width. 0 means no limit. */
+    /* A second width limit, which applies even if the output is a pipe. Optional
+     * (GRID_EXTRA) columns are omitted to fit this width, but the table is never split
+     * into sections for this limit. 0 means no limit. */
     uint32_t extras_width;
-    /* Never omit GRID_EXTRA columns. */
+    /* True if the optional (GRID_EXTRA) columns are printed even when the table is too
+     * wide. */
     bool all;
     struct grid_cell *cells;
     char *text;

@@ -14,7 +14,8 @@ void json_text(FILE *out, struct bytes text);
 void json_value(FILE *out, const struct value *v);
 /* Prints a map as a JSON object. */
 void json_map(FILE *out, const struct value *map);
-/* Prints the fields of a map and their aliases, without the enclosing braces. */
+/* Prints the fields of a map as JSON pairs, without the enclosing braces. A field with an
+ * obsolete name is also printed under its documented name (see json_aliases()). */
 void json_pairs(FILE *out, const struct value *map);
 /* Prints "name":"text" followed by a comma. */
 void json_field(FILE *out, const char *name, struct bytes text);

@@ -321,7 +321,9 @@ static void warn_if_unwritable(struct client *c, const char *name)
         if (looks > 0) sleep_ms(LOOK_AGAIN_MS);
         if (!client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY ||
             reply->n == 0)
-            return; /* Older servers have no KEYSPACE HEALTH. */
+            /* The query failed, for example because an older server does not support
+             * KEYSPACE HEALTH. Skip the warning. */
+            return;
         health = value_at(reply, 0);
         const struct value *writable = value_of(health, "writable");
         if (writable != NULL && writable->integer != 0) return;

@@ -57,9 +57,9 @@ const struct value *link_ask(struct link *l, int n, const char *const *args);
  * on failure. */
 MUST_USE bool link_layout(struct link *l, struct mem *mem, struct manifest *out);
 
-/* Returns whether a SHARD LIST row is a source for the shard's key count: a leader, a
- * MODE multi replica or a MODE paxos acceptor. If a shard has several such rows, callers
- * use the highest count. */
+/* Returns whether the replica in a SHARD LIST row can supply the shard's key count. That
+ * is true for a leader, and for any replica of a MODE multi or MODE paxos shard. If a
+ * shard has several such rows, callers use the highest count. */
 bool row_is_authoritative(const struct value *row);
 
 /* Returns whether `reply` is a temporary error, such as NOLEADER. This includes

@@ -11,18 +11,22 @@
 
 enum {
     DIRECT_TIMEOUT_MS = 2000, /* Timeout for querying one specific server. */
-    /* Number of unsent writes that a busy MODE multi replica may have in addition to its
-     * recent log entries, and still count as caught up (see check_site_lag()). */
+    /* A MODE multi replica's number of unsent writes must not exceed the number of log
+     * entries that it added since the catch-up round began, plus this allowance (see
+     * check_site_lag()). */
     SITE_IN_FLIGHT = 1000,
 };
 
-/* The arguments for "%.*s" of a text field of a row. */
+/* Expands to the two printf arguments that "%.*s" needs to print the text field `name` of
+ * a reply row. */
 #define FIELD(row, name)                                                                 \
     (int)row_text(row, name).len, (const char *)row_text(row, name).at
 
 struct replica_baseline {
     int64_t shard, server;
-    /* The last index of the leader's log or, in MODE multi, of this replica's own log. */
+    /* The log index that is used to decide whether the replica has caught up. This is the
+     * last index of the leader's log or, in MODE multi, of the replica's own log, when
+     * the current catch-up round began. */
     int64_t index;
 };
 
@@ -237,8 +241,8 @@ static void start_round(struct safe_stop *s, struct link *link,
     s->baseline_ms = clock_ms();
 }
 
-/* Returns whether catch-up targets have been recorded (a round is in progress), and
- * whether they are for exactly the replicas in `shards`. */
+/* Returns whether s->baseline holds a log position to catch up to for exactly the
+ * replicas in the SHARD LIST reply `shards`. */
 static bool has_baseline(const struct safe_stop *s, const struct value *shards)
 {
     const struct value *row = shards + 1;

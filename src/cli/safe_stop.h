@@ -27,7 +27,9 @@ enum { MESSAGES_MAX = 8, MESSAGE_TEXT_MAX = 1024 };
 
 struct messages {
     char text[MESSAGES_MAX][MESSAGE_TEXT_MAX];
-    uint32_t n, omitted; /* Numbers of stored and of dropped messages. */
+    /* Number of messages in `text`, and number of messages that were dropped because the
+     * list was full. */
+    uint32_t n, omitted;
 };
 
 /* Adds a message to the list, or counts it as omitted if the list is full. */
@@ -36,25 +38,32 @@ PRINTF_LIKE(2, 3) void messages_add(struct messages *m, const char *format, ...)
 enum safe_stop_result {
     SAFE_STOP_SAFE = 1,
     SAFE_STOP_UNSAFE,
-    SAFE_STOP_PENDING,  /* A catch-up round is in progress. */
+    /* No result yet: the replicas still have time to reach the log positions that were
+     * recorded for them. */
+    SAFE_STOP_PENDING,
     SAFE_STOP_NO_REPLY, /* The query failed; link->error has the reason. */
 };
 
 struct safe_stop {
-    uint64_t round_ms;         /* Duration of a catch-up round, set by the caller. */
+    /* How long the replicas get to reach their recorded log positions (one catch-up
+     * round) before new positions are recorded. Set by the caller. */
+    uint64_t round_ms;
     struct messages obstacles; /* Reasons why a stop is not safe yet. */
-    /* For a safe stop: its side effects, and any checks that were skipped. */
+    /* Warnings to print even if stopping a server is safe: keyspaces whose writes can
+     * fail meanwhile, and checks that were skipped. */
     struct messages warnings;
     /* For each SHARD LIST row, the log position that the replica must reach in the
      * current round to count as caught up. */
     struct replica_baseline *baseline;
-    /* Number of elements in `baseline`, or 0 if no round is in progress. */
+    /* Number of elements in `baseline`, or 0 if no log positions are recorded. */
     uint32_t n_baseline;
-    uint64_t baseline_ms; /* When the current round started. */
+    /* When the log positions in `baseline` were recorded, which started the current
+     * catch-up round. */
+    uint64_t baseline_ms;
 };
 
 /* Queries the cluster once through an open link, and returns whether a server can be
  * stopped safely. The caller polls until the result is SAFE_STOP_SAFE. */
 enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link);
-/* Frees the baseline. */
+/* Frees the recorded log positions (s->baseline). */
 void safe_stop_free(struct safe_stop *s);

@@ -28,7 +28,7 @@ static void print_help(void)
 
 int command_server(int n, const char *const *args)
 {
-    /* This struct is large, but the main thread's stack has enough space. */
+    /* struct config is large, but the main thread's stack has enough space for it. */
     struct config config;
     struct config_error why;
 

@@ -40,7 +40,8 @@ enum {
     UP_LOST_MS = 1000,
     UP_ASK_MS = 2000,
     UP_PATH_MAX = 3000,
-    /* Buffer size for a shell-quoted path, at 4 bytes per character. */
+    /* Buffer size for a shell-quoted path. Quoting can turn one character into 4
+     * bytes. */
     PROGRAM_WORD = 4 * PATH_MAX + 4,
     LOG_TAIL_BYTES = 1500,
 };
@@ -66,8 +67,9 @@ struct up_server {
     int status; /* Exit status from waitpid(). */
     uint16_t port;
     bool had_data;
-    /* The server started without data while others had data, so it is not counted as a
-     * member until it is ready. */
+    /* True if the server started without data while other servers had data. Such a server
+     * must first join the cluster, so it does not count as a member until it is connected
+     * to all running members. */
     bool joins;
     /* When the server first appeared to be a member that lost its data, or 0. */
     uint64_t lost_ns;
@@ -270,7 +272,8 @@ static int stop_all(struct up *up)
     const uint64_t give_up_ns = clock_monotonic_ns() + UP_STOP_MS * MS_NS;
     bool clean = true;
 
-    /* Earlier exits were already reported, and do not affect the exit code. */
+    /* Clear the exit status of servers that exited before this shutdown. Those exits were
+     * already reported, and must not affect the exit code of `sennit up`. */
     for (uint32_t i = 0; i < up->n; i++)
         if (up->servers[i].pid == 0) up->servers[i].status = 0;
     signal_all(up, SIGTERM);
@@ -348,7 +351,9 @@ static bool port_is_free(uint16_t port)
                                    .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     const int one = 1, fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
 
-    if (fd < 0) return true; /* The servers will report this failure. */
+    /* Without a socket the port cannot be tested, so assume that the port is free. The
+     * servers will report the error if they cannot create sockets either. */
+    if (fd < 0) return true;
     setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
     const bool taken = bind(fd, (const struct sockaddr *)&at, sizeof at) != 0 &&
                        errno == EADDRINUSE;
@@ -527,8 +532,9 @@ static bool make_keyspace(const struct up *up, size_t which)
         if (refused) break;
         const int number = wait_signal(up, UP_POLL_MS * 10);
         if (is_stop(number)) {
-            raise(
-                number); /* The signal is blocked, so it stays pending for the caller. */
+            /* Raise the signal again. The signal is blocked, so it stays pending until
+             * the caller waits for signals. */
+            raise(number);
             return false;
         }
         if (has_keyspace(up, example_keyspaces[which].name)) return true;
@@ -620,7 +626,8 @@ static int wait_replicated(struct up *up, bool *whole)
     uint32_t looks = 0;
 
     while (looks < 2) {
-        /* With a server missing, the shards cannot get all their voters. */
+        /* Stop waiting if a server is missing from the cluster, because the shards then
+         * cannot get all their voters. */
         if (members(up) < up->n) return 0;
         looks = is_replicated(up) ? looks + 1 : 0;
         if (is_stop(wait_signal(up, UP_POLL_MS))) return 2;
@@ -700,7 +707,9 @@ static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
             if (path[0] == '/' && realpath(name, real) != NULL &&
                 strcmp(real, up->program) == 0)
                 return "sennit";
-            break; /* PATH finds a different sennit first. */
+            /* The first sennit in PATH is not known to be this executable, so print the
+             * full path. */
+            break;
         }
         path += n + (path[n] == ':');
     }

@@ -19,7 +19,8 @@
 #include "host/os/memory.h"
 
 enum {
-    TRY_FOR_MS = 20000, /* Give up after this long without receiving any data. */
+    /* The backup stops retrying and fails after this long without receiving any data. */
+    TRY_FOR_MS = 20000,
     PAUSE_MS = 300,
     AHEAD = 2, /* Number of BACKUP NEXT requests in flight. */
 };
@@ -57,7 +58,7 @@ struct run {
      * or NULL for a shard that is backed up alone. */
     struct holds *holds;
     struct backup_dir dir;
-    struct manifest now;      /* The cluster's layout at the start. */
+    struct manifest now; /* The cluster's keyspaces and shards when the backup started. */
     struct manifest manifest; /* The manifest of this backup. */
     struct progress progress;
 };
@@ -328,7 +329,8 @@ static enum step take_pieces(struct run *r, struct download *t)
         if (!ask_next(r)) return STEP_AGAIN;
         if (r->holds != NULL) holds_keep_alive(r->holds, r->from);
     }
-    /* Discard the error replies to the requests that were pipelined past the end. */
+    /* Up to AHEAD BACKUP NEXT requests were pipelined, so some asked for data past the
+     * end of the shard. Read and discard their error replies. */
     for (int i = 1; i < AHEAD; i++)
         if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
     if (!t->reader.ended)
@@ -510,8 +512,9 @@ static bool still_the_same(struct run *r)
     return same;
 }
 
-/* Returns whether a shard is backed up on its own. This applies to MODE multi and MODE
- * paxos, which have no cross-shard transactions. */
+/* Returns whether shard `s` is backed up on its own, without a snapshot that is
+ * consistent with other shards. That is enough for MODE multi and MODE paxos, which have
+ * no cross-shard transactions. */
 static bool is_apart(const struct run *r, const struct manifest_shard *s)
 {
     static const char multi[] = "MODE multi", paxos[] = "MODE paxos";

@@ -6,8 +6,11 @@
 #include <string.h>
 
 enum {
-    CONNECT_MS = 3000, /* Short, so that a dead server delays the backup little. */
-    /* Keep-alive interval. Servers discard a snapshot that is unused for one minute. */
+    /* Timeout for connecting to one server. The timeout is short, so that a dead server
+     * delays the backup little. */
+    CONNECT_MS = 3000,
+    /* Interval between keep-alives to the servers whose snapshots are still waiting to be
+     * downloaded. A server discards a snapshot that is unused for one minute. */
     STAY_MS = 10000,
 };
 

@@ -17,7 +17,9 @@
 struct holds {
     struct mem *mem;
     struct link *links; /* One connection per server. */
-    uint32_t *of;       /* For each shard, its leader's index in `links`. */
+    /* of[i] is the index in `links` of the connection to the leader of the i-th shard
+     * that is being backed up. */
+    uint32_t *of;
     uint32_t n_links, n;
     uint64_t told_ms; /* When the servers last received a keep-alive. */
     char error[LINK_ERROR_MAX];
@@ -28,7 +30,9 @@ enum holds_result {
     /* A server is too old for BACKUP HOLD. Such a cluster cannot run cross-shard
      * transactions, so the shards can be backed up one at a time. */
     HOLDS_NEEDLESS,
-    HOLDS_FAILED, /* `error` has the reason; the caller may retry. */
+    /* The snapshots could not be taken. holds.error has the reason, and the caller may
+     * retry. */
+    HOLDS_FAILED,
 };
 
 /* Connects to every server that `known` lists, and takes mutually consistent snapshots of
@@ -36,8 +40,9 @@ enum holds_result {
 MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem,
                                       const struct link *known,
                                       struct manifest_shard *const *shards, uint32_t n);
-/* Keeps the snapshots on the other servers from expiring while the caller downloads from
- * `giving`. Call this often; the function limits the rate of keep-alives. */
+/* Sends a keep-alive to every server except the one on connection `giving`, from which
+ * the caller is downloading. This keeps the snapshots on those servers from expiring.
+ * Call this function often; it limits the rate of keep-alives itself. */
 void holds_keep_alive(struct holds *h, const struct link *giving);
 /* Returns the connection to the server that has the snapshot of shards[i], where `shards`
  * is the array passed to holds_take(). */

@@ -7,7 +7,9 @@
 #include "resp/reply.h"
 
 enum {
-    EMPTY_DUMP_BYTES = 2 + 8, /* An empty dump has only a version and a checksum. */
+    /* Size of a FUNCTION DUMP reply without libraries, which has only a 2-byte version
+     * and an 8-byte checksum. */
+    EMPTY_DUMP_BYTES = 2 + 8,
     TRY_FOR_MS = 20000,
     PAUSE_MS = 200,
 };

@@ -9,7 +9,9 @@
 #include "base/text.h"
 
 enum {
-    BATCH_KEYS = 10000, /* Large, so that many writes share each log sync. */
+    /* Maximum number of keys that are restored in one pipeline. The number is large, so
+     * that many writes share each sync of the server's log. */
+    BATCH_KEYS = 10000,
     BATCH_BYTES = 4 << 20,
     PAUSE_MS = 200,
     NAMED_MAX = 5,
@@ -27,9 +29,10 @@ struct key_info {
 struct item {
     size_t key_at, key_len, value_at, value_len;
     struct key_info info;
-    /* UNSET: the key must be written. IS_THERE: the key may exist in the cluster, and
-     * must be compared with the backup. LOOKS_SAME: the length and TTL match, and the
-     * value is compared next. */
+    /* How far this key has been restored. UNSET: the key must be written. IS_THERE: the
+     * key may already exist in the cluster, and must be compared with the backup.
+     * LOOKS_SAME: the existing key's length and TTL match the backup, and the value is
+     * compared next. IS_DONE: nothing is left to do. */
     enum { UNSET = 0, IS_THERE, LOOKS_SAME, IS_DONE } state;
 };
 
@@ -257,8 +260,9 @@ static bool send_commands(struct load *l)
     return client_send(&l->link->client, buf_bytes(&l->batch->commands));
 }
 
-/* Writes the batch's UNSET keys in one pipeline. A key that already exists is marked
- * IS_THERE, to be compared later. */
+/* Sends, in one pipeline, the write commands for all keys of the batch that still have to
+ * be written (state UNSET). A key that already exists in the cluster gets state IS_THERE,
+ * and is later compared with the backup. */
 static enum try_result batch_set(struct load *l)
 {
     struct load_batch *b = l->batch;
@@ -306,7 +310,9 @@ static enum try_result compare_metadata(struct load *l, struct item *item)
                           : is_integer(reply, (int64_t)item->value_len);
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     if (passing || is_transient_error(reply)) return TRY_AGAIN;
-    if (is_integer(reply, NO_KEY)) { /* The key does not exist, or no longer exists. */
+    /* The key does not exist in the cluster, so write the key unless its TTL has
+     * passed. */
+    if (is_integer(reply, NO_KEY)) {
         item->state = still_lives(l, item->info.deadline_ms) ? UNSET : IS_DONE;
         if (item->state == IS_DONE) count(l, &l->tally->expired, 1);
         return item->state == IS_DONE ? TRY_DONE : TRY_AGAIN;
@@ -340,7 +346,9 @@ static enum try_result compare_value(struct load *l, struct item *item)
     if (!client_receive(&l->link->client, &reply)) return lost(l);
     item->state = IS_THERE;
     if (is_transient_error(reply)) return TRY_AGAIN;
-    if (reply->kind == VALUE_NULL) { /* The key has disappeared, so it can be set now. */
+    /* The key was deleted or expired after its length and TTL were compared, so the
+     * backup's value can be written now. */
+    if (reply->kind == VALUE_NULL) {
         item->state = UNSET;
         return TRY_AGAIN;
     }
@@ -379,9 +387,9 @@ static enum try_result batch_ask(struct load *l, int state, const char *const *l
     return result;
 }
 
-/* Compares the batch's existing keys with the backup: first the length and TTL, then the
- * value. Keys whose value was not compared because the connection failed return to
- * IS_THERE. */
+/* Compares the keys of the batch that already exist in the cluster with the backup: first
+ * the length and TTL, then the value. If the connection fails before a key's value is
+ * compared, that key's comparison starts over (state IS_THERE). */
 static enum try_result batch_compare(struct load *l)
 {
     static const char *const looks[] = {"STRLEN", "PEXPIRETIME"}, *const gets[] = {"GET"};
@@ -423,12 +431,17 @@ static bool batch_run(struct load *l)
 
 struct large {
     struct shard_reader *source;
-    struct shard_file_position pieces; /* File position of the value's first piece. */
+    /* Position in the backup file of the first piece of the value. A large value is
+     * stored as a series of pieces, one per record. */
+    struct shard_file_position pieces;
     struct bytes key;
-    /* The data of a small part of a collection, which the backup file stores in one
-     * record. Empty for a large value, which is read piece by piece. */
+    /* The data to send, if the backup file stores all of the data in one record. That is
+     * the case for a small part of a collection that is restored in several parts. Empty
+     * for a large value, which is read from the file piece by piece. */
     struct bytes whole;
-    uint8_t kind; /* The part's enum dump_kind, known once the part was sent. */
+    /* The Redis RDB type (enum dump_kind) of this part of a collection. Known once the
+     * part has been sent. */
+    uint8_t kind;
     uint64_t length;
     struct key_info info;
 };
@@ -472,8 +485,9 @@ static bool send_large(struct load *l, struct large *v, bool *sent)
     return true;
 }
 
-/* Compares an existing string with the backup, using one GETRANGE per piece, and clears
- * *same on a difference. Leaves the file reader positioned after the value. */
+/* Compares a large string that already exists in the cluster with the backup, using one
+ * GETRANGE for each piece in the backup file. Clears *same on a difference. Leaves the
+ * file reader positioned after the value. */
 static enum try_result compare_pieces(struct load *l, struct large *v, bool *same)
 {
     struct client *c = &l->link->client;
@@ -646,7 +660,9 @@ struct siblings {
     struct bytes key;
     int64_t deadline_ms;
     uint64_t n;
-    size_t *ends; /* End offset of each value in `text`, which starts with the key. */
+    /* The buffer `text` holds the key followed by the values. ends[i] is the offset in
+     * `text` at which value i ends. */
+    size_t *ends;
     struct buf text;
 };
 

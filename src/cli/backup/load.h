@@ -30,7 +30,9 @@ struct load_tally {
     uint64_t expired; /* Keys skipped because they have expired. */
     /* Existing keys with a different value or TTL, which were left unchanged. */
     uint64_t conflicts;
-    uint64_t plain; /* Keys counted in `set` or `there` that have no TTL. */
+    /* Number of keys without a TTL among those that were written (`set`) or already
+     * matched the backup (`there`). */
+    uint64_t plain;
 };
 
 struct load_batch;
@@ -42,14 +44,22 @@ struct load {
     bool overwrite;
     struct load_tally *tally; /* Counts for the keyspace being loaded. */
     bool strict;              /* The keyspace being loaded has STRICT yes. */
-    int64_t clock_offset_ms;  /* Server's wall clock minus our monotonic clock. */
-    uint64_t moved_ms;        /* Time of the last progress. */
-    uint32_t named; /* Number of conflicts so far; only the first few are printed. */
-    /* Which part of a collection the next key record holds. All zero for a whole key. */
+    /* The server's wall clock minus this machine's monotonic clock, used to decide
+     * whether a key has expired by the server's time. */
+    int64_t clock_offset_ms;
+    /* Time at which the restore last made progress. The restore gives up LOAD_TRY_MS
+     * after this time. */
+    uint64_t moved_ms;
+    /* Number of existing keys found so far that differ from the backup. Only the first
+     * few are printed by name. */
+    uint32_t named;
+    /* A large collection is stored in the backup as several parts. This field says which
+     * part the next key record of the file holds, and is all zero if that record holds a
+     * whole key. */
     struct backup_key_part part;
-    /* Points to the counter in `tally` under which the current collection was counted,
-     * while that collection is loaded in parts. NULL if its remaining parts are to be
-     * skipped. */
+    /* While a large collection is restored in several parts, points to the counter in
+     * `tally` under which the collection was counted. NULL if the collection's remaining
+     * parts are to be skipped. */
     uint64_t *counted;
     /* The warning has been printed that only one of a key's concurrent values (siblings)
      * is restored. */
@@ -57,10 +67,11 @@ struct load {
     struct load_batch *batch;
 };
 
-/* Reads the server's clock and allocates the batch. The caller must first set `link`,
- * `mem`, `dir`, `progress` and `overwrite`. Returns false on failure. */
+/* Prepares `l` for restoring keys: reads the server's clock, and allocates the buffers
+ * for a batch of keys. The caller must first set `link`, `mem`, `dir`, `progress` and
+ * `overwrite`. Returns false on failure. */
 MUST_USE bool load_begin(struct load *l);
-/* Frees the batch. */
+/* Frees the buffers that load_begin() allocated. */
 void load_end(struct load *l);
 /* Loads all keys in the file of `shard`, and counts them in l->tally. Returns false on
  * failure. */

@@ -84,7 +84,8 @@ bool log_end_query(struct link *link, const struct value *row, int64_t *index)
     snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
     if (!query_database(link, name, &database)) return false;
     if (database < 0 && strcmp(name, "default") != 0) {
-        /* Keyspaces with a prefix are in the same database as the default keyspace. */
+        /* A keyspace without a database number is selected by its key prefix, within the
+         * database of keyspace `default`. */
         snprintf(prefix, sizeof prefix, "%s:", name);
         if (!query_database(link, "default", &database)) return false;
     }

@@ -281,7 +281,8 @@ static bool shard_line(const struct line *l, struct manifest *m)
 static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
 {
     if (n == 0) return head_line(l, m);
-    /* Only the end line may follow the functions line. */
+    /* In a manifest, only the final "end" line may follow the "functions" line, and the
+     * "end" line is not parsed here. */
     if (m->functions.len > 0) return false;
     if (is_word(l, 0, "functions"))
         return l->n == 2 && hex_get(l->words[1], &m->functions);

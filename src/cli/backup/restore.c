@@ -59,8 +59,11 @@ struct run {
     struct link link;
     struct backup_dir dir;
     struct manifest manifest;
-    struct manifest before;     /* The cluster's layout before the restore. */
-    struct load_tally *tallies; /* One tally per keyspace of the backup. */
+    /* The target cluster's keyspaces and shards before the restore. */
+    struct manifest before;
+    /* The counts of restored, existing and skipped keys, with one element per keyspace of
+     * the backup. */
+    struct load_tally *tallies;
     struct load load;
     struct progress progress;
 };
@@ -80,8 +83,9 @@ static bool is_wanted(const struct run *r, uint32_t keyspace)
            words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
 
-/* Returns the index of backup keyspace `k` in the cluster layout `now`, or
- * now->n_keyspaces if the cluster lacks that keyspace. */
+/* Returns the index of the backed-up keyspace `k` in `now`, which lists the target
+ * cluster's keyspaces. Returns now->n_keyspaces if the cluster has no keyspace of that
+ * name. */
 static uint32_t place_in(const struct manifest *now,
                          const struct manifest_keyspace_entry *k)
 {
@@ -200,7 +204,8 @@ static bool takes_writes(struct run *r, const struct manifest_keyspace_entry *k)
     for (;; sleep_ms(PAUSE_MS)) {
         const struct value *reply = link_ask(&r->link, 3, args);
         if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
-            /* Older servers have no KEYSPACE HEALTH. */
+            /* Older servers do not support KEYSPACE HEALTH, so skip the check as long as
+             * the cluster is reachable. */
             return r->link.open || link_reconnect(&r->link);
         const struct value *health = value_at(reply, 0);
         const struct value *writable = value_of(health, "writable");

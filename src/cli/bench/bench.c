@@ -50,7 +50,8 @@ static int raise_descriptors(const struct plan *p)
     if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= needed) return 0;
     const rlim_t before = limit.rlim_cur;
     limit.rlim_cur = needed;
-    /* Only root may raise the hard limit. */
+    /* Try to raise the hard limit of open files as well, although that succeeds only for
+     * root. */
     if (limit.rlim_max < needed) limit.rlim_max = needed;
     if (setrlimit(RLIMIT_NOFILE, &limit) == 0) return 0;
     return problem("%u clients need %llu open files, but this process may open at most "
@@ -184,8 +185,9 @@ static void watch_task(struct bench *b, const char *what, struct task *task)
     if (shown) fputs("\r\033[K", stderr);
 }
 
-/* Blocks SIGINT and SIGTERM, so that watch_task() can receive them and the partial
- * results get printed. Before the first phase, Ctrl-C ends the process as usual. */
+/* Blocks SIGINT and SIGTERM, so that watch_task() can receive them and print the partial
+ * results. Until this function is called for the first benchmark phase, Ctrl-C ends the
+ * process as usual. */
 static void hold_signals(sigset_t *signals)
 {
     sigemptyset(signals);

@@ -9,7 +9,8 @@ enum { FAULTS_MAX = 16, FAULT_CODE_MAX = 24, FAULT_TEXT_MAX = 160 };
 
 struct fault {
     char code[FAULT_CODE_MAX]; /* The error code, such as "NOLEADER". */
-    char text[FAULT_TEXT_MAX]; /* The first message, including the code. */
+    /* The full text of the first error reply that had this error code. */
+    char text[FAULT_TEXT_MAX];
     uint64_t count;
 };
 

@@ -101,5 +101,7 @@ uint64_t histogram_quantile(const struct histogram *h, double share)
         if (seen == 0 || (double)seen < wanted) continue;
         return middle_of(i) < max ? middle_of(i) : max;
     }
-    return max; /* The last bucket has no upper limit. */
+    /* The quantile is in the last bucket, which has no upper limit and so no midpoint.
+     * Return the largest recorded value. */
+    return max;
 }

@@ -29,7 +29,9 @@ const char *distribution_text(const struct distribution *d,
 
 struct keys {
     struct distribution how;
-    uint64_t n, next; /* Number of keys, and the next sequential key. */
+    /* The number of distinct keys, and the number of the next key under the sequential
+     * distribution. */
+    uint64_t n, next;
     /* Precomputed constants of the Zipf sampler; see keys.c. */
     double area_first, area_last, near;
 };

@@ -14,8 +14,10 @@ struct plan {
     char keyspaces[PLAN_KEYSPACES_MAX][CONFIG_NAME_MAX + 1];
     uint32_t n_keyspaces; /* Number of --keyspace names. With 0, keys have no prefix. */
     uint32_t threads, clients, pipeline;
-    uint64_t rate;                /* Target requests per second, or 0 for unlimited. */
-    uint64_t requests, length_ns; /* Request count or duration; the unused limit is 0. */
+    uint64_t rate; /* Target requests per second, or 0 for unlimited. */
+    /* The measurement ends after `requests` requests or after `length_ns` nanoseconds.
+     * The limit that is not used is 0. */
+    uint64_t requests, length_ns;
     uint64_t warmup_ns;
     struct traffic traffic; /* The request pattern, without a keyspace prefix. */
     bool open_loop, fill, histogram, json, coloured;

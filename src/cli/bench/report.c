@@ -10,8 +10,8 @@
 #include "cli/units.h"
 
 static const double ns_per_s = 1e9, ns_per_ms = 1e6, ns_per_us = 1e3;
-/* A run with --rate has kept up if its final delay is below 1 % of the duration, or below
- * 50 ms. */
+/* A run with --rate counts as having kept its rate if, at the end, it is behind its
+ * sending schedule by less than 1 % of the run's duration, or by less than 50 ms. */
 static const double late_share = 0.01, late_min_ns = 50e6;
 /* Above this CPU utilization, the benchmark itself may be the bottleneck. */
 static const double busy_share = 0.9;

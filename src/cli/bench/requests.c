@@ -9,7 +9,8 @@
 
 enum {
     KEY_DIGITS = 12,
-    /* Maximum bytes that encoding adds to a word, including a command's array header. */
+    /* Maximum number of bytes that RESP encoding and the key prefix add to one argument
+     * of --commands, including the array header of the argument's command. */
     WORD_ROOM = TRAFFIC_PREFIX_MAX + 64,
 };
 

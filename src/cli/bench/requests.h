@@ -41,7 +41,9 @@ uint32_t commands_count(const char *commands);
 
 struct traffic {
     struct mix mix;
-    const char *commands; /* The --commands text, or NULL to use `mix`. */
+    /* The commands that the user gave with --commands, or NULL to choose each operation
+     * at random by the weights in `mix`. */
+    const char *commands;
     struct distribution distribution;
     uint64_t keys;
     uint64_t value_min, value_max;   /* Range of value sizes in bytes. */
@@ -55,13 +57,20 @@ size_t traffic_request_max(const struct traffic *t);
 
 struct requests {
     const struct traffic *traffic;
-    uint32_t replies; /* Number of replies per request. */
+    /* Number of replies that one benchmark request produces, which is the number of
+     * commands in the request. */
+    uint32_t replies;
     struct prng prng;
     struct keys keys;
-    int64_t drawn;  /* The last value of __number__. */
-    uint8_t *value; /* value_max random letters, used for all values. */
+    /* The random number that last replaced the placeholder __number__ in the --commands
+     * text. */
+    int64_t drawn;
+    /* A buffer of traffic->value_max random letters, from which the value of every
+     * request is taken. */
+    uint8_t *value;
     struct {
-        /* Pre-encoded start of the request, up to the key's digits. */
+        /* The RESP encoding of this operation's request, up to where the key's number is
+         * inserted. Computed once to save time. */
         uint8_t text[TRAFFIC_PREFIX_MAX + 48];
         size_t len;
     } heads[OPERATIONS];

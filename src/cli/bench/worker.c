@@ -24,9 +24,13 @@ enum {
      * short. */
     OPENING_MAX = 64,
     NAP_MS = 100,
-    RETRY_MS = 100,            /* Delay after a failed connection attempt. */
-    SILENCE_MS = 15000,        /* Give up after this long without any traffic. */
-    SILENCE_STOPPED_MS = 1000, /* Replaces SILENCE_MS after Ctrl-C. */
+    RETRY_MS = 100, /* Delay after a failed connection attempt. */
+    /* A worker ends its benchmark phase after waiting this long for a reply or for any
+     * open connection. */
+    SILENCE_MS = 15000,
+    /* The shorter time that a worker waits for outstanding replies after Ctrl-C, instead
+     * of SILENCE_MS. */
+    SILENCE_STOPPED_MS = 1000,
 };
 static const uint64_t second_ns = 1000000000, ms_ns = 1000000;
 
@@ -39,18 +43,24 @@ static const uint64_t second_ns = 1000000000, ms_ns = 1000000;
 struct conn {
     int fd; /* The socket, or -1 if closed. */
     uint32_t place;
-    bool is_open; /* The server has accepted the greeting. */
+    /* True once the server has replied successfully to the connection's first command
+     * (AUTH or PING). */
+    bool is_open;
     /* The connection is in the worker's queue of idle connections, though it may have
      * become busy or closed since. */
     bool is_queued;
-    /* Requests sent and replies received in the current batch. */
+    /* Numbers of requests sent and of replies received in the connection's current batch
+     * of pipelined requests. */
     uint32_t asked, answered;
-    /* When requests are sent without waiting for replies (open loop), the number of the
-     * oldest request without a reply. */
+    /* When requests are sent without waiting for replies (open loop), the sequence number
+     * of this connection's oldest request without a reply. */
     uint64_t oldest;
-    uint64_t begun_ns; /* When the batch's first request was sent or scheduled. */
+    /* The time from which latency is measured for the current batch of pipelined
+     * requests: when its first request was sent or, with --rate, was scheduled. */
+    uint64_t begun_ns;
     struct replies replies;
-    uint8_t *rest; /* Bytes of the batch that the socket has not accepted yet. */
+    /* Bytes of the current requests that the socket has not accepted yet. */
+    uint8_t *rest;
     size_t rest_len, rest_sent;
 };
 
@@ -63,7 +73,8 @@ struct worker {
     uint32_t n_open, n_opening, n_busy; /* Connection counts. n_open includes n_busy. */
     struct conn **queue; /* Ring buffer of idle connections, the longest idle first. */
     uint32_t queue_first, n_queued;
-    uint64_t moved_ns; /* Time of the last send or receive. */
+    /* Time of the last send or receive on any of the worker's connections. */
+    uint64_t moved_ns;
     /* Why the last connection attempt failed. Cleared once the failure is handled. */
     char why[WORKER_ERROR_MAX];
     uint64_t retry_at_ns;
@@ -72,9 +83,13 @@ struct worker {
     pthread_t thread;
     struct task *task; /* The current task, or NULL between tasks. */
     struct requests requests;
-    uint64_t sent, to_send; /* Requests sent so far, and this worker's quota. */
+    /* Numbers of requests that this worker has sent in the current phase, and must send
+     * in total. */
+    uint64_t sent, to_send;
     uint64_t until_ns, first_due_ns;
-    double step_ns; /* Interval between scheduled requests, or 0 without a rate. */
+    /* With --rate, the interval between two scheduled requests of this worker. Otherwise
+     * 0. */
+    double step_ns;
     struct outcome outcome;
 };
 
@@ -195,7 +210,9 @@ static bool is_over(const struct worker *w, uint64_t now)
            atomic_load_explicit(&w->task->stop, memory_order_relaxed);
 }
 
-/* Returns how many requests a connection may send now, which is 0 if none is due. */
+/* Returns how many pipelined requests a connection may send now. Returns 0 if the
+ * benchmark phase is over or, with --rate, if the next request's scheduled time has not
+ * come yet. */
 static uint32_t batch_size(const struct worker *w, uint64_t now)
 {
     if (is_over(w, now)) return 0;
@@ -203,8 +220,9 @@ static uint32_t batch_size(const struct worker *w, uint64_t now)
     if (w->step_ns > 0) {
         if (now < due_ns(w, w->sent)) return 0;
         const uint64_t due = (uint64_t)((double)(now - w->first_due_ns) / w->step_ns) + 1;
-        /* The next request is due, but the count `due` may not include it, because
-         * due_ns() and the division above round differently. */
+        /* The scheduled time of the next request has come, so send at least that request.
+         * `due`, the number of requests scheduled until now, may not include that
+         * request, because due_ns() and the division above round differently. */
         if (due <= w->sent) return 1;
         if (due - w->sent < n) n = due - w->sent;
     }
@@ -454,7 +472,9 @@ static void await_begin(struct worker *w)
         w->step_ns = all_step_ns * s->of / s->n;
         w->first_due_ns += (uint64_t)(all_step_ns * s->first / s->n);
     }
-    prctl(PR_SET_TIMERSLACK, 1); /* The default slack would extend each sleep by 50 us. */
+    /* Minimize the kernel's timer slack. The default would extend each sleep by 50 us,
+     * and so delay scheduled requests. */
+    prctl(PR_SET_TIMERSLACK, 1);
     clock_nanosleep(CLOCK_BOOTTIME, TIMER_ABSTIME, &begin, NULL);
 }
 
@@ -467,7 +487,8 @@ static void end_task(struct worker *w, uint64_t now)
     for (uint32_t i = 0; i < w->share.n; i++)
         if (w->conns[i].asked > w->conns[i].answered)
             conn_close(w, &w->conns[i], "timed out waiting for a reply");
-    /* Exclude from the duration any final period in which no reply arrived. */
+    /* Choose the end time of the phase for computing throughput. If the worker had to
+     * wait in vain for the last replies, that wait is not counted. */
     const uint64_t end = w->until_ns <= now && w->until_ns > w->moved_ns ? w->until_ns
                                                                          : w->moved_ns;
     w->outcome.took_ns = end - w->task->begin_ns;

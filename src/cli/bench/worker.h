@@ -46,12 +46,16 @@ struct place {
 struct task {
     struct traffic traffic;
     uint32_t pipeline;
-    uint64_t rate;      /* Total requests per second, or 0 for unlimited. */
-    bool open_loop;     /* Send without waiting for replies. Requires a rate. */
-    uint64_t requests;  /* Total number of requests, or 0 for no limit. */
-    uint64_t length_ns; /* Duration, or 0 for no limit. */
-    /* Common start time. Set after every worker_take() and before the first
-     * worker_run(). */
+    uint64_t rate; /* Requests per second for all workers together, or 0 for unlimited. */
+    /* True if each request is sent at its scheduled time, without waiting for earlier
+     * replies. Requires a nonzero `rate`. */
+    bool open_loop;
+    /* Number of requests that all workers together send in this phase, or 0 for no
+     * limit. */
+    uint64_t requests;
+    uint64_t length_ns; /* Duration of this benchmark phase, or 0 for no limit. */
+    /* The time at which all workers start this phase. Set this field after calling
+     * worker_take() for all workers, and before the first worker_run(). */
     uint64_t begin_ns;
     atomic_bool stop;    /* Set by the main thread to stop early. */
     atomic_uint n_ended; /* Number of workers that have finished. */
@@ -60,17 +64,20 @@ struct task {
 /* The results of one worker, or the merged results of all workers. */
 struct outcome {
     struct histogram latency; /* Latencies of the successful requests. */
-    _Atomic uint64_t errors;  /* Total of all counts in `faults`. */
+    /* Total number of errors, which is the sum of the counts per error code in
+     * `faults`. */
+    _Atomic uint64_t errors;
     struct faults faults;
     uint64_t misses;           /* Number of nil replies. */
     uint64_t connections_lost; /* Number of times that a connection broke. */
     /* Elapsed time until the last reply, and CPU time. Merging takes the maximum of
      * took_ns and the sum of cpu_ns. */
     uint64_t took_ns, cpu_ns;
-    /* With a rate, how far the worker was behind its schedule at the end. Merging takes
-     * the maximum. */
+    /* With --rate, how far the worker had fallen behind its sending schedule when the
+     * phase ended. outcome_merge() takes the maximum over the workers. */
     uint64_t late_ns;
-    bool gave_up; /* The task ended because the servers stopped replying. */
+    /* True if the benchmark phase ended because the servers stopped replying. */
+    bool gave_up;
 };
 /* Adds the results of `from` to `into`. */
 void outcome_merge(struct outcome *into, const struct outcome *from);

@@ -315,8 +315,8 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
     const struct bytes name = row_text(row, "name"), problem = row_text(row, "trouble");
     const struct bytes keyspace = row_text(row, "keyspace");
     const int64_t lag = row_number(row, "lag"), shard = row_number(row, "shard");
-    /* KEYSPACE HEALTH already includes the problems of leaders and of MODE multi and
-     * paxos replicas. */
+    /* Do not list a replica's problem twice. The KEYSPACE HEALTH reply already includes
+     * the problems of leaders, and of MODE multi and MODE paxos replicas. */
     const bool is_told = snap->health.reply != NULL && row_is_authoritative(row);
     char text[UNIT_TEXT_MAX];
 

@@ -17,8 +17,10 @@ enum { SITE_LATE_MS = 10000 };
 
 struct site_pair {
     struct bytes from, to;
-    int64_t writes; /* Writes that `from` has and `to` lacks, or -1 if unknown. */
-    /* The largest lag of any shard, and the total bytes sent. */
+    /* Number of writes that server `from` has and server `to` lacks, or -1 if unknown. */
+    int64_t writes;
+    /* The largest replication lag from server `from` to server `to` in any shard, and the
+     * total bytes sent in that direction. */
     int64_t behind_ms, bytes;
 };
 
@@ -27,15 +29,17 @@ struct sites {
     uint32_t n;
 };
 
-/* Adds the backlogs in a SHARD LIST reply to *s. If `only` is not empty, only the rows of
- * that server are used. */
+/* Adds to *s the MODE multi replication backlog between each pair of servers, from the
+ * SHARD LIST reply `shards`. If `only` is not empty, only the rows of the server with
+ * that name are used. */
 void sites_take(struct sites *s, const struct value *shards, struct bytes only);
-/* Frees the list of pairs. */
+/* Frees the list of server pairs that sites_take() built. */
 void sites_free(struct sites *s);
-/* Prints the backlog table. If there are many pairs and `all` is false, pairs without a
- * backlog are omitted. Returns false if columns were omitted. */
+/* Prints a table of the MODE multi replication backlog between each pair of servers. If
+ * there are many pairs and `all` is false, pairs without a backlog are omitted. Returns
+ * false if columns were omitted. */
 bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured);
-/* Prints the pairs as a JSON array. */
+/* Prints the MODE multi replication backlog of each pair of servers as a JSON array. */
 void sites_json(const struct sites *s, FILE *out);
 
 struct site_sums {

@@ -9,26 +9,31 @@
 #include "cli/grid.h"
 
 enum acceptor_figure {
-    /* Hash slots (buckets) that this server currently owns as proposer. */
+    /* Number of hash slots (buckets) for which this server is currently the Paxos
+     * proposer. */
     ACCEPTOR_BUCKETS,
     ACCEPTOR_BALLOTS,
     ACCEPTOR_BALLOT_CONFLICTS, /* Ballot conflicts in the last minute. */
     ACCEPTOR_WRITES,
-    /* Round trips used for writes. */
+    /* Number of network round trips that MODE paxos writes have needed. */
     ACCEPTOR_TRIPS,
-    /* Reads that had to be retried. */
+    /* Number of MODE paxos reads that had to be retried. */
     ACCEPTOR_AGAIN,
-    /* Requests that are waiting for other acceptors. */
+    /* Number of requests that are waiting for replies from the shard's other replicas
+     * (acceptors). */
     ACCEPTOR_WAITING,
     ACCEPTOR_FIGURES,
 };
 
 struct acceptor {
     struct bytes server, keyspace;
-    /* The peers that this server reaches, taken from the shard with the fewest. */
+    /* The other replicas that this server can reach (the "reaches" field of SHARD LIST).
+     * Of the keyspace's shards, the shard that reaches the fewest supplies the value. */
     const struct value *reaches;
     int64_t sums[ACCEPTOR_FIGURES];
-    bool silent; /* The server reported no statistics for at least one shard. */
+    /* True if the server reported no Paxos statistics for at least one shard of the
+     * keyspace. */
+    bool silent;
 };
 
 struct acceptors {

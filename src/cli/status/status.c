@@ -24,9 +24,14 @@ enum {
     /* Timeout of each query under --watch. Long enough for SHARD LIST, which may wait one
      * second for an unreachable server. */
     WATCH_TIMEOUT_MS = 3000,
-    ELSEWHERE_MS = 1000,   /* Timeout for each fallback server, which may well be down. */
-    COMPACT_COLUMNS = 100, /* Width of the compact screen, even in a pipe. */
-    /* Above this many replicas, healthy replicas are listed only with --all. */
+    /* Timeout for each additional server that is queried when the first server cannot
+     * reach a majority. The timeout is short, because those servers may well be down. */
+    ELSEWHERE_MS = 1000,
+    /* In the short output for a healthy cluster, tables omit optional columns to fit this
+     * width, even if the output is a pipe. */
+    COMPACT_COLUMNS = 100,
+    /* If the cluster has more replicas than this, the shard table lists the healthy
+     * replicas only with --all. */
     ROWS_SHOWN = 48,
 };
 
@@ -199,7 +204,9 @@ static void put_health(struct grid *g, const struct value *health)
     const bool reads = row_number(health, "readable") == 1,
                writes = row_number(health, "writable") == 1;
 
-    if (health == NULL) { /* Old servers have no KEYSPACE HEALTH. */
+    /* Older servers do not support KEYSPACE HEALTH, so leave the three health cells
+     * empty. */
+    if (health == NULL) {
         for (int i = 0; i < 3; i++)
             grid_put(g, BYTES_OF(""), TONE_PLAIN);
         return;
@@ -211,8 +218,8 @@ static void put_health(struct grid *g, const struct value *health)
              left == 0 && most > 0 ? TONE_WARN : TONE_PLAIN);
 }
 
-/* Adds the conflict policy and the conflict rate. Both cells are empty unless the
- * keyspace is MODE multi. */
+/* Adds two table cells for a keyspace: its CONFLICT option, and its rate of conflicting
+ * writes. Both cells are empty unless the keyspace is MODE multi. */
 static void put_conflicts(struct grid *g, const struct cluster_snapshot *snap,
                           const struct value *info)
 {
@@ -403,7 +410,7 @@ static void print_notes(FILE *out, const struct cluster_snapshot *snap,
     for (uint32_t i = 0; i < snap->n_notes; i++) {
         char text[NOTE_TEXT_MAX + 8];
         if (strcmp(snap->notes[i].text, snap->summary) == 0)
-            /* Do not repeat the summary line. */
+            /* Skip a problem that the summary line already states. */
             continue;
         snprintf(text, sizeof text, "  ! %s", snap->notes[i].text);
         print_toned(out, opts, snap->notes[i].tone, 4, text);
@@ -539,7 +546,8 @@ static void json_server(FILE *out, const struct snapshot_server *s)
 
 static void json_health(FILE *out, const struct value *health)
 {
-    if (health == NULL) /* Old servers have no KEYSPACE HEALTH. */
+    /* `health` is NULL if the server is too old to support KEYSPACE HEALTH. */
+    if (health == NULL)
         fputs("null", out);
     else
         json_map(out, health);

@@ -2,25 +2,27 @@
 /* Computes a shard's digest: a hash of its last checkpoint, used to check that replicas
  * are equal.
  *
- * The digest is based on the sum of the hashes of all records, each with its place and
- * key. Replicas that applied the same log therefore agree, regardless of write order,
- * generation or checkpoint timing. A record's bytes, including its log index, depend only
- * on the applied entries, so they are hashed as stored.
+ * The digest is based on the sum of the hashes of all records, each with its key and sort
+ * position (place). Replicas that applied the same log therefore agree, regardless of
+ * write order, storage key prefix (generation) or checkpoint timing. A record's bytes,
+ * including its log index, depend only on the applied entries, so they are hashed as
+ * stored.
  *
  * In MODE multi, each replica has its own log and removes tombstones on its own schedule.
  * The sum then covers only user keys, and only the part of their CRDT state that is equal
  * on all replicas (crdt/cell.h).
  *
  * In MODE paxos, each acceptor also has its own log. A key is hashed with the ballot of
- * its last change, and the accepted ballots of all hash slots (buckets) form the digest's
- * position. */
+ * its last change. Instead of a log index, a hash of the accepted ballots of all hash
+ * slots (buckets) identifies the state that was hashed (digest.position). */
 #include "base/check.h"
 #include "base/hash.h"
 #include "data/collection/collection.h"
 #include "store/multi/cells.h"
 #include "store/store_state.h"
 
-/* The item that the digest job is currently hashing. */
+/* The stored item (a user key, an internal record or a B+tree page) that the background
+ * job is currently adding to the digest, which is the hash of the shard's data. */
 struct look {
     struct job *job;
     struct data_key at;
@@ -43,8 +45,10 @@ static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed
     return seed;
 }
 
-/* Hashes the elements in a collection's page or root. Page boundaries do not affect the
- * sum, because another version of sennit may use other page size limits. */
+/* Returns the sum of the hashes of the elements in one B+tree page of a hash, set or
+ * other collection. The sum over all pages does not depend on how the elements are
+ * divided into pages. This matters because another version of sennit may use other page
+ * size limits. */
 static uint64_t hash_elements(const struct page *p, struct tree_id id)
 {
     const uint64_t seed = id.entry ^ (uint64_t)id.nth << 40;
@@ -135,9 +139,9 @@ static uint64_t hash_cell(struct look *l)
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
-/* If the item is the Paxos state of a hash slot, adds a hash of its accepted ballots to
- * job->ballots, which identifies the state that the digest covers. The promised ballot is
- * left out because it differs between servers. */
+/* If the current item is the Paxos state of a hash slot, adds a hash of its accepted
+ * ballots to job->ballots. That sum shows whether two replicas have hashed the same
+ * state. The promised ballot is left out because it differs between servers. */
 static void note_bucket(struct look *l)
 {
     struct cursor in = cursor_of(l->r.value);

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Finds the keys whose TTL has expired. The next candidate is the earliest of the expiry
- * hints in the two memtables and the entries of the storage engine's expiry index ('T'
- * keys).
+/* Finds the keys whose TTL has expired. Expiry times are recorded in three places: in the
+ * current memtable, in the frozen memtable that a checkpoint is writing (both as struct
+ * hint), and in the storage engine's expiry index ('T' keys). The earliest of these
+ * entries is the next candidate.
  *
  * A candidate counts only if it matches the key's newest committed version. Otherwise the
- * candidate is skipped permanently. A candidate that is hidden only by a staged effect,
- * usually the deletion of the expired key, is set aside ("parked"). Committing the effect
- * makes the candidate obsolete, and discarding the effect restores it. A thousand keys
- * that expire together therefore cost a thousand steps, because no call rescans the keys
- * whose deletion is in progress. */
+ * candidate is skipped permanently. If the key has an uncommitted change, usually the
+ * deletion of the expired key, the candidate is set aside ("parked"). Committing the
+ * change makes the candidate obsolete, and discarding the change restores it. A thousand
+ * keys that expire together therefore cost a thousand steps, because no call rescans the
+ * keys whose deletion is in progress. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -44,9 +45,10 @@ void due_renew(struct store *s)
     s->next_known = false;
 }
 
-/* Move the cursor back only as far as the earliest expiry time that was still pending in
- * the frozen memtable. If every checkpoint reset the cursor to the start, the search for
- * expired keys might never get past a long run of deleted keys. */
+/* A checkpoint has moved expiry times from the frozen memtable into the storage engine's
+ * expiry index. Move the cursor in that index back only as far as the earliest of those
+ * times that is still pending. If every checkpoint reset the cursor to the start, the
+ * search for expired keys might never get past a long run of deleted keys. */
 void due_take_over(struct store *s)
 {
     int64_t deadline_ms;
@@ -73,8 +75,8 @@ void due_add(struct store *s, int64_t deadline_ms)
     s->next_ms = deadline_ms;
 }
 
-/* Gets the first entry of the engine's expiry index that has not been skipped. Returns
- * false if there is none. */
+/* Gets the first entry of the storage engine's expiry index that the search for expired
+ * keys has not yet passed. Returns false if there is none. */
 static bool engine_due(struct store *s, int64_t *deadline_ms, struct data_key *at)
 {
     if (s->root.gen == 0) return false;
@@ -101,13 +103,15 @@ static void engine_pass(struct store *s)
 {
     check(s->due_state == DUE_FOUND);
 
-    buf_put_u8(&s->due_at, 0); /* Appending 0 gives the smallest greater key. */
+    /* Appending a 0 byte gives the next possible index key, so the next seek skips this
+     * entry. */
+    buf_put_u8(&s->due_at, 0);
     s->due_state = DUE_UNREAD;
     s->next_known = false;
 }
 
 struct candidate {
-    /* The memtable that recorded this expiry time in `hint`, or NULL if the candidate
+    /* The memtable that recorded this expiry time in `hint`, or NULL if the expiry time
      * comes from the storage engine's expiry index. */
     struct memtable *memtable;
     struct hint *hint;
@@ -149,8 +153,9 @@ static void set_aside(struct store *s, const struct candidate *c, bool park)
     s->next_known = false;
 }
 
-/* Sets *key to the candidate's whole key. A long key is read from its record, because the
- * expiry index has only the truncated form. */
+/* Sets *key to the full name of the possibly expired key `c`. A long name is read from
+ * the key's record, because the storage engine's expiry index has only a truncated
+ * form. */
 static void candidate_key(struct store *s, const struct candidate *c, struct bytes *key)
 {
     if (c->memtable != NULL) {

@@ -1,20 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Stores collections. An effect on an element is applied to the collection's B+tree, and
- * the changed pages and the key's record are staged like any other item. This file also
- * removes the pages of deleted collections. */
+/* Stores collections (hashes, sets, lists and so on), each of which is a B+tree. A change
+ * to an element is applied to the tree. The changed pages and the key's record are then
+ * staged, that is, added to the store's uncommitted changes like any other write. This
+ * file also removes the pages of deleted collections. */
 #include "base/check.h"
 #include "data/collection/collection.h"
 #include "store/store_state.h"
 
-/* The context of the tree callbacks (struct tree_pages) while one effect is applied. */
+/* The context of the B+tree callbacks (struct tree_pages) while one effect (a logged
+ * state change) is applied to a collection. */
 struct shelf {
     struct store *s;
     struct log_index index;
     struct tree_id id;
-    /* The effect being applied. If its value is in a reference-counted block, the value
-     * can be shared instead of copied. */
+    /* The effect (logged state change) being applied. If its value is in a
+     * reference-counted buffer (block), the value can be shared instead of copied. */
     const struct effect *e;
-    /* The log entry is already committed, so committed pages may be modified in place. */
+    /* The log entry being applied is already committed and cannot be undone, so the
+     * collection's committed B+tree pages may be modified in place. */
     bool is_final;
 };
 
@@ -36,8 +39,9 @@ uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number)
     return page_place_at(h->first, number);
 }
 
-/* Returns a page's node from the cache of recently used collection nodes, or NULL. Each
- * command needs several pages, so this avoids even building the page's key. */
+/* Looks up a collection's B+tree page in the small cache of recently used pages (struct
+ * hand). Returns the page's in-memory version (node), or NULL. Each command needs several
+ * pages, so this lookup avoids even building the page's key. */
 static inline struct node *page_at_hand(struct store *s, struct tree_id id,
                                         uint64_t number)
 {
@@ -46,8 +50,9 @@ static inline struct node *page_at_hand(struct store *s, struct tree_id id,
     return n != NULL && page_key_is(n->data, id, number) ? n : NULL;
 }
 
-/* Returns the newest node in memory for a page number: a page, a large value or a
- * deletion marker. Returns NULL if there is none. */
+/* Returns the newest in-memory version (node) of page `number` of the collection `id`, or
+ * NULL if there is none. The node holds a B+tree page, a large element value or a
+ * deletion marker. */
 static NOT_INLINED const struct node *page_in_memory(struct store *s, struct tree_id id,
                                                      uint64_t number)
 {
@@ -68,9 +73,10 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
                                                   : (struct bytes){NULL, 0};
 }
 
-/* Returns a page that the collection refers to and that must therefore exist. The storage
- * engine is searched even if kept.whole says that all keys are in memory, because pages
- * with the `evict_first` flag are evicted without clearing kept.whole. */
+/* Returns a B+tree page that the collection refers to and that must therefore exist. The
+ * storage engine is searched even if s->kept.whole says that all keys are in memory. That
+ * flag does not cover pages: some pages, such as those of lists, are evicted from memory
+ * without clearing the flag. */
 static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
                                           uint64_t number)
 {
@@ -140,17 +146,19 @@ static struct node *shelf_stage(const struct shelf *shelf, uint64_t number,
                                 });
 }
 
-/* Returns true if the current log entry staged the cached node `n` and may therefore
- * modify it in place. */
+/* Returns true if `n`, an in-memory version of a page or collection record, is an
+ * uncommitted change of the log entry being applied. That entry may then modify `n` in
+ * place. */
 static inline bool is_own(const struct shelf *shelf, const struct node *n)
 {
     return n != NULL && hand_is_staged(&shelf->s->at_hand, n->place) &&
            node_change(n).v == shelf->index.v;
 }
 
-/* Prepares a committed page for modification in place and adds it to the memtable, which
- * saves two copies. Returns false unless the current entry is already committed, no
- * checkpoint is writing the page, and `content` fits. */
+/* Prepares the committed B+tree page `n` for modification in place and adds it to the
+ * memtable. This avoids copying the page into the uncommitted changes and back. Returns
+ * false unless the log entry being applied is already committed, no checkpoint is writing
+ * the page, and `content` fits into `n`. */
 static inline bool take_over(const struct shelf *shelf, struct node *n,
                              struct bytes content)
 {
@@ -307,9 +315,9 @@ static bool dead_from(struct store *s, struct key_place from, struct bytes *key)
     return true;
 }
 
-/* The search continues from the previous result. Otherwise each call would rescan the
- * deletion markers of all collections whose pages were removed since the last
- * checkpoint. */
+/* The search for a deleted collection with remaining pages continues from the previous
+ * result. Starting over would rescan the deletion markers that all fully removed
+ * collections have left in the memtable since the last checkpoint. */
 bool store_dead(struct store *s, struct bytes *key)
 {
     if (s->may_be_dead)
@@ -318,9 +326,10 @@ bool store_dead(struct store *s, struct bytes *key)
     return s->may_be_dead;
 }
 
-/* Each call removes at most PAGES_MAX pages of the deleted collection. The system item
- * `dead`, which lists the collection, stores the position at which to continue, so that
- * removed pages are not scanned again. That item is deleted after the last page. */
+/* Each call removes at most PAGES_MAX pages of the deleted collection. `dead` is the key
+ * of the internal record (system item) that lists the collection as deleted. That record
+ * stores the position at which to continue, so that removed pages are not scanned again.
+ * The record is deleted after the last page. */
 void elements_sweep(struct store *s, struct log_index index, struct bytes dead)
 {
     enum { PAGES_MAX = 200 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The main file of the store (see store.h). It opens a store, looks up keys, and stages,
- * commits and discards changes. */
+/* The main file of the store (see store.h). It opens a store, looks up keys, records
+ * (stages) uncommitted changes, and commits or discards those changes. */
 #include "store/store.h"
 
 #include <string.h>
@@ -65,7 +65,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     return s;
 }
 
-/* ---- the cache of recently used collection nodes ---- */
+/* ---- the cache of recently used collection records and B+tree pages ---- */
 
 struct hand *hand_open(struct store *s)
 {
@@ -191,8 +191,8 @@ void store_renew(struct store *s)
         overlay_clear(&s->overlay);
     }
     /* A background job of this store may have committed to the storage engine without
-     * being reported as done. The store must not see that commit yet, so keep the old
-     * read transaction (invariant S4). */
+     * being reported as done. The store's read transaction must match the checkpoint that
+     * the store knows about (S4 in store_state.h), so keep the old transaction. */
     if (store_busy(s)) return;
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->reader);
 }
@@ -350,7 +350,8 @@ static struct block *read_whole(struct store *s, struct bytes key, struct item *
     return item->block;
 }
 
-/* Returns how an effect changes the number of keys: 1, 0 or -1. */
+/* Returns how the effect (logged state change) `e` changes the number of keys: 1, 0 or
+ * -1. */
 static int8_t more_keys(const struct effect *e)
 {
     if (e->kind == EFFECT_CLEAR) return (e->flags & EFFECT_ABSENT) != 0 ? 0 : -1;
@@ -358,8 +359,8 @@ static int8_t more_keys(const struct effect *e)
     return (e->flags & EFFECT_CREATED) != 0;
 }
 
-/* Creates the node that represents an effect. Returns NULL if the effect changes
- * nothing. */
+/* Creates the node (in-memory version of a key) that results from the logged state change
+ * `e`. Returns NULL if `e` changes nothing. */
 static struct node *make_node(struct store *s, struct log_index index,
                               const struct effect *e, uint64_t place)
 {
@@ -401,7 +402,9 @@ static struct node *make_node(struct store *s, struct log_index index,
     case EFFECT_WIPE:
         of = (struct node_content){.what = NODE_WIPE, .change = index};
         break;
-    case EFFECT_REMOVE: /* stage_elements() handles these four kinds. */
+    /* These four kinds of effect change collections, and stage_elements() handles
+     * them. */
+    case EFFECT_REMOVE:
     case EFFECT_CUT:
     case EFFECT_RENAME:
     case EFFECT_SWEEP:
@@ -437,8 +440,9 @@ static void memtable_wipe(struct store *s)
     s->memtable->wiped = true;
     read_cache_forget(s);
     s->kept.whole = true;
-    /* Keep the system items. They have no TTL, so the old memtable's expiry times need
-     * not be copied. */
+    /* System items (internal records such as locks) survive FLUSHALL, so copy them to the
+     * new memtable. They have no TTL, so the old memtable's expiry times need not be
+     * copied. */
     take_system(s, old, true);
     if (s->frozen != NULL) take_system(s, s->frozen, false);
     memtable_free(old);
@@ -446,8 +450,9 @@ static void memtable_wipe(struct store *s)
     s->next_known = false;
 }
 
-/* Moves a committed node into the memtable. The node overwrites the key's previous
- * version if possible, so a frequently written key takes no additional memory. */
+/* Moves the newly committed key version `n` into the memtable. `n` overwrites the key's
+ * previous version if possible, so a frequently written key takes no additional
+ * memory. */
 static void take_down(struct store *s, const struct node *n)
 {
     s->committed++;
@@ -513,8 +518,9 @@ static void enqueue(struct store *s, struct node *n)
     hand_put(s, n, true);
     struct node *hidden = overlay_put(&s->overlay, n);
     if (hidden == NULL) return;
-    /* Inherit `late` (write in a checkpoint's last part) from the replaced version,
-     * because a commit may skip that version and the flag would then be lost. */
+    /* `n` replaces `hidden`, an older uncommitted version of the same key. A commit may
+     * skip the older version, so `n` inherits its `late` flag, which makes a multi-part
+     * checkpoint write the key in its last part. */
     n->late |= hidden->late;
     node_links(hidden)->hidden = node_change(n);
     node_links(hidden)->next = s->draft.hidden;
@@ -540,9 +546,10 @@ static void stage(struct store *s, struct log_index index, struct node *n)
     enqueue(s, n);
 }
 
-/* Returns the version of a page or collection record that the same log entry has already
- * staged and may overwrite, or NULL. A log entry that adds a million elements changes
- * each page many times; by overwriting, it allocates each page only once or twice. */
+/* Returns the uncommitted version of a B+tree page or collection record that the same log
+ * entry has already created and may overwrite, or NULL. A log entry that adds a million
+ * elements changes each page many times; by overwriting, it allocates each page only once
+ * or twice. */
 static struct node *own_version(const struct store *s, const struct node_content *of)
 {
     bool hidden;
@@ -578,8 +585,9 @@ static bool is_of_elements(const struct effect *e)
            (e->flags & EFFECT_ELEMENTS) != 0;
 }
 
-/* Stages an effect on a collection. Returns false if the caller must still stage the
- * effect on the key itself, as for a deletion. */
+/* Applies the effect `e` to a collection, as uncommitted (staged) changes. Returns false
+ * if `e` deletes the whole key; the caller must then also stage the deletion of the key's
+ * own record. */
 static bool stage_elements(struct store *s, struct log_index index,
                            const struct effect *e, bool is_final)
 {
@@ -614,9 +622,9 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
     stage_effect(s, index, e, true);
 }
 
-/* Prefetches the hash index entry and the old version that committing `n` will access,
- * and returns the next staged node. The prefetch helps because that data has usually left
- * the CPU cache between staging and commit. */
+/* Prefetches the hash index entry and the old key version that committing the uncommitted
+ * change `n` will access, and returns the next uncommitted change. The prefetch helps
+ * because that data has usually left the CPU cache by the time of the commit. */
 static const struct node *expect_commit(const struct node *n)
 {
     if (n == NULL) return NULL;
@@ -656,18 +664,22 @@ void store_commit(struct store *s, struct log_index upto)
     read_cache_on_iteration(s, taken);
     if (s->first_staged == NULL) {
         arena_rewind(&s->staging);
-        check(s->overlay.chains.count == 0);              /* S1 */
-        check(s->wipes == 0);                             /* S1 */
-        check(s->committed == s->staged);                 /* S2 */
-        check(s->count.keys == s->count_newest.keys);     /* S5 */
-        check(s->count.system == s->count_newest.system); /* S5 */
+        /* All changes are committed, so no uncommitted key or FLUSHALL remains, and the
+         * counts with and without uncommitted changes agree (S1, S2 and S5 in
+         * store_state.h). */
+        check(s->overlay.chains.count == 0);
+        check(s->wipes == 0);
+        check(s->committed == s->staged);
+        check(s->count.keys == s->count_newest.keys);
+        check(s->count.system == s->count_newest.system);
     } else {
         arena_release(&s->staging, s->committed);
     }
     grave_on_iteration(s);
 }
 
-/* Truncates the queue of staged nodes after `last`, or empties it if `last` is NULL. */
+/* Truncates the list of uncommitted (staged) changes after `last`, or empties the list if
+ * `last` is NULL. */
 static void queue_cut(struct store *s, struct node *last)
 {
     s->last_staged = last;
@@ -677,8 +689,8 @@ static void queue_cut(struct store *s, struct node *last)
         s->first_staged = NULL;
 }
 
-/* Discards the changes of the newest staged log entry, using the undo information in
- * s->draft. Returns the first discarded node. */
+/* Discards the uncommitted changes of the newest log entry, using the undo information in
+ * s->draft. Returns the first discarded change. */
 static struct node *draft_undo(struct store *s)
 {
     const struct draft *d = &s->draft;
@@ -698,8 +710,9 @@ static struct node *draft_undo(struct store *s)
     return first;
 }
 
-/* Discards the staged changes of the log entries with index >= `from`, by rebuilding the
- * overlay from the earlier changes. Returns the first discarded node. */
+/* Discards the uncommitted changes of the log entries with index >= `from`, by rebuilding
+ * the map of uncommitted changes (the overlay) from the earlier changes. Returns the
+ * first discarded change. */
 static struct node *restage(struct store *s, struct log_index from)
 {
     struct node *n = s->first_staged;

@@ -75,7 +75,8 @@ struct store_read_cache {
     uint64_t changed; /* Bytes of committed data that is not yet in the storage engine. */
 };
 
-/* Deliberate bugs for the simulator (context/mutant.def). All are false in the server. */
+/* Deliberate bugs in the handling of collections, which the simulator enables to prove
+ * that its checks catch them (context/mutant.def). All are false in the server. */
 struct tree_bugs {
     bool early, born, unburied;
 };
@@ -93,7 +94,7 @@ struct store_config {
 };
 
 /* The log position whose state a checkpoint or snapshot contains. `extra` is opaque to
- * the store; the shard keeps its membership there. */
+ * the store; the shard uses it to save its list of member servers. */
 struct store_base {
     struct log_index index;
     struct term term;
@@ -104,21 +105,25 @@ struct store_base {
 
 struct store;
 
-/* Collections (data/collection/collection.h) are B+trees. The key's record contains the
- * root page. Every other page is a separate item of type ITEM_PAGE, which sorts after all
- * keys and system items. Leader and followers both apply an effect on an element to the
- * tree and stage the changed pages. A deleted collection is listed in a system item until
- * EFFECT_SWEEP has removed its last page.
+/* Collections (hashes, sets, lists and so on; data/collection/collection.h) are B+trees.
+ * The key's record contains the root page. Every other page is stored as a separate item
+ * of type ITEM_PAGE, which sorts after all user keys and internal records. To change an
+ * element, leader and followers each modify their own tree and store the changed pages. A
+ * deleted collection is listed in an internal record (system item) until EFFECT_SWEEP has
+ * removed its last page.
  *
- * Effects on elements are not idempotent. A multi-part checkpoint therefore writes pages,
- * collection records and the records that replaced collections in its last part. After a
- * crash between two parts, the collections are still as of the old base. */
+ * A large checkpoint is written in several transactions (parts), and a restart between
+ * two parts replays the log from the previous checkpoint. Changes to elements are not
+ * idempotent, so replay must find the collections unchanged. The last part therefore
+ * writes all pages, all collection records, and all records that replaced a
+ * collection. */
 
-/* Opens a shard's store from its root record. Sets *found to false if the storage engine
- * has no root record for the shard. */
+/* Opens a shard's store from its root record, which describes the shard's last
+ * checkpoint. Sets *found to false if the storage engine has no root record for the
+ * shard. */
 struct store *store_open(const struct store_config *config, bool *found);
-/* Frees the store without writing anything. No job of this store may be running, and a
- * pending job must never run. */
+/* Frees the store without writing anything. No background job of this store may be
+ * running. If a job is still queued, the caller must ensure that it never runs. */
 void store_free(struct store *s);
 /* Restarts the store's read transaction on the storage engine, so that the engine can
  * reuse the pages of older commits. Call this about once per second. store_job_done() and
@@ -139,18 +144,19 @@ uint64_t store_read_cache_bytes(const struct store *s);
 struct store_base store_base(const struct store *s);
 
 /* ---- reading and writing ---- */
-/* Looks up the newest version of a key, including staged changes. Returns true if the key
- * has an item, which may be a MODE multi tombstone. */
+/* Looks up the newest version of a key, including uncommitted changes. Returns true and
+ * sets *out if the key is stored. In MODE multi, the result may be a tombstone. */
 bool store_find(struct store *s, struct bytes key, struct item *out);
-/* Starts prefetching the data that an effect will need into the CPU cache, so that the
- * cache misses of several keys overlap. Batches of about STORE_EXPECTED keys work best.
- * Call store_expected() after each batch. */
+/* Starts prefetching the data that the effect (logged state change) `e` will need into
+ * the CPU cache, so that the cache misses of several keys overlap. Batches of about
+ * STORE_EXPECTED keys work best. Call store_expected() after each batch. */
 void store_prefetch_effect(struct store *s, const struct effect *e);
 /* Like store_prefetch_effect(), for a command. `next` is the argument after the key and
  * `last` is the last argument; either may name a collection element. */
 void store_prefetch_command(struct store *s, struct bytes key, struct bytes next,
                             struct bytes last);
-/* Ends a batch of store_prefetch_*() calls by prefetching the items themselves. */
+/* Ends a batch of store_prefetch_*() calls. Those calls prefetch only the keys' hash
+ * index entries into the CPU cache; this call prefetches the keys' data. */
 void store_expected(struct store *s);
 /* Appends `len` bytes of a key's value to `out`, starting at offset `from`. Use this for
  * a value above 1 MB that is not in memory: the storage engine holds such a value in
@@ -166,13 +172,14 @@ bool store_walk(struct store *s, struct key_place from, uint32_t skip,
 /* Like store_walk(), but includes MODE multi tombstones. */
 bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
                     struct key_place *place, struct bytes *key, struct item *out);
-/* Returns the number of keys, including staged changes. */
+/* Returns the number of keys, including uncommitted changes. */
 uint64_t store_count(const struct store *s);
 /* Looks up a system item (an internal record such as a lock; see data/item.h) and returns
  * true if the item exists. To iterate over system items, start store_walk() at a system
  * item's sort position. A walk that starts at user keys never reaches system items. */
 bool store_find_system(struct store *s, struct bytes key, struct item *out);
-/* Returns the number of system items, including staged changes. */
+/* Returns the number of system items (internal records such as locks), including
+ * uncommitted changes. */
 uint64_t store_count_system(const struct store *s);
 
 /* Finds a deleted collection whose B+tree pages are not all removed yet. Sets *key to the
@@ -184,7 +191,8 @@ bool store_dead(struct store *s, struct bytes *key);
  * result has only a length and its `at` is NULL; read such a value with
  * store_read_page(). */
 struct bytes store_page(struct store *s, struct tree_id id, uint64_t number);
-/* Returns a collection's page if that page exists and is in memory, else empty bytes. */
+/* Returns a collection's B+tree page if that page exists and is in memory, else empty
+ * bytes. */
 struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number);
 /* Returns the cache of recent search positions that all B+trees in this store share. */
 struct tree_finger *store_finger(struct store *s);
@@ -195,36 +203,42 @@ void store_read_page(struct store *s, struct tree_id id, uint64_t number,
 
 /* Starts loading a large value from the storage engine incrementally. Returns a reference
  * to a block (a reference-counted buffer) that later store_fill() calls fill with the
- * value as it is now. Returns NULL if that is not possible; the caller must then use
+ * value as it is now. Returns NULL if no read transaction can be opened, or if a
+ * checkpoint has just replaced this version of the value. The caller must then use
  * store_read(). */
 struct block *store_share(struct store *s, struct bytes key, const struct item *item);
-/* Continues the loads that store_share() has started, by a limited number of bytes. Call
- * this once per event loop iteration. Returns true if more remains. */
+/* Copies a limited number of further bytes of the large values that store_share() has
+ * started to load. Call this once per event loop iteration. Returns true if more
+ * remains. */
 bool store_fill(struct store *s);
 
 /* Applies an effect (state change) of log entry `index` to the overlay, which holds the
  * uncommitted changes. `index` must not be lower than that of any staged change. */
 void store_stage(struct store *s, struct log_index index, const struct effect *e);
-/* Like store_stage(), but faster. Log entry `index` must already be committed, and no
- * other entry may be staged. This function may modify committed collection pages in
- * place, so call store_commit() before anything else reads the store. */
+/* Like store_stage(), but faster. Log entry `index` must already be committed in the log,
+ * and the store must hold no uncommitted changes of other entries. This function may
+ * modify committed collection pages in place, so call store_commit() before anything else
+ * reads the store. */
 void store_stage_final(struct store *s, struct log_index index, const struct effect *e);
-/* Moves the staged changes with index <= `upto` from the overlay to the memtable. */
+/* Commits the changes that store_stage() recorded for log entries with index <= `upto`,
+ * by moving them into the memtable. */
 void store_commit(struct store *s, struct log_index upto);
-/* Discards all staged changes. */
+/* Discards all uncommitted (staged) changes. */
 void store_drop_staged(struct store *s);
 /* Discards the uncommitted changes of the log entries with index >= `from`. The cost is
- * proportional to the discarded changes if they all belong to the newest staged entry,
- * include no FLUSHALL, and nothing was committed since that entry was first staged.
+ * proportional to the discarded changes if they all belong to the newest entry, include
+ * no FLUSHALL, and nothing was committed since that entry's first store_stage() call.
  * Otherwise the cost is proportional to all uncommitted changes. */
 void store_unstage(struct store *s, struct log_index from);
-/* Returns true if the overlay is not empty. */
+/* Returns true if the store holds uncommitted (staged) changes. */
 bool store_has_staged(const struct store *s);
-/* Returns the number of staged versions of items and pages. */
+/* Returns the number of uncommitted (staged) versions of keys, internal records and
+ * B+tree pages. */
 uint64_t store_count_staged(const struct store *s);
-/* Returns the memory that the staged changes use, in bytes. */
+/* Returns the memory that the uncommitted (staged) changes use, in bytes. */
 uint64_t store_staged_bytes(const struct store *s);
-/* Stages and commits an effect of a committed entry. The overlay must be empty. */
+/* Applies an effect (state change) of the committed log entry `index` directly to the
+ * committed state. The store must hold no uncommitted changes. */
 void store_apply(struct store *s, struct log_index index, const struct effect *e);
 
 /* Sets *key to the expired key with the earliest expiry time <= `now`, and returns false
@@ -236,8 +250,8 @@ bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *
 /* Sets *at to a lower bound for the next expiry time. Returns false if no key has a
  * TTL. */
 bool store_next_deadline(struct store *s, struct wall *at);
-/* Estimates the number of expired keys, counting to at most `most`. The estimate can
- * include keys that were overwritten since. */
+/* Estimates the number of expired keys, counting to at most `most`. The estimate may be
+ * too high, because it can include a key that was overwritten after its TTL was set. */
 uint64_t store_count_due(struct store *s, struct wall now, uint64_t most);
 
 /* ---- checkpoint ---- */
@@ -249,33 +263,38 @@ uint64_t store_evict_first_bytes(const struct store *s);
 /* Freezes the memtable for a checkpoint and starts an empty one. `base` must be the last
  * applied log position. Does nothing if a frozen memtable already exists. */
 void store_freeze(struct store *s, const struct store_base *base);
-/* Returns true if a frozen memtable exists. */
+/* Returns true if a frozen memtable exists: one that store_freeze() has set aside and
+ * that a checkpoint has not yet written completely. */
 bool store_is_frozen(const struct store *s);
-/* Calls store_freeze() and returns the job that writes the frozen memtable, or NULL if
- * the store already has a job. The old base remains valid until the checkpoint is
- * complete. After an error, the next call retries the same frozen memtable.
+/* Calls store_freeze() and returns the background job that writes the frozen memtable to
+ * the storage engine, or NULL if the store already has a job. The previous checkpoint
+ * remains valid until the new one is complete. After an error, the next call retries the
+ * same frozen memtable.
  *
  * A large memtable is written in parts, with one call and one job per part. In a single
  * transaction the engine would copy most of its pages, in memory and on disk. Between two
- * parts the engine is "mixed": some keys are already as of the new base. A running store
- * hides this, because the frozen memtable covers those keys. A store that is opened after
- * a crash stays mixed until the entries up to store_mixed() are applied again, so the
- * caller must make those entries durable before the first part. A mixed store provides no
- * snapshot, digest or backup. */
+ * parts the engine is "mixed": some keys already have their values as of `base`, and
+ * others do not. A running store hides this, because lookups find those keys in the
+ * frozen memtable. A store that is opened after a crash stays mixed until the entries up
+ * to store_mixed() are applied again, so the caller must make those entries durable
+ * before the first part. A mixed store provides no snapshot, digest or backup. */
 struct kv_job *store_checkpoint(struct store *s, const struct store_base *base);
-/* Returns true if the frozen memtable will be written in several transactions. */
+/* Returns true if the current checkpoint will write its memtable in several storage
+ * engine transactions (parts). */
 bool store_wants_parts(const struct store *s);
-/* Returns the index, and sets the term, of a checkpoint that is only partly written.
- * Returns 0 if there is none. */
+/* A large checkpoint is written in several transactions. If only some of them have
+ * committed, returns the checkpoint's log index and sets *term to its term. Otherwise
+ * returns 0. */
 struct log_index store_mixed(const struct store *s, struct term *term);
 /* Returns a background job that deletes a batch of obsolete data from the storage engine.
  * FLUSHALL, snapshot installs and dropped shards leave such data, and it may belong to
  * any shard. Returns NULL if there is nothing to delete or the store already has a
  * job. */
 struct kv_job *store_sweep(struct store *s);
-/* Reports that the store's job has finished. `error` is 0 or an errno. */
+/* Reports that the store's background job has finished. `error` is 0 or an errno. */
 void store_job_done(struct store *s, struct kv_job *job, int error);
-/* Returns true if the store has a job that is not yet reported as done. */
+/* Returns true if the store has a background job, such as a checkpoint, for which
+ * store_job_done() has not been called yet. */
 bool store_busy(const struct store *s);
 
 /* ---- sending a snapshot of the last checkpoint ---- */
@@ -315,8 +334,8 @@ MUST_USE enum store_install_result store_install_take(struct store *s,
  * writes the last records also makes the snapshot the shard's current data. Returns NULL
  * if no job is needed or the store already has a job. */
 struct kv_job *store_install_job(struct store *s);
-/* Returns true once after the last install job is done. The store then contains exactly
- * the snapshot. */
+/* Returns true if a received snapshot has been completely written since the last call.
+ * The store then contains exactly the snapshot. */
 bool store_installed(struct store *s);
 /* Abandons the snapshot that is being received. */
 void store_install_abort(struct store *s);
@@ -344,9 +363,11 @@ struct digest {
     uint64_t hash, keys;
 };
 /* Returns a read-only background job that computes the digest (a hash of the last
- * checkpoint), or NULL if the store cannot start a job now. For MODE multi, pass the CRDT
- * decoder `cells`, which must stay valid until the job is done. For MODE paxos, set
- * `agreed` to true. */
+ * checkpoint). Returns NULL if the store already has a job, a checkpoint is partly
+ * written, or no read transaction can be opened. For MODE multi, pass the CRDT decoder
+ * `cells`, which must stay valid until the job is done. For MODE paxos, set `agreed` to
+ * true. */
 struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed);
-/* Copies the latest digest to *out. Returns false if there is none. */
+/* Copies the result of the latest store_digest() job, a hash of the shard's data, to
+ * *out. Returns false if there is no result. */
 bool store_digest_result(const struct store *s, struct digest *out);

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The private state of a store, and the functions that the files in src/store share.
- * store.h defines the terms. A "node" is one version of an item in memory
- * (memory/node.h). The "queue" is the list of staged nodes, oldest first. A "hint" is a
- * memtable's record of a key's expiry time.
+ * store.h defines the terms. A "node" is one version of a key or other item in memory
+ * (memory/node.h). A node is "staged" until its log entry is committed, and "dead" once a
+ * newer committed node has replaced it. The "queue" is the list of staged nodes, oldest
+ * first. A "hint" is a memtable's record of a key's expiry time.
  *
- * The following invariants hold between calls:
+ * The following invariants hold between calls. The names are fields of struct store.
  *
  *  S1  A node is in the queue from its staging until it is committed or discarded. The
  *      overlay holds the latest staged node of each key, but no user key that was
  *      staged before a staged wipe (`wipes` counts those wipes). The overlay is empty
  *      when the queue is empty.
- *  S2  committed <= staged. Allocations in `staging` are numbered by `staged`, and are
- *      dead once committed.
+ *  S2  `staged` and `committed` count nodes, and committed <= staged. Allocations in
+ *      `staging` are numbered by `staged`, and are unused once committed.
  *  S3  There is at most one job. While job.kind is not 0, the event loop does not change
  *      `job`, `taken`, or the frozen memtable's nodes and their order.
  *  S4  `reader` shows the engine as of `root`, or as of a later commit that changed only
@@ -20,13 +21,13 @@
  *  S5  `count` counts the committed keys and system items. `count_newest` also includes
  *      the staged changes.
  *  S6  Every committed record with an expiry time has a hint in its memtable or, if the
- *      record is in the engine, a 'T' entry at or after `due_at`. The exception is a
- *      record that was skipped because a staged change hides it.
+ *      record is in the engine, an expiry index entry at or after `due_at`. The
+ *      exception is a record that was skipped because its key has a staged change.
  *  S7  `index` points to each key's newest committed node, if that node is in memory,
  *      and to no other node. All other nodes in kept.nodes are dead.
  *  S8  While draft.whole is set, `draft` describes what the newest staged log index
- *      changed: the previous end of the queue, the previous counts, and the nodes that
- *      were hidden. The hidden nodes are linked through their unused `next` field.
+ *      changed: the previous end of the queue, the previous counts, and the staged nodes
+ *      that it replaced. Those nodes are linked through their unused `next` field.
  *  S9  A committed node's log index determines its layer. The node is in the memtable if
  *      the index is after the last freeze, else in the frozen memtable if the index is
  *      after `root`, else only in the engine and the read cache.
@@ -77,24 +78,32 @@ struct job {
      * sort positions at which this part and the next part start. `next` is 0 after the
      * last part. */
     uint64_t from, next;
-    uint32_t keys_max; /* CHECKPOINT: keys per part, or 0 to write everything at once. */
-    /* JOB_CHECKPOINT: the shard's root record to write with every part but the last. The
-     * record still names the previous complete checkpoint. */
+    /* JOB_CHECKPOINT: number of keys to write per transaction, or 0 to write all keys in
+     * one. */
+    uint32_t keys_max;
+    /* JOB_CHECKPOINT: a large checkpoint is written in several transactions. Each one but
+     * the last writes this root record (the shard's checkpoint metadata), which still
+     * names the previous complete checkpoint. */
     struct root before;
     bool bug_part_is_whole;
-    struct bytes taken; /* INSTALL: validated snapshot records to write. */
+    /* JOB_INSTALL: the validated records of a received snapshot that this job writes. */
+    struct bytes taken;
     /* JOB_INSTALL: these are the snapshot's last records, so the job also makes the
      * snapshot the shard's current data. */
     bool last;
     /* JOB_DIGEST: the job's own read transaction on the storage engine. */
     struct kv_reader *reader;
-    struct cells *cells; /* DIGEST: the CRDT decoder in MODE multi, else NULL. */
+    /* JOB_DIGEST: the decoder of CRDT state in MODE multi, else NULL. */
+    struct cells *cells;
     uint64_t digest;
     /* JOB_DIGEST in MODE multi: the hash covers data with a TTL, so the hash depends on
      * the time. */
     bool timed;
-    bool agreed;      /* DIGEST: the shard is a MODE paxos acceptor. */
-    uint64_t ballots; /* DIGEST, MODE paxos: sum of the hashes of all accepted ballots. */
+    /* JOB_DIGEST: the replica whose data is hashed belongs to a MODE paxos shard. */
+    bool agreed;
+    /* JOB_DIGEST in MODE paxos: sum of the hashes of all accepted ballots. Replicas with
+     * equal sums must hold the same data. */
+    uint64_t ballots;
     /* JOB_TAKE_PLACE: the config of the store being replaced. `gen_old` is that store's
      * generation (storage key prefix). */
     struct store_config place_of;
@@ -104,9 +113,10 @@ struct job {
     struct root root;
 };
 
-/* The state of a snapshot that is being received. Records handed to a job move from `in`
- * to struct taken, so that an install can be abandoned and the next one started while
- * that job is still writing. */
+/* The state of a snapshot that is being received. When a background job is to write the
+ * received records, they move from the buffer `in` to the store's field `taken`. The
+ * snapshot can then be abandoned, and the next one started, while that job is still
+ * writing. */
 struct install {
     bool active, headed, ended, broken;
     /* Sequence number of this snapshot among those that the store has started to receive,
@@ -118,7 +128,7 @@ struct install {
     size_t checked;
     uint64_t chain; /* The previous record's checksum, which seeds the next checksum. */
     struct counts counts;
-    bool any; /* At least one item has been received. */
+    bool any; /* At least one key or other item of the snapshot has been received. */
     /* The generation (storage key prefix) under which the snapshot is written, or 0 until
      * the first batch is written. */
     uint32_t gen;
@@ -140,27 +150,30 @@ struct taken {
     bool last;
 };
 
-/* The information needed to undo the uncommitted changes of the newest staged log entry
- * without rebuilding the overlay. */
+/* The information needed to undo the uncommitted changes of the newest log entry, without
+ * rebuilding the whole map of uncommitted changes (the overlay). */
 struct draft {
-    struct node *before; /* The last node that an earlier log entry staged, or NULL. */
-    /* The staged nodes that this log entry replaced with newer versions, latest first,
-     * linked by `next`. */
+    /* The last uncommitted change of the earlier log entries, or NULL. An undo cuts the
+     * list of changes after this one. */
+    struct node *before;
+    /* The uncommitted key versions that the newest log entry has replaced with newer
+     * ones, latest first, linked by `next`. An undo restores them. */
     struct node *hidden;
     struct counts count_newest;
     uint64_t staged;
-    /* The undo information is valid. Staging a FLUSHALL or committing any change
-     * invalidates it. */
+    /* The undo information in this struct is valid. An uncommitted FLUSHALL, or
+     * committing any change, invalidates it. */
     bool whole;
-    /* The search for expired keys has skipped keys with staged changes since this log
-     * entry was first staged. An undo must make the search consider those keys again. */
+    /* Since this log entry made its first change, the search for expired keys has skipped
+     * keys that have uncommitted changes. An undo must make the search consider those
+     * keys again. */
     bool aside;
 };
 
-/* struct hand is a small direct-mapped cache of recently used collection records and
- * B+tree pages, indexed by their sort position (place). The cache exists because a
- * command looks up the same few nodes many times. The cache is cleared whenever a node
- * moves or is freed. */
+/* struct hand is a small direct-mapped cache of pointers to recently used collection
+ * records and B+tree pages, indexed by their sort position (place). The cache exists
+ * because a command looks up the same few records and pages many times. The cache is
+ * cleared whenever one of them may move in memory or be freed. */
 enum { AT_HAND_BITS = 8 };
 struct hand {
     struct node *node[1 << AT_HAND_BITS];
@@ -168,11 +181,15 @@ struct hand {
     struct tree_finger finger;
 };
 struct at_hand {
-    /* The cache, or NULL if no collection was used since the shard was last idle. */
+    /* The cache of recently used collection records and B+tree pages, or NULL if no
+     * collection was used since the shard was last idle. */
     struct hand *hand;
-    /* One bit for each valid item of hand->node. */
+    /* A bitmap with one bit per slot of hand->node. A set bit means that the slot is
+     * valid. */
     uint64_t known[(1 << AT_HAND_BITS) / 64];
-    struct tree_id id; /* The collection of the last place_of_page() call. */
+    /* The collection passed to the last place_of_page() call, for which `first` is
+     * cached. */
+    struct tree_id id;
     /* Sort position (place) of page 0 of the collection `id`, or 0 if not computed
      * yet. */
     uint64_t first;
@@ -194,12 +211,14 @@ struct store {
     /* The id for the next new collection: the index of the latest log entry that created
      * a collection, and the number of collections that this entry has created. */
     struct tree_id born;
-    /* False if it is certain that no deleted collection has pages left to remove. */
+    /* True if a deleted collection may still have B+tree pages to remove. If false,
+     * store_dead() need not search. */
     bool may_be_dead;
     /* Sort position of the deleted collection that store_dead() found last, or 0. The
      * next search continues there. */
     struct key_place dead_at;
-    /* The cached result of store_may_have_pages(). */
+    /* Whether the store may hold separate B+tree pages of collections: the cached result
+     * of store_may_have_pages(). */
     enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages;
 
     struct memtable *memtable;
@@ -212,12 +231,11 @@ struct store {
      * which the next part starts, or 0 before the first part. */
     uint64_t frozen_next;
     struct arena staging;
-    /* The pool of free memory chunks for committed nodes. These chunks are large, and
-     * have their own pool so that the small chunks of `grave_small` do not displace
-     * them. */
+    /* The pool of free memory chunks for committed data. These chunks are large, and have
+     * their own pool so that the small chunks of `grave_small` do not displace them. */
     struct grave grave;
-    /* The pool of free memory chunks for staged nodes and for the memtable's expiry
-     * times. */
+    /* The pool of free memory chunks for uncommitted changes and for the memtable's
+     * expiry times. */
     struct grave grave_small;
     /* Bytes in the free chunk pool `grave` that exceed what the store keeps for reuse.
      * They are also counted in config.kept->unused. */
@@ -225,8 +243,8 @@ struct store {
 
     struct index index;
     struct at_hand at_hand;
-    /* The result of the last committed_find(). The pointers may be stale and are used
-     * only for prefetching. */
+    /* The sort position, hash index entry and key version that the last committed_find()
+     * found. The pointers may be stale and are used only for prefetching. */
     struct last_found {
         uint64_t place;
         const void *entry, *node;
@@ -236,28 +254,44 @@ struct store {
     uint64_t expected[STORE_EXPECTED];
     uint32_t n_expected;
     struct kept {
-        struct arena nodes; /* All committed nodes, including the read cache. */
-        /* Chunks and large values that were removed from `nodes` but cannot be freed yet,
-         * because a running checkpoint may still read them. */
+        /* The memory of all committed key versions (nodes), including those in the read
+         * cache. */
+        struct arena nodes;
+        /* Memory chunks and large values that were removed from the arena `nodes` but
+         * cannot be freed yet, because a running checkpoint may still read them. */
         struct arena limbo;
-        /* Free lists of replaced (dead) nodes, whose space new nodes can reuse. The lists
-         * never include a node that compaction has already processed. */
+        /* Free lists of replaced key versions (dead nodes), whose space new versions can
+         * reuse. The lists never include space that memory compaction has already passed
+         * and is about to free. */
         struct spares spares;
-        uint64_t used; /* Bytes of the nodes in `nodes`, including their large values. */
-        /* Bytes of the dead nodes in `nodes`: those that a newer version has replaced. */
+        /* Total bytes of the committed key versions in `nodes`, including their large
+         * values. */
+        uint64_t used;
+        /* Bytes of the key versions in `nodes` that a newer version has replaced (dead
+         * nodes). */
         uint64_t dead;
-        uint64_t evict_first; /* Bytes of live nodes that have the `evict_first` flag. */
-        uint64_t gone;        /* Bytes of live deletion markers (NODE_GONE). */
-        /* Bytes of nodes that were replaced while in the frozen memtable, during the
-         * current checkpoint and during the previous one. */
+        /* Bytes of the current key versions that are not worth caching after a checkpoint
+         * (node.evict_first). */
+        uint64_t evict_first;
+        /* Bytes of the deletion markers (NODE_GONE) that no newer version has
+         * replaced. */
+        uint64_t gone;
+        /* Bytes of the key versions that were replaced while a checkpoint still had to
+         * write them, so that their space could not be reused. The two counts are for the
+         * current and the previous checkpoint. */
         uint64_t displaced, displaced_last;
-        bool resting; /* Nothing was written since the last store_rest(). */
-        /* Bytes of the oldest chunk that compaction has already processed. */
+        /* The shard is idle: nothing was committed since the last store_rest() call. */
+        bool resting;
+        /* Bytes of the oldest chunk of the arena `nodes` that memory compaction has
+         * already processed. */
         size_t passed;
-        /* The read cache: bytes of `used` that are in no memtable. Also counted in
-         * config.kept. */
+        /* Size of the read cache: the part of `used` that is in no memtable, because it
+         * is already on disk. Also included in the server-wide total,
+         * config.kept->bytes. */
         uint64_t bytes;
-        uint64_t changed; /* The rest of `used`. Also counted in config.kept. */
+        /* The part of `used` that no checkpoint has written yet. Also included in the
+         * server-wide total, config.kept->changed. */
+        uint64_t changed;
         /* Every user key is in memory, so a lookup that finds nothing in memory need not
          * search the storage engine (invariant S10). */
         bool whole;
@@ -284,15 +318,16 @@ struct store {
 
 /* ---- functions shared within src/store ---- */
 
-/* Returns the array index at which struct hand (the cache of recently used collection
- * nodes) stores the node with the sort position `place`. */
+/* Returns the slot of struct hand for the sort position `place`. That struct caches
+ * recently used collection records and B+tree pages. */
 static inline uint32_t hand_of(uint64_t place)
 {
     return (uint32_t)(place * UINT64_C(0x9E3779B97F4A7C15) >> (64 - AT_HAND_BITS));
 }
 
-/* Returns the cached collection node with the sort position `place`, or NULL. Two keys
- * can have the same position, so the caller must still compare the node's key. */
+/* Returns the cached collection record or B+tree page with the sort position `place`, or
+ * NULL. Two keys can have the same position, so the caller must still compare the
+ * result's key. */
 static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
 {
     const uint32_t at = hand_of(place);
@@ -302,24 +337,27 @@ static inline struct node *hand_at(const struct at_hand *h, uint64_t place)
                : NULL;
 }
 
-/* Returns true if the node that hand_at() found for `place` is staged, not committed. */
+/* Returns true if the cached record or page that hand_at() found for `place` is an
+ * uncommitted (staged) version. */
 static inline bool hand_is_staged(const struct at_hand *h, uint64_t place)
 {
     return h->hand->staged[hand_of(place)];
 }
 
-/* Invalidates the cache of collection nodes. */
+/* Invalidates the cache of recently used collection records and B+tree pages. */
 static inline void hand_forget(struct at_hand *h)
 {
     memset(h->known, 0, sizeof h->known);
 }
 
-/* Returns the cache of collection nodes, and allocates the cache if necessary. */
+/* Returns the cache of recently used collection records and B+tree pages, and allocates
+ * the cache if necessary. */
 struct hand *hand_open(struct store *s);
-/* Frees the cache of collection nodes. */
+/* Frees the cache of recently used collection records and B+tree pages. */
 void hand_close(struct store *s);
 
-/* Returns the cached collection node for `key`, or NULL. */
+/* Looks up `key` in the cache of recently used collection records and B+tree pages.
+ * Returns NULL on a miss. */
 static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
                                      struct bytes key)
 {
@@ -328,18 +366,20 @@ static inline struct node *hand_find(const struct at_hand *h, uint64_t place,
     return n != NULL && bytes_equal(node_key(n), key) ? n : NULL;
 }
 
-/* Returns the cached node of `key` if `key` is the collection that was looked up last,
+/* Returns the cached record of `key` if `key` is the collection that was looked up last,
  * else NULL. Unlike a normal lookup, this does not hash the key. */
 static inline struct node *hand_record(const struct at_hand *h, struct bytes key)
 {
     return hand_find(h, h->record, key);
 }
 
-/* Returns the key's newest node in memory, staged or committed, or NULL. Sets *hidden to
- * true if the storage engine need not be searched. */
+/* Returns the key's newest version (node) in memory, committed or not, or NULL. Sets
+ * *hidden to true if that result is final, so that the storage engine need not be
+ * searched. */
 struct node *newest_find(struct store *s, uint64_t place, struct bytes key, bool *hidden);
-/* Like store_find(), but the caller passes the item's sort position `place`. The item may
- * be a user key, a system item or a collection page. */
+/* Like store_find(), but the caller passes the sort position `place` of `key`. The key
+ * may name a user key, an internal record (system item) or a B+tree page of a
+ * collection. */
 bool find_at(struct store *s, uint64_t place, struct bytes key, struct item *out);
 /* Looks up an item in the storage engine only, and adds the item to the read cache if
  * there is space. Returns true if the item exists. */
@@ -349,9 +389,9 @@ bool engine_find_item(struct store *s, uint64_t place, struct bytes key,
  * need not be a user key. */
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out);
-/* Adds a new, uncommitted version of an item to the overlay and returns its node. If the
- * same log entry has already staged a version of this collection record or page, that
- * version is overwritten if possible. */
+/* Adds a new, uncommitted (staged) version of a key or B+tree page to the store and
+ * returns that version. If the same log entry has already created a version of this
+ * collection record or page, that version is overwritten if possible. */
 struct node *stage_node(struct store *s, const struct node_content *of);
 
 /* ---- collections: pages.c ---- */
@@ -359,32 +399,35 @@ struct node *stage_node(struct store *s, const struct node_content *of);
 uint64_t place_of_page(struct store *s, struct tree_id id, uint64_t number);
 /* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id elements_new_id(struct store *s, struct log_index index);
-/* Applies the effect `e` to one element of a collection, and stages the changed B+tree
- * pages and the collection's record. `is_final` means that log entry `index` is already
- * committed, so pages may be modified in place. */
+/* Applies the effect (logged state change) `e` to one element of a collection. The
+ * changed B+tree pages and the collection's record become uncommitted (staged) changes.
+ * `is_final` means that log entry `index` is already committed, so pages may be modified
+ * in place. */
 void elements_stage(struct store *s, struct log_index index, const struct effect *e,
                     bool is_final);
 /* Prepares the deletion of `key`. If the key is a collection with separate B+tree pages,
- * stages a system item (an internal record) that lists the collection, so that the pages
- * are removed later in batches. */
+ * adds an uncommitted internal record (system item) that lists the collection as deleted,
+ * so that the pages are removed later in batches. */
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
-/* Stages the renaming of a collection. The collection's pages stay unchanged, because
- * they are stored under the collection's id and not under its name. */
+/* Renames a collection, as an uncommitted change of log entry `index`. The collection's
+ * B+tree pages stay unchanged, because they are stored under the collection's id and not
+ * under its name. */
 void elements_rename(struct store *s, struct log_index index, struct bytes from,
                      struct bytes to);
-/* Stages the removal of a batch of pages of a deleted collection. `dead` is the key of
- * the system item that lists the collection. */
+/* Removes a batch of B+tree pages of a deleted collection, as an uncommitted change of
+ * log entry `index`. `dead` is the key of the internal record (system item) that lists
+ * the collection as deleted. */
 void elements_sweep(struct store *s, struct log_index index, struct bytes dead);
 
 /* Reads a key's record from the storage engine. Returns false if there is none. */
 bool engine_find(struct store *s, uint64_t place, struct bytes key, struct record *out);
-/* Returns the key's newest committed node in memory, or NULL. Sets *hidden to true if the
- * storage engine need not be searched. */
+/* Returns the key's newest committed version (node) in memory, or NULL. Sets *hidden to
+ * true if that result is final, so that the storage engine need not be searched. */
 struct node *committed_find(struct store *s, uint64_t place, struct bytes key,
                             bool *hidden);
-/* Returns the key's uncommitted node in the overlay, or NULL. Sets *hidden to true if the
- * key's committed state is out of date, because such a node exists or a wipe (FLUSHALL)
- * is staged. */
+/* Returns the key's newest uncommitted version (node), or NULL. Sets *hidden to true if
+ * the key's committed state is out of date, because such a version exists or an
+ * uncommitted FLUSHALL has deleted the key. */
 struct node *staged_find(const struct store *s, uint64_t place, struct bytes key,
                          bool *hidden);
 
@@ -392,38 +435,45 @@ struct node *staged_find(const struct store *s, uint64_t place, struct bytes key
  * too large. */
 void grave_on_iteration(struct store *s);
 
-/* ---- the memory of committed nodes: read_cache.c ---- */
-/* Copies a node into the memory of committed nodes and returns the copy. */
+/* ---- the memory of committed key versions (nodes): read_cache.c ---- */
+/* Copies the key version `n` into the store's long-lived memory for committed data, and
+ * returns the copy. */
 struct node *read_cache_put(struct store *s, const struct node *n);
 /* Adds a record that was read from the storage engine to the read cache, if there is
  * space. */
 void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
                          const struct record *r);
-/* Marks a committed node as dead after a newer version has replaced it. */
+/* Marks the committed key version `n` as dead (its memory is reclaimable) after a newer
+ * version has replaced it. */
 void read_cache_die(struct store *s, struct node *n);
-/* Compacts the memory of committed nodes by a few steps. `nodes` is the number of nodes
- * just committed, and the work is proportional to that number. */
+/* Compacts the memory of committed data by a few steps. `nodes` is the number of key
+ * versions just committed, and the work is proportional to that number. */
 void read_cache_on_iteration(struct store *s, uint32_t nodes);
-/* Releases the memory that the frozen memtable needed, after its checkpoint is
- * complete. */
+/* Frees the replaced data that had to stay in memory while a checkpoint was reading it.
+ * Call this after the checkpoint is complete. */
 void read_cache_written(struct store *s);
-/* Discards all committed nodes and their hash index. Their memory is not freed until
- * read_cache_release(), so the caller can still read the nodes. */
+/* Discards all committed key versions (nodes) in memory, and their hash index. Their
+ * memory is not freed until read_cache_release(), so the caller can still read them. */
 void read_cache_forget(struct store *s);
-/* Frees discarded nodes, unless a frozen memtable may still refer to them. */
+/* Frees the memory of discarded key versions, as after read_cache_forget(), unless a
+ * checkpoint in progress may still read them. */
 void read_cache_release(struct store *s);
-/* Returns true if a committed node is in the current memtable (see S9). */
+/* Returns true if the committed key version `n` is in the current memtable, which its log
+ * index determines (S9 in this file). */
 bool read_cache_is_changed(const struct store *s, const struct node *n);
-/* Returns true if a committed node is in the frozen memtable (see S9). */
+/* Returns true if the committed key version `n` is in the frozen memtable, which a
+ * checkpoint is writing. The log index of `n` determines this (S9 in this file). */
 bool read_cache_is_being_written(const struct store *s, const struct node *n);
 
-/* Finishes loading the large values from store_share() that a caller still references,
- * and cancels the other loads. */
+/* Ends all incremental loads of large values that store_share() started. A value whose
+ * buffer a caller still references is loaded completely; the other loads are
+ * cancelled. */
 void fills_free(struct store *s);
 /* Restarts the search for expired keys from the start of the engine's expiry index. */
 void due_reset(struct store *s);
-/* Invalidates the cached entry of the expiry index. Call this after s->reader has moved
- * to a newer commit of the storage engine. */
+/* Makes the search for expired keys reread its current entry from the storage engine's
+ * expiry index. Call this after the read transaction s->reader has moved to a newer
+ * commit. */
 void due_renew(struct store *s);
 /* Moves the cursor in the storage engine's expiry index back, if necessary, so that the
  * search for expired keys finds the expiry times that a checkpoint has just written. */
@@ -435,20 +485,22 @@ void due_unpark(struct store *s);
  * committing a key with that expiry time. */
 void due_add(struct store *s, int64_t deadline_ms);
 
-/* Initializes and returns the store's job. The store must not have a job already. */
+/* Initializes and returns the store's background job. The store must not have a job
+ * already. */
 struct kv_job *job_begin(struct store *s, enum job_kind kind,
                          int (*run)(struct kv_job *job, struct kv_txn *txn));
-/* Frees the frozen memtable, if there is one. */
+/* Frees the frozen memtable (the one set aside for a checkpoint), if there is one. */
 void frozen_drop(struct store *s);
-/* Discards all state in memory. The store then contains exactly the engine's data under
- * `root`. */
+/* Discards all state in memory. The store then contains exactly the checkpoint on disk
+ * that the root record `root` describes. */
 void state_replace(struct store *s, const struct root *root);
 
 /* Handles the end of a job that wrote received snapshot records. */
 void install_done(struct store *s, int error);
 /* Frees the state of a snapshot that is being received. */
 void install_free(struct store *s);
-/* Saves the result of a digest job and ends the job's read transaction. */
+/* Saves the result of the background job that hashed the shard's data (the digest), and
+ * ends the job's read transaction. */
 void digest_done(struct store *s, int error);
 
 /* The snapshot stream is a sequence of records. Integers are little-endian.
@@ -459,6 +511,11 @@ void digest_done(struct store *s, int error);
  *      ITEM    u64 place, u16 length, key suffix, the record as stored in the engine
  *      PIECE   u64 place, u16 length, key suffix, u32 n, piece n of the preceding item
  *      END     u64 keys, u64 system items
+ *
+ * An item is a user key, an internal record (system item) or a B+tree page. `place` is
+ * the item's sort position. The key suffix is the item's key, shortened if long
+ * (suffix_of()), and `length` is the size of that suffix. A value above 1 MB follows its
+ * item in 1 MB pieces.
  *
  * Each checksum is seeded with the previous one (the first with 0), so the last checksum
  * covers the whole stream. Items are sorted by (place, suffix), and pieces by n. */
@@ -477,7 +534,8 @@ struct stream_spot {
      * For STREAM_PIECE (1 MB of a large value), it is the piece's number and bytes. */
     struct bytes rest;
 };
-/* Decodes the body of an ITEM or PIECE record. Returns false if the body is malformed. */
+/* Decodes the body of a STREAM_ITEM or STREAM_PIECE record of a snapshot. Returns false
+ * if the body is malformed. */
 MUST_USE bool stream_spot_decode(struct bytes body, struct stream_spot *out);
 
 /* ---- writing inside a job (disk/batch.c); each function returns 0 or an errno ---- */
@@ -496,10 +554,11 @@ int batch_gen_new(const struct batch *b, uint32_t *gen);
  * delete. `state` says whether `gen` is unused or holds a partly received snapshot. */
 int batch_gen_mark(const struct batch *b, uint32_t gen, enum gen_state state,
                    struct group_id group);
-/* Writes a shard's root record. */
+/* Writes a shard's root record, which describes the shard's last checkpoint. */
 int batch_put_root(const struct batch *b, struct group_id group, const struct root *root);
-/* Writes a node's record to the storage engine, or deletes the record if the node is a
- * deletion marker. Also updates the expiry index and the 1 MB pieces of a large value. */
+/* Writes the in-memory key version `n` to the storage engine, or deletes the key there if
+ * `n` is a deletion marker. Also updates the expiry index and the 1 MB pieces of a large
+ * value. */
 int batch_write_node(const struct batch *b, const struct node *n);
 /* Writes an item of a received snapshot, and its expiry index entry. */
 int batch_put_item(const struct batch *b, const struct stream_spot *item);

@@ -17,17 +17,21 @@ static void verify_overlay(const struct store *s)
         counts_add(&count, n);
         if (n->what == NODE_WIPE || wipes < s->wipes) continue;
         bool hidden;
-        check(staged_find(s, n->place, node_key(n), &hidden) != NULL); /* S1 */
+        /* The map of uncommitted changes (overlay) has every key that was changed after
+         * the last uncommitted FLUSHALL (S1 in store_state.h). */
+        check(staged_find(s, n->place, node_key(n), &hidden) != NULL);
     }
-    check(wipes == s->wipes);                      /* S1 */
-    check(overlay_verify(&s->overlay) <= queued);  /* S1 */
-    check(s->staged - s->committed == queued);     /* S2 */
-    check(count.keys == s->count_newest.keys);     /* S5 */
-    check(count.system == s->count_newest.system); /* S5 */
+    /* The counters and the overlay must match the list of uncommitted changes that the
+     * loop has just counted (S1, S2 and S5 in store_state.h). */
+    check(wipes == s->wipes);
+    check(overlay_verify(&s->overlay) <= queued);
+    check(s->staged - s->committed == queued);
+    check(count.keys == s->count_newest.keys);
+    check(count.system == s->count_newest.system);
 }
 
-/* Checks invariant S8 (store_state.h): s->draft, which is used to undo the newest staged
- * log entry, matches the changes that this entry staged. */
+/* Checks that the undo information in s->draft matches the uncommitted changes of the
+ * newest log entry (S8 in store_state.h). */
 static void verify_draft(const struct store *s)
 {
     const struct draft *d = &s->draft;
@@ -51,8 +55,8 @@ static void verify_draft(const struct store *s)
     }
 }
 
-/* Checks invariants S7 and S9 (store_state.h): no node in the memtable has been replaced,
- * and the hash index points to each of them. */
+/* Checks that every key version in the memtable is its key's newest committed version,
+ * and that the hash index points to it (S7 and S9 in store_state.h). */
 static void verify_table(const struct store *s)
 {
     for (uint32_t i = 0; i < s->memtable->n; i++) {
@@ -72,14 +76,14 @@ static void verify_frozen(const struct store *s)
 
         check(node_change(n).v <= s->frozen_root.index.v);
         if (entry != NULL) check(node_change(index_node(entry)).v >= node_change(n).v);
-        /* This node is not on disk yet, so only a later wipe (FLUSHALL) can have removed
-         * its key from the hash index. */
+        /* A checkpoint is still writing this key version, so it cannot have been evicted.
+         * Only a later FLUSHALL can have removed the key from the hash index. */
         if (entry == NULL) check(s->memtable->wiped);
     }
 }
 
-/* Checks invariant S11 (store_state.h): the free lists contain only dead nodes, which are
- * those that a newer version has replaced. */
+/* Checks that the free lists contain only key versions that a newer version has replaced
+ * (S11 in store_state.h). */
 static void verify_spares(const struct store *s)
 {
     for (uint32_t kind = 0; s->kept.spares.of != NULL && kind < SPARE_KINDS; kind++) {
@@ -126,7 +130,11 @@ void store_verify(const struct store *s)
     verify_spares(s);
     verify_engine(s);
     if (s->frozen != NULL) verify_frozen(s);
-    if (s->job.kind == JOB_CHECKPOINT) check(s->job.frozen == s->frozen); /* S3 */
-    if (s->job.kind == JOB_NONE) check(s->job.reader == NULL);            /* S3 */
-    check((s->root.gen != 0) || (s->root.keys == 0));                     /* S4 */
+    /* The frozen memtable stays the same while a checkpoint job writes it, and a finished
+     * job has no read transaction (S3 in store_state.h). */
+    if (s->job.kind == JOB_CHECKPOINT) check(s->job.frozen == s->frozen);
+    if (s->job.kind == JOB_NONE) check(s->job.reader == NULL);
+    /* A shard that has no data in the storage engine (generation 0) counts no keys there
+     * (S4 in store_state.h). */
+    check((s->root.gen != 0) || (s->root.keys == 0));
 }

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Iterates over a store's keys. A walk merges four layers: the overlay (uncommitted
- * changes), the memtable, the frozen memtable and the storage engine. Keys are ordered by
- * place (hash slot, then key hash), and then by their bytes. If several layers contain a
- * key, the newest layer wins. */
+/* Iterates over a store's keys. An iteration (walk) merges four layers: the overlay
+ * (uncommitted changes), the memtable, the frozen memtable that a checkpoint is writing,
+ * and the storage engine. Keys are ordered by hash slot, then by key hash, and then by
+ * their bytes. If several layers contain a key, the newest layer wins. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -12,19 +12,28 @@ struct layer {
     bool live;
     uint64_t place;
     struct bytes suffix;
-    const struct node *node; /* The current node, or NULL in the storage engine layer. */
-    struct bytes record;     /* The current record, in the storage engine layer. */
-    /* The memtable being walked, or NULL in the overlay layer. */
+    /* The iterator's current in-memory key version, or NULL if this struct iterates over
+     * the storage engine. */
+    const struct node *node;
+    /* The iterator's current record, if this struct iterates over the storage engine. */
+    struct bytes record;
+    /* The memtable that this struct iterates over, or NULL if it iterates over the
+     * uncommitted changes (overlay). */
     const struct memtable *memtable;
-    struct runs_walk order; /* The iterator of a memtable layer. */
-    struct omap_walk rest;  /* The iterator of the overlay layer. */
+    /* The position in `memtable`, if this struct iterates over a memtable. */
+    struct runs_walk order;
+    /* The position in the uncommitted changes (overlay), if this struct iterates over
+     * those. */
+    struct omap_walk rest;
     uint8_t room[SUFFIX_MAX];
 };
 
 struct merge {
     struct store *s;
     uint32_t layers;
-    struct layer layer[LAYERS_MAX]; /* The layers, newest first. */
+    /* One iterator for each source of keys, newest first: uncommitted changes, memtable,
+     * frozen memtable, storage engine. */
+    struct layer layer[LAYERS_MAX];
 };
 
 static void show_node(struct layer *l, const struct node *n)
@@ -109,8 +118,9 @@ static void add_engine(struct merge *m, uint64_t from)
 
 static void merge_from(struct merge *m, struct store *s, uint64_t from)
 {
-    /* A wipe (FLUSHALL) hides the user keys of all older layers, but not system items
-     * such as locks. A walk over system items therefore needs every layer. */
+    /* FLUSHALL deletes the user keys in all older layers (memtables and storage engine),
+     * so a walk over user keys can omit those layers. System items such as locks survive
+     * FLUSHALL, so a walk over them needs every layer. */
     const bool system = key_place_is_system((struct key_place){from});
 
     m->s = s;
@@ -144,8 +154,8 @@ static struct layer *least(struct merge *m)
     return best;
 }
 
-/* Advances every layer past the current key of `best`. `best` advances last, because the
- * other layers are compared with it. */
+/* Advances each of the merged iterators past the current key of the iterator `best`.
+ * `best` advances last, because the others are compared with it. */
 static void pass(struct merge *m, struct layer *best)
 {
     for (uint32_t i = 0; i < m->layers; i++) {
@@ -191,8 +201,9 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
     merge_from(&m, s, from.v);
     for (struct layer *l; (l = least(&m)) != NULL; pass(&m, l)) {
         if (key_place_kind((struct key_place){l->place}) != key_place_kind(from))
-            /* A walk stays within one kind of item: user keys, system items or collection
-             * pages. */
+            /* User keys, internal records (system items) and B+tree pages occupy separate
+             * ranges of the sort order. An iteration stays in the range where it
+             * started. */
             return false;
         if (!is_there(l, marks)) continue;
         if (!begun) first = l->place;

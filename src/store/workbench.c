@@ -7,8 +7,8 @@
 
 struct workbench {
     struct mem *mem;
-    /* The storage engine under `store`. It stays empty, because a workbench never commits
-     * its changes. */
+    /* The storage engine under `store`. It stays empty, because this temporary store
+     * never commits its changes. */
     struct kv_memory *engine;
     struct store *store;
     struct wall now;
@@ -86,7 +86,7 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
 }
 
 /* Refuses access to a key that the command's arguments do not name, because such a key
- * was not copied to the workbench. */
+ * was not copied into this temporary store. */
 static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx;

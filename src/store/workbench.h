@@ -13,13 +13,14 @@
 
 struct workbench;
 
-/* Creates an empty workbench. Its commands see `now` as the current time. */
+/* Creates an empty workbench (a temporary store outside any shard). Its commands see
+ * `now` as the current time. */
 struct workbench *workbench_new(struct mem *mem, struct wall now);
-/* Frees the workbench and all its data. */
+/* Frees the temporary store `w` and all its data. */
 void workbench_free(struct workbench *w);
-/* Executes a command on the workbench and writes the result to `reply`. */
+/* Executes a command on the temporary store `w` and writes the result to `reply`. */
 void workbench_run(struct workbench *w, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *reply);
-/* Returns the number of effects (state changes) that commands have produced on this
- * workbench, which is about one per element written. */
+/* Returns the number of effects (state changes) that commands have produced in the
+ * temporary store `w`, which is about one per element written. */
 uint64_t workbench_effects(const struct workbench *w);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes records to the storage engine inside a job's transaction. This code runs on the
- * job thread and does not allocate memory. */
+/* Writes records to the storage engine inside a background job's transaction. This code
+ * runs on the background thread and does not allocate memory. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -150,7 +150,9 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
         memcpy(record, value.at, value.len);
         ekey_data(&to, b->gen, at.place, at.suffix);
         memcpy(from.at, key.at, key.len);
-        from.at[key.len] = 0; /* Appending 0 gives the smallest greater key. */
+        /* Appending a 0 byte gives the next possible key, so the next seek starts after
+         * this one. */
+        from.at[key.len] = 0;
         from.len = (uint32_t)key.len + 1;
         rc = b->ops->put(b->txn, ekey_bytes(&to), (struct bytes){record, value.len});
     }

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The background jobs that write a checkpoint, sweep dead generations, drop a shard and
- * replace one store with another. store/store.h defines the terms. */
+/* The background jobs that write a checkpoint, delete (sweep) obsolete data from the
+ * storage engine, drop a shard and replace one store with another. store/store.h defines
+ * the terms. */
 #include "base/check.h"
 #include "store/store_state.h"
 
-/* Maximum number of obsolete storage engine keys that one sweep job deletes. This many
- * take a few milliseconds. */
+/* Maximum number of obsolete storage engine keys that one background cleanup (sweep) job
+ * deletes. Deleting this many keys takes a few milliseconds. */
 enum { SWEEP_STEPS = 4096 };
 
 bool store_busy(const struct store *s)
@@ -16,7 +17,8 @@ bool store_busy(const struct store *s)
 struct kv_job *job_begin(struct store *s, enum job_kind kind,
                          int (*run)(struct kv_job *job, struct kv_txn *txn))
 {
-    check(!store_busy(s)); /* S3 */
+    /* A store has at most one background job at a time (S3 in store_state.h). */
+    check(!store_busy(s));
 
     root_free(&s->job.root, s->config.mem);
     root_free(&s->job.before, s->config.mem);
@@ -55,17 +57,19 @@ static int checkpoint_gen(struct job *job, struct batch *b)
     return rc;
 }
 
-/* Returns true if the current part of a multi-part checkpoint should end before the item
- * at the sort position `place`. A part ends only before a user key. System items and
- * collection pages must be written in the last part, which records the checkpoint's log
- * index. Otherwise a restart could find some of them newer than the recorded index. */
+/* A large checkpoint is written in several transactions (parts). Returns true if the
+ * current part should end before the item at the sort position `place`. A part ends only
+ * before a user key. Internal records (system items) and B+tree pages must be written in
+ * the last part, which records the checkpoint's log index. Otherwise a restart could find
+ * some of them newer than the recorded index. */
 static bool is_enough(const struct job *job, uint32_t written, uint64_t place)
 {
     return job->keys_max > 0 && written >= job->keys_max &&
            key_place_kind((struct key_place){place}) == PLACE_KEY;
 }
 
-/* Writes the nodes that a multi-part checkpoint has deferred to its last part. */
+/* Writes the key versions with the `late` flag, such as collection records. A checkpoint
+ * that uses several transactions defers these to its last transaction. */
 static int write_late(const struct job *job, const struct batch *b)
 {
     struct memtable_march march = memtable_march_from(job->frozen, 0);
@@ -123,9 +127,9 @@ bool store_is_frozen(const struct store *s)
     return s->frozen != NULL;
 }
 
-/* The first checkpoint of a shard, and the first after a wipe (FLUSHALL), are never split
- * into parts. They write under a new key prefix (generation), which is invisible until
- * complete and requires no copying of existing storage engine pages. */
+/* The first checkpoint of a shard, and the first after FLUSHALL, always use a single
+ * transaction. They write under a new key prefix (generation), so the storage engine need
+ * not copy existing pages, which is the cost that several transactions would limit. */
 bool store_wants_parts(const struct store *s)
 {
     return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 &&
@@ -320,7 +324,8 @@ struct kv_job *store_take_place(struct store *s, const struct store *old)
 
 static void checkpoint_done(struct store *s, int error)
 {
-    if (error != 0) return; /* Keep the frozen memtable for the next attempt. */
+    /* If the checkpoint failed, keep its memtable (s->frozen) for the next attempt. */
+    if (error != 0) return;
     if (s->job.next != 0) {
         s->frozen_next = s->job.next;
         root_copy(&s->root, s->config.mem, &s->job.before);

@@ -17,25 +17,30 @@ struct store_export {
     struct backup_writer writer;
     struct group_id group;
     enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } at;
-    /* Engine key of the current item. Its length is 0 before the first item. */
+    /* Storage engine key of the item being exported. Its length is 0 before the first
+     * item. */
     struct ekey key;
-    /* AT_VALUE: the value's length, and the bytes written so far. */
+    /* In the state AT_VALUE: the length of the large value being exported, and the bytes
+     * written so far. */
     uint64_t length, given;
-    /* The encoder of the current collection. In use while `dumps` or `chunks` is set. */
+    /* Reads the B+tree of the current key, which is a collection (`dumps` is set) or a
+     * long string (`chunks` is set). */
     struct dump_out dump;
     bool dumps;
-    /* The value is a long string, read from the tree that `dump` has open. */
+    /* The current value is a long string that is stored in chunks in a B+tree. `dump` has
+     * that tree open. */
     bool chunks;
 
     struct cells *cells; /* The CRDT decoder in MODE multi, else NULL. */
-    /* MODE multi: the current key's values, latest last, if its record is not a plain
-     * single value. */
+    /* MODE multi: the concurrent values of the key being exported, latest last. Unused if
+     * the key's record holds a single plain value. */
     const struct version **values;
     uint32_t n_values, next, values_cap;
     int64_t until_ms; /* The expiry time of the key that `values` belongs to. */
-    /* A constructed version that holds a counter's total or a merged value. */
+    /* MODE multi: a value that is computed for the backup instead of read from disk. It
+     * is a counter's total, or the result of merging a key's concurrent values. */
     struct version count;
-    struct buf sum; /* The buffer for the value of `count`. */
+    struct buf sum; /* The buffer that holds the bytes of count.value. */
 };
 
 void store_export_take_cells(struct store_export *x, struct cells **cells)
@@ -105,13 +110,14 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
     }
     if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
     check(data_key_decode(*key, &at));
-    /* Stop after the user keys. The system items and pages that follow are not exported
-     * as keys. */
+    /* Stop after the user keys. The internal records (system items) and B+tree pages that
+     * sort after them are not exported as keys. */
     return key_place_kind((struct key_place){at.place}) == PLACE_KEY;
 }
 
-/* Decodes a record. For a MODE multi CRDT collection, the result describes the collection
- * that clients see, if there is one. */
+/* Decodes a stored record. In MODE multi, the record may hold CRDT state for several data
+ * types at once. If clients see the key as a hash, set, sorted set or list, *r then
+ * describes that visible value instead of the CRDT state. */
 static void decode(const struct store_export *x, struct bytes value, struct record *r)
 {
     check(record_decode(value, r));
@@ -125,7 +131,7 @@ static void decode(const struct store_export *x, struct bytes value, struct reco
     r->length = item.value.len;
 }
 
-/* Reads and decodes the record of the current item, x->key. */
+/* Reads and decodes the stored record of the key being exported, x->key. */
 static void read_record(const struct store_export *x, struct data_key *at,
                         struct record *out)
 {
@@ -157,8 +163,9 @@ static void unpack(struct store_export *x)
     }
     if (!shown.counts) x->n_values = reg_alive(&c->cell.reg, c->from_ms, x->values);
     if (!shown.counts && shown.value->rule.len == 0) return;
-    /* A restored key has no merge rule that could combine its concurrent values, so the
-     * backup stores the result of combining them. */
+    /* This key has a merge rule that combines its concurrent values, or is a counter. A
+     * key restored from a backup has no merge rule, so the backup stores the combined
+     * value. */
     x->count.value = merged_value(&c->cell, &shown, ITEM_STRING, c->from_ms, &x->sum);
     if (!shown.counts && !merged_loses_nothing(&c->cell.reg, c->from_ms)) {
         x->count.dot = shown.value->dot;
@@ -212,7 +219,8 @@ static struct bytes value_run(const struct store_export *x, uint64_t from)
 
 static_assert(STORE_PIECE_BYTES % BACKUP_PIECE_BYTES == 0, "a piece lies in one run");
 
-/* Writes a KEY record for the current key and its next value. */
+/* Appends a KEY record to the backup stream for the current key. A MODE multi key with
+ * several concurrent values gets one record per call, each with the next value. */
 static void put_key(struct store_export *x, struct buf *out, const struct record *r)
 {
     const bool packed = x->next < x->n_values;
@@ -228,7 +236,8 @@ static void put_key(struct store_export *x, struct buf *out, const struct record
                    x->at == AT_VALUE ? (struct bytes){NULL, 0} : value);
 }
 
-/* Writes the next part of the current collection. Returns false if no part is left. */
+/* A large collection is exported in several parts, each a complete DUMP payload. Writes
+ * the next part to the backup stream. Returns false if no part is left. */
 static bool put_dump(struct store_export *x, struct buf *out)
 {
     const struct backup_key_part part = {x->dump.done, x->dump.all};
@@ -299,7 +308,9 @@ static void put_next(struct store_export *x, struct buf *out)
         put_chunks(x, out, &r);
     } else if (item_has_fields(r.type)) {
         dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
-        check(put_dump(x, out)); /* Every collection has at least one part. */
+        /* A collection is exported in one or more parts, so the first put_dump() call
+         * always writes one. */
+        check(put_dump(x, out));
     } else if (x->n_values > 1) {
         backup_put_beside(&x->writer, out, x->n_values);
     } else {

@@ -15,8 +15,9 @@
 
 struct store_export;
 
-/* Opens an export. Returns NULL if the shard has no checkpoint, a checkpoint is partly
- * written, or the storage engine has too many open read transactions. */
+/* Opens an export, which reads the group's last checkpoint as a backup stream. Returns
+ * NULL if the shard has no checkpoint, a checkpoint is partly written, or the storage
+ * engine has too many open read transactions. */
 struct store_export *store_export_open(struct mem *mem, struct kv kv,
                                        struct group_id group);
 /* Transfers ownership of *cells, the CRDT decoder of a MODE multi shard, to the export,
@@ -29,7 +30,8 @@ void store_export_close(struct store_export *x);
 struct store_base store_export_base(const struct store_export *x);
 /* Returns the number of keys in the exported checkpoint. */
 uint64_t store_export_keys(const struct store_export *x);
-/* Appends the next complete records, at most `bytes_max` bytes. `bytes_max` must be at
- * least BACKUP_RECORD_MAX. Returns false if nothing was left to append. */
+/* Appends the next complete records of the backup stream to `out`, at most `bytes_max`
+ * bytes. `bytes_max` must be at least BACKUP_RECORD_MAX. Returns false if nothing was
+ * left to append. */
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max,
                                 struct buf *out);

@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes a stored collection in the DUMP format, part by part. See export_dump.h. */
+/* Encodes a stored collection in Redis' DUMP format for a backup. A large collection is
+ * split into several DUMP payloads (parts). See export_dump.h. */
 #include "store/disk/export_dump.h"
 
 #include "base/check.h"
 #include "data/backup_format.h"
 #include "data/collection/hash_order.h"
 
-/* elements_part() measures a part by visiting elements in B+tree order, but a small hash
- * is written in insertion order. The two orders select the same elements only because
- * such a hash always fits into a single part. */
+/* A backup splits a large collection into several DUMP payloads (parts). elements_part()
+ * measures a part by visiting elements in B+tree order, but a small hash is written in
+ * insertion order. The two orders select the same elements only because such a hash
+ * always fits into a single part. */
 static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)BACKUP_PART_ELEMENTS &&
                   HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < BACKUP_PIECE_BYTES,
               "an ordered hash fits into one part");
@@ -74,9 +76,9 @@ void dump_out_close(struct dump_out *d)
     buf_free(&d->run);
 }
 
-/* Chooses the elements of the next part, writes the part's header, and returns the
- * elements' encoded size. This extra pass is needed because a backup stores the length
- * before the data. */
+/* Chooses the collection's elements for the next DUMP payload (part), writes that
+ * payload's header, and returns the elements' encoded size. This extra pass is needed
+ * because a backup stores the length before the data. */
 static uint64_t elements_part(struct dump_out *d)
 {
     struct tree_walk ahead;
@@ -115,8 +117,8 @@ bool dump_out_part(struct dump_out *d, uint64_t *length)
     return true;
 }
 
-/* Copies the next piece of a value to d->run. A value can have 512 MB, so it is not
- * copied at once. */
+/* Copies at most 1 MB more of the value d->large to the output buffer d->run. A value can
+ * have 512 MB, so it is not copied in one step. */
 static void put_large(struct dump_out *d)
 {
     const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len

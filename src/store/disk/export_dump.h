@@ -27,13 +27,17 @@ struct dump_out {
      * its trailer. */
     struct buf made;
     uint64_t all;
-    uint64_t done;  /* Number of elements in the current part and all earlier parts. */
-    uint64_t left;  /* Number of elements of the current part that are not yet encoded. */
-    struct buf run; /* Encoded bytes that are not yet returned. */
+    /* Number of the collection's elements in the current DUMP payload (part) and all
+     * earlier ones. */
+    uint64_t done;
+    /* Number of elements of the current DUMP payload (part) that are not yet encoded. */
+    uint64_t left;
+    struct buf run; /* Encoded bytes that dump_out_read() has not yet returned. */
     uint64_t crc;
     bool ended;
-    /* The bytes that are being copied to `run`: either the content of `made` or an
-     * element's value. large.len is the number of bytes still to copy. */
+    /* The bytes that are being copied to the output buffer `run`: either the payload
+     * header in `made` or an element's value. large.len is the number of bytes still to
+     * copy. */
     struct bytes large;
     /* `large_page` is the page number under which the value `large` is stored; it is used
      * if large.at is NULL because the value is not in memory. `large_at` is the offset of
@@ -51,5 +55,6 @@ void dump_out_close(struct dump_out *d);
 /* Starts the next part of the collection and sets *length to the part's size in bytes.
  * Each part is a complete DUMP payload. Returns false after the last part. */
 bool dump_out_part(struct dump_out *d, uint64_t *length);
-/* Appends the next `len` bytes of the current part to `out`. */
+/* Appends the next `len` bytes of the DUMP payload that dump_out_part() started to
+ * `out`. */
 void dump_out_read(struct dump_out *d, uint64_t len, struct buf *out);

@@ -60,7 +60,8 @@ struct block *store_share(struct store *s, struct bytes key, const struct item *
     f->suffix_len = (uint32_t)suffix.len;
     if (suffix.len > 0) memcpy(f->suffix, suffix.at, suffix.len);
     const bool same = shows_same(s, reader, f, item);
-    /* Reserve the full size now, so that the bytes never move. */
+    /* Reserve the value's full size now, so that the buffer is not reallocated while it
+     * is being filled. */
     if (same) buf_reserve(&bytes, f->length);
     f->block = block_take(&bytes);
     f->next = s->fills;

@@ -14,8 +14,8 @@ static void drop_taken(struct store *s)
     buf_free(&s->taken.records);
 }
 
-/* Resets the install state. Records that a running job is writing (s->taken) are kept
- * until that job is done. */
+/* Resets the state of the snapshot being received. Records that a running background job
+ * is writing (s->taken) are kept until that job is done. */
 static void clear(struct store *s)
 {
     struct buf in = s->install.in, last = s->install.last;
@@ -30,7 +30,9 @@ static void clear(struct store *s)
 void install_free(struct store *s)
 {
     clear(s);
-    /* The store is being freed, so a pending job will never read these records. */
+    /* clear() keeps the received snapshot records if a background job is queued to write
+     * them. The store is being freed, so that job will never run; free the records
+     * too. */
     drop_taken(s);
 }
 
@@ -73,8 +75,9 @@ static bool is_after_last(const struct install *in, const struct stream_spot *at
     return at->place == in->place && bytes_compare(at->suffix, buf_bytes(&in->last)) > 0;
 }
 
-/* Returns true if `place` is the correct sort position for `key`, and the record is valid
- * for that kind of item: user key, system item or collection page. */
+/* Returns true if `place` is the correct sort position for `key`, and the record `r` is
+ * valid for what that position denotes: a user key, an internal record (system item) or a
+ * B+tree page of a collection. */
 static bool is_placed(uint64_t place, struct bytes key, const struct record *r)
 {
     switch (key_place_kind((struct key_place){place})) {
@@ -160,8 +163,8 @@ static bool take_record(struct install *in, struct bytes body)
     }
 }
 
-/* Validates the next record and returns false if the record is invalid. Sets *more to
- * false if the record has not arrived completely. */
+/* Validates the next record of the received snapshot and returns false if the record is
+ * invalid. Sets *more to false if the record has not arrived completely. */
 static bool check_next(struct install *in, bool *more)
 {
     const uint8_t *at = in->in.at + in->checked;

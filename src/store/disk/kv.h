@@ -64,7 +64,9 @@ struct kv {
 struct kv_job {
     /* Does the work. Returns 0 to commit, or an errno to roll back. */
     int (*run)(struct kv_job *job, struct kv_txn *txn);
-    bool writes; /* False for a read-only job, such as a digest; `txn` is then NULL. */
+    /* False for a read-only job, such as hashing a shard's data. run() then receives NULL
+     * as its transaction. */
+    bool writes;
     const struct kv_ops *ops;
     uint64_t id; /* Assigned by the server, and reported back when the job is done. */
 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the storage engine's keys, item records and root records. See
- * record.h. */
+/* Encodes and decodes the storage engine's keys, the records of stored items, and each
+ * shard's root record (its checkpoint metadata). See record.h. */
 #include "store/disk/record.h"
 
 #include <string.h>
@@ -163,9 +163,9 @@ int64_t record_due_ms(const struct record *r)
                                 : r->deadline_ms;
 }
 
-/* The reference-counted bytes of store_base.extra. The bytes never change, so the
- * background job thread may read them. Only the event loop changes the reference count,
- * `roots`. */
+/* A reference-counted copy of store_base.extra, the opaque metadata that a shard saves
+ * with each checkpoint. The bytes never change, so the background job thread may read
+ * them. Only the event loop changes the reference count, `roots`. */
 struct extra {
     uint32_t roots;
     uint32_t len;

@@ -1,18 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Encodes and decodes the keys and values in the storage engine. store/store.h has the
- * key layouts and defines the terms. An "ekey" is an engine key. A "suffix" is an item's
- * key as it appears at the end of an engine key. The values are:
+ * key layouts and defines the terms. An "ekey" is a storage engine key. A "suffix" is an
+ * item's key as it appears at the end of an ekey. A "generation" is a number that
+ * prefixes all ekeys of a shard's data.
+ *
+ * The values are a shard's root record (its checkpoint metadata), an item's record, the
+ * generation counter, and an entry of the list of generations to delete:
  *
  *    root       u8 format 1, u64 index, u64 term, u32 generation, u64 keys,
- *               u64 system items, blob extra.
+ *               u64 system items, blob extra (opaque metadata of the shard).
  *               Format 2 appends the u64 index and u64 term of a partly written
  *               checkpoint.
- *    record     u8 type, u8 flags, i64 deadline, u64 change (last write's index),
- *               with LONG_KEY: blob key,
- *               with META: blob meta (not empty; replication metadata),
- *               with PIECES: u64 length; otherwise the value's bytes
+ *    record     u8 type, u8 flags, i64 expiry time, u64 log index of the last write,
+ *               with flag LONG_KEY: blob key,
+ *               with flag META: blob meta (not empty; replication metadata),
+ *               with flag PIECES: u64 length; otherwise the value's bytes
  *    'G'        u32 next generation
- *    'G' u32be  u8 enum gen_state, u32 group that owned the generation to be swept
+ *    'G' u32be  u8 enum gen_state, u32 group that owned the generation to be deleted
  *
  * A record without META has the format of version 0.1.0. Integers are little-endian in
  * values and big-endian in keys. On invalid input, the decoders return false and leave
@@ -26,8 +30,9 @@ enum {
     /* Maximum length of a user key inside a storage engine key. A key longer than
      * STORE_KEY_INLINE is truncated and followed by its 16-byte hash. */
     SUFFIX_MAX = STORE_KEY_INLINE + 16,
-    /* Limit for store_base.extra. A membership of 512 servers takes 2.6 KB. A MODE multi
-     * replica's view of 32 other replicas takes about 16 KB. */
+    /* Size limit for store_base.extra, the metadata that a shard saves with each
+     * checkpoint. A member list of 512 servers takes 2.6 KB. A MODE multi replica's state
+     * about 32 other replicas takes about 16 KB. */
     EXTRA_MAX = 65536,
     ROOT_MAX = 1 + 8 + 8 + 4 + 8 + 8 + 3 + EXTRA_MAX + 8 + 8,
     RECORD_HEAD = 18,
@@ -40,7 +45,7 @@ struct ekey {
     uint8_t at[KV_KEY_MAX];
 };
 
-/* Returns an engine key as bytes. */
+/* Returns the storage engine key `k` as bytes. */
 static inline struct bytes ekey_bytes(const struct ekey *k)
 {
     return (struct bytes){k->at, k->len};
@@ -51,7 +56,8 @@ static inline struct bytes ekey_bytes(const struct ekey *k)
  * hash, in the buffer `room`. */
 struct bytes suffix_of(struct bytes key, uint8_t room[SUFFIX_MAX]);
 
-/* Builds the storage engine key of a shard's root record. */
+/* Builds the storage engine key of a shard's root record, which describes the shard's
+ * last checkpoint. */
 void ekey_root(struct ekey *k, struct group_id group);
 /* Builds the storage engine key of the counter from which generations (per-shard key
  * prefixes) are allocated. */
@@ -98,10 +104,13 @@ struct record {
     uint8_t flags;
     int64_t deadline_ms;
     struct log_index change;
-    struct bytes key;   /* The whole key, if RECORD_LONG_KEY is set. */
-    struct bytes meta;  /* The replication metadata, if RECORD_META is set. */
-    struct bytes value; /* The value, unless RECORD_PIECES is set. */
-    uint64_t length;    /* Length of the value, whether or not it is stored in pieces. */
+    struct bytes key;  /* The whole key, if RECORD_LONG_KEY is set. */
+    struct bytes meta; /* The replication metadata, if RECORD_META is set. */
+    /* The value. Empty if RECORD_PIECES is set, which means that the value is above 1 MB
+     * and stored separately. */
+    struct bytes value;
+    /* Length of the value, even if the value is stored separately in 1 MB pieces. */
+    uint64_t length;
 };
 
 /* Decodes an item's record. Returns false if the record is malformed. */
@@ -132,27 +141,33 @@ struct root {
     /* The shard's generation, a number that prefixes all its keys in the storage engine.
      * 0 if the engine holds nothing of the shard. */
     uint32_t gen;
-    uint64_t keys, system; /* Number of user keys and of system items. */
+    /* Number of user keys and of system items (internal records such as locks). */
+    uint64_t keys, system;
     /* Log index and term of a multi-part checkpoint that is only partly written, or 0. If
      * set, the stored values of some keys are already newer than `index`. */
     struct log_index towards;
     struct term towards_term;
-    /* The bytes of store_base.extra. Copies of a root share them by reference count. */
+    /* Opaque metadata that the shard saves with the checkpoint (store_base.extra). Copies
+     * of this struct share the bytes by reference count. */
     struct extra *extra;
 };
 
-/* Sets the root's index, term and extra bytes from `base`. */
+/* Copies a checkpoint's log index, term and opaque metadata (`extra`) from `base` into
+ * the root record. */
 void root_set_base(struct root *root, struct mem *mem, const struct store_base *base);
 /* Replaces *to with a copy of *from. */
 void root_copy(struct root *to, struct mem *mem, const struct root *from);
-/* Releases the root's extra bytes and zeroes the root. */
+/* Releases the root record's reference to its opaque metadata (`extra`), and zeroes the
+ * struct. */
 void root_free(struct root *root, struct mem *mem);
-/* Returns the root's index, term and extra bytes. */
+/* Returns the log index, term and opaque metadata (`extra`) of the checkpoint that `root`
+ * describes. */
 struct store_base root_base(const struct root *root);
-/* Encodes a root record and returns its length. */
+/* Encodes a root record (a shard's checkpoint metadata) and returns its length. */
 size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX]);
-/* Decodes a root record, and returns false if it is malformed. *out must be a valid root
- * or all zeros, because its old extra bytes are released. */
+/* Decodes a root record (a shard's checkpoint metadata), and returns false if it is
+ * malformed. *out must be valid or all zeros on entry, because the old out->extra is
+ * released. */
 MUST_USE bool root_decode(struct bytes in, struct mem *mem, struct root *out);
 
 enum gen_state {

@@ -21,8 +21,11 @@ struct store_snapshot {
     uint64_t chain;
     struct counts counts;
     enum { AT_HEAD = 0, AT_ITEM, AT_PIECE, AT_END } at;
-    struct ekey item; /* Engine key of the item that was encoded last. */
-    uint64_t length;  /* AT_PIECE: length of the item's value. */
+    /* Storage engine key of the item that was last written to the snapshot stream. */
+    struct ekey item;
+    /* In the state AT_PIECE: total length of the large value that is being sent in 1 MB
+     * pieces. */
+    uint64_t length;
     /* In the state AT_PIECE: the number of the large value's next 1 MB piece. */
     uint32_t piece;
 };
@@ -191,8 +194,8 @@ static void cut_window(struct store_snapshot *snap, uint64_t offset, size_t byte
     snap->window_at = keep;
 }
 
-/* The offset may come from a peer. An offset outside the buffered window therefore
- * returns no bytes instead of failing a check. */
+/* The offset may come from another server and be invalid. For an offset outside the
+ * buffered part of the stream (`window`), return no bytes instead of aborting. */
 void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t bytes_max,
                          struct buf *out, bool *end)
 {

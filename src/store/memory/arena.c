@@ -11,7 +11,9 @@ struct chunk {
     /* Capacity and used bytes. The largest allocation, a value with its key, is below 1
      * GB. */
     uint32_t cap, used;
-    struct chunk *next, *prev; /* The pool of free chunks uses only `next`. */
+    /* Neighbours in the arena's list of chunks. In the pool of free chunks, only `next`
+     * is used. */
+    struct chunk *next, *prev;
     /* The numbers that the caller passed to arena_alloc() for the first and the last
      * allocation in this chunk. `last` is 0 in an empty chunk. */
     uint64_t first, last;
@@ -53,10 +55,11 @@ void grave_empty(struct grave *g, uint32_t chunks_max)
     }
 }
 
-/* Returns a chunk with at least `need` bytes. A chunk from the free pool is reused only
- * if it is no larger than a new chunk would be, unless a->passing is set. The reason is
- * that a memtable's size includes its chunks: with a large chunk, an empty memtable would
- * look big and keep triggering checkpoints. */
+/* Returns a memory chunk with at least `need` bytes. A chunk from the free pool is reused
+ * only if it is no larger than a new chunk would be. The reason is that a memtable's size
+ * includes its chunks: with a large chunk, an empty memtable would look big and keep
+ * triggering checkpoints. An arena that is emptied frequently (a->passing) may reuse
+ * larger chunks. */
 static struct chunk *chunk_new(struct arena *a, size_t need)
 {
     struct grave *g = a->grave;
@@ -194,7 +197,9 @@ void arena_give_oldest(struct arena *a, struct arena *to)
 
     chunk->next = NULL;
     chunk->prev = to->tail;
-    chunk->last = 0; /* Allocation numbers have no meaning in the other arena. */
+    /* The numbers that label this chunk's allocations (see arena_alloc()) have no meaning
+     * in the arena `to`, so reset the highest one. */
+    chunk->last = 0;
     append(to, chunk);
     to->bytes += chunk->cap;
 }

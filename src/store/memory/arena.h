@@ -31,17 +31,19 @@ struct held {
     struct held *next, *prev;
     struct block *block;
     uint64_t number;
-    /* The block's size as counted in arena.bytes. The block itself may still grow. */
+    /* The size of `block` when the reference was taken, which is the amount counted in
+     * arena.bytes. The block itself may still grow. */
     uint64_t bytes;
 };
 
 struct arena {
     struct grave *grave;
     struct chunk *head, *tail;
-    /* The references to blocks that this arena holds, in the order of their allocation
-     * numbers. */
+    /* The references to shared buffers (blocks) that this arena holds, in the order of
+     * the allocations that they belong to. */
     struct held *held, *held_last;
-    /* Total size of the arena's chunks, used or not, and of its held blocks. */
+    /* Total size of the arena's chunks, used or not, and of the shared buffers (blocks)
+     * that the arena references. */
     uint64_t bytes;
     /* The arena is emptied frequently, so it may reuse free chunks that are larger than
      * it needs. */
@@ -73,17 +75,19 @@ void arena_seal(struct arena *a);
 struct bytes arena_oldest(const struct arena *a);
 /* Moves the oldest chunk to the arena `to`. */
 void arena_give_oldest(struct arena *a, struct arena *to);
-/* Moves a held block reference to the arena `to`. */
+/* Moves `held`, the arena's reference to a shared buffer (block), to the arena `to`. */
 void arena_give_held(struct arena *a, struct held *held, struct arena *to);
-/* Moves all chunks and block references to the arena `to`. */
+/* Moves all memory chunks, and all references to shared buffers (blocks), to the arena
+ * `to`. */
 void arena_give_all(struct arena *a, struct arena *to);
 /* Releases all allocations, but keeps one chunk for future ones. */
 void arena_rewind(struct arena *a);
-/* Releases the allocations whose numbers are <= `upto`. */
+/* Releases the allocations for which the `number` passed to arena_alloc() was <=
+ * `upto`. */
 void arena_release(struct arena *a, uint64_t upto);
 /* Releases the allocation at `from` and all later ones, so that their space is reused.
- * `last` is the number of the last allocation to keep. The cost is proportional to what
- * is released. */
+ * `last` is the `number` that was passed to arena_alloc() for the last allocation to
+ * keep. The cost is proportional to what is released. */
 void arena_rollback(struct arena *a, const void *from, uint64_t last);
 /* Releases all allocations and chunks. */
 void arena_release_all(struct arena *a);
@@ -98,7 +102,9 @@ struct arena_mem {
     struct arena arena;
     void *free; /* Free list of ARENA_CELL-sized allocations. */
 };
-enum { ARENA_CELL = 512 }; /* The size of a node of struct omap. */
+/* The size of one B+tree node of an ordered map (base/omap.h). struct arena_mem reuses
+ * freed allocations of this size. */
+enum { ARENA_CELL = 512 };
 
 /* Initializes an arena allocator. `m` must not move afterwards. */
 void arena_mem_init(struct arena_mem *m, struct grave *grave);

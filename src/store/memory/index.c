@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The hash index of committed nodes. index.h describes the structure and defines "set"
- * and "tag". */
+/* The hash index from a key to its newest committed version (node) in memory. index.h
+ * describes the structure and defines "set" and "tag". */
 #include "store/memory/index.h"
 
 #include <string.h>
@@ -13,12 +13,12 @@ enum {
     FULL_WAYS = 6,
     TAG_SHIFT = 48,
     TAG_BITS = 64 - TAG_SHIFT,
-    /* Each entry stores 16 bits of its hash (the tag), starting at this bit. Once there
-     * are more than 2^TAG_FROM buckets, splitting a bucket can use the tags and need not
-     * read the nodes. */
+    /* Each entry stores 16 bits of its key's hash (the tag), starting at this bit. Once
+     * there are more than 2^TAG_FROM buckets, splitting a bucket can use the tags and
+     * need not follow the entries' pointers to recompute the hashes. */
     TAG_FROM = 16,
-    /* Flag of an entry that points to an overflow bucket instead of a node. Pointers are
-     * aligned, so their low bit is free. */
+    /* Flag of a hash index entry that points to an overflow bucket instead of a key's
+     * data. Pointers are aligned, so their low bit is free. */
     FURTHER = 1,
 };
 static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 64 bits");
@@ -26,8 +26,8 @@ static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 
 static const size_t SET = sizeof(uint64_t) * WAYS;
 
 /* Turns a key's sort position (place) into a well-distributed hash. The position cannot
- * be used directly, because only its low 48 bits are a hash, and for system items even
- * fewer. */
+ * be used directly, because its high bits are the hash slot. Only its low 48 bits are a
+ * hash, and for internal records (system items) even fewer. */
 static uint64_t mix(uint64_t place)
 {
     place *= UINT64_C(0x9E3779B97F4A7C15);
@@ -257,16 +257,16 @@ void index_prefetch(const struct index *x, uint64_t place)
     if (x->sets > 0) mem_prefetch(set_of(x, mix(place)));
 }
 
-/* Prefetches the node whose entry in the bucket `set` has the hash bits `tag`, and
- * returns NULL. If no entry matches, prefetches and returns the overflow bucket, if there
- * is one. */
+/* Prefetches the key version (node) whose entry in the bucket `set` has the hash bits
+ * `tag`, and returns NULL. If no entry matches, prefetches and returns the overflow
+ * bucket, if there is one. */
 static const uint64_t *expect_in(const uint64_t *set, uint64_t tag)
 {
     const uint32_t ways = ways_with(set, tag);
 
     if (ways != 0) {
-        /* The node may belong to another key with the same 16 hash bits, which only
-         * wastes the prefetch. */
+        /* Only 16 bits of the hash were compared, so the entry may point to another key's
+         * data. That only wastes the prefetch. */
         node_prefetch(pointer_of(set[__builtin_ctz(ways)]));
         return NULL;
     }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A hash index from a key to its newest committed node in memory. A lookup touches two
- * cache lines, whereas a search in the storage engine touches ten or more.
+/* A hash index from a key to its newest committed version in memory (a node; see node.h).
+ * A lookup touches two cache lines, whereas a search in the storage engine touches ten or
+ * more.
  *
  * A bucket ("set") is one cache line of eight entries. Each entry holds 16 bits of the
  * hash (the "tag") and a node pointer. The last entry of a full set points to an overflow
@@ -22,22 +23,25 @@ struct index {
 
 /* Removes all entries and frees the index's memory. */
 void index_clear(struct index *x);
-/* Returns the key's entry, or NULL. The pointer is valid until the index changes. */
+/* Returns the key's hash index entry, or NULL. `place` is the key's sort position. The
+ * pointer is valid until the index changes. */
 uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key);
-/* Returns the node that an entry points to. */
+/* Returns the key version (node) that a hash index entry points to. */
 struct node *index_node(const uint64_t *entry);
-/* Points an entry to another node of the same key. */
+/* Points a hash index entry to `n`, another version or copy of the same key. */
 void index_replace(uint64_t *entry, struct node *n);
-/* Adds a node whose key has no entry yet. */
+/* Adds a hash index entry that points to the key version `n`. The key must have no entry
+ * yet. */
 void index_add(struct index *x, struct node *n);
-/* Returns the entry that points to exactly this node, or NULL. */
+/* Returns the hash index entry that points to exactly the key version `n`, or NULL. */
 uint64_t *index_entry(const struct index *x, const struct node *n);
-/* Removes an entry. */
+/* Removes an entry from the hash index. Does not free the data that the entry points
+ * to. */
 void index_remove(struct index *x, uint64_t *entry);
 /* Prefetches the hash bucket of the key with the sort position `place`. The bucket is the
  * first cache line that a lookup reads. */
 void index_prefetch(const struct index *x, uint64_t place);
 enum { INDEX_EXPECTED = 16 }; /* Maximum `n` for index_prefetch_nodes(). */
-/* Prefetches the nodes of the `n` keys whose sort positions are in `places`. Call
+/* Prefetches the data of the `n` keys whose sort positions are in `places`. Call
  * index_prefetch() for each position first. */
 void index_prefetch_nodes(const struct index *x, const uint64_t *places, uint32_t n);

@@ -5,8 +5,12 @@
 #include "base/check.h"
 
 enum {
-    FIRST = 16,   /* Length of the first array of node pointers. */
-    BATCH = 4096, /* Number of nodes sorted at once, which takes about 0.1 ms. */
+    /* Length of memtable.piece[0], the first of the arrays that point to the memtable's
+     * key versions. */
+    FIRST = 16,
+    /* Newly added keys are sorted in batches of this size. One batch takes about 0.1
+     * ms. */
+    BATCH = 4096,
 };
 
 static int order_of_tied(const void *ctx, uint32_t a, uint32_t b)
@@ -43,8 +47,9 @@ void memtable_free(struct memtable *t)
     mem_free(t->mem, t, sizeof *t);
 }
 
-/* Returns the address of the pointer to node `number`. piece[i] holds the numbers from
- * FIRST * (2^i - 1) on. */
+/* Returns the address of the pointer to the key version (node) with insertion number
+ * `number`. The pointers are in arrays of doubling length: t->piece[i] holds the numbers
+ * from FIRST * (2^i - 1) on. */
 static struct node **place_of(const struct memtable *t, uint32_t number)
 {
     const uint32_t from = number / FIRST + 1;
@@ -141,8 +146,8 @@ struct memtable_march memtable_march_from(const struct memtable *t, uint64_t pla
     return m;
 }
 
-/* Prefetches in two stages: a node's pointer MEMTABLE_AHEAD steps early, and the node
- * itself half as early. */
+/* Prefetches in two stages: the pointer to a key version MEMTABLE_AHEAD steps before the
+ * iterator returns it, and the version itself MEMTABLE_AHEAD / 2 steps before. */
 const struct node *memtable_march_next(struct memtable_march *m)
 {
     struct node *const *now = m->next[m->at];

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Creates, copies and reads nodes, the in-memory versions of items. See node.h. */
+/* Creates, copies and reads nodes. A node is one version of a key or other stored item in
+ * memory. See node.h. */
 #include "store/memory/node.h"
 
 #include <string.h>
@@ -67,9 +68,10 @@ static size_t size_of(size_t key_len, size_t meta_len, size_t value_len, bool in
            (in_block ? sizeof(struct outside) : value_len);
 }
 
-/* Rounds a node's size up for allocation. Pages and collection records grow and shrink by
- * one element at a time, so coarse sizes let a new version usually overwrite the old one.
- * STEP is 17 * 8 so that consecutive sizes use different free lists (spare.c). */
+/* Rounds up the allocation size of a node (an in-memory key version). B+tree pages and
+ * collection records grow and shrink by one element at a time, so coarse sizes let a new
+ * version usually overwrite the old one. spare.c selects a free list by size / 8 modulo
+ * 16, so STEP is 17 * 8 to spread these sizes over all lists. */
 static size_t size_class(size_t size, enum item_type type)
 {
     enum { STEP = 17 * 8, EXACT_MAX = 2 * STEP };
@@ -112,10 +114,11 @@ static size_t size_for(const struct node_content *of)
         size_of(of->key.len, of->meta.len, of->value.len, stays_in_block(of)), of->type);
 }
 
-/* Returns true if a node is not worth caching after a checkpoint (`evict_first`). This
- * applies to three kinds of node. Deletion markers hold no data. List and stream pages
- * would push frequently read data out of the cache when a backlog builds up. For large
- * elements, a storage engine lookup costs little compared with copying the bytes. */
+/* Returns true if an item is not worth keeping in memory after a checkpoint has written
+ * it (node.evict_first). This applies to three kinds of item. Deletion markers hold no
+ * data. B+tree pages of lists and streams would push frequently read data out of the
+ * cache when a backlog builds up. For large collection elements, a storage engine lookup
+ * costs little compared with copying the bytes. */
 static bool is_fleeting(const struct node_content *of)
 {
     if (LIKELY(of->type != ITEM_PAGE))

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A node is one version of an item in memory, or a marker that a key was deleted
- * (NODE_GONE) or that all keys were (NODE_WIPE).
+/* A node is one version of an item in memory. An item is a user key, an internal record
+ * such as a lock, or a B+tree page of a collection. A node can also be a marker that a
+ * key was deleted (NODE_GONE) or that all keys were (NODE_WIPE).
  *
  * A node contains its record in the storage engine's format, so a checkpoint writes the
- * bytes unchanged. A node is created when an effect is staged. The commit copies the node
- * into long-lived memory, over the previous version if the sizes are equal. Each node
- * belongs to the arena that contains it.
+ * bytes unchanged. A write creates a "staged" node, which means an uncommitted one. The
+ * commit copies the node into long-lived memory, over the previous version if the sizes
+ * are equal. Each node belongs to the arena that contains it.
  *
- * During a checkpoint, the job thread reads the parts of a node that go to the storage
- * engine. The event loop may change the other fields meanwhile. */
+ * During a checkpoint, a background thread reads the parts of a node that go to the
+ * storage engine. The event loop may change the other fields meanwhile. */
 #pragma once
 
 #include "base/omap.h"
@@ -17,30 +18,43 @@
 
 enum node_what { NODE_RECORD = 1, NODE_GONE, NODE_WIPE };
 
-enum { NODE_KEY_BITS = 17, NODE_META_BITS = 15 }; /* Widths of the length fields. */
+/* Widths in bits of the fields key_len and meta_len of struct node. */
+enum { NODE_KEY_BITS = 17, NODE_META_BITS = 15 };
 static_assert(KEY_MAX >> NODE_KEY_BITS == 0, "a node holds a key's length");
 static_assert(ITEM_META_MAX >> NODE_META_BITS == 0, "a node holds the length of meta");
 
 struct node {
     uint64_t place;
     union {
-        uint32_t number; /* In a committed node: the node's number in its memtable. */
-        /* In a staged node: the allocated size, to which the node may grow. */
+        /* In a committed key version: its insertion number in its memtable; see
+         * memtable_node(). */
+        uint32_t number;
+        /* In an uncommitted key version: the allocated size in bytes, up to which the
+         * version may grow in place. */
         uint32_t room;
     };
     uint32_t key_len : NODE_KEY_BITS;
     uint32_t meta_len : NODE_META_BITS;
     uint32_t value_len;
-    uint8_t what; /* An enum node_what. */
-    int8_t more;  /* How this version changes the number of keys: 1, 0 or -1. */
+    /* Whether this is a record, a deletion marker or a FLUSHALL marker (enum
+     * node_what). */
+    uint8_t what;
+    int8_t more; /* How this version changes the number of keys: 1, 0 or -1. */
     /* The value is in a reference-counted buffer (struct block). Instead of the value,
      * `data` holds a struct outside that refers to the buffer. */
     uint8_t in_block    : 1;
-    /* The node is not worth caching once a checkpoint has written it. */
+    /* This key version is not worth keeping in memory once a checkpoint has written
+     * it. */
     uint8_t evict_first : 1;
-    uint8_t dead;  /* A newer version or a copy has replaced this committed node. */
-    uint8_t found; /* This committed node was used recently. */
-    uint8_t late;  /* A multi-part checkpoint must write this node in its last part. */
+    /* A newer version or a copy has replaced this committed key version, so its memory
+     * can be reclaimed. */
+    uint8_t dead;
+    /* This committed key version was used recently, so cache eviction prefers to keep
+     * it. */
+    uint8_t found;
+    /* A checkpoint that uses several transactions must write this key version in its last
+     * transaction. */
+    uint8_t late;
     /* The key, followed by the record in the storage engine's format. A long key is
      * inside the record instead. The record ends with the whole value, even a large value
      * that the engine stores separately, unless `in_block` is set. */
@@ -51,16 +65,16 @@ struct outside {
     /* The arena's reference to the reference-counted buffer (block) that contains the
      * value. */
     struct held *held;
-    /* Offset of the value in the block. A pointer would become invalid when the block
-     * grows. */
+    /* Offset of the value in the shared buffer held->block. A pointer would become
+     * invalid when that buffer grows. */
     size_t at;
 };
 
 struct node_content {
     enum node_what what;
     int8_t more;
-    /* A multi-part checkpoint must write the node in its last part. This is implied for a
-     * collection's record. */
+    /* A checkpoint that uses several transactions must write this key version in its last
+     * transaction. For a collection's record, this applies even if `late` is false. */
     bool late;
     uint64_t place;
     struct bytes key, meta, value;
@@ -71,59 +85,69 @@ struct node_content {
     struct log_index change;
 };
 
-/* Creates a node in `arena`. `number` is passed to arena_alloc(), and determines when
- * arena_release() frees the node. */
+/* Creates a node (an in-memory key version) in `arena`. `number` is passed to
+ * arena_alloc(), and determines when arena_release() frees the node. */
 struct node *node_new(struct arena *arena, uint64_t number,
                       const struct node_content *of);
-/* Creates a node for the overlay. Such a node is preceded by a struct node_links. */
+/* Like node_new(), but creates an uncommitted (staged) key version, which is preceded in
+ * memory by a struct node_links. */
 struct node *node_stage(struct arena *arena, uint64_t number,
                         const struct node_content *of);
-/* Overwrites `old`, which the same log entry staged, with its next version and returns
- * `old`. If that is not possible, returns a new node with extra space for further
- * versions. */
+/* Overwrites `old`, an uncommitted key version from the same log entry, with the content
+ * `of` and returns `old`. If `old` is too small or `of` points into it, returns a new
+ * node instead, with extra space for further versions. */
 struct node *node_stage_over(struct arena *arena, uint64_t number,
                              const struct node_content *of, struct node *old);
-/* Replaces only the value of a staged node, in place. Returns false if the value does not
- * fit. */
+/* Replaces only the value of the uncommitted key version `n`, in place. Returns false if
+ * the value does not fit. */
 bool node_set_value(struct node *n, struct bytes value);
-/* Returns true if `value` can replace a committed page in place, which requires the same
- * node size and the same `evict_first` flag. */
+/* Returns true if `value` can replace the content of the committed B+tree page `n` in
+ * place. Neither the allocated size of `n` nor its cache eviction flag (`evict_first`)
+ * may change. */
 bool node_page_fits(const struct node *n, struct bytes value);
-/* Replaces a committed page in place. node_page_fits() must be true. */
+/* Replaces the content of the committed B+tree page `n` in place. node_page_fits() must
+ * be true. */
 void node_set_page(struct node *n, struct bytes value);
-/* Sets the log index of the node's last change. */
+/* Sets the index of the log entry that wrote the key version `n`. */
 void node_set_change(struct node *n, struct log_index change);
 struct node_links {
-    /* The next staged node with the same sort position (place), in the storage engine's
-     * key order. */
+    /* The next uncommitted version of another key with the same sort position (place), in
+     * the storage engine's key order. */
     struct node *next;
-    struct node *later; /* The node that was staged after this one. */
-    /* Log index of the staged node that replaced this one, or 0 if this is the key's
-     * newest. */
+    /* The next uncommitted change of any key, in the order in which the changes were
+     * made. */
+    struct node *later;
+    /* Log index of the newer uncommitted version that replaced this one, or 0 if this is
+     * the key's newest version. */
     struct log_index hidden;
-    /* The key's index entry and committed node at staging time, if known. The commit uses
-     * these possibly stale pointers only for prefetching. */
+    /* The key's hash index entry and its committed version when this uncommitted version
+     * was created, if known. The commit uses these possibly stale pointers only for
+     * prefetching. */
     const void *entry, *before;
 };
-/* Returns the links that precede a staged node. */
+/* Returns the struct node_links that precedes the uncommitted (staged) key version `n` in
+ * memory. */
 static inline struct node_links *node_links(const struct node *n)
 {
     return (struct node_links *)(uintptr_t)n - 1;
 }
-/* Copies a node, without its links, into `arena`. */
+/* Copies the key version `n` into `arena`, without any struct node_links that precedes
+ * it. */
 struct node *node_copy(struct arena *arena, const struct node *n);
-/* Returns the number of bytes that the node takes in its arena. */
+/* Returns the number of bytes that the key version `n` takes in its arena. */
 size_t node_size(const struct node *n);
-/* Returns node_size(), plus the size of the value if the value is stored outside the node
- * (`in_block`). */
+/* Returns the total memory of the key version `n`: node_size(), plus the size of the
+ * value if the value is in a separate shared buffer (`in_block`). */
 size_t node_cost(const struct node *n);
-/* Returns the reference to the block that contains the node's value, or NULL. */
+/* Returns the reference to the shared buffer (block) that contains the value of `n`, or
+ * NULL if `n` contains the value itself. */
 struct held *node_held(const struct node *n);
 /* Copies `n` over `old`, an older version of the same key. Returns false and does nothing
- * if the nodes differ in kind, size or `evict_first`, or if either value is in a
- * block. */
+ * if the two differ in size or in the fields `what` or `evict_first`, or if either value
+ * is in a separate shared buffer (block). */
 bool node_renew(struct node *old, const struct node *n);
-/* Prefetches the first four cache lines of a node, which cover most nodes completely. */
+/* Prefetches the first four cache lines of a node (an in-memory key version), which cover
+ * most nodes completely. */
 static inline void node_prefetch(const void *n)
 {
     enum { CACHE_LINE = 64 };
@@ -143,15 +167,16 @@ static inline void node_prefetch_page(const void *n)
     for (size_t at = 0; at <= USUAL_BYTES; at += CACHE_LINE)
         mem_prefetch((const uint8_t *)n + at);
 }
-/* Returns the node's whole key. */
+/* Returns the full key of the key version `n`, even if the key is long. */
 struct bytes node_key(const struct node *n);
-/* Returns the node's record as the storage engine stores it. */
+/* Returns the key version `n` as a record in the storage engine's format. */
 struct bytes node_record(const struct node *n);
-/* Returns the node's replication metadata, which may be empty. */
+/* Returns the replication metadata of the key version `n`, which may be empty. */
 struct bytes node_meta(const struct node *n);
-/* Returns the node's whole value. */
+/* Returns the whole value of the key version `n`, however large. */
 struct bytes node_value(const struct node *n);
-/* Returns the value of an ITEM_PAGE node, faster than node_value(). */
+/* Returns the bytes of the B+tree page in `n`, which must have the type ITEM_PAGE. Faster
+ * than node_value(). */
 static inline struct bytes node_page(const struct node *n)
 {
     return (struct bytes){n->data + PAGE_KEY_BYTES + RECORD_HEAD, n->value_len};
@@ -161,24 +186,27 @@ static inline struct bytes node_page(const struct node *n)
 int64_t node_due_ms(const struct node *n);
 /* Returns the index of the log entry that wrote this version. */
 struct log_index node_change(const struct node *n);
-/* Fills *out with the item of a NODE_RECORD node. The item points into the node. */
+/* Fills *out with the type, value and metadata of the key version `n`, which must not be
+ * a deletion marker. *out then points into `n`. */
 void node_item(const struct node *n, struct item *out);
-/* Returns the type of the node's item. */
+/* Returns the type of the item in `n`, such as a string, a hash or a B+tree page. */
 enum item_type node_type(const struct node *n);
-/* Returns true if the node is a collection's record or one of its pages. */
+/* Returns true if `n` holds the record of a collection (hash, set and so on) or one of a
+ * collection's B+tree pages. */
 bool node_is_of_tree(const struct node *n);
-/* Returns true if the node is a system item. */
+/* Returns true if `n` holds a system item (an internal record such as a lock). */
 static inline bool node_is_system(const struct node *n)
 {
     return key_place_is_system((struct key_place){n->place});
 }
 
-/* The numbers of user keys and of system items in a shard. */
+/* The numbers of user keys and of system items (internal records such as locks) in a
+ * shard. */
 struct counts {
     uint64_t keys, system;
 };
-/* Counts one stored record. Collection pages and MODE multi tombstones are not
- * counted. */
+/* Adds one stored record to the counts of keys and internal records in `c`. B+tree pages
+ * and MODE multi tombstones are not counted. */
 static inline void counts_record(struct counts *c, uint64_t place, enum item_type type)
 {
     switch (key_place_kind((struct key_place){place})) {

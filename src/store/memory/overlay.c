@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The overlay: a map of the staged, uncommitted nodes. See overlay.h. */
+/* The overlay: a map from each key to its latest uncommitted version. See overlay.h. */
 #include "store/memory/overlay.h"
 
 enum {
@@ -85,8 +85,9 @@ struct node *overlay_put(struct overlay *o, struct node *n)
     return hidden;
 }
 
-/* `n` is usually the only node with its sort position. So remove the whole list of nodes
- * with that position from the map, and put the list back if other nodes remain. */
+/* The key version `n` is usually the only one with its sort position. So remove the whole
+ * list of versions with that position from the map, and put the list back if other
+ * versions remain. */
 void overlay_remove(struct overlay *o, const struct node *n)
 {
     struct node *first = hmap_remove(&o->chains, n->place);

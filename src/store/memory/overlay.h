@@ -1,42 +1,48 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The overlay maps each key to its latest staged (uncommitted) node. It is private to
- * src/store.
+/* The overlay maps each key to its latest uncommitted (staged) version, which is a struct
+ * node. It is private to src/store.
  *
- * Nodes with the same place form a chain, linked by `next` and sorted by key suffix. A
- * hash map finds the chains. An ordered map of the chains is built when a walk needs it,
- * and is maintained only while walks continue. */
+ * Nodes with the same sort position (place) form a linked list (chain), sorted by key. A
+ * hash map finds the chains. An ordered map of the chains is built when an iteration
+ * needs it, and is maintained only while iterations continue. */
 #pragma once
 
 #include "base/hmap.h"
 #include "store/memory/node.h"
 
 struct overlay {
-    /* Maps a sort position (place) to the list of staged nodes that have this
+    /* Maps a sort position (place) to the list of uncommitted key versions that have this
      * position. */
     struct hmap chains;
     /* The same mapping as `chains`, but sorted, or NULL if no recent iteration needed
      * it. */
     struct omap *order;
-    uint64_t unwalked; /* Number of nodes added since the last overlay_walk(). */
+    /* Number of key versions added since the last overlay_walk(). If this grows large,
+     * the sorted map `order` is dropped. */
+    uint64_t unwalked;
 };
 
-/* Returns an empty overlay. */
+/* Returns an empty overlay (map of uncommitted changes). */
 struct overlay overlay_new(struct mem *mem);
-/* Removes all nodes and frees the overlay's memory. */
+/* Removes all uncommitted key versions from the map and frees the map's own memory. */
 void overlay_clear(struct overlay *o);
-/* Removes all nodes except system items. */
+/* Removes all uncommitted key versions from the map, as FLUSHALL requires. System items
+ * (internal records such as locks) remain. */
 void overlay_wipe(struct overlay *o);
 
-/* Returns the key's latest staged node, or NULL. */
+/* Returns the key's latest uncommitted version (node), or NULL. */
 struct node *overlay_find(const struct overlay *o, uint64_t place, struct bytes key);
-/* Adds a node. Returns the node of the same key that `n` replaces, or NULL. */
+/* Adds the uncommitted key version `n`. Returns the same key's previous uncommitted
+ * version, which `n` replaces, or NULL. */
 struct node *overlay_put(struct overlay *o, struct node *n);
-/* Removes `n`. Does nothing if another node has replaced `n`. */
+/* Removes the uncommitted key version `n` from the map. Does nothing if a newer version
+ * has replaced `n`. */
 void overlay_remove(struct overlay *o, const struct node *n);
 /* Starts an iteration at the sort position `from`. For each position, the iterator yields
- * the first staged node; further nodes with that position are linked by `next`. The
- * iterator is valid until the overlay changes. */
+ * the first uncommitted key version; those of other keys with that position are linked by
+ * `next`. The iterator is valid until the overlay changes. */
 struct omap_walk overlay_walk(struct overlay *o, uint64_t from);
 
-/* Checks the overlay's consistency and returns the number of nodes. */
+/* Checks the consistency of the map of uncommitted changes, and returns the number of key
+ * versions in it. */
 uint64_t overlay_verify(const struct overlay *o);

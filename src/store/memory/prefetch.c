@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Prefetches the data for upcoming commands and effects into the CPU cache. Normally that
- * is the key's index entry and node. For the collection that was looked up last, the
- * record is already cached, so the page that contains the element is prefetched
- * instead. */
+/* Prefetches the data for upcoming commands and logged changes (effects) into the CPU
+ * cache. Normally that is the key's hash index entry and its in-memory version. For the
+ * collection that was looked up last, the key's record is already cached, so the B+tree
+ * page that contains the element is prefetched instead. */
 #include "data/collection/collection.h"
 #include "store/store_state.h"
 
-/* Trees with fewer elements stay in the CPU cache and need no prefetch. */
+/* A collection with fewer elements than this stays in the CPU cache, so its pages are not
+ * prefetched. */
 enum { LARGE = 20000 };
 static_assert((int)STORE_EXPECTED <= (int)INDEX_EXPECTED, "the index takes them at once");
 

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Manages the memory of committed nodes. Nodes stay in memory after a checkpoint has
- * written them, and then form the read cache.
+/* Manages the memory of committed key versions (nodes). Nodes stay in memory after a
+ * checkpoint has written them, and then form the read cache.
  *
  * The nodes are in one arena that works like a log: new nodes go to the end. Compaction
- * (tidy()) runs when too much of the arena is dead or the server's read cache is over its
- * limit. With each write, compaction takes a few nodes from the start of the arena,
- * copies those that are still wanted to the end, and drops the others. Memory is thus
- * freed in whole chunks, and no call does much work. */
+ * (tidy()) runs when too much of the arena holds replaced (dead) nodes or the server's
+ * read cache is over its limit. With each write, compaction takes a few nodes from the
+ * start of the arena, copies those that are still wanted to the end, and drops the
+ * others. Memory is thus freed in whole chunks, and no call does much work. */
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -14,15 +14,17 @@ enum {
     /* A store with less data than this keeps no read cache, because a server may have
      * thousands of stores. */
     KEPT_MIN_BYTES = 16 << 10,
-    /* Compact when more than 1/DEAD_PART of the bytes belong to replaced (dead) nodes. */
+    /* Compact the store's memory when more than 1/DEAD_PART of its bytes hold key
+     * versions that newer ones have replaced. */
     DEAD_PART = 6,
-    /* While the shard is idle, compact when more than 1/RESTING_PART of the bytes are
-     * garbage. */
+    /* While the shard is idle, compact the store's memory when more than 1/RESTING_PART
+     * of its bytes are replaced or not worth caching. */
     RESTING_PART = 16,
-    /* Evict only if more than 1/WORTH_PART of the store's bytes are evictable. */
+    /* Evict from a store's read cache only if that cache is more than 1/WORTH_PART of the
+     * store's committed data in memory. */
     WORTH_PART = 8,
-    /* Evict even recently used nodes when the cache exceeds its limit by more than
-     * 1/PATIENCE_PART. */
+    /* Evict even recently used keys when the server's read cache exceeds its limit by
+     * more than 1/PATIENCE_PART of that limit. */
     PATIENCE_PART = 16,
     STEPS_PER_NODE = 4,
     STEPS_PER_CALL = 4096,
@@ -57,9 +59,10 @@ static uint64_t without(uint64_t bytes, uint64_t memtable, uint64_t frozen)
     return bytes > memtable + frozen ? bytes - memtable - frozen : 0;
 }
 
-/* Recomputes the read cache size and updates the server-wide totals. The size may be too
- * low during a checkpoint, because the frozen memtable still counts nodes that were
- * already freed. */
+/* Recomputes the read cache size (committed data in memory, minus both memtables) and
+ * updates the server-wide totals. The size may be too low during a checkpoint, because
+ * the memtable being written still counts key versions that were already replaced and
+ * released. */
 static void count(struct store *s)
 {
     const uint64_t bytes = without(s->kept.used, s->memtable->bytes,
@@ -95,9 +98,9 @@ struct node *read_cache_put(struct store *s, const struct node *n)
     return copy;
 }
 
-/* A record that is newer than the last complete checkpoint (s->root) is not cached. Such
- * a record comes from a partly written checkpoint, and the frozen memtable or log replay
- * provides that key. */
+/* Do not cache a record that is newer than the last complete checkpoint (s->root). Such a
+ * record comes from a partly written checkpoint. The key's current value is then in the
+ * memtable being written or, after a restart, comes from log replay. */
 void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
                          const struct record *r)
 {
@@ -120,8 +123,9 @@ void read_cache_remember(struct store *s, uint64_t place, struct bytes key,
     count(s);
 }
 
-/* Frees the chunks and large values that wait in kept.limbo, unless a running checkpoint
- * may still read them through the frozen memtable. */
+/* Frees the discarded memory chunks and large values that wait in s->kept.limbo. Does
+ * nothing while a checkpoint is in progress, because the checkpoint may still read
+ * them. */
 static void limbo_turn(struct store *s)
 {
     if (s->frozen == NULL) arena_release_all(&s->kept.limbo);
@@ -146,8 +150,8 @@ static void die(struct store *s, struct node *n)
     let_go_block(s, n);
 }
 
-/* The frozen memtable may still refer to the node, so the node's space is reused only
- * when no checkpoint is in progress. */
+/* A checkpoint in progress may still have to write the replaced key version `n`, so the
+ * space of `n` is reused only when no checkpoint is in progress. */
 void read_cache_die(struct store *s, struct node *n)
 {
     die(s, n);
@@ -186,20 +190,23 @@ void read_cache_written(struct store *s)
 
 /* ---- compaction and eviction ---- */
 
-/* Returns true if this store should evict cached nodes. A store with little evictable
- * data is exempt, because freeing that data would mean copying all its other nodes. */
+/* Returns true if this store should evict keys from its read cache, because the
+ * server-wide cache is over its limit. A store with little evictable data is exempt,
+ * because eviction works by compaction, which would copy all the store's other data. */
 static bool is_too_much(const struct store *s)
 {
     return s->kept.bytes > s->kept.used / WORTH_PART && all_bytes(s) > bytes_max(s);
 }
 
-/* Returns true if there is enough garbage to compact. Garbage means replaced (dead)
- * nodes, and deletion markers that a checkpoint has written.
+/* Returns true if the store's memory holds enough garbage to compact. Garbage means key
+ * versions that newer ones have replaced, and deletion markers that a checkpoint has
+ * written.
  *
- * Other nodes with the `evict_first` flag, such as list pages, count only while the shard
- * is idle. Otherwise a busy list would trigger compaction, which copies all other nodes,
- * again and again. The space of nodes that were replaced during a checkpoint is not
- * counted, because the next checkpoint will need as much. */
+ * Other data that is not worth caching (`evict_first`), such as list pages, counts as
+ * garbage only while the shard is idle. Otherwise a busy list would trigger compaction,
+ * which copies all other data, again and again. The space of versions that were replaced
+ * during a checkpoint is not counted, because writes during the next checkpoint will
+ * reuse that space. */
 static bool is_untidy(const struct store *s)
 {
     const uint64_t evict_first = without(s->kept.evict_first, s->memtable->evict_first,
@@ -247,8 +254,9 @@ static void pass(struct store *s, struct node *n)
     s->kept.used -= size;
 }
 
-/* Prefetches the index entries of the nodes that the next compaction step will visit. The
- * nodes are contiguous, but their index entries are scattered. */
+/* Prefetches the hash index entries of the key versions that the next memory compaction
+ * step will visit. The versions are contiguous in memory, but their index entries are
+ * scattered. */
 static void expect_next(const struct store *s, struct bytes pieces)
 {
     size_t at = s->kept.passed;
@@ -267,8 +275,8 @@ static void tidy(struct store *s, uint32_t steps)
     while (steps > 0 && k->nodes.head != NULL && (is_too_much(s) || is_untidy(s))) {
         const struct bytes pieces = arena_oldest(&k->nodes);
 
-        /* Empty the free lists of replaced nodes, because a new node must not reuse space
-         * in the chunk that compaction is about to free. */
+        /* Empty the free lists, because a new key version must not reuse space in the
+         * memory chunk that compaction is about to free. */
         spares_forget(&k->spares);
         if (k->nodes.head == k->nodes.tail) arena_seal(&k->nodes);
         for (; steps > 0 && k->passed < pieces.len; steps--) {

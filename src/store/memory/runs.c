@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sorted runs that are merged as they grow. See runs.h. */
+/* A sorted collection that is kept as a few sorted arrays (runs), which are merged as
+ * they grow. See runs.h. */
 #include "store/memory/runs.h"
 
 #include <string.h>

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Free lists of replaced (dead) nodes, whose memory new nodes can reuse. See spare.h. */
+/* Free lists of replaced key versions (dead nodes), whose memory new versions can reuse.
+ * See spare.h. */
 #include "store/memory/spare.h"
 
 enum { SPARES_FIRST = 32 };
 
-/* Returns the free list for a node size. Sizes that differ by a multiple of 128 bytes (16
- * lists, 8-byte alignment) share a list. */
+/* Returns the free list for allocations of `size` bytes. Sizes that differ by a multiple
+ * of 128 bytes (16 lists, 8-byte alignment) share a list. */
 static struct spares_of *kind_of(struct spares *s, size_t size)
 {
     return &s->of[size / arena_round(1) % SPARE_KINDS];
@@ -32,8 +33,9 @@ void spares_release(struct spares *s)
         s->of[i].free = s->of[i].n;
 }
 
-/* Only one node is tried. If that node has a different size, the node is dropped from the
- * list and left to compaction. */
+/* A free list can hold several sizes, and only one of its entries is tried. If that entry
+ * has a different size, it is dropped from the list, and memory compaction (read_cache.c)
+ * reclaims its space later. */
 struct node *spares_take(struct spares *s, size_t size)
 {
     struct spares_of *of = s->of != NULL ? kind_of(s, size) : NULL;

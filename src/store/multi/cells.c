@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decodes MODE multi cells from a checkpoint, for digests and backups. See cells.h. */
+/* Decodes the CRDT state of MODE multi keys from a checkpoint, for backups and for the
+ * hash that compares replicas (the digest). See cells.h. */
 #include "store/multi/cells.h"
 
 #include "base/hash.h"
@@ -106,9 +107,10 @@ void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *rea
     check(ok); /* The shard itself encoded this CRDT state, so decoding cannot fail. */
 }
 
-/* A collection type (such as hash or set) that has no elements under this key is skipped,
- * including its header. On another replica the same key may be only a tombstone, which is
- * not hashed, and both replicas must get the same digest. */
+/* In MODE multi, one key can hold the CRDT state of several types (hash, set and so on),
+ * each with a header and elements. A type without elements is not hashed, and neither is
+ * its header. On another replica the same key may be only a tombstone, which is not
+ * hashed, and both replicas must get the same hash. */
 uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
                       uint32_t gen, const struct record *r, struct cell_digest *d)
 {

@@ -7,11 +7,12 @@
  *      crdt_collection_put(&sb.crdt, name, &cell, writers);
  *      store_crdt_collection_stage(&sb);
  *
- * A CRDT collection's item has type ITEM_STRING while the key is visible to clients, and
- * otherwise ITEM_MARK (a tombstone). The item's expiry time is the earliest time at which
- * a cell is due. A multi-part checkpoint writes CRDT collections in its last part, like
- * all collections. Log replay after a restart therefore finds each collection in exactly
- * the state to which the entries were first applied. */
+ * The store holds a CRDT collection as an item of type ITEM_STRING while the key is
+ * visible to clients, and otherwise as ITEM_MARK (a tombstone). The item's expiry time is
+ * the earliest time at which a cell needs cleanup, such as tombstone removal. A
+ * checkpoint that uses several transactions writes all CRDT collections in the last one.
+ * Log replay after a restart therefore finds each of them in exactly the state to which
+ * the entries were first applied. */
 #pragma once
 
 #include "data/multi/crdt_collection.h"
@@ -24,12 +25,14 @@ struct store_crdt_collection {
     bool was_key;
 };
 
-/* Opens `key` as a CRDT collection, to be changed by log entry `index`. A plain string is
- * converted to a CRDT collection and is not converted back. */
+/* Opens `key` as a CRDT collection, to be changed by log entry `index`. If the key is
+ * stored as a plain string, the string becomes part of a CRDT collection, and the key
+ * keeps that storage format afterwards. */
 void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *s,
                                 struct bytes key, struct log_index index,
                                 struct wall now);
-/* Stages the changed collection and closes `sb`. */
+/* Adds the changed CRDT collection to the store as an uncommitted (staged) change, and
+ * closes `sb`. */
 void store_crdt_collection_stage(struct store_crdt_collection *sb);
 /* Opens an item that is a CRDT collection, for reading only. Close `sb` with
  * crdt_collection_close(). */
@@ -60,6 +63,6 @@ struct cell_found {
 bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
                      struct cell_found *out);
 
-/* Returns false if every CRDT collection certainly fits into its key's record, without
- * separate pages. */
+/* Returns true if the store may hold separate B+tree pages of CRDT collections. False
+ * means that every such collection fits into its key's own record. */
 bool store_may_have_pages(struct store *s);

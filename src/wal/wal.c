@@ -61,10 +61,12 @@ void wal_free(struct wal *wal)
 
 /* ---- ops ---- */
 
-/* The returned pointer is valid only until the next call of this function. */
+/* The result points into an array that may grow, so it is valid only until the next call
+ * of this function. */
 struct wal_op *wal_op_give(struct wal *wal, enum wal_job job, uint32_t arg)
 {
-    check(!wal->failed); /* W8 */
+    /* No file operation is issued after a fatal error (W8 in wal_state.h). */
+    check(!wal->failed);
 
     struct wal_flying *flying = WAL_PUSH(wal, wal->flying, wal->n_flying,
                                          wal->cap_flying);
@@ -330,8 +332,8 @@ bool wal_room(const struct wal *wal)
 
 /* ---- the batch in flight ---- */
 
-/* If `part` starts a new segment while the previous segment has unsynced data, issues a
- * sync of the previous segment and returns true. */
+/* If the range `part` of a batch starts a new segment while the previous segment has
+ * unsynced data, issues a sync of the previous segment and returns true. */
 static bool segment_sync_give(struct wal *wal, const struct wal_part *part)
 {
     const struct wal_segment *before = wal_segment_find(wal, part->seq - 1);
@@ -348,7 +350,8 @@ static uint32_t part_give(struct wal *wal, const struct wal_part *part)
 {
     const struct wal_segment *segment = wal_segment_find(wal, part->seq);
     check(segment != NULL);
-    check(segment->bound); /* W6 */
+    /* A segment has a file before it is written to (W6 in wal_state.h). */
+    check(segment->bound);
 
     const struct buf *from = part->block != NULL ? &part->block->bytes
                                                  : &wal->flight.bytes;
@@ -361,9 +364,9 @@ static uint32_t part_give(struct wal *wal, const struct wal_part *part)
     return segment->file;
 }
 
-/* Issues the writes of the current batch, up to and including the next required sync.
- * Later parts wait until these operations succeed. Recovery relies on this order: a
- * segment's existence proves that the previous segment was durable, and a record's
+/* Issues the writes of the current batch, up to and including the next required sync. The
+ * rest of the batch waits until these operations succeed. Recovery relies on this order:
+ * a segment's existence proves that the previous segment was durable, and a record's
  * existence proves that its segment's header was durable. */
 static void parts_give(struct wal *wal)
 {
@@ -388,8 +391,9 @@ static void parts_give(struct wal *wal)
 
 /* ---- background sync of lazy records ---- */
 
-/* Returns how many unsynced bytes start a background sync. The threshold is lower near
- * the end of a segment, because the next segment must wait for the last sync. */
+/* Returns the number of unsynced bytes at which a background sync starts. The threshold
+ * is lower near the end of a segment. The next segment cannot start until this one is
+ * fully synced, so little data should remain to be synced then. */
 static uint64_t beside_bytes(const struct wal *wal)
 {
     const struct wal_segment *last = &wal->segments[wal->n_segments - 1];
@@ -421,7 +425,8 @@ static void beside_give(struct wal *wal)
     if (due.ns == 0 || wal->now.ns < due.ns) return;
     const struct wal_segment *segment = wal_segment_at(wal, wal->written - 1);
     check(segment != NULL);
-    check(segment->bound); /* W6 */
+    /* A segment that was written to has a file (W6 in wal_state.h). */
+    check(segment->bound);
     struct wal_op *op = wal_op_give(wal, WAL_JOB_BESIDE_SYNC, 0);
     op->kind = WAL_OP_SYNC;
     op->file = segment->file;
@@ -730,14 +735,20 @@ static void verify_segments(const struct wal *wal)
         const struct wal_segment *segment = &wal->segments[i];
         check(segment->base <= segment->end);
         if (i + 1 == n) break;
-        check(segment[1].seq == segment->seq + 1);  /* W1 */
-        check(segment[1].base == segment->end);     /* W2 */
-        check(segment->bound || !segment[1].bound); /* W6 */
+        /* Consecutive segments have consecutive numbers and adjoining LSNs, and only the
+         * newest can lack a file (W1, W2 and W6 in wal_state.h). */
+        check(segment[1].seq == segment->seq + 1);
+        check(segment[1].base == segment->end);
+        check(segment->bound || !segment[1].bound);
     }
-    if (n > 0) check(wal->segments[n - 1].seq + 1 == wal->seq_next); /* W1 */
-    if (n > 0) check(wal->segments[n - 1].end == wal->end);          /* W2 */
+    /* The last segment has the latest number and ends where the log ends (W1 and W2 in
+     * wal_state.h). */
+    if (n > 0) check(wal->segments[n - 1].seq + 1 == wal->seq_next);
+    if (n > 0) check(wal->segments[n - 1].end == wal->end);
 }
 
+/* Checks that the batch being collected holds exactly the log data that is not yet
+ * submitted for writing, without gaps (W5 in wal_state.h). */
 static void verify_gather(const struct wal *wal)
 {
     size_t at = 0;
@@ -747,13 +758,15 @@ static void verify_gather(const struct wal *wal)
         const struct wal_part *part = &wal->gather.parts[i];
         if (part->offset > 0) log_bytes += part->len;
         if (part->block != NULL) continue;
-        check(part->at == at); /* W5 */
+        check(part->at == at);
         at += part->len;
     }
-    check(at == wal->gather.bytes.len);            /* W5 */
-    check(wal->submitted + log_bytes == wal->end); /* W5 */
+    check(at == wal->gather.bytes.len);
+    check(wal->submitted + log_bytes == wal->end);
 }
 
+/* Checks that each group's sparse index of entries strictly increases in both log index
+ * and LSN (W7 in wal_state.h). */
 static void verify_places(const struct wal *wal)
 {
     uint64_t at = 0, key;
@@ -762,24 +775,27 @@ static void verify_places(const struct wal *wal)
     while (hmap_next(&wal->groups, &at, &key, &value)) {
         const struct wal_group *group = value;
         for (size_t i = 1; i < group->n_places; i++) {
-            check(group->places[i - 1].index < group->places[i].index); /* W7 */
-            check(group->places[i - 1].lsn < group->places[i].lsn);     /* W7 */
+            check(group->places[i - 1].index < group->places[i].index);
+            check(group->places[i - 1].lsn < group->places[i].lsn);
         }
     }
 }
 
 void wal_verify(const struct wal *wal)
 {
-    check(wal->submitted <= wal->end);     /* W3 */
-    check(wal->written <= wal->submitted); /* W3 */
-    check(wal->durable <= wal->written ||  /* W3 */
-          wal->config.bug_durable_before_sync);
-    check(wal->stuck || /* W4 */
-          (wal->flight_left == 0) == (wal->flight.n_parts == 0));
+    /* A record is appended, submitted for writing, written and synced, in that order (W3
+     * in wal_state.h). */
+    check(wal->submitted <= wal->end);
+    check(wal->written <= wal->submitted);
+    check(wal->durable <= wal->written || wal->config.bug_durable_before_sync);
+    /* Unless a write or sync has failed (`stuck`), a batch is being written exactly while
+     * file operations for it are outstanding (W4 in wal_state.h). */
+    check(wal->stuck || (wal->flight_left == 0) == (wal->flight.n_parts == 0));
     if (wal->phase != WAL_OPEN) return;
 
-    check(wal->flight_left > 0 || wal->stuck || /* W4 */
-          wal->written == wal->submitted);
+    /* If no batch is being written and none has failed, all submitted records are written
+     * (W4 in wal_state.h). */
+    check(wal->flight_left > 0 || wal->stuck || wal->written == wal->submitted);
 #ifdef SENNIT_CHECK_SLOW
     verify_segments(wal);
     verify_gather(wal);

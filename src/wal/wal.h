@@ -194,8 +194,10 @@ struct wal_record {
     struct group_id group;
     struct log_index index;
     struct term term;
-    uint8_t tag; /* A value from 0 to 15, chosen by the caller. */
-    bool lazy;   /* True if the record need not be synced immediately. */
+    /* A value from 0 to 15 that the caller chooses. The WAL stores it with the record and
+     * does not interpret it. */
+    uint8_t tag;
+    bool lazy; /* True if the record need not be synced immediately. */
     /* The record's payload. In a WAL_BASE record, a first byte of 1 also discards the
      * group's entries after `index`. */
     struct bytes body;
@@ -214,15 +216,19 @@ enum wal_op_kind {
     WAL_OP_SYNC,  /* Call fdatasync on the file. */
     WAL_OP_REMOVE,
 };
-enum { WAL_OP_KINDS = WAL_OP_REMOVE + 1 }; /* The highest op kind plus one. */
+/* The size of an array that is indexed by enum wal_op_kind. */
+enum { WAL_OP_KINDS = WAL_OP_REMOVE + 1 };
 
 struct wal_op {
     enum wal_op_kind kind;
-    uint64_t id;   /* Ops are numbered from 1 in the order of issue. */
+    /* Identifies the operation in wal_op_done(). Ids count from 1 in the order of
+     * issue. */
+    uint64_t id;
     uint32_t file; /* The number in the file name, wal-%08x. */
     uint64_t offset;
     uint64_t length;
-    /* For CREATE: the file will hold one oversized record and will not be recycled. */
+    /* For WAL_OP_CREATE: the file will hold one record that is larger than a normal
+     * segment, and will not be reused. */
     bool once;
     /* The operation runs in the background. The host need not finish it before later
      * operations, except for later background operations. */
@@ -243,14 +249,15 @@ struct wal_config {
     /* Bytes of old segments to keep for lagging followers after all groups have released
      * them. These segments are dropped when disk space is short. */
     uint64_t keep_bytes;
-    /* wal_room() returns false once this many bytes are gathered but not yet
-     * submitted. */
+    /* wal_room() returns false once this many bytes of appended records are waiting for
+     * their write to be issued. */
     uint64_t batch_bytes_max;
     uint64_t read_bytes_max;
     /* Write a WAL_MARK record, which stores how far the log is durable, after the log has
      * been idle this long; normally 50 ms. */
     uint64_t idle_mark_ns;
-    /* Longest time before a record with the `lazy` flag is synced; normally 1 s. */
+    /* Longest delay before syncing a record that allows a delayed sync (wal_record.lazy);
+     * normally 1 s. */
     uint64_t sync_every_ns;
     struct mem *mem;
     /* Deliberate bugs (mutants) that the simulator must catch. All are false in the
@@ -299,11 +306,14 @@ struct wal_out {
     /* Records found during recovery. Their bodies are valid until the next call. */
     const struct wal_record *recovered;
     uint32_t n_recovered;
-    bool opened; /* Set in one result only, when recovery has ended. */
+    /* True if recovery has just ended. Only one call's struct wal_out has this flag
+     * set. */
+    bool opened;
     /* Why recovery failed, or WAL_OPEN_OK. `open_text` has the message. */
     enum wal_open_error open_error;
     const char *open_text;
-    const struct wal_damage *damage; /* The corrupt ranges. Set together with `opened`. */
+    /* The corrupt ranges that recovery found. Valid only if `opened` is true. */
+    const struct wal_damage *damage;
     uint32_t n_damage;
     /* Set together with `opened` if recovery discarded incomplete records at the end of
      * the log, which is normal after a crash. */
@@ -316,13 +326,14 @@ struct wal_out {
     /* The errno of a resource shortage such as a full disk, or 0. While it is set, the
      * caller must refuse client writes. */
     int full;
-    /* Meaningful while `full` is set: enough space remains to accept deletes. */
+    /* While `full` reports a resource shortage: true if enough space remains to accept
+     * deletes. */
     bool low;
     /* When to call wal_end_iteration() again, or 0 if no timer is needed. */
     struct instant wake;
 };
 
-struct wal; /* Defined in wal_state.h. */
+struct wal; /* The state of a write-ahead log, defined in wal_state.h. */
 
 /* Creates a WAL. Call wal_open() before appending. */
 struct wal *wal_new(const struct wal_config *config);

@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keeps WAL batches in memory until they are durable.
+/* Keeps batches of WAL records in memory until they are durable. The data moves through
+ * these fields of struct wal:
  *
  *      gather ──► flight ──► synced: durable, freed
  *                    └─ lazy ──► unsynced ──► syncing ──► durable, freed
+ *
+ * `gather` collects new records, and `flight` is being written. A batch that allows a
+ * delayed sync (lazy) then waits in `unsynced`, and moves to `syncing` when a background
+ * sync starts.
  *
  * When a write or sync fails for lack of space, the file's content is unknown. Some
  * systems mark the unwritten pages as clean, and others revert them. The log therefore
@@ -12,8 +17,8 @@
 /* An emptied batch frees its buffer if the buffer has grown to more than this multiple of
  * `batch_bytes_max`. */
 enum { BATCH_SLACK = 4 };
-/* The batches wal.syncing and wal.unsynced free their buffers above this size when no
- * data awaits a sync. */
+/* wal.syncing and wal.unsynced hold copies of records that await a sync. When no records
+ * are waiting, their buffers are freed if larger than this size. */
 enum { IDLE_BYTES = 1 << 20 };
 
 static void blocks_let_go(struct wal_batch *batch)
@@ -79,7 +84,8 @@ void wal_batch_hold(struct wal *wal, const struct wal_batch *batch)
 {
     size_t i = batch->n_parts;
 
-    /* Skip the parts that a sync within the batch has already made durable. */
+    /* A batch is written in ranges (parts), some of which are followed by a sync. Skip
+     * the ranges up to the last such sync, because they are already durable. */
     while (i > 0 && !batch->parts[i - 1].sync)
         i--;
     for (; i < batch->n_parts; i++)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes WAL segment headers, retirement notes and records. wal.h has the
- * byte layouts. */
+/* Encodes and decodes WAL segment headers, records, and retirement notes (which mark
+ * segments as no longer needed). wal.h has the byte layouts. */
 #include "wal/wal_format.h"
 
 #include "base/hash.h"
@@ -143,7 +143,8 @@ uint32_t wal_record_put(uint8_t *at, const struct wal_record *record,
     const uint64_t size = wal_record_size(record->body.len);
 
     if (size > WAL_RECORD_HEAD) {
-        /* Zero the padding. The body overwrites the rest of these 8 bytes. */
+        /* The body is padded with zeros to a multiple of 8 bytes. Zero the record's last
+         * 8 bytes first; copying the body then overwrites those that are not padding. */
         store_u64le(at + size - 8, 0);
         memcpy(at + WAL_RECORD_HEAD, record->body.at, record->body.len);
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes WAL segment headers, retirement notes and records. wal.h has the
- * byte layouts and defines the terms.
+/* Encodes and decodes WAL segment headers, records, and retirement notes (which mark
+ * segments as no longer needed). wal.h has the byte layouts and defines the terms.
  *
  * Bytes from disk are untrusted. Every decoder reports whether its input is valid, and on
  * failure leaves its output unchanged unless its comment says otherwise. */
@@ -70,7 +70,8 @@ enum wal_verdict {
 };
 
 struct wal_seen {
-    struct wal_record record; /* The body points into the input bytes. */
+    /* The decoded record. Its body points into the input bytes. */
+    struct wal_record record;
     uint64_t watermark;
     uint64_t size;  /* Total size of header, body and padding. */
     uint32_t chain; /* The previous record's checksum, as stored in this record. */

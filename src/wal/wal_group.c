@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tracks each Raft group's records in the WAL: the latest STATE and BASE record, the
- * segments that the group still needs, and a sparse index of its entries (struct
- * wal_place). */
+/* Tracks each Raft group's records in the WAL: the latest WAL_STATE record (term and
+ * vote) and WAL_BASE record (start of its log), the segments that the group still needs,
+ * and a sparse index from log indexes to WAL positions (struct wal_place). */
 #include "wal/wal_state.h"
 
 struct wal_group *wal_group_find(const struct wal *wal, struct group_id id)
@@ -44,9 +44,9 @@ void wal_groups_free(struct wal *wal)
     hmap_free(&wal->groups);
 }
 
-/* Adds an item (log index and LSN) to the group's sparse index. Before the array grows,
- * items that point into retired segments are dropped, so the index stays proportional to
- * the log. */
+/* Adds an item (log index and LSN) to the group's sparse index of entries. Before the
+ * array grows, items that point into segments that the log has already released are
+ * dropped, so the index stays proportional to the log. */
 static void place_put(struct wal *wal, struct wal_group *group, struct wal_place place)
 {
     if (group->n_places == group->cap_places) {
@@ -70,7 +70,8 @@ static void places_cut(struct wal *wal, struct wal_group *group, uint64_t from)
     group->changes = ++wal->changes;
 }
 
-/* Returns the group's item in segment->needs, and adds one if necessary. */
+/* Returns the item of segment->needs that records the group's highest log index in this
+ * segment, and adds the item if necessary. */
 static struct wal_need *need_of(struct wal *wal, struct wal_segment *segment,
                                 struct wal_group *group)
 {
@@ -136,9 +137,10 @@ static void on_base(struct wal *wal, struct wal_segment *segment,
     group->base_index = record->index;
     group->base.len = 0;
     buf_put(&group->base, record->body.at, record->body.len);
-    /* The first body byte 1 means "discard all entries". This record is repeated at the
-     * start of later segments, so clear that byte: the copies must not discard the
-     * entries that were appended in the meantime. */
+    /* In a WAL_BASE record, a first body byte of 1 means "discard all of the group's
+     * entries". The saved record is repeated at the start of later segments, so clear
+     * that byte: the copies must not discard the entries that were appended in the
+     * meantime. */
     if (clears) group->base.at[0] = 0;
 }
 

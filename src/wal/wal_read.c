@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements wal_read(), which fetches Raft entries that are no longer in memory.
  *
- * One request is served at a time; the request in progress is the "fetch". The fetch
- * looks up the next entry in the group's sparse index (struct wal_place) and scans the
- * segment forward from there, one buffer ("window") at a time. It ignores records before
- * the entry's place, because those may have been truncated. If the group's log is
- * truncated during the fetch, the fetch starts again. */
+ * One request is served at a time; the request in progress is the "fetch". Each group has
+ * a sparse index from log indexes to WAL positions (struct wal_place). The fetch looks up
+ * the last indexed position at or before the next entry, and scans the segment forward
+ * from there, one buffer ("window") at a time. It ignores records before that position,
+ * because Raft may have truncated and replaced them. If the group's log is truncated
+ * during the fetch, the fetch starts again. */
 #include "wal/wal_state.h"
 
 enum { WINDOW_MIN = 4096 };
@@ -47,13 +48,15 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
 }
 
 /* Ends the current wal_read() request and reports the entries found so far. Finding none
- * is a failure, unless `later` says that the entry exists but is not written yet. */
+ * is a failure, unless `later` is true, which means that the requested entry has been
+ * appended but not yet written to the file. */
 static void fetch_end(struct wal *wal, bool later)
 {
     struct wal_fetch *fetch = &wal->fetch;
 
-    /* Convert the body offsets to pointers. If all bodies are empty, there is no buffer
-     * to point into. */
+    /* While the entries were collected, each body pointer held an offset into the buffer
+     * `bodies`. Convert the offsets to pointers. If all bodies are empty, there is no
+     * buffer to point into. */
     for (size_t i = 0; fetch->bodies.len > 0 && i < fetch->n_records; i++) {
         struct bytes *body = &fetch->records[i].body;
         body->at = fetch->bodies.at + (uintptr_t)body->at;
@@ -76,7 +79,9 @@ static void fetch_begin(struct wal *wal)
     memmove(wal->requests, wal->requests + 1, wal->n_requests * sizeof *wal->requests);
     fetch->active = true;
     fetch->next = fetch->request.from;
-    /* wal_group.changes is never 0, so fetch_next() will initialize the fetch. */
+    /* fetch_next() resets the read position whenever this value differs from the group's
+     * truncation counter, wal_group.changes. That counter is never 0, so 0 forces the
+     * first reset. */
     fetch->changes = 0;
     fetch->want = 0;
     fetch->n_records = 0;
@@ -98,8 +103,8 @@ static size_t places_upto(const struct wal_group *group, uint64_t index)
     return low;
 }
 
-/* Returns the file offset at which reading can stop, because no requested and written
- * entry follows. */
+/* Returns the file offset at which the current wal_read() request can stop reading this
+ * segment. Anything after that offset is either not requested or not yet written. */
 static uint64_t fetch_limit(const struct wal *wal, const struct wal_segment *segment,
                             const struct wal_group *group)
 {
@@ -138,8 +143,8 @@ static void fetch_next(struct wal *wal)
     struct wal_fetch *fetch = &wal->fetch;
     const struct wal_group *group = wal_group_find(wal, fetch->request.group);
 
-    /* Start from the first requested entry if the fetch is new or the group's log was
-     * truncated. */
+    /* Start from the first requested entry if this read request is new, or if the group's
+     * Raft log was truncated since the request started. */
     if (group != NULL && fetch->changes != group->changes) {
         fetch->changes = group->changes;
         fetch->next = fetch->request.from;
@@ -191,8 +196,9 @@ void wal_reads_tend(struct wal *wal)
     }
 }
 
-/* Copies a record into the fetch's result. The body pointer holds an offset into `bodies`
- * until the fetch ends. */
+/* Copies a record into the result of the current wal_read() request. The buffer `bodies`
+ * may still move, so the copy's body pointer holds an offset into that buffer until the
+ * request ends. */
 static void record_keep(struct wal_fetch *fetch, struct wal *wal,
                         const struct wal_record *record)
 {
@@ -225,7 +231,8 @@ static bool fetch_full(const struct wal *wal)
 }
 
 /* Collects the requested entries from the `got` bytes that were just read. Returns false
- * if the fetch should end. */
+ * if the wal_read() request should end: it is complete, has reached its size limit or has
+ * met a corrupt entry. */
 static bool window_take(struct wal *wal, const struct wal_segment *segment,
                         const struct wal_group *group, uint64_t got)
 {

@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Recovers the write-ahead log at startup. wal.h defines the terms and the rules. The
+/* Recovers the write-ahead log at startup. wal.h defines the terms and the rules. Each
+ * record stores a "watermark", the LSN that was durable when the record was written. The
  * phases are:
  *
- *  1. HEADS     Read the header and the retirement note of every file.
+ *  1. HEADS     Read each file's segment header and its last 64 bytes, which may record
+ *               that old segments are no longer needed (the retirement note).
  *  2. PROBING   Search files without a valid header for records of a needed segment.
  *  3. SCANNING  Read the records of each segment in order and return them to the caller.
- *  4. AGAIN     Rewrite and sync the records above the highest watermark.
+ *  4. AGAIN     Rewrite and sync the records above the highest watermark, because they
+ *               may exist only in the page cache.
  *
  * An invalid record in the last segment starts a "survey", which searches the rest of the
- * segment for watermarks to decide between a torn tail and corruption.
+ * segment for watermarks. They show whether the record is an incomplete write from a
+ * crash (a torn tail) or corruption.
  *
  * After the first phase, one read is outstanding at a time. Reads alternate between two
  * buffers, so the records just returned to the caller stay valid. Each read starts at a
@@ -169,8 +173,9 @@ static bool has_lost_end(const struct wal_found *found)
     return found->length < found->made;
 }
 
-/* Returns the file offset at which the records must end, given the file's current and
- * original size. */
+/* Returns the file offset at which the records must end, given the file's current size
+ * `length` and its size at creation, `made`. The last 64 bytes of a complete file hold no
+ * records. */
 static uint64_t records_upto(uint64_t length, uint64_t made)
 {
     return least(length, made - WAL_NOTE);
@@ -316,8 +321,9 @@ static void probe_next(struct wal *wal)
     scan_begin(wal);
 }
 
-/* Identifies a file without a valid header from a record found in it. Returns true if the
- * record's segment is still needed and no other file holds that segment. */
+/* Determines which segment a file without a valid header holds, from a record found in
+ * the file. If that segment is still needed and no other file holds it, assigns the
+ * segment to the file and returns true. */
 static bool probe_adopt(struct wal *wal, struct wal_found *found,
                         const struct wal_stand *stand)
 {
@@ -400,8 +406,9 @@ static void damage_add(struct wal *wal, uint64_t from, uint64_t upto, uint64_t o
 
 /* Keeps for reuse, or queues for removal, each file that holds no segment numbered
  * `lowest` or higher. A file that lost both its header and its records may have held the
- * segment after the newest. Such a file is kept as long as that segment would be, so that
- * every restart reports the corruption again. */
+ * log's true last segment, one after the newest that was found. Such a file is not
+ * removed until that segment number is no longer needed, so that every restart reports
+ * the corruption again. */
 static void idle_sort(struct wal *wal, uint64_t lowest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -445,9 +452,9 @@ static bool has_lost_note(const struct wal_recovery *rec, uint32_t at)
            (has_lost_end(found) || memcmp(note, none, sizeof none) != 0);
 }
 
-/* A file's retirement note may be the only evidence that an old segment is no longer
- * needed. So for each lost or corrupt note, accept one missing segment at the start of
- * the log. */
+/* A note in a file's last 64 bytes (the retirement note) may be the only evidence that an
+ * old segment was released on purpose. So for each lost or corrupt note, accept one
+ * missing segment at the start of the log. */
 static void lost_notes_pass(struct wal_recovery *rec, uint64_t highest)
 {
     for (uint32_t i = 0; i < rec->n_found; i++)
@@ -492,10 +499,11 @@ static bool stand_in(struct wal *wal, uint64_t seq)
 }
 
 /* Looks for missing segments from the newest down, and assigns each to an unidentified
- * file with a corrupt header. If a segment is still missing and a newer segment has a
- * corrupt header, the log starts after the missing segment, because the corrupt header
- * may have been the evidence that the older segments were no longer needed. The corrupt
- * segment is kept until the caller has durably recorded the corruption. */
+ * file with a corrupt header. If no such file is left but a newer segment has a corrupt
+ * header, the log is taken to start after the missing segment. The reason is that each
+ * header names the oldest needed segment, so the corrupt header may have said that the
+ * missing one was no longer needed. The corrupt segment is kept until the caller has
+ * durably recorded the corruption. */
 static void missing_fill(struct wal *wal, uint64_t highest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -520,8 +528,9 @@ static uint32_t found_from(const struct wal_recovery *rec, uint64_t first)
     return n;
 }
 
-/* Builds the list of live segments. Returns false and fails the recovery unless every
- * segment from `first` to `highest` exists exactly once. */
+/* Builds the log's list of segments from the files found. Returns false and fails the
+ * recovery unless every segment from the oldest needed one (wal->rec.first) to `highest`
+ * exists exactly once. */
 static bool segments_sort(struct wal *wal, uint64_t highest)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -591,7 +600,7 @@ static void scan_begin(struct wal *wal)
     scan_segment(wal);
 }
 
-/* Prepares to scan the segment at index rec->at. */
+/* Prepares recovery to scan the records of the segment wal->segments[wal->rec.at]. */
 static void scan_segment(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -896,11 +905,11 @@ static void again_next(struct wal *wal)
     }
 }
 
-/* Rewrites and syncs the retirement notes that no segment header confirms yet. A
- * retirement note records that a segment is no longer needed, and after a process crash
- * it may exist only in the page cache. If the log then reused the file, a power failure
- * could lose both the note and the old segment, and the segment would appear to be
- * missing. */
+/* Rewrites and syncs retirement notes. Such a note, in a file's last 64 bytes, records
+ * that a segment is no longer needed. A note is skipped if a segment header already
+ * records the same fact. After a process crash, a note may exist only in the page cache.
+ * If the log then reused the file, a power failure could lose both the note and the old
+ * segment, and the segment would appear to be missing. */
 static void notes_again(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->rec;
@@ -989,7 +998,7 @@ void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
     case WAL_NEW:
     case WAL_OPEN: break;
     }
-    /* If this operation ended the phase WAL_PROBING, issue the first read of the phase
-     * WAL_SCANNING. */
+    /* If this operation ended recovery's search of files with invalid headers
+     * (WAL_PROBING), issue the first read of the next phase, which scans the segments. */
     if (wal->phase == WAL_SCANNING && wal->n_flying == 0) scan_next(wal);
 }

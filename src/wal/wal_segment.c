@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Creates, recycles and removes the files of the write-ahead log. wal.h defines the
- * terms.
+/* Creates, recycles and removes the files of the write-ahead log. A file that holds no
+ * needed segment and can be reused is a "spare". When a segment is no longer needed, a
+ * "retirement note" in its file's last 64 bytes records that fact.
  *
- *      CREATE ──► spare ──► live ──► retirement note synced ──► spare, or removed
+ *      CREATE ──► spare ──► in use ──► retirement note synced ──► spare, or removed
  *
- * A retirement note survives the recycling of its file, but not the file's removal. A
- * file is therefore removed only after the headers of two later segments confirm that its
- * segment is retired. Two headers are required because one may become corrupt. */
+ * Recovery needs that record to tell a retired segment from a missing one. The note
+ * survives the recycling of its file, but not the file's removal. Each segment header
+ * also names the oldest needed segment, so a file is removed only after the headers of
+ * two later segments confirm that its segment is retired. Two headers are required
+ * because one may become corrupt. */
 #include <errno.h>
 
 #include "base/file_error.h"
 #include "wal/wal_state.h"
 
-/* TRASH_WAIT_MS: an old file can be removed only after later segment headers are written.
- * If a file is waiting for that and the current segment is this old, a new segment is
- * started early. TEND_AGAIN_MS: the retry interval after a resource shortage. */
+/* TRASH_WAIT_MS: an old file can be removed only after later segment headers have
+ * recorded that its segment is no longer needed. If a file is waiting for that and the
+ * current segment is this old, a new segment is started early. TEND_AGAIN_MS: the
+ * interval for retrying file operations after a resource shortage. */
 enum { TRASH_WAIT_MS = 1000, TEND_AGAIN_MS = 1000 };
 /* A lightly loaded log needs SEGMENTS_USUAL files beyond the setting `wal-keep`: two that
  * await a checkpoint, one in use and one for the next segment. Further unused files are
@@ -29,7 +33,9 @@ struct wal_segment *wal_segment_last(struct wal *wal)
 struct wal_segment *wal_segment_find(struct wal *wal, uint64_t seq)
 {
     if (wal->n_segments == 0 || seq < wal->segments[0].seq) return NULL;
-    const uint64_t at = seq - wal->segments[0].seq; /* W1 */
+    /* Segments are numbered without a gap (W1 in wal_state.h), so the number gives the
+     * array index. */
+    const uint64_t at = seq - wal->segments[0].seq;
     return at < wal->n_segments ? &wal->segments[at] : NULL;
 }
 
@@ -72,8 +78,9 @@ static uint64_t needed_upto(const struct wal_segment *segment,
 
 bool wal_segment_pinned(const struct wal *wal, struct wal_segment *segment)
 {
-    /* A group that has released its entries in this segment never needs the segment
-     * again. So skip the groups that earlier calls found to be done. */
+    /* Once a group no longer needs its entries in this segment (wal_release()), it never
+     * needs the segment again. So skip the first `satisfied` groups, for which earlier
+     * calls have already established that. */
     for (; segment->satisfied < segment->n_needs; segment->satisfied++) {
         const struct wal_need *need = &segment->needs[segment->satisfied];
         const struct wal_group *group = wal_group_find(wal, need->group);
@@ -121,8 +128,8 @@ static bool may_be_removed(const struct wal *wal, const struct wal_idle_file *id
     return idle->seq == 0 || idle->seq < wal->second_durable;
 }
 
-/* Returns true if a file is waiting to be removed and only lacks the confirmation that
- * new segment headers would give. */
+/* Returns true if a file is waiting to be removed, and only needs new segment headers to
+ * record that the file's old segment is no longer needed. */
 static bool trash_waits(const struct wal *wal)
 {
     for (size_t i = 0; i < wal->n_trash && wal->n_segments > 0; i++)
@@ -153,11 +160,11 @@ static uint64_t wanted_length(const struct wal *wal)
     return wal->config.segment_bytes;
 }
 
-/* After a write or sync has failed for lack of space (`tight`), only deletes are accepted
- * until a whole file can be created again. When no file for the next segment can be
- * created, the last quarter of the current segment is reserved for deletes, which free
- * space. The last sixteenth is reserved for entries that were already accepted or that
- * come from leaders. */
+/* After a write or sync has failed for lack of space (wal->tight), the log accepts only
+ * deletes from clients until a whole file can be created again. When no file for the next
+ * segment can be created, the last quarter of the current segment is reserved for
+ * deletes, which free space. The last sixteenth is reserved for entries that were already
+ * accepted or that come from leaders. */
 int wal_lacks(const struct wal *wal, uint32_t parts)
 {
     if (wal->full != 0) return wal->full;
@@ -225,8 +232,9 @@ void wal_create_done(struct wal *wal, const struct wal_op *op, int error)
 
 /* Returns true if some segment after the oldest durably holds a copy of every group's
  * latest WAL_STATE and WAL_BASE record, so that the oldest segment's copies are not
- * needed. The test of `base` ensures that the later segment's header is durable even when
- * there are no groups. */
+ * needed. With no groups there are no copies, so the function also requires durable data
+ * beyond the later segment's first LSN (`base`), which proves that its header is
+ * durable. */
 static bool opened_later(const struct wal *wal)
 {
     for (size_t i = 1; i < wal->n_segments; i++) {
@@ -246,10 +254,11 @@ static void segment_drop(struct wal *wal)
     memmove(wal->segments, wal->segments + 1, wal->n_segments * sizeof *wal->segments);
 }
 
-/* Releases the oldest segment without recording that in its file. The record (the
- * retirement note) belongs in the file's last 64 bytes, and this file is truncated. The
- * file is kept until later segment headers confirm that the segment is not needed. If the
- * server restarts before then, recovery treats the file as a live segment again. */
+/* Releases the oldest segment, whose file has been truncated. Normally a note in the
+ * file's last 64 bytes records that the segment is no longer needed, but this file has
+ * lost those bytes. The file is therefore kept until later segment headers record that
+ * fact. If the server restarts before then, recovery treats the segment as needed
+ * again. */
 static void drop_without_note(struct wal *wal)
 {
     const struct wal_segment *oldest = &wal->segments[0];
@@ -299,9 +308,9 @@ static void retire(struct wal *wal)
     wal->retiring = true;
 }
 
-/* Postpones retiring segments and removing files after a failure. Retiring only
- * overwrites existing bytes, but on copy-on-write file systems even that can fail for
- * lack of space. */
+/* After a failure, postpones removing files and marking old segments as no longer needed
+ * (retiring them). Retiring only overwrites existing bytes, but on copy-on-write file
+ * systems even that can fail for lack of space. */
 static void tend_later(struct wal *wal)
 {
     wal->tend_at.ns = wal->now.ns + TEND_AGAIN_MS * MS_NS;
@@ -312,8 +321,8 @@ void wal_retire_done(struct wal *wal, int error)
     const struct wal_segment *oldest = &wal->segments[0];
 
     wal->retiring = false;
-    /* If writing or syncing the retirement note failed, the note may be invalid on disk,
-     * so keep the segment and retry later. */
+    /* The note that marks this segment as no longer needed may be invalid on disk if its
+     * write or sync failed, so keep the segment and retry later. */
     if (error != 0 || wal->note_failed) {
         tend_later(wal);
         return;
@@ -322,7 +331,8 @@ void wal_retire_done(struct wal *wal, int error)
     segment_drop(wal);
 }
 
-/* A burst of writes leaves more unused files (spares) than a lightly loaded log needs. */
+/* A burst of writes leaves more unused files (spares) than a lightly loaded log needs.
+ * The surplus is removed once no segment has been started for CALM_MS. */
 struct instant wal_spares_due(const struct wal *wal)
 {
     const uint64_t most = wal->config.keep_bytes +
@@ -343,10 +353,11 @@ static bool has_too_many_spares(const struct wal *wal)
 }
 
 /* Queues spares (unused files kept for reuse) for removal when there are too many or the
- * store needs the disk space. A file cannot be removed until two later segment headers
- * confirm that its old segment was retired. If space is short, such a file remains a
- * spare. Otherwise the file is queued too, and new segments start early so that their
- * headers provide the confirmation. */
+ * storage engine needs the disk space. A file cannot be removed until two later segment
+ * headers confirm that its old segment is no longer needed. A file without that
+ * confirmation remains a spare if disk space is short. If there are merely too many
+ * spares, the file is queued anyway, and new segments start early so that their headers
+ * provide the confirmation. */
 static void give_up_spares(struct wal *wal)
 {
     for (size_t i = wal->n_spares; i-- > 0;) {

@@ -1,21 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The private state of the write-ahead log, and the functions that its files share. wal.h
- * defines the terms. The following invariants hold between calls:
+ * defines the terms. A batch is a set of records that are written together. The batch
+ * `gather` collects new records, while the batch `flight` is being written (in flight).
+ * The following invariants of struct wal hold between calls:
  *
- *  W1  Live segments are numbered without a gap, oldest first.
+ *  W1  The segments in use are numbered without a gap, oldest first.
  *  W2  A segment starts where the previous one ends. The log ends where the last
  *      segment ends.
  *  W3  durable <= written <= submitted <= end. A record is appended, submitted to the
- *      host, written and synced, in that order.
- *  W4  At most one batch is in flight, and it ends at `submitted`. While `stuck` is
- *      set, that batch may have no outstanding ops.
- *  W5  The batch `gather` covers [submitted, end) plus any segment headers, part by
- *      part. Bodies in blocks are not copied into the batch's bytes.
+ *      host for writing, written and synced, in that order.
+ *  W4  At most one batch is in flight, and it ends at `submitted`. After a failed write
+ *      or sync (`stuck`), that batch may have no outstanding file operations.
+ *  W5  The batch `gather` covers [submitted, end) plus any segment headers, without gaps.
+ *      Record bodies in shared buffers (blocks) are not copied into the batch's bytes.
  *  W6  Only the newest segments can lack a file. Every segment that the batch in
  *      flight writes to has a file.
- *  W7  A group's places (struct wal_place) strictly increase in index and in LSN.
- *  W8  No op is issued after `failed` is set.
- *  W9  A file has exactly one role: live segment, spare, or awaiting removal.
+ *  W7  A group's sparse index (struct wal_place) strictly increases in log index and LSN.
+ *  W8  No file operation is issued after `failed` is set.
+ *  W9  A file has exactly one role: segment in use, kept for reuse, or awaiting removal.
  *  W10 Submitted data stays in memory until it is durable: in `syncing`, `unsynced` or
  *      `flight`. */
 #pragma once
@@ -39,21 +41,25 @@ struct wal_group {
     /* Bodies of the group's latest WAL_STATE record (its vote) and WAL_BASE record (the
      * start of its log). */
     struct buf state, base;
-    uint64_t released; /* Entries up to this index are no longer needed. */
-    uint64_t last;     /* Index of the newest entry, or 0 if there is none. */
+    /* The Raft group no longer needs its entries up to this log index; see
+     * wal_release(). */
+    uint64_t released;
+    uint64_t last; /* Index of the newest entry, or 0 if there is none. */
     /* The group's entries in segments whose number is below this are obsolete. */
     uint64_t since_seq;
     /* Segment and index of the group's latest log truncation. In earlier segments, the
      * entries from `cut_index` on are obsolete. */
     uint64_t cut_seq, cut_index;
-    /* Changes with each truncation, so that a read in progress knows to restart. */
+    /* A counter value that is renewed whenever the group's Raft log is truncated, so that
+     * a wal_read() in progress knows to restart. */
     uint64_t changes;
-    /* The number of the segment in which the group last had an entry, or 0. `slot` is the
-     * index of the group's item in that segment's `needs` array. */
+    /* The number of the newest segment that has an entry of this group, or 0. That
+     * segment's array `needs` lists the groups that have entries in it, and `slot` is
+     * this group's index in the array. */
     uint64_t slot_seq;
     size_t slot;
-    /* Number of entries appended since the last item was added to the sparse index
-     * `places`. */
+    /* Number of entries appended since the last item was added to `places`, the sparse
+     * index from the group's log indexes to WAL positions. */
     uint32_t since_place;
     struct wal_place *places;
     size_t n_places, cap_places;
@@ -86,7 +92,9 @@ struct wal_segment {
     bool headless; /* Recovery found the segment's header corrupt. */
     struct wal_need *needs;
     size_t n_needs, cap_needs;
-    size_t satisfied; /* The groups in needs[0..satisfied) no longer need this segment. */
+    /* needs[] lists the Raft groups that have entries in this segment. The first
+     * `satisfied` of those groups no longer need the segment. */
+    size_t satisfied;
 };
 
 /* A WAL file that holds no needed segment. The file is either a spare, which waits to be
@@ -98,7 +106,8 @@ struct wal_idle_file {
     uint64_t seq;
 };
 
-/* A contiguous range of a batch, which one write op puts into one segment. */
+/* A contiguous range of a batch of WAL records, which one file write puts into one
+ * segment. */
 struct wal_part {
     uint64_t seq;
     uint64_t offset;
@@ -107,15 +116,17 @@ struct wal_part {
     struct block *block;
     /* Offset and length of the data in the block or in the batch's `bytes`. */
     size_t at, len;
-    bool sync; /* Sync this part before writing the next part. */
+    /* Sync the file after writing this range of the batch, before the next range is
+     * written. */
+    bool sync;
 };
 
 struct wal_batch {
     struct buf bytes;
     struct wal_part *parts;
     size_t n_parts, cap_parts;
-    /* The batch must be synced immediately, normally because it contains a record without
-     * the `lazy` flag. */
+    /* The batch must be synced as soon as it is written, normally because it contains a
+     * record that does not allow a delayed sync (wal_record.lazy). */
     bool sync;
 };
 
@@ -152,8 +163,8 @@ struct wal_flying {
 struct wal_found {
     uint32_t file;
     uint64_t length;
-    /* Segments up to this number are no longer needed, according to the retirement note
-     * in the file's last 64 bytes. 0 if there is no note. */
+    /* The file's last 64 bytes (the retirement note) declare that the segments up to this
+     * number are no longer needed. 0 if the file has no such note. */
     uint64_t over;
     enum wal_head_verdict verdict;
     /* The file's segment header is invalid, but recovery has identified the file as
@@ -168,11 +179,13 @@ struct wal_found {
 struct wal_recovery {
     struct wal_found *found;
     uint32_t n_found;
-    /* For each file, the bytes of its segment header, followed by its last 64 bytes (the
-     * retirement note). */
+    /* For each file, the bytes of its segment header, followed by its last 64 bytes.
+     * Those may hold a retirement note, which declares old segments no longer needed. */
     uint8_t *heads;
-    uint32_t left;  /* Number of file operations that have not completed yet. */
-    uint64_t first; /* Segments whose number is below this are not needed. */
+    uint32_t left; /* Number of file operations that have not completed yet. */
+    /* Number of the oldest segment that recovery must find. Earlier segments are no
+     * longer needed. */
+    uint64_t first;
     /* Each segment header names the oldest segment that was still needed. These are the
      * highest and second-highest of those numbers among the valid headers. */
     uint64_t head_first, head_second;
@@ -186,8 +199,9 @@ struct wal_recovery {
     size_t cap[2];
     uint32_t which;
     uint64_t window, pos;
-    uint64_t limit; /* File offset at which this segment's records must end. */
-    uint64_t piece; /* Normal size of one read. */
+    /* File offset at which the records of the segment being scanned must end. */
+    uint64_t limit;
+    uint64_t piece; /* Normal size in bytes of one file read during recovery. */
     /* Size of a record that the last read cut off. The next read covers the whole
      * record. */
     uint64_t want;
@@ -203,7 +217,9 @@ struct wal_recovery {
     uint64_t watermark;
     bool chain_known;
     uint32_t chain;
-    uint64_t last_lsn; /* LSN of the previous record. Valid if `chain_known` is set. */
+    /* LSN of the last valid record that recovery has scanned. Valid if `chain_known` is
+     * set. */
+    uint64_t last_lsn;
     /* The scan is skipping corrupt bytes in search of the next valid record. */
     bool in_problem;
     uint64_t problem_lsn;
@@ -233,18 +249,20 @@ struct wal_request {
 struct wal_fetch {
     bool active, flying;
     struct wal_request request;
-    uint64_t next; /* Index of the next entry to fetch. */
-    /* The value of wal_group.changes when the fetch started. If the values differ later,
-     * the group's log was truncated and the fetch restarts. */
+    /* Raft log index of the next entry that the current wal_read() request needs. */
+    uint64_t next;
+    /* The value of wal_group.changes when this read request started. If the values differ
+     * later, the group's Raft log was truncated and the request restarts. */
     uint64_t changes;
-    uint64_t seq; /* The segment that `window` is read from. */
+    /* Number of the segment whose bytes are read into the buffer `window`. */
+    uint64_t seq;
     uint64_t pos, limit;
     uint64_t want;
     uint8_t *window;
     size_t cap_window;
     struct buf bodies;
-    /* Fetched entries. Until the fetch ends, each body pointer holds an offset into
-     * `bodies`. */
+    /* The entries read so far. Until the request ends, each body pointer holds an offset
+     * into the buffer `bodies`, which may still move. */
     struct wal_record *records;
     size_t n_records, cap_records;
 };
@@ -270,8 +288,10 @@ struct wal {
     struct mem *mem;
     enum wal_phase phase;
     bool failed;
-    int full;   /* The errno of the resource shortage that blocks the log, or 0. */
-    bool waits; /* Do not retry the failed operation until wal_retry() is called. */
+    int full; /* The errno of the resource shortage that blocks the log, or 0. */
+    /* A file operation failed for lack of a resource such as disk space. It is not
+     * retried until wal_retry() is called. */
+    bool waits;
     /* A write or sync failed. All data that is not durable must be rewritten before any
      * new data. */
     bool stuck;
@@ -282,8 +302,10 @@ struct wal {
     struct wal_segment *segments;
     size_t n_segments, cap_segments;
     uint64_t seq_next;
-    uint64_t end;       /* LSN of the next record to be appended. */
-    uint64_t submitted; /* Records before this LSN were submitted to the host. */
+    uint64_t end; /* LSN of the next record to be appended. */
+    /* Records before this LSN were passed to the host (the server's I/O layer) for
+     * writing. */
+    uint64_t submitted;
     uint64_t written; /* Records before this LSN were written, but perhaps not synced. */
     uint64_t durable;
     struct instant synced; /* Everything that was written before this time is durable. */
@@ -302,15 +324,16 @@ struct wal {
     /* The errno of the last attempt to create a file for a future segment (a spare), or 0
      * if that attempt succeeded. */
     int spare_refused;
-    /* When to try again to create a file for a future segment. */
+    /* After a failure to create a file for a future segment, when to try again. */
     struct instant spare_at;
     /* Each segment header names the oldest segment that is still needed. These are the
      * numbers in the latest and the second-latest header written. */
     uint64_t first_written, second_written;
-    /* No segment is released for reuse or removal until this LSN is durable. The LSN
-     * follows the records that the caller appended in response to recovery (see
-     * wal_open()). The value is UINT64_MAX until the first wal_end_iteration() after
-     * recovery. */
+    /* No segment is released for reuse or removal until this LSN is durable. After
+     * recovery, the caller may append records that note corruption (see wal_open()), and
+     * this LSN follows those records. A corrupt segment thus cannot disappear before the
+     * corruption is recorded. The value is UINT64_MAX until the first wal_end_iteration()
+     * after recovery. */
     uint64_t settled;
     /* Two durable segment headers confirm that the segments whose number is below this
      * are no longer needed. Two are required because one header may become corrupt. */
@@ -322,20 +345,24 @@ struct wal {
     uint8_t note[WAL_NOTE];
 
     struct hmap groups; /* Maps a group id to its struct wal_group. */
-    uint64_t changes;   /* The last value assigned to any wal_group.changes. */
+    /* The counter from which wal_group.changes gets a new, unique value whenever a
+     * group's Raft log is truncated. */
+    uint64_t changes;
 
     struct wal_batch gather, flight;
     /* Data that is written but not durable, kept in case it must be rewritten. `syncing`
      * is the data that the running background sync covers, and `unsynced` is the data
      * written since. */
     struct wal_batch unsynced, syncing;
-    /* Index of the first part of the batch `flight` for which no write has been issued
-     * yet. */
+    /* The batch `flight` is written as a sequence of ranges (struct wal_part). This is
+     * the index of the first range for which no write has been issued yet. */
     size_t flight_at;
-    /* Number of unfinished writes and syncs of the batch `flight`. */
+    /* Number of unfinished writes and syncs of `flight`, the batch of records that is
+     * being written. */
     uint32_t flight_left;
-    /* The state of the running background sync. When the sync succeeds, `written` becomes
-     * wal.durable and `second` becomes wal.second_durable. */
+    /* The state of the running background sync. `written` and `second` are the values of
+     * wal.written and wal.second_written when the sync began. When the sync succeeds,
+     * that much is durable, so they are copied to wal.durable and wal.second_durable. */
     struct wal_beside {
         bool active;
         uint64_t written, second;
@@ -384,15 +411,16 @@ void wal_fail(struct wal *wal, const struct wal_op *op, int error);
 /* ---- wal_batch.c: holding batches until they are durable ---- */
 /* Empties a batch and drops its references to shared record bodies. */
 void wal_batch_empty(struct wal *wal, struct wal_batch *batch);
-/* Discards the batch `syncing`, which has become durable. */
+/* Discards wal->syncing, the in-memory copy of the records that a sync has just made
+ * durable. */
 void wal_batch_synced(struct wal *wal);
 /* Frees a batch's memory. */
 void wal_batch_free(struct wal *wal, struct wal_batch *batch);
 /* Copies a batch that was just written without a sync to wal->unsynced, so that the data
  * can be rewritten if a later sync fails. */
 void wal_batch_hold(struct wal *wal, const struct wal_batch *batch);
-/* Combines all submitted data that is not durable into `flight`, to be rewritten and
- * synced. */
+/* After a failed write or sync, combines all submitted data that is not durable into the
+ * batch wal->flight, to be rewritten and synced. */
 void wal_batch_again(struct wal *wal);
 
 /* ---- wal_group.c: per-group state ---- */
@@ -408,11 +436,12 @@ void wal_record_note(struct wal *wal, struct wal_segment *segment,
 /* ---- wal_segment.c: creating, recycling and removing segments ---- */
 /* Returns the newest segment, or NULL if there is none. */
 struct wal_segment *wal_segment_last(struct wal *wal);
-/* Returns the live segment numbered `seq`, or NULL. */
+/* Returns the segment numbered `seq`, or NULL if that segment is not part of the log. */
 struct wal_segment *wal_segment_find(struct wal *wal, uint64_t seq);
-/* Returns the live segment that contains `lsn`, or NULL. */
+/* Returns the segment that contains `lsn`, or NULL if the log has no such segment. */
 struct wal_segment *wal_segment_at(struct wal *wal, uint64_t lsn);
-/* Appends a copy of `from` to the live segments and returns the copy. */
+/* Appends a copy of the struct `from` to the log's list of segments, and returns the
+ * copy. */
 struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *from);
 /* Values for the `parts` argument of wal_lacks(). When no file for the next segment can
  * be created, ordinary writes are refused in the last 1/4 of the current segment, and
@@ -436,12 +465,12 @@ struct instant wal_segment_due(const struct wal *wal);
 /* Returns when to remove surplus spares (unused files kept for reuse) if the log stays
  * mostly idle, or 0 if there is no surplus. */
 struct instant wal_spares_due(const struct wal *wal);
-/* Handles the completion of a CREATE op. */
+/* Handles the completion of a WAL_OP_CREATE operation, which creates a segment file. */
 void wal_create_done(struct wal *wal, const struct wal_op *op, int error);
 /* Handles the completed sync of the oldest segment's retirement note, which records on
  * disk that the segment is no longer needed. */
 void wal_retire_done(struct wal *wal, int error);
-/* Handles the completion of a REMOVE op. */
+/* Handles the completion of a WAL_OP_REMOVE operation, which deletes an unused file. */
 void wal_remove_done(struct wal *wal, const struct wal_op *op, int error);
 /* Keeps an unused file for reuse by a future segment. Queues the file for removal instead
  * if it has an unusual size or enough files are kept already. */
@@ -459,7 +488,7 @@ static inline uint64_t wal_offset_of(const struct wal_segment *segment, uint64_t
 /* Starts recovery by reading each file's segment header and its last 64 bytes, which may
  * record that old segments are no longer needed (the retirement note). */
 void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n);
-/* Continues recovery after one of its ops has completed. */
+/* Continues recovery after one of its file operations has completed. */
 void wal_recover_done(struct wal *wal, const struct wal_flying *done, int error,
                       uint64_t got);
 /* Frees the recovery state. */
@@ -468,7 +497,7 @@ void wal_recover_free(struct wal *wal);
 /* ---- wal_read.c ---- */
 /* Starts or continues the queued wal_read() requests. */
 void wal_reads_tend(struct wal *wal);
-/* Handles a completed read op of the current wal_read() request. */
+/* Handles a completed file read of the current wal_read() request. */
 void wal_fetch_done(struct wal *wal, const struct wal_op *op, int error, uint64_t got);
 /* Frees the queued read requests and their buffers. */
 void wal_reads_free(struct wal *wal);

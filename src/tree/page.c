@@ -119,8 +119,9 @@ static struct bytes behind(struct bytes b, size_t len)
     return (struct bytes){len > 0 ? b.at + len : b.at, b.len - len};
 }
 
-/* Compares two byte strings. Suffixes usually differ within a few bytes, so this loop is
- * faster than a call to memcmp(). */
+/* Compares two byte strings. The keys in a page are stored without their common prefix
+ * and usually differ within a few bytes, so this loop is faster than a call to
+ * memcmp(). */
 static inline int compare(struct bytes a, struct bytes b)
 {
     const size_t len = shared(a, b);
@@ -145,10 +146,11 @@ static inline uint64_t head_at(const uint8_t *at, size_t len)
     return load_u64be(at) & kept[len < sizeof(uint64_t) ? len : sizeof(uint64_t)];
 }
 
-/* Returns true if the fast search can be used on this page. The fast search needs u16 end
- * offsets, and head_at() loads 8 bytes even from a shorter prefix or suffix. With at
- * least three entries, the offsets and the entry count provide 8 readable bytes after the
- * last entry. */
+/* Returns true if this page can be searched by comparing 8 key bytes at a time. That
+ * search needs a page whose table of entry offsets uses u16. It also loads 8 bytes even
+ * from a shorter key (head_at()), which must not read past the page. With at least three
+ * entries, the offset table and the entry count provide 8 readable bytes after the last
+ * entry. */
 static inline bool has_heads(const struct page *p)
 {
     return p->n >= 3 && p->size <= UINT16_MAX;
@@ -164,8 +166,9 @@ static inline bool has_prefix(const struct page *p, struct bytes key)
 }
 
 struct sought {
-    struct bytes rest; /* The key without the page's prefix. */
-    uint64_t head;     /* The first 8 bytes of `rest`, padded with zeros. */
+    /* The search key without the prefix that all keys in the page share. */
+    struct bytes rest;
+    uint64_t head; /* The first 8 bytes of `rest`, padded with zeros. */
     bool too; /* Count an entry that equals the search key as being before that key. */
 };
 
@@ -335,8 +338,8 @@ struct writer {
 
 static const struct bytes nothing = {NULL, 0};
 
-/* Starts a page on the same level as `like`. The new page's prefix is `prefix` followed
- * by `more`. */
+/* Starts building a page on the same tree level as `like`. The common prefix of the new
+ * page's keys is `prefix` followed by `more`. */
 static void begin(struct writer *w, struct buf *out, const struct page *like,
                   struct bytes prefix, struct bytes more)
 {
@@ -363,8 +366,9 @@ static void put_entry(struct writer *w, struct bytes suffix, struct bytes more,
     w->ends[w->n++] = (uint32_t)(w->out->len - w->body);
 }
 
-/* Copies the entries [from, to) of `source`, and adjusts their suffixes if the new page's
- * prefix has a different length. */
+/* Copies the entries [from, to) of `source` into the page being built. Keys are stored
+ * without their page's common prefix, so they are re-encoded if the new page's prefix has
+ * a different length. */
 static void copy(struct writer *w, const struct page *source, uint32_t from, uint32_t to)
 {
     /* A local copy tells the compiler that the writes below cannot change these
@@ -406,9 +410,10 @@ static void finish(const struct writer *w)
     buf_put_u16(w->out, (uint16_t)n);
 }
 
-/* The fast path for edits that keep the prefix, which can copy whole byte ranges.
- * Replaces the entries [at, end) with space for one entry of `len` bytes, or with nothing
- * if `len` is 0. Returns where to write the new entry. */
+/* The fast path for edits that keep the common prefix of the page's keys, so that the
+ * other entries can be copied as whole byte ranges. Replaces the entries [at, end) with
+ * space for one entry of `len` bytes, or with nothing if `len` is 0. Returns where to
+ * write the new entry. */
 static uint8_t *splice(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
                        size_t len)
 {
@@ -437,7 +442,8 @@ static uint8_t *splice(struct buf *out, const struct page *p, uint32_t at, uint3
 }
 
 /* Replaces the entries [at, end) with `e`. Returns false and does nothing if the page
- * might need u32 end offsets. */
+ * might exceed 65535 bytes, because its table of entry offsets would then need u32
+ * instead of u16. */
 static bool splice_entry(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
                          const struct entry *e)
 {

@@ -41,7 +41,8 @@ struct entry {
 /* Returns true if `in` is a well-formed page. */
 MUST_USE bool page_is_sound(struct bytes in);
 
-/* Returns the width of an entry's end offset in a page of `size` bytes. */
+/* A page ends with a table that has the end offset of each entry. Returns the width in
+ * bytes of one such offset in a page of `size` bytes. */
 static inline size_t page_end_bytes(size_t size)
 {
     return size > UINT16_MAX ? sizeof(uint32_t) : sizeof(uint16_t);
@@ -82,7 +83,8 @@ uint32_t page_middle(const struct page *p);
 bool page_is_at(const struct page *p, const struct entry *e, struct bytes key);
 /* Appends the entry's full key (prefix and suffix) to `out`. */
 void page_put_key(const struct page *p, const struct entry *e, struct buf *out);
-/* Returns the number of elements in or below the entries before position `upto`. */
+/* Returns the number of tree elements under the page's first `upto` entries. In a leaf,
+ * each entry is one element; in an interior page, each entry is a whole subtree. */
 uint64_t page_count(const struct page *p, uint32_t upto);
 
 /* ---- interior pages ---- */
@@ -95,7 +97,8 @@ enum { BELOW_BYTES_MAX = VARINT_MAX + 8 };
 uint64_t page_below_number(const struct page *p, uint32_t at);
 /* Returns the number of elements in the subtree of the child at position `at`. */
 uint64_t page_below_count(const struct page *p, uint32_t at);
-/* Encodes a child into `room` as an entry value for page `p`, and returns that value. */
+/* Encodes a child's page number and element count as an entry value for the interior page
+ * `p`. Returns that value, which is stored in the buffer `room`. */
 struct bytes page_below_value(const struct page *p, struct below below,
                               uint8_t room[BELOW_BYTES_MAX]);
 /* Returns the bytes that store the element count of the child at position `at`. */
@@ -123,7 +126,8 @@ void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
 /* Builds a page from the positions [from, to) of `p`. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to);
 /* Builds a page from the entries of `a` followed by those of `b`. The first entry of `b`
- * gets the key `first`. That is needed for interior pages, where searches ignore the
- * first entry's key, so that key may not be a lower bound for its child. */
+ * gets the key `first`. In an interior page, searches ignore the first entry's key, so
+ * that key need not be a lower bound for its child. The entry is no longer first in the
+ * merged page, so it needs a correct key. */
 void page_join(struct buf *out, const struct page *a, const struct page *b,
                struct bytes first);

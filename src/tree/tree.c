@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lookup, modification and iteration for the counted B+tree. See tree.h. */
+/* Lookup, modification and iteration for the B+tree that stores collections. The tree
+ * counts its elements per subtree, so it can also find them by rank. See tree.h. */
 #include "tree/tree.h"
 
 /* ---- the stored form ---- */
@@ -99,7 +100,8 @@ static struct element element_of(const struct tree *t, const struct entry *e)
 
 /* ---- finding ---- */
 
-/* Loads the child that s->below selects into the next step, s[1]. */
+/* Descends one level in a root-to-leaf path: loads the child at position s->below of the
+ * page in `s` into the path's next element, s[1]. */
 static inline void step_down(const struct tree *t, struct tree_step *s)
 {
     s[1].number = page_below_number(&s->page, s->below);
@@ -236,8 +238,8 @@ struct change {
     struct tree *t;
     struct tree_walk path;
     struct buf page, next, part;
-    int64_t more; /* Change in the number of elements. */
-    uint32_t at;  /* Position of the change within `page`. */
+    int64_t more; /* How much this modification changes the tree's number of elements. */
+    uint32_t at;  /* Index of the changed entry within `page`. */
 };
 
 static void put_page(struct change *c, uint64_t number, const struct buf *content)
@@ -262,7 +264,8 @@ static void set_below(struct change *c, const struct page *up, uint32_t at, uint
 }
 
 /* Returns the minimum number of entries in each half of a split page. Interior pages need
- * two, however long the keys are, or every change could add a level. */
+ * two children each, however long the keys are. With only one, splitting would not reduce
+ * the number of pages per level, and every change could make the tree deeper. */
 static uint32_t entries_least(const struct page *p)
 {
     return p->level == 0 ? 1 : 2;
@@ -425,8 +428,8 @@ static bool write_page(struct change *c, uint64_t number, const struct page *up,
     return false;
 }
 
-/* Overwrites the bytes `old`, within the path's page at `depth`, with the same number of
- * bytes from `with`. */
+/* Modifies the page at `depth` on the root-to-leaf path c->path. `old` is a byte range
+ * inside that page, and is overwritten with the same number of bytes from `with`. */
 static inline void patch(struct change *c, uint32_t depth, struct bytes old,
                          const uint8_t *with)
 {

@@ -41,7 +41,8 @@ enum {
     TREE_ROOT_MAX = 640,
     /* Values of at least this many bytes are stored outside the leaf. */
     TREE_APART_MIN = 1024,
-    /* The cost of visiting one element, expressed as bytes that take as long to copy. */
+    /* The amount that visiting one element adds to the cost counter tree.work. The unit
+     * is bytes: a visit takes about as long as copying this many. */
     TREE_WORK = 64,
     /* Maximum depth. With the longest keys, a page may have only two children. */
     TREE_LEVELS_MAX = 40,
@@ -54,9 +55,11 @@ enum {
  * search verifies a cached position, so the cache never affects results. */
 struct tree_finger {
     struct tree_way {
-        uint64_t head; /* The first 8 bytes of the key. */
-        /* Used in `expected` only: the number of the leaf page that holds the key. The
-         * number may be left over from another tree. */
+        /* The first 8 bytes of the key whose search path is cached here. */
+        uint64_t head;
+        /* Set only by tree_prefetch(): the number of the leaf page that holds the key.
+         * Several trees share this cache, so the number may be left over from another
+         * tree. */
         uint64_t number;
         uint16_t at[4];
     } last, expected[64];
@@ -87,9 +90,11 @@ struct tree {
     uint64_t count; /* Number of elements. */
     uint64_t last;  /* Highest page number assigned so far, or 0. */
     struct bytes root;
-    struct buf own; /* Holds the root page after the first change. */
-    /* Optional cost counter, set by the owner. It grows by TREE_WORK for each element
-     * that is looked up or iterated over. */
+    /* The buffer for the tree's own copy of the root page, which is made at the first
+     * change. */
+    struct buf own;
+    /* Optional cost counter, which the tree's user may set after tree_open(). The counter
+     * grows by TREE_WORK for each element that is looked up or iterated over. */
     uint64_t *work;
 };
 
@@ -146,7 +151,9 @@ struct tree_walk {
         /* In an interior page: the position of the child that the path follows. */
         uint32_t below;
     } step[TREE_LEVELS_MAX];
-    uint32_t depth; /* Index of the leaf in `step`. */
+    /* `step` is the path from the root to the current leaf, and this is the leaf's index
+     * in it. */
+    uint32_t depth;
     uint32_t at;    /* Position within the leaf. */
     struct buf key; /* Key of the element that was returned last. */
 };

@@ -44,10 +44,14 @@ enum {
 };
 
 enum frame_kind {
-    FRAME_HELLO = 1, /* First frame in each direction: the sender's name and a nonce. */
-    FRAME_PROOF,     /* HMAC of the other side's nonce, keyed with the cluster secret. */
-    FRAME_JOIN,      /* A server that has no id yet asks to become a member. */
-    FRAME_JOINED,    /* Reply to FRAME_JOIN: the new ids, or the reason for a refusal. */
+    /* First frame in each direction: the sender's name, and a random nonce for
+     * authentication. */
+    FRAME_HELLO = 1,
+    FRAME_PROOF, /* HMAC of the other side's nonce, keyed with the cluster secret. */
+    FRAME_JOIN,  /* A server that has no id yet asks to become a member. */
+    /* Reply to FRAME_JOIN: the cluster id and the new member's server id, or the reason
+     * for a refusal. */
+    FRAME_JOINED,
     /* The reason for closing the connection: u8 enum refused_for, then text. */
     FRAME_REFUSED,
     FRAME_BATCH,
@@ -109,8 +113,9 @@ enum message_kind {
     MESSAGE_SCRIPT,
     /* Pub/sub subscriptions and messages (src/pubsub). Since feature level 3. */
     MESSAGE_CHANNEL,
-    /* Wakes a blocked command, or removes the command from its wait queues
-     * (src/route/blocking/waiters.h). Since feature level 3. */
+    /* Wakes a blocked command such as BLPOP, or removes the command from the queues of
+     * the keys that it waits for (src/route/blocking/waiters.h). Since feature level
+     * 3. */
     MESSAGE_WAITER,
     /* Carries a connection through a third server (src/peer/relay.h). Since feature level
      * 4. */
@@ -121,8 +126,8 @@ enum message_kind {
     /* The servers that the leader of the cluster metadata shard cannot reach
      * (src/controller/absence.c). Since feature level 4. */
     MESSAGE_ABSENCE,
-    /* Asks or reports whether a replica has a write (src/route/replica_count.h). Since
-     * feature level 4. */
+    /* Asks or reports whether a replica has received a given write
+     * (src/route/replica_count.h). Since feature level 4. */
     MESSAGE_COPIES,
     MESSAGE_KIND_END,
 };
@@ -154,7 +159,9 @@ enum refused_for {
     REFUSED_OTHER = 0,
     REFUSED_REMOVED, /* The connecting server was removed from the cluster. */
     REFUSED_TWIN,    /* Another process with the same server id is already connected. */
-    REFUSED_OLD, /* The refused server does not support the cluster's feature level. */
+    /* The refused server's software is too old for the cluster's feature level (protocol
+     * version). */
+    REFUSED_OLD,
     /* The sender was restored as a new cluster with `sennit recover`, and the connecting
      * server is not a member of that cluster. */
     REFUSED_RECOVERED,
@@ -200,11 +207,14 @@ void joined_encode(struct buf *out, const struct joined *j);
 /* Decodes the body of a FRAME_JOINED. Returns false if the body is malformed. */
 MUST_USE bool joined_decode(struct bytes in, struct joined *out);
 
-/* A piece is one chunk of a stream of messages that is too long for a BATCH frame. */
+/* The size of the header of a FRAME_PIECE body. Such a frame carries one chunk of a
+ * message that is too long for a FRAME_BATCH. */
 enum { PIECE_HEAD = 8 + 8 + 8 };
 struct piece {
     uint64_t stream, offset, total;
-    struct bytes bytes; /* 1 to PIECE_BYTES bytes; offset + length is at most `total`. */
+    /* This chunk of the long message: 1 to PIECE_BYTES bytes. `offset` plus the chunk's
+     * length is at most `total`. */
+    struct bytes bytes;
 };
 /* Appends the body of a FRAME_PIECE to `out`. */
 void piece_encode(struct buf *out, const struct piece *p);
@@ -218,7 +228,8 @@ enum forward_kind {
      * changed. */
     FORWARD_EXEC,
     FORWARD_WATCH, /* Return the log index of each watched key's last change. */
-    /* For WAIT: count the replicas that have log index watches[0].change. */
+    /* For the WAIT command: count the replicas that have received the log up to a given
+     * index. The index is sent in the `change` field of the first watched key. */
     FORWARD_WAIT,
     /* A request for the leader of the meta shard, which stores the cluster metadata: a
      * client's KEYSPACE, SERVER or FUNCTION command, or an internal command from
@@ -245,7 +256,8 @@ struct forward_watch {
 enum { FORWARD_COMMANDS_MAX = 1 << 20, FORWARD_ARGS_MAX = 1 << 20 };
 enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
 /* The high bits of a request id (forward.id) identify the client on the sending server,
- * normally by its CLIENT ID. This bit is set if those bits hold some other number. */
+ * normally by its CLIENT ID. This bit is set in the request id if those high bits are not
+ * a CLIENT ID. */
 #define FORWARD_NO_CLIENT_ID (UINT64_C(1) << 63)
 
 /* A client's position in a shard's log: the log up to this entry holds everything that
@@ -272,8 +284,9 @@ struct forward {
     uint8_t database;
     /* The reply must reflect the log at least up to this position. */
     struct forward_position position;
-    /* The id from CLIENT REQUEST, used for deduplication, or empty. Only the kinds
-     * COMMANDS, EXEC, PREPARE and BLOCK may have an id. */
+    /* The request id that the client set with CLIENT REQUEST, or empty. The leader uses
+     * it to apply a retried request only once. Only FORWARD_COMMANDS, FORWARD_EXEC,
+     * FORWARD_PREPARE and FORWARD_BLOCK may have such an id. */
     struct bytes dedup;
     uint32_t n_watches, n_commands;
     struct cursor watches; /* The encoded watched keys; read with forward_next_watch(). */
@@ -288,8 +301,8 @@ void forward_put_watch(struct buf *out, const struct forward_watch *w);
 void forward_put_command(struct buf *out, const struct bytes *args, uint32_t n_args);
 /* Appends the watched keys and commands of the decoded request `f` unchanged. */
 void forward_put_rest(struct buf *out, const struct forward *f);
-/* Size of the start of an encoded request, which holds all fields that forward_address()
- * changes. */
+/* Size of the first bytes of an encoded forwarded request. They hold all fields that
+ * forward_address() changes for a retry. */
 enum { FORWARD_ADDRESS_BYTES = 8 + 1 + 8 + 1 + 17 };
 /* Overwrites the fields of the encoded request `body` that differ between retries. */
 void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
@@ -323,12 +336,13 @@ struct forward_reply {
     /* With FORWARD_DONE, the log position that the reply reflects. */
     struct forward_position position;
     struct bytes bytes;
-    /* A large section of the reply that is kept in a shared block instead of being copied
-     * into `bytes`. */
+    /* A large section of the reply, such as one big value, that stays in a shared
+     * reference-counted buffer instead of being copied into `bytes`. */
     struct far far;
 };
 enum { FORWARD_REPLY_HEAD = 8 + 1 + 8 + 4 + 17 };
-/* Appends the reply to a forwarded request, without the section in `far`. */
+/* Appends the reply to a forwarded request to `out`. A large section that stays in a
+ * shared buffer (r->far) is not appended; the caller sends it separately. */
 void forward_reply_encode(struct buf *out, const struct forward_reply *r);
 /* Decodes the reply to a forwarded request. Returns false if the reply is malformed. */
 MUST_USE bool forward_reply_decode(struct bytes in, struct forward_reply *out);

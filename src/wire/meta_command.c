@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes meta commands, using layout tables that are generated from
- * meta_command.def. */
+/* Encodes and decodes meta commands, the internal requests that change cluster metadata.
+ * The layout tables are generated from meta_command.def. */
 #include "wire/meta_command.h"
 
 enum { NUMBERS_MAX = 4, ARGUMENTS_MAX = 6 };
@@ -11,12 +11,15 @@ struct number {
     uint16_t at, bytes;
 };
 
-/* The layout of one argument. A zeroed struct ends the list of arguments. */
+/* Maps one argument of an encoded cluster metadata command to fields of struct
+ * meta_command. A zeroed struct ends the list of arguments. */
 struct argument {
     /* Offset of a text field in struct meta_command, or 0 if the argument consists of
      * numbers. */
     uint16_t text;
-    bool each; /* The argument repeats for each row. The offsets refer to rows[0]. */
+    /* The argument is repeated once for each element of the array meta_command.rows. The
+     * offsets in `numbers` refer to rows[0]. */
+    bool each;
     struct number numbers[NUMBERS_MAX];
 };
 

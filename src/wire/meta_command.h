@@ -12,7 +12,8 @@
 #include "base/ids.h"
 
 enum meta_command_kind {
-    /* Not a meta command, but a client's command such as KEYSPACE or SERVER. */
+    /* Not one of the internal cluster metadata commands, but a client's command such as
+     * KEYSPACE or SERVER. */
     META_COMMAND_NONE = 0,
 #define META_COMMAND(name_, ...) META_COMMAND_##name_,
 #include "wire/meta_command.def"
@@ -30,8 +31,8 @@ struct meta_command_row {
     struct log_index last;
 };
 
-/* A decoded meta command. meta_command.def lists the fields that each kind uses; the
- * other fields are 0. */
+/* A decoded meta command (an internal request to the leader of the cluster metadata).
+ * meta_command.def lists the fields that each kind uses; the other fields are 0. */
 struct meta_command {
     enum meta_command_kind kind;
     struct bytes name, client, peer, zone;

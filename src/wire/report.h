@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The REPORT message, with which one server asks another for the state of that server's
  * replicas. KEYSPACE DIGEST and SHARD LIST use reports to show all replicas in the
- * cluster. A site is a replica of a MODE multi shard, and an acceptor is a replica of a
- * MODE paxos shard. Both exist only from feature level 3.
+ * cluster. A reply has one "row" per replica. A digest is a hash of a replica's data. A
+ * site is a replica of a MODE multi shard, and an acceptor is a replica of a MODE paxos
+ * shard. Both exist only from feature level 3.
  *
  * All integers are little-endian. Version 1 of the body begins with
  *
  *    u8 version (1)   u8 kind (enum report_kind)   u64 id
  *
- * and continues according to the kind:
+ * and continues according to the kind. The structs below explain the fields.
  *
  *    ASK_REPLICAS, ASK_DIGESTS
  *               u32 keyspace id, or REPORT_ALL for all keyspaces and the meta shard
@@ -44,7 +45,9 @@ enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_PROBLEM_MAX = 255 };
 enum report_kind {
     REPORT_ASK_REPLICAS = 1,
     REPORT_ASK_DIGESTS,
-    REPORT_TAKEN, /* Acknowledges REPORT_ASK_DIGESTS. The digests follow when ready. */
+    /* Acknowledges REPORT_ASK_DIGESTS. The digests (hashes of each replica's data) follow
+     * when they are computed. */
+    REPORT_TAKEN,
     REPORT_REPLICAS,
     REPORT_DIGESTS,
     REPORT_KIND_END,
@@ -63,15 +66,19 @@ enum report_role {
 struct report {
     enum report_kind kind;
     uint64_t id;
-    uint32_t keyspace; /* In the REPORT_ASK_* kinds: a keyspace id, or REPORT_ALL. */
+    /* In a request (REPORT_ASK_*): the id of the keyspace whose replicas to report, or
+     * REPORT_ALL. */
+    uint32_t keyspace;
     uint32_t n_rows;
-    struct cursor rows; /* The encoded rows; read with report_next_row(). */
+    /* The encoded rows, one per replica of the reporting server; read with
+     * report_next_row(). */
+    struct cursor rows;
 };
 
 struct report_row {
     struct group_id group;
-    /* The last applied log index. In REPORT_DIGESTS, the index at which the digest was
-     * computed. */
+    /* The replica's last applied log index. In REPORT_DIGESTS, the log index at which the
+     * replica's data was hashed. */
     struct log_index applied;
     uint64_t keys;
     /* Hash of the replica's data. Only REPORT_DIGESTS uses this field, and only
@@ -81,18 +88,18 @@ struct report_row {
     struct server_id leader;
     struct term term;
     struct log_index commit;
-    /* Text that explains why a leader refuses writes, or why another replica cannot
-     * participate. Empty if there is no problem. */
+    /* Text that explains why this replica refuses writes (if it is the leader) or cannot
+     * participate in replication (otherwise). Empty if there is no problem. */
     struct bytes problem;
-    /* Extra statistics for the roles REPORT_SITE and REPORT_ACCEPTOR. Decode them with
-     * report_site() or report_acceptor(). */
+    /* Extra statistics of a MODE multi replica (REPORT_SITE) or MODE paxos replica
+     * (REPORT_ACCEPTOR). Decode them with report_site() or report_acceptor(). */
     struct bytes more;
 };
 
 struct report_site {
-    /* Number of deleted or expired keys that await removal, and how long the oldest has
-     * waited. struct shard_site_info explains these fields, `waits_for` and the conflict
-     * counters. */
+    /* Number of deleted or expired keys whose tombstones await removal, and how long the
+     * oldest has waited. struct shard_site_info explains these fields, `waits_for` and
+     * the conflict counters. */
     uint64_t to_forget, to_forget_ms;
     struct server_id waits_for;
     uint64_t conflicts, conflicts_lately;
@@ -119,15 +126,19 @@ struct report_acceptor {
     struct cursor reaches;
 };
 
-/* Appends the header of a report. The caller must then call report_put_row() `n_rows`
- * times, in ascending order of group. */
+/* Appends the header of a report on this server's replicas, or of a request for one. The
+ * caller must then call report_put_row() `n_rows` times, once per replica, in ascending
+ * order of group. */
 void report_encode(struct buf *out, const struct report *r);
-/* Appends one row of a REPORT_REPLICAS or REPORT_DIGESTS report. */
+/* Appends one row, which describes one replica, to a REPORT_REPLICAS or REPORT_DIGESTS
+ * message. */
 void report_put_row(struct buf *out, enum report_kind kind, const struct report_row *row);
-/* Decodes a report and validates all rows, so that report_next_row() cannot fail. Returns
- * false and leaves `*out` unchanged if the report is malformed. */
+/* Decodes a REPORT message and validates all its rows (one per replica), so that
+ * report_next_row() cannot fail. Returns false and leaves `*out` unchanged if the message
+ * is malformed. */
 MUST_USE bool report_decode(struct bytes in, struct report *out);
-/* Reads the next row of a decoded report. Call this function at most `n_rows` times. */
+/* Reads the next row (the state of one replica) of a decoded report. Call this function
+ * at most `n_rows` times. */
 void report_next_row(struct report *r, struct report_row *out);
 
 /* Appends the statistics of a MODE multi replica (site), which start the field
@@ -149,5 +160,6 @@ void report_put_acceptor(struct buf *out, const struct report_acceptor *a);
 /* Decodes the statistics of a MODE paxos replica from report_row.more. Returns false if
  * the field is malformed. */
 MUST_USE bool report_acceptor(struct bytes in, struct report_acceptor *out);
-/* Reads the id of the next reachable acceptor. Returns false at the end. */
+/* Reads the server id of the next replica that the reporting MODE paxos replica can
+ * reach. Returns false at the end. */
 bool report_next_reached(struct report_acceptor *a, struct server_id *out);

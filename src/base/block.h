@@ -43,10 +43,12 @@ void block_trim(struct block *b);
  * buffer (struct block) instead of being copied into the message's own buffer. The block
  * may still be filling up; far_there() returns how much of the section is present. */
 struct far {
-    /* The block that holds the section, or NULL if there is no section. */
+    /* The shared buffer that holds this large section of a message, or NULL if the
+     * message has no such section. */
     struct block *block;
-    uint64_t from, len; /* Offset and length of the section in the block. */
-    /* Offset in the message's buffer at which the section belongs. */
+    /* Offset and length of the message's large section within `block`. */
+    uint64_t from, len;
+    /* Offset in the message's own buffer at which the large section is to be inserted. */
     size_t at;
 };
 
@@ -58,7 +60,8 @@ static inline uint64_t far_there(const struct far *f)
     return there < f->len ? there : f->len;
 }
 
-/* Releases the reference to the block and resets `*f` to "no section". */
+/* Releases the reference to the shared buffer of the message section `f`, and zeroes
+ * `*f`. */
 static inline void far_drop(struct far *f)
 {
     block_unref(f->block);

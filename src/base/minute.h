@@ -7,13 +7,15 @@
 
 enum { MINUTE_MS = 60000 };
 
-struct minute { /* A zeroed struct is a counter without events. */
+/* Counts the events of about the last minute. A zeroed struct has counted no events. */
+struct minute {
     /* The current clock minute: time in ms / MINUTE_MS. */
     int64_t number;
     uint64_t in_it, in_last; /* Events in the current and in the previous minute. */
 };
 
-/* Returns `m` advanced to the clock minute that contains `now_ms`. */
+/* Returns the event counter `m` with its two counts shifted, so that its current minute
+ * is the one that contains `now_ms`. */
 static inline struct minute minute_at(struct minute m, int64_t now_ms)
 {
     const int64_t number = now_ms / MINUTE_MS;

@@ -483,9 +483,11 @@ struct bounds {
 static void verify_keys(const uint64_t *keys, uint32_t n, struct bounds in)
 {
     for (uint32_t i = 0; i < n; i++) {
-        check(keys[i] >= in.first);             /* O2 */
-        check(keys[i] <= in.last);              /* O2 */
-        check(i == 0 || keys[i - 1] < keys[i]); /* O1 */
+        /* Keys lie in the range that the parent assigns to this node, and increase
+         * strictly (O2 and O1 in this file). */
+        check(keys[i] >= in.first);
+        check(keys[i] <= in.last);
+        check(i == 0 || keys[i - 1] < keys[i]);
     }
 }
 
@@ -503,25 +505,30 @@ static struct bounds kid_bounds(const struct branch *branch, uint32_t kid,
 static const struct leaf *verify_leaf(const struct omap *map, const struct leaf *leaf,
                                       const struct leaf *expected, struct bounds in)
 {
-    check(leaf == expected);                                                   /* O1 */
-    check(leaf->count >= 1);                                                   /* O4 */
-    check(leaf->count <= KEYS_MAX);                                            /* O4 */
-    if (map->height > 0 && leaf->next != NULL) check(leaf->count >= KEYS_MIN); /* O4 */
+    /* The leaves are linked in key order. No leaf is empty or overfull, and only the root
+     * and the last leaf may have fewer than KEYS_MIN keys (O1 and O4 in this file). */
+    check(leaf == expected);
+    check(leaf->count >= 1);
+    check(leaf->count <= KEYS_MAX);
+    if (map->height > 0 && leaf->next != NULL) check(leaf->count >= KEYS_MIN);
     verify_keys(leaf->keys, leaf->count, in);
     return leaf->next;
 }
 
 static void verify_branch(const struct branch *branch, uint32_t level, struct bounds in)
 {
-    check(branch->count >= 1);                       /* O3 */
-    check(branch->count <= KEYS_MAX);                /* O3 */
-    if (level > 0) check(branch->count >= KEYS_MIN); /* O4 */
+    /* A branch has 1 to KEYS_MAX keys, and at least KEYS_MIN unless it is the root (O3
+     * and O4 in this file). */
+    check(branch->count >= 1);
+    check(branch->count <= KEYS_MAX);
+    if (level > 0) check(branch->count >= KEYS_MIN);
     verify_keys(branch->keys, branch->count, in);
 }
 
 void omap_verify(const struct omap *map)
 {
-    check((map->root == NULL) == (map->count == 0)); /* O5 */
+    /* An empty map has no nodes (O5 in this file). */
+    check((map->root == NULL) == (map->count == 0));
     check(map->height < HEIGHT_MAX);
     if (map->root == NULL) return;
 
@@ -530,7 +537,8 @@ void omap_verify(const struct omap *map)
     uint64_t count = 0;
     for (const struct leaf *leaf = next; leaf != NULL; leaf = leaf->next)
         count += leaf->count;
-    check(count == map->count); /* O5 */
+    /* The leaves together hold map->count keys (O5 in this file). */
+    check(count == map->count);
 
     struct path path = {.branch = {map->root}};
     struct bounds in[HEIGHT_MAX + 1] = {all};
@@ -547,7 +555,8 @@ void omap_verify(const struct omap *map)
         }
         const struct bounds below = kid_bounds(branch, kid, in[level]);
         if (level + 1 == map->height) {
-            next = verify_leaf(map, branch->kids[kid], next, below); /* O3 */
+            /* All leaves are at the same depth, map->height (O3 in this file). */
+            next = verify_leaf(map, branch->kids[kid], next, below);
         } else {
             level++;
             path.branch[level] = branch->kids[kid];
@@ -555,5 +564,6 @@ void omap_verify(const struct omap *map)
             in[level] = below;
         }
     }
-    check(next == NULL); /* O1: every linked leaf is reachable from the root. */
+    /* Every leaf in the linked list is reachable from the root (O1 in this file). */
+    check(next == NULL);
 }

@@ -105,7 +105,7 @@ def test_a_snapshot_survives_the_death_of_its_sender(make_cluster, deaths):
             continue
         leader.kill9()
         time.sleep(0.2)
-        leader.start()
+        cluster.restart(leader)
         cluster.wait_leader(server=next(s for s in cluster.others(victim) if s is not leader))
     cluster.wait_ready(90)
     cluster.wait_equal_digests(within_s=60)

@@ -107,6 +107,8 @@ class Draw:
         if cmd[0][0] == "X" and r.random() < 0.15:
             at = r.randrange(first, len(cmd) + 1)
             cmd[at:at + r.randrange(2)] = self.maybe(r.choice(ODD), chance=0.7)
+        if cmd[0].startswith("XREAD") and "+" in cmd:  # Redis 7.0 does not know the id "+" here.
+            return self.command()
         return cmd
 
 

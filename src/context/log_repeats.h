@@ -73,7 +73,7 @@ struct notice {
     /* The start of the lasting condition has been logged, so its end will be logged
      * too. */
     bool open;
-    /* When the lasting condition, such as an unreachable server, started. */
+    /* The time at which the logged problem, such as an unreachable server, began. */
     struct instant since;
     struct instant said; /* When this line was last written to the log, or 0 if never. */
     /* Number of occurrences of the event since it was last written to the log. */

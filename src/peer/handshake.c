@@ -455,9 +455,10 @@ static bool is_from_member(const struct server *s, const struct peer_conn *c,
            f->cluster.v == s->identity.cluster.v && f->to.v == s->identity.server.v;
 }
 
-/* Returns whether the frame comes from a member's address and id but from a different
- * cluster, as after `sennit recover`. If there is a cluster secret, the sender must have
- * proved knowledge of the secret. */
+/* Returns whether a member of this server's cluster, which this server dialed, now
+ * replies with another cluster id. That happens after `sennit recover` has turned the
+ * member into a new cluster. If this cluster has a secret, the result is true only after
+ * the sender has proved that it knows the secret. */
 static bool is_from_recovered_member(const struct server *s, const struct peer_conn *c,
                                      const struct frame *f)
 {

@@ -22,9 +22,10 @@ struct replica {
      * log position `report.end`. */
     struct incarnation incarnation;
     bool replied;
-    /* The replica's latest reply. `report.end` is not updated once the replica has
-     * reported that it has the write (HAS_WRITE): the write is on disk when the
-     * write-ahead log is synced up to that position. */
+    /* The replica's latest reply to the poll. `report.end` is the position that the
+     * replica's write-ahead log must be synced to before the client's write is on that
+     * replica's disk. The first reply with HAS_WRITE fixes `report.end`, because later
+     * writes would otherwise keep moving the position. */
     struct replica_report report;
 };
 

@@ -294,7 +294,8 @@ MUST_USE bool site_open(struct shard *s, struct cursor saved, struct log_index b
 void site_free(struct shard *s); /* Frees the MODE multi state, if there is any. */
 /* Appends the MODE multi replication state for a checkpoint. */
 void site_save(struct shard *s, struct buf *out);
-/* Resets the MODE multi state that describes the current log entry, for a new entry. */
+/* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
+ * of the previous entry, such as whether that entry was local. */
 void site_begin(struct shard *s, struct wall now);
 /* Marks the current log entry as local, so that it is not sent to the other MODE multi
  * replicas. */

@@ -23,8 +23,9 @@ enum joining {
     JOIN_SUM,
     /* Each key's reply is a one-element array; concatenate them, as for MGET. */
     JOIN_LIST,
-    /* Use the reply that the command's planning function (plan_fn) wrote. If it wrote
-     * none, use the reply to the last single-shard command. */
+    /* The client gets the reply that the command's planning function (plan_fn) wrote. If
+     * that function wrote none, the client gets the reply to the last of the single-shard
+     * commands into which the client's command was split. */
     JOIN_TOLD,
     JOIN_STREAMS,
     /* The shards' replies are serialized values (TXDUMP). The coordinator runs the

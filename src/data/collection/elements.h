@@ -119,8 +119,9 @@ bool elements_may_cut(struct elements *e, uint64_t n);
  * unless it is a stream. */
 void elements_cut(struct elements *e, uint64_t from, uint64_t to);
 
-/* Creates a collection at the Redis key `key`, which must not exist. For each element,
- * `all` holds the element's key in the tree and then its value, both length-prefixed. */
+/* Creates a collection at the Redis key `key`, which must not exist. A collection is
+ * stored as a B+tree. For each element, `all` holds two length-prefixed strings: the
+ * element's encoded tree key (see collection.h), and the element's value. */
 void elements_put_all(const struct command_call *call, struct bytes key,
                       enum item_type type, struct bytes all);
 /* Copies the collection at `from`, which has this type, to the key `to`, which must not

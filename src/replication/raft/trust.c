@@ -144,14 +144,16 @@ void raft_trust_on_peer_lost(struct raft *raft, struct raft_progress *peer)
     if (again != RAFT_REPAIR_NONE) begin_repair(raft, peer, again);
 }
 
-/* Returns true if the repair of `peer` is complete: the peer has every entry that could
- * have been committed when the repair began, and every other voter has replied to a
- * heartbeat round that started after that.
+/* Returns true if `peer` may vote and count for commits again. The peer may have lost
+ * part of its disk state, and the leader started to repair it by resending the log. The
+ * repair is complete when the peer has every entry that could have been committed when
+ * the repair began, and every other voter has replied to a heartbeat round that started
+ * after the repair began.
  *
  * The heartbeat round guards against a forgotten vote. The peer may have voted for
  * another server in a higher term before losing its state. A reply from that server which
  * was already in flight would not reveal the higher term, but a reply to a new round
- * does. The check is unnecessary if the peer still has its term and vote. */
+ * does. The round is unnecessary if the peer still has its term and vote. */
 static bool repair_is_complete(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->match.v < peer->doubt_last.v) return false;

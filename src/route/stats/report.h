@@ -128,8 +128,8 @@ struct gather {
 };
 
 /* Asks all servers for a report of kind `ask` on `keyspace`, and then calls `reply` to
- * write the reply to client `c`. The reports are requested after this call, so they
- * reflect the client's earlier writes. */
+ * write the reply to client `c`. Reports that were requested before this call are never
+ * reused, so the reply reflects the client's earlier writes. */
 void gather_ask(struct server *s, struct client_ctx *c, enum report_kind ask,
                 uint32_t keyspace, gather_reply_fn *reply);
 /* Asks all servers for the status of their replicas, and then calls `reply` to write the

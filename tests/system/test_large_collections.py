@@ -110,8 +110,9 @@ def test_pipelines_on_large_collections_whose_pages_are_fetched_ahead(three):
 
     with Conn(three.leader().port, timeout=60) as c:
         pairs = [x for i in range(n) for x in (i, 1)]
-        assert c.pipeline([("HSET", "hash", *pairs), ("HSET", "twin", *pairs),
-                           ("SADD", "set", *range(n)), ("ZADD", "zset", *pairs[::-1])]) == [n] * 4
+        for fill in (("HSET", "hash", *pairs), ("HSET", "twin", *pairs),
+                     ("SADD", "set", *range(n)), ("ZADD", "zset", *pairs[::-1])):
+            assert c(*fill) == n
         for turn in range(60):
             steps = [step(key, b"%d" % draw.randrange(2 * n), turn < 30)
                      for key in draw.choices(list(model), k=40) for _ in range(draw.randrange(80))]

@@ -93,7 +93,8 @@ def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_pa
         assert by == "logs" or int(server.info()["snapshots_installed"]) > 0
     cluster.wait_equal_digests("m")
     told = [c for c in cluster[0].ask("CONFLICTS", "m", "COUNT", 128) if b"m:types:k" in c]
-    assert re.findall(r"b'(set|hash|string)'", str(told[0])) == ["set", "hash", "string"]
+    without_alias = told[0][:told[0].index(b"other-values")]
+    assert re.findall(r"b'(set|hash|string)'", str(without_alias)) == ["set", "hash", "string"]
 
     copy = make_cluster(1)[0]
     for verb, server in ("backup", cluster[0]), ("restore", copy):

@@ -157,7 +157,7 @@ run_model() {
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
 }
 
-# clang-tidy runs in the background during the models and the system tests, which leave processors idle.
+# clang-tidy runs in the background at low priority, because several phases leave a processor idle.
 # The slow path analysis covers only src/.
 tidy_job=
 tidy_sources() {
@@ -348,6 +348,7 @@ run_phase() {
         ;;
     format)
         phase "format"
+        [[ " ${phases[*]} " != *" tidy "* ]] || begin_tidy
         expect "all sources are formatted with clang-format" check_format
         ;;
     rules)
@@ -356,7 +357,6 @@ run_phase() {
         ;;
     model)
         phase "models"
-        [[ " ${phases[*]} " != *" tidy "* ]] || begin_tidy
         run_model
         ;;
     tidy)

@@ -108,6 +108,10 @@ struct replica_check {
 };
 
 struct checks {
+    /* The last group that was seen in MODE multi or MODE paxos, or 0. A removed replica of
+     * that group can look like a Raft replica after a restart, but the Raft invariants
+     * do not apply to it. */
+    struct group_id leaderless_group;
     struct group_check groups[GROUPS_MAX];
     uint32_t n_groups;
     struct replica_check replicas[PLAN_MACHINES_MAX][GROUPS_MAX];
@@ -879,7 +883,11 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     for (uint32_t i = 0;;) {
         struct shard *s = server_shard(m->process->server, &i);
         if (s == NULL) break;
-        if (!sites_after_iteration(w, machine, s)) check_replica(w, machine, s);
+        if (shard_is_site(s)) c->leaderless_group = shard_group(s);
+        const bool is_raft = shard_group(s).v == META_GROUP ||
+                             shard_group(s).v != c->leaderless_group.v;
+        if (!sites_after_iteration(w, machine, s) && is_raft)
+            check_replica(w, machine, s);
     }
     check_level(w, machine);
     if (c->turns[machine]++ % VERIFY_EVERY == 0 && m->process->ready)

@@ -487,8 +487,8 @@ static void end_task(struct worker *w, uint64_t now)
     for (uint32_t i = 0; i < w->share.n; i++)
         if (w->conns[i].asked > w->conns[i].answered)
             conn_close(w, &w->conns[i], "timed out waiting for a reply");
-    /* Choose the end time of the phase for computing throughput. If the worker had to
-     * wait in vain for the last replies, that wait is not counted. */
+    /* Choose the end time of the phase for computing throughput. Time spent waiting for
+     * final replies that never arrived is not counted. */
     const uint64_t end = w->until_ns <= now && w->until_ns > w->moved_ns ? w->until_ns
                                                                          : w->moved_ns;
     w->outcome.took_ns = end - w->task->begin_ns;

@@ -727,10 +727,13 @@ static bool free_idle_memory(struct shard *s)
 }
 
 /* Returns the time at which to retry a storage job. Returns 0 while a job runs, because
- * the end of that job triggers an iteration anyway. */
+ * the end of that job triggers an iteration anyway. Also returns 0 once that time has
+ * passed: a replica without data has no job to retry, and never clears `retry_at`. */
 static struct instant retry_wake(const struct shard *s)
 {
-    return s->job == NULL ? s->retry_at : (struct instant){0};
+    const bool waits = s->job == NULL && s->retry_at.ns > s->now.ns;
+
+    return waits ? s->retry_at : (struct instant){0};
 }
 
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,

@@ -36,6 +36,7 @@ bool timeline_next(struct timeline *t)
     if (node == NULL) return false;
     struct timeline_event *e = (struct timeline_event *)node;
     check(node->key >= t->now_ns);
+    t->happened_now = node->key == t->now_ns ? t->happened_now + 1 : 1;
     t->now_ns = node->key;
     t->happened++;
     heap_remove(&t->heap, node);

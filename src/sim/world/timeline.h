@@ -12,7 +12,8 @@ typedef void timeline_act(void *ctx, uint64_t a, uint64_t b);
 
 struct timeline {
     uint64_t now_ns;
-    uint64_t happened; /* Number of events executed so far. */
+    uint64_t happened;     /* Number of events executed so far. */
+    uint64_t happened_now; /* Number of those events since the time last advanced. */
     struct heap heap;
     struct timeline_event *spare;
     struct mem *mem;

@@ -256,7 +256,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt,
 
 bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w))
 {
-    enum { EVENTS_MAX = 40000000 };
+    enum { EVENTS_MAX = 40000000, SIMULTANEOUS_MAX = 200000 };
 
     while (until == NULL || !until(w)) {
         const struct heap_node *next = heap_min(&w->time.heap);
@@ -267,6 +267,9 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
         (void)timeline_next(&w->time);
         if (w->time.happened > EVENTS_MAX)
             world_fail(w, "the run exceeded the limit on events");
+        if (w->time.happened_now > SIMULTANEOUS_MAX)
+            world_fail(w, "time does not advance: a server probably keeps asking to be "
+                          "woken at a time that has passed");
     }
     return true;
 }

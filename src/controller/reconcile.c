@@ -161,6 +161,7 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_site_forgets_early] = &c->bugs.forgets_early,
         [MUTANT_site_never_restores] = &c->bugs.never_restores,
         [MUTANT_site_never_extends] = &c->bugs.never_extends,
+        [MUTANT_site_extends_once] = &c->bugs.extends_once,
         [MUTANT_script_lists_part] = &c->bug_lists_part,
         [MUTANT_script_lists_locked] = &c->bug_lists_locked,
         [MUTANT_site_drops_rows] = &c->bugs.drops_rows,

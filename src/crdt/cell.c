@@ -95,6 +95,7 @@ struct name {
      * In write.seen, a WRITE_PUT tags its rule as NAME_DEADLINE, a kind that WRITE_PUT
      * has no other use for. */
     struct bytes rule;
+    int64_t extended_ms; /* write.extended_ms, which is tagged like a rule. */
 };
 
 static void put_dot(struct buf *out, const struct write *w, enum name_kind kind,
@@ -131,6 +132,21 @@ static bool get_dot(struct cursor *in, const struct write *w, struct name *out)
     return true;
 }
 
+/* Decodes the blob of a WRITE_PUT, which holds a merge rule or write.extended_ms. */
+static bool get_option(struct cursor *in, struct name *out)
+{
+    uint64_t ms;
+
+    out->extended_ms = 0;
+    if (!get_blob(in, &out->rule)) return false;
+    if (out->rule.len != 1 + sizeof ms || rule_kind(out->rule) != MERGE_NONE)
+        return rule_is_sound(out->rule);
+    struct cursor time = cursor_of((struct bytes){out->rule.at + 1, sizeof ms});
+    if (!get_u64(&time, &ms)) return false;
+    out->extended_ms = (int64_t)ms;
+    return out->extended_ms > 0;
+}
+
 /* Decodes the next element of w->seen, the list of values, counter sums and expiry times
  * that the writing replica had seen. Returns false at the end of the input or if the
  * element is malformed. */
@@ -139,8 +155,7 @@ static bool get_name(struct cursor *in, const struct write *w, struct name *out)
     uint64_t more;
 
     if (!get_dot(in, w, out)) return false;
-    if (w->kind == WRITE_PUT && out->kind == NAME_DEADLINE)
-        return get_blob(in, &out->rule) && rule_is_sound(out->rule);
+    if (w->kind == WRITE_PUT && out->kind == NAME_DEADLINE) return get_option(in, out);
     if (!(1 << out->kind & NAME_ROWS) || w->kind == WRITE_DEADLINE) return true;
     if (w->kind == WRITE_ADD)
         more = w->dot.n - out->dot.n;
@@ -166,7 +181,9 @@ bool write_is_sound(const struct write *w, bool lww)
 
     for (; cursor_left(&in) > 0; n++) {
         if (!get_name(&in, w, &x) || !(may >> x.kind & 1)) return false;
-        if (w->kind == WRITE_PUT && x.kind == NAME_DEADLINE && n > 0) return false;
+        if (w->kind == WRITE_PUT && x.kind == NAME_DEADLINE &&
+            n != (x.extended_ms != 0 ? 1 : 0))
+            return false;
         if (w->kind == WRITE_ADD && (NAME_ROWS >> x.kind & 1) != (n == 0)) return false;
     }
     if (w->only_seen && w->kind != WRITE_REMOVE) return false;
@@ -198,6 +215,12 @@ static void see_all(struct buf *seen, const struct cell *c, const struct write *
     if (w->rule.len > 0) {
         put_dot(seen, w, NAME_DEADLINE, w->dot);
         buf_put_blob(seen, w->rule);
+    }
+    if (w->rule.len > 0 && w->extended_ms > 0) {
+        put_dot(seen, w, NAME_DEADLINE, w->dot);
+        buf_put_varint(seen, 1 + sizeof w->extended_ms);
+        buf_put_u8(seen, MERGE_NONE);
+        buf_put_u64(seen, (uint64_t)w->extended_ms);
     }
     for (uint32_t i = 0; i < c->reg.n; i++) {
         const struct version *v = &c->reg.at[i];
@@ -359,6 +382,15 @@ struct bytes write_rule(const struct write *w)
         (w->seen.at[0] >> 1 & 3) != NAME_DEADLINE)
         return (struct bytes){NULL, 0};
     return get_name(&in, w, &x) ? x.rule : (struct bytes){NULL, 0};
+}
+
+int64_t write_extended_ms(const struct write *w)
+{
+    struct cursor in = cursor_of(w->seen);
+    struct name rule, next = {0};
+
+    if (write_rule(w).len == 0 || !get_name(&in, w, &rule)) return 0;
+    return get_name(&in, w, &next) ? next.extended_ms : 0;
 }
 
 uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],

@@ -102,6 +102,9 @@ struct write {
     /* For WRITE_PUT, the encoded rule for combining this value with concurrent ones
      * (crdt/rule.h), or empty. */
     struct bytes rule;
+    /* If not 0, this WRITE_PUT with a `rule` repeats a TTL extension that was written at
+     * this time (shard/multi/site_extend.c). */
+    int64_t extended_ms;
     /* If not 0, a WRITE_ADD, or a WRITE_PUT with a `rule`, does not replace values or
      * per-writer counter sums that expired at or after this time. Another replica may
      * have extended their TTL concurrently, which makes them visible again. */
@@ -138,7 +141,8 @@ struct context {
  *
  *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since,
  *                 sum. From feature level 4, a PUT may start with its own dot as kind 3,
- *                 followed by a blob with its merge rule (rule.h).
+ *                 followed by a blob with its merge rule (rule.h). A second such element
+ *                 may follow, whose blob is a zero byte and i64 `extended_ms`.
  *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
  *                 for each older row that is kept, and a dot of kind 3 for the version or
  *                 row whose TTL the new row inherits.
@@ -180,6 +184,8 @@ uint32_t write_kept_rows(const struct write *w, struct dot kept[CELL_KEPT_MAX],
 /* Returns the encoded rule by which the value of the WRITE_PUT `w` combines with
  * concurrent values (rule.h), or empty bytes if there is no rule. */
 struct bytes write_rule(const struct write *w);
+/* Returns the `extended_ms` with which the logged write `w` was prepared, or 0. */
+int64_t write_extended_ms(const struct write *w);
 /* Returns true if w->seen is well formed for the write's kind. `lww` is true if the
  * target is a last-writer-wins register, which allows no counter data. */
 MUST_USE bool write_is_sound(const struct write *w, bool lww);

@@ -207,6 +207,8 @@ struct site_bugs {
     /* Bug: a TTL extension is not applied to the value that a concurrent PFADD or SETBIT
      * wrote. */
     bool never_extends;
+    /* Bug: a replica ignores a write that repeats a TTL extension. */
+    bool extends_once;
     /* Bug: an increment of a counter discards earlier increments that have expired,
      * although another replica may have extended their TTL concurrently. */
     bool drops_rows;

@@ -76,6 +76,7 @@ struct site_intent {
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
     struct buf ranges;
+    int64_t extended_ms; /* The value for write.extended_ms. */
     /* Buffer for extra data that is replicated with the current write: its encoded rule
      * for merging with concurrent writes, or the exact result of an increment. */
     struct buf encoded;
@@ -364,10 +365,10 @@ void site_losses_free(struct shard *s);
 
 /* ---- site_extend.c: TTL extensions concurrent with PFADD or SETBIT ---- */
 
-/* Handles a TTL extension `w` from another replica. If that replica had not seen a
- * HyperLogLog or bitmap version that this replica wrote, the extension does not cover
- * that version. This function then queues the extension for site_extend_queued() and
- * returns true. */
+/* Handles a TTL extension `w` from another replica, or a write that repeats an extension.
+ * If that replica had not seen a HyperLogLog or bitmap version that this replica wrote,
+ * the extension does not cover that version. This function then queues the extension for
+ * site_extend_queued() and returns true. */
 bool site_extend_later(struct shard *s, const struct site_cell *at,
                        const struct write *w);
 /* Keeps the queued TTL extensions of `key` up to date. Each extension waits to be applied

@@ -9,10 +9,10 @@
  * concurrent values. This is an ordinary write, so the sites converge. A write of the TTL
  * alone could miss the next version in the same way.
  *
- * One case is not covered. A site that has the extension may receive the missed version
- * first, and change that version before the rewrite arrives. The change then keeps the
- * old TTL, and expires unless a later write merges the change into a longer-lived
- * version. */
+ * A site that already has the extension may receive the missed version, and change that
+ * version before the rewrite arrives. The change then inherits the old TTL too. So a
+ * rewrite carries the time of the original extension, and its receivers treat the rewrite
+ * as that extension. Only versions with the old TTL are rewritten, so the chain ends. */
 #include "data/multi/merged.h"
 #include "shard/multi/site.h"
 
@@ -61,21 +61,23 @@ static const struct version *find_missed(const struct shard *s, const struct cel
 
 bool site_extend_later(struct shard *s, const struct site_cell *at, const struct write *w)
 {
-    struct site_extension x = {.key = buf_new(s->config.mem),
-                               .written_ms = w->time / 1000,
-                               .until_ms = w->deadline_ms != 0 ? w->deadline_ms
-                                                               : INT64_MAX};
+    const bool is_rewrite = w->kind == WRITE_PUT;
+    struct site_extension x = {
+        .key = buf_new(s->config.mem),
+        .written_ms = is_rewrite ? write_extended_ms(w) : w->time / 1000,
+        .until_ms = w->deadline_ms != 0 ? w->deadline_ms : INT64_MAX};
     size_t n;
     struct site_extension *all = queued(s->site, &n);
 
     if (s->config.bugs.never_extends) return false;
+    if (s->config.bugs.extends_once && is_rewrite) return false;
     /* If an extension for this key is already queued, and had not expired when the new
      * extension was written, only update the queued expiry time. */
     for (size_t i = 0; i < n; i++) {
         if (!bytes_equal(buf_bytes(&all[i].key), at->key) ||
             all[i].until_ms < x.written_ms)
             continue;
-        all[i].until_ms = x.until_ms;
+        if (!is_rewrite || x.until_ms > all[i].until_ms) all[i].until_ms = x.until_ms;
         return true;
     }
     const struct version *missed = find_missed(s, at->cell, &x, w);
@@ -115,7 +117,7 @@ static void rewrite(struct shard *s, const struct site_extension *x,
     site_put_stamp(s);
     /* Evaluate the write at the time when the TTL extension was written, because the
      * versions to extend may have expired since. */
-    site->now.ms = x->written_ms;
+    site->now.ms = site->intent.extended_ms = x->written_ms;
     shard_emit(
         s, &(struct effect){.kind = EFFECT_PUT,
                             .type = ITEM_STRING,
@@ -125,6 +127,7 @@ static void rewrite(struct shard *s, const struct site_extension *x,
                                                : longest,
                             .value = buf_bytes(&copy)});
     site->now = now;
+    site->intent.extended_ms = 0;
     buf_free(&copy);
 }
 

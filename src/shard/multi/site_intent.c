@@ -75,6 +75,7 @@ void site_choose_options(struct shard *s, const struct cell *c, enum item_type t
 
     if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_may_merge(s)) return;
     if (merges) w->rule = rule_of(s, c, w, type);
+    w->extended_ms = s->site->intent.extended_ms;
     /* All writes that any replica made before `settled_ms` have arrived here. So a TTL
      * that ended before that time can no longer be extended by a concurrent write. */
     const int64_t settled_ms = causal_settled(s->site->causal).time_ms -

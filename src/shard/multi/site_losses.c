@@ -211,6 +211,8 @@ void site_check_write(struct shard *s, const struct site_cell *at, const struct 
         return;
     }
     if (UNLIKELY(s->site->extensions.len > 0)) site_extend_follow(s, at->key, w);
+    if (w->dot.writer >> 32 != s->config.self.v && UNLIKELY(write_extended_ms(w) != 0))
+        (void)site_extend_later(s, at, w);
     check_increments(s, at);
     if (w->kind == WRITE_ADD) return;
     /* Decide which versions are unexpired as of the time when the write was made, because

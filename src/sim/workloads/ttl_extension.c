@@ -10,11 +10,8 @@
  *        short TTL.
  *   TE2  If no extension was applied, the key finally expires at all replicas.
  *
- * TE1 has two exceptions. First, TE1 does not hold if a replica catches up from a full
- * copy of another replica's data, so the test plan must have PLAN_LONG_LOGS. Second, TE1
- * does not cover an item that a replica adds under the short TTL after that replica has
- * received the extension. To detect this case, the extension also sets the marker key
- * "ttl:N.seen". */
+ * TE1 does not hold if a replica catches up from a full copy of another replica's data,
+ * so the test plan must have PLAN_LONG_LOGS. */
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
@@ -65,9 +62,7 @@ static bool is_bitmap(uint32_t key)
 
 /* Sends a script that adds the next item (a bit or a HyperLogLog element) to the key.
  * Only the first item creates the key. The script returns 0 if the key is absent, and
- * normally 1 otherwise. The script returns 2 if the replica has received the TTL
- * extension but the key still has the short TTL. Such an item is allowed to expire (an
- * exception to rule TE1 in the file header). */
+ * 1 otherwise. */
 static void send_item(struct workload_client *m, struct extender *e, struct key *k)
 {
     const char *command = is_bitmap(e->key) ? "SETBIT" : "PFADD";
@@ -82,11 +77,8 @@ static void send_item(struct workload_client *m, struct extender *e, struct key 
     else
         workload_send(m,
                       "EVAL \"if redis.call('EXISTS',KEYS[1]) == 0 then return 0 end "
-                      "redis.call('%s',KEYS[1],ARGV[1]%s) "
-                      "local ttl = redis.call('PTTL',KEYS[1]) "
-                      "if ttl < 0 or ttl > %d then return 1 end "
-                      "return 1 + redis.call('EXISTS',KEYS[2])\" 2 ttl:%u ttl:%u.seen %u",
-                      command, value, 10 * TTL_MS, e->key, e->key, e->item);
+                      "redis.call('%s',KEYS[1],ARGV[1]%s) return 1\" 1 ttl:%u %u",
+                      command, value, e->key, e->item);
 }
 
 static void send_write(struct workload_client *m, struct extenders *all,
@@ -108,12 +100,10 @@ static void send_write(struct workload_client *m, struct extenders *all,
     if (!k->extension_sent && prng_chance(&m->prng, 150)) {
         e->action = EXTENDS;
         k->extension_sent = true;
-        workload_send(m,
-                      "EVAL \"redis.call('SET',KEYS[2],1) return redis.call(%s)\" "
-                      "2 ttl:%u ttl:%u.seen",
-                      prng_chance(&m->prng, 300) ? "'PERSIST',KEYS[1]"
-                                                 : "'PEXPIRE',KEYS[1],3600000",
-                      e->key, e->key);
+        if (prng_chance(&m->prng, 300))
+            workload_send(m, "PERSIST ttl:%u", e->key);
+        else
+            workload_send(m, "PEXPIRE ttl:%u 3600000", e->key);
     } else if (k->n_items < ITEMS) {
         e->action = ADDS;
         send_item(m, e, k);
@@ -210,8 +200,8 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         if (fate == FATE_DONE) check_key(m, e, reply);
         return;
     }
-    /* The script returns 0 if the key does not exist on this replica, and then adds or
-     * extends nothing. */
+    /* The reply is 0 if the key does not exist on this replica. Nothing was then added or
+     * extended. */
     if (reply_begins(reply, ":0")) fate = FATE_REFUSED;
     if (e->action == EXTENDS) {
         k->extension = fate;

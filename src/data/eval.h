@@ -80,12 +80,15 @@ static inline bool eval_refused(const struct command_call *call, enum error_code
 }
 /* Replies with the error `o`, replacing %s in its text with the command's name. */
 void eval_refuse_name(const struct command_call *call, enum error_code o);
-/* Returns the error for a collection command in a shard that does not support
- * collections. Either the shard is in MODE paxos, or some server runs a version without
- * collections. */
-static inline enum error_code eval_no_collections(const struct command_call *call)
+/* Returns ERROR_NONE if the shard can store a collection of this type with `n` elements,
+ * and otherwise the reason for refusing the command. */
+static inline enum error_code eval_may_store(const struct command_call *call,
+                                             enum item_type type, uint64_t n)
 {
-    return call->view->strings_only ? ERROR_NO_TYPES : ERROR_TYPES_VERSION;
+    if (UNLIKELY(call->view->page == NULL)) return ERROR_TYPES_VERSION;
+    if (LIKELY(!call->view->in_paxos)) return ERROR_NONE;
+    if (type == ITEM_STREAM) return ERROR_MANY_STREAM;
+    return n > PAXOS_ELEMENTS_MAX ? ERROR_PAXOS_LARGE : ERROR_NONE;
 }
 /* Checks whether a command that writes only if a key is absent (such as SETNX) may run.
  * In a STRICT keyspace of MODE multi, replies with an error and returns false, because

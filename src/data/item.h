@@ -148,6 +148,12 @@ struct command_call;
  * text of ERROR_MANY_LARGE repeats this number. */
 enum { MANY_REMOVED_MAX = 50000 };
 
+/* The limits of one collection in MODE paxos, where a replica that has missed a write
+ * receives the whole collection in one log entry. The size in bytes counts the name and
+ * value of each element, and the key once per element. The text of ERROR_PAXOS_LARGE
+ * repeats these numbers. */
+enum { PAXOS_ELEMENTS_MAX = 10000, PAXOS_COLLECTION_BYTES_MAX = 8 << 20 };
+
 /* The additional view operations of a MODE multi shard (src/shard/multi/site.h). */
 struct view_many {
     /* Writes the reply to VGET: all concurrently written values (siblings) of the key,
@@ -241,8 +247,9 @@ struct view {
     /* Returns the size in bytes of the effects emitted so far for the log entry that is
      * being built. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);
-    /* The shard is in MODE paxos, which stores only strings. `page` is then NULL. */
-    bool strings_only;
+    /* The shard is in MODE paxos, which limits the size of collections, and has no
+     * streams and no strings in chunks. */
+    bool in_paxos;
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
     struct data_bugs bugs;
 };

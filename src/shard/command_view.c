@@ -362,7 +362,7 @@ void evaluation_open(struct shard *s)
 void evaluation_refresh_view(struct shard *s)
 {
     s->view.page = has_collections(s) ? view_page : NULL;
-    s->view.strings_only = s->acceptor != NULL;
+    s->view.in_paxos = s->acceptor != NULL;
     s->view.orders_hashes = orders_hashes(s);
 }
 

@@ -219,6 +219,7 @@ static void record_stage(const struct shelf *shelf, const struct item *item,
                              .more = created,
                              .place = key_place_of(e->key).v,
                              .key = e->key,
+                             .meta = e->meta,
                              .value = value,
                              .type = item->type,
                              .deadline_ms = item->deadline_ms,
@@ -253,9 +254,9 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     buf_free(&value);
 }
 
-void elements_rename(struct store *s, struct log_index index, struct bytes from,
-                     struct bytes to)
+void elements_rename(struct store *s, struct log_index index, const struct effect *e)
 {
+    const struct bytes from = e->key, to = e->value;
     struct node_content gone = {.what = NODE_GONE,
                                 .more = -1,
                                 .late = true,
@@ -271,6 +272,7 @@ void elements_rename(struct store *s, struct log_index index, struct bytes from,
                       .late = true,
                       .place = key_place_of(to).v,
                       .key = to,
+                      .meta = e->meta,
                       .value = item.value,
                       .type = item.type,
                       .deadline_ms = item.deadline_ms,

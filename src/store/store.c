@@ -597,7 +597,7 @@ static bool stage_elements(struct store *s, struct log_index index,
     else if (e->kind == EFFECT_SWEEP)
         elements_sweep(s, index, e->key);
     else if (e->kind == EFFECT_RENAME)
-        elements_rename(s, index, e->key, e->value);
+        elements_rename(s, index, e);
     else
         elements_stage(s, index, e, is_final);
     return e->kind != EFFECT_CLEAR;

@@ -101,6 +101,8 @@ struct job {
     bool timed;
     /* JOB_DIGEST: the replica whose data is hashed belongs to a MODE paxos shard. */
     bool agreed;
+    /* JOB_DIGEST in MODE paxos: the allocator of the background thread. */
+    struct mem digest_mem;
     /* JOB_DIGEST in MODE paxos: sum of the hashes of all accepted ballots. Replicas with
      * equal sums must hold the same data. */
     uint64_t ballots;
@@ -409,11 +411,10 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
  * adds an uncommitted internal record (system item) that lists the collection as deleted,
  * so that the pages are removed later in batches. */
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
-/* Renames a collection, as an uncommitted change of log entry `index`. The collection's
+/* Applies an EFFECT_RENAME, as an uncommitted change of log entry `index`. The collection's
  * B+tree pages stay unchanged, because they are stored under the collection's id and not
  * under its name. */
-void elements_rename(struct store *s, struct log_index index, struct bytes from,
-                     struct bytes to);
+void elements_rename(struct store *s, struct log_index index, const struct effect *e);
 /* Removes a batch of B+tree pages of a deleted collection, as an uncommitted change of
  * log entry `index`. `dead` is the key of the internal record (system item) that lists
  * the collection as deleted. */

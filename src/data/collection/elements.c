@@ -96,8 +96,10 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     e->key = key;
     e->type = type;
     e->is_last = false;
-    const enum error_code o = call->view->page == NULL ? eval_no_collections(call)
-                                                       : too_long(call, key, type);
+    /* A command that adds elements has at most four arguments for each of them. */
+    enum error_code o = eval_may_store(
+        call, type, (call->command->flags & CF_DENYOOM) != 0 ? call->n_args / 4 : 0);
+    if (o == ERROR_NONE) o = too_long(call, key, type);
     if (UNLIKELY(o != ERROR_NONE)) {
         eval_refuse(call, o);
         return false;
@@ -137,6 +139,8 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 
 bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n)
 {
+    if (call->view->in_paxos && n > PAXOS_ELEMENTS_MAX)
+        return eval_refused(call, ERROR_PAXOS_LARGE);
     if (n > ELEMENTS_WRITE_MAX) return eval_refused(call, ERROR_WRITES_MANY);
     return key.len * n <= VALUE_MAX || eval_refused(call, ERROR_KEY_REPEATED);
 }

@@ -257,7 +257,9 @@ static enum error_code payload_read(const struct command_call *call, struct undu
     if (!undump_is_whole(call->args[3])) return ERROR_DUMP_SUM;
     const enum error_code o = undump(call->args[3], u);
     if (o != ERROR_NONE || u->type == ITEM_STRING) return o;
-    if (call->view->page == NULL) return eval_no_collections(call);
+    /* u->elements counts some elements twice. The shard checks the exact size later. */
+    const enum error_code refusal = eval_may_store(call, u->type, u->elements / 2);
+    if (refusal != ERROR_NONE) return refusal;
     if (call->many_write && u->type > ITEM_LIST) return ERROR_MANY_STREAM;
     if (call->many_write && u->timed) return ERROR_MANY_FIELD_TTL;
     if (call->many_write && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;

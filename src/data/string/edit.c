@@ -131,7 +131,8 @@ bool edit_begin(struct edit *e, const struct command_call *call, const struct it
     *e = (struct edit){
         .call = call, .old = *old, .len = end > had ? end : had, .reached = had};
     e->in_chunks = call->view->page != NULL && !call->many_write &&
-                   e->len > EDIT_WHOLE_MAX && written < e->len && cut <= EDIT_CUT_MAX;
+                   !call->view->in_paxos && e->len > EDIT_WHOLE_MAX && written < e->len &&
+                   cut <= EDIT_CUT_MAX;
     if (!eval_room(call, e->in_chunks ? CUT_COPIES * cut : e->len)) return false;
     if (!e->in_chunks) {
         e->whole = eval_value_new(call, call->args[1], e->len, &e->begin);

@@ -209,6 +209,9 @@ struct command_call {
      * emit some effects that change nothing locally. For example, PERSIST is emitted for
      * a key without a TTL, because another replica may have set one. */
     bool many_write;
+    /* TXRESULT made this call. A command such as SINTERSTORE must then pass its result to
+     * txresult_reply() (rdb/txdump.h), and must not access its destination key. */
+    bool dumps_result;
     /* This server's script cache (script/cache.h). NULL if scripts cannot run. */
     struct scripts *scripts;
     /* Receives published messages. NULL if publishing is not possible. */

@@ -83,6 +83,9 @@ enum {
      * whether it has a client's write. From this level on, the reply to a MODE paxos
      * write also carries the write's hash slot and ballot. */
     META_FEATURE_COPIES = 4,
+    /* Feature level for reservations, hub shards and higher limits in cross-shard
+     * transactions (shard/txn/txn.h), and for TXSIZE, TXFILTER and TXRESULT. */
+    META_FEATURE_RESERVE = 4,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

@@ -423,6 +423,8 @@ struct shard_request {
      * based other shards' commands on them. Each is encoded as a u32 command index and
      * the reply as a blob. */
     struct bytes expects;
+    /* The transaction's reservation of keys (txn/reservation.h), or NULL. */
+    const struct reservation_request *reservation;
     /* One blob per command, used for keyspace events. If the transaction's coordinator
      * derived the command from another client command, such as DEL from RENAME, the blob
      * is that client command's name. Otherwise the blob is empty. */

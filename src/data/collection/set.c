@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/elements.h"
+#include "data/rdb/txdump.h"
 
 static const struct bytes no_value = {NULL, 0};
 
@@ -291,6 +292,10 @@ static void store_members(const struct command_call *call, struct bytes all)
     struct bytes member;
     int64_t n = 0;
 
+    if (call->dumps_result) {
+        txresult_reply(call, ITEM_SET, all);
+        return;
+    }
     if (eval_key_find(call, call->args[1], &old))
         eval_key_clear(call, call->args[1], old.type);
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;

@@ -11,6 +11,7 @@
 #include "data/collection/zset.h"
 #include "data/multi/crdt_collection.h"
 #include "data/number.h"
+#include "data/rdb/txdump.h"
 
 enum option { ASC = 0, DESC, ALPHA, LIMIT, BY, GET, STORE, OPTIONS };
 
@@ -367,6 +368,16 @@ static bool suits_many(const struct command_call *call, const struct text *resul
     return true;
 }
 
+static void dump_results(const struct sort *s, const struct text *results, size_t n)
+{
+    struct buf all = scratch_new(s->call);
+
+    for (size_t i = 0; i < n; i++)
+        buf_put_blob(&all, text_bytes(s, results[i]));
+    txresult_reply(s->call, ITEM_LIST, buf_bytes(&all));
+    buf_free(&all);
+}
+
 static void store(const struct sort *s, const struct text *results, size_t n)
 {
     const struct command_call *call = s->call;
@@ -376,6 +387,10 @@ static void store(const struct sort *s, const struct text *results, size_t n)
 
     if (call->many_write && !suits_many(call, results, n)) return;
     if (!elements_may_write(call, key, n)) return;
+    if (call->dumps_result) {
+        dump_results(s, results, n);
+        return;
+    }
     if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
     if (n > 0) {
         if (!list_open(&e, call, s->target)) return;

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/zset.h"
+#include "data/rdb/txdump.h"
 
 /* Maximum number of member reads per command. The limit is lower than ELEMENTS_READ_MAX
  * because the look-ups are in random order. Each member of a reply also counts as a read,
@@ -58,6 +59,10 @@ void zset_store(const struct command_call *call, struct bytes all)
     for (struct cursor in = cursor_of(all); next_gathered(&in, &member, &score);)
         n++;
     if (!elements_may_write(call, call->args[1], n)) return;
+    if (call->dumps_result) {
+        txresult_reply(call, ITEM_ZSET, all);
+        return;
+    }
     if (eval_key_find(call, call->args[1], &old))
         eval_key_clear(call, call->args[1], old.type);
     if (!zset_open(&e, call)) return;

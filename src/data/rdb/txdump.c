@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements TXDUMP, which cross-shard transactions use to read a value. TXDUMP works
- * like DUMP, but first rejects a value that exceeds the given limits. */
-#include "data/collection/elements.h"
+/* Implements TXDUMP, TXSIZE, TXFILTER and TXRESULT. See txdump.h. */
+#include "data/rdb/txdump.h"
+
+#include "data/collection/zset.h"
+#include "data/rdb/undump.h"
+
+/* ---- TXDUMP ---- */
 
 /* Estimates the size of the effects that would create the collection. Counting stops once
  * the size exceeds `most`. */
@@ -47,5 +51,219 @@ void eval_txdump(const struct command_call *call)
     if (fits)
         eval_dump(call);
     else
-        eval_refuse(call, ERROR_TXN_LARGE);
+        /* A server of feature level 3 recognizes only ERROR_TXN_LARGE. */
+        eval_refuse(call,
+                    bytes_max == TXDUMP_LEVEL_3_BYTES ? ERROR_TXN_LARGE : ERROR_TXN_SIZE);
+}
+
+/* ---- TXSIZE and TXFILTER ---- */
+
+static bool has_members(enum item_type type)
+{
+    return type == ITEM_SET || type == ITEM_ZSET;
+}
+
+void eval_txsize(const struct command_call *call)
+{
+    struct elements e;
+    struct item item;
+    int64_t size_class = 0;
+
+    if (!eval_key_find(call, call->args[1], &item) || !has_members(item.type)) {
+        reply_int(call->reply, item.type == ITEM_NONE ? 0 : TXSIZE_OTHER);
+        return;
+    }
+    if (!elements_open(&e, call, call->args[1], item.type)) return;
+    for (uint64_t most = TXSIZE_SMALL; elements_count(&e) > most; most *= 2)
+        size_class++;
+    elements_close(&e);
+    reply_int(call->reply, size_class);
+}
+
+/* Ends `payload`, sends it as the reply and frees it. */
+static void reply_payload(const struct command_call *call, struct buf *payload)
+{
+    dump_put_tail(payload, (enum dump_kind)payload->at[0], crc64(0, buf_bytes(payload)));
+    const enum error_code o = eval_reply_room(call, payload->len);
+
+    if (o == ERROR_NONE)
+        reply_bulk(call->reply, buf_bytes(payload));
+    else
+        eval_refuse(call, o);
+    buf_free(payload);
+}
+
+/* Appends `member` to `all`, in the format of txresult_reply(), if `e` has the member. */
+static void keep_member(struct elements *e, struct bytes member, struct buf *all)
+{
+    struct element element;
+    double score;
+
+    if (member.len > NAME_MAX) return;
+    if (e->type == ITEM_SET && elements_find(e, member, &element))
+        buf_put_blob(all, member);
+    if (e->type == ITEM_ZSET && elements_score(e, member, &score))
+        zset_gather(all, member, score);
+}
+
+/* Calls keep_member() for each member in the payload of a set or sorted set. A payload of
+ * another type has no members. */
+static void keep_members(struct elements *e, struct bytes payload, struct buf *all)
+{
+    struct cursor in = cursor_of(payload);
+    struct buf unpacked = scratch_new(e->call);
+    struct bytes member, score;
+    uint64_t n;
+    uint8_t kind;
+
+    if (!get_u8(&in, &kind) || (kind != KIND_SET && kind != KIND_ZSET)) return;
+    if (!undump_count(&in, &n)) return;
+    while (n-- > 0 && undump_string(&in, &unpacked, &member) &&
+           (kind == KIND_SET || get_bytes(&in, sizeof(double), &score)))
+        keep_member(e, member, all);
+    buf_free(&unpacked);
+}
+
+static void keep_first_member(const struct elements *e, struct buf *all)
+{
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &e->c.tree, 0);
+    check(tree_next(&w, &element));
+    if (e->type == ITEM_SET)
+        buf_put_blob(all, part_member(element.key));
+    else
+        zset_gather(all, part_member(element.key), part_score(element.key));
+    tree_walk_end(&w);
+}
+
+/* The reply must cause the same WRONGTYPE errors as the whole value would. So an empty
+ * string stands for any other type. A collection cannot be empty, so a collection without
+ * a matching member is represented by its first member. */
+void eval_txfilter(const struct command_call *call)
+{
+    struct buf all = scratch_new(call);
+    struct elements e;
+    struct item item;
+
+    if (!eval_key_find(call, call->args[1], &item)) {
+        reply_null(call->reply);
+    } else if (!has_members(item.type)) {
+        dump_put_type(&all, ITEM_STRING);
+        dump_put_length(&all, 0);
+        reply_payload(call, &all);
+    } else if (elements_open(&e, call, call->args[1], item.type)) {
+        keep_members(&e, call->args[2], &all);
+        if (all.len == 0) keep_first_member(&e, &all);
+        elements_close(&e);
+        txresult_reply(call, item.type, buf_bytes(&all));
+        buf_free(&all);
+    }
+}
+
+/* ---- TXRESULT ---- */
+
+static bool next_element(struct cursor *in, enum item_type type, struct bytes *element,
+                         struct bytes *score)
+{
+    return get_blob(in, element) &&
+           get_bytes(in, type == ITEM_ZSET ? sizeof(double) : 0, score);
+}
+
+void txresult_reply(const struct command_call *call, enum item_type type,
+                    struct bytes all)
+{
+    struct buf payload = scratch_new(call);
+    struct bytes element, score;
+    uint64_t n = 0;
+
+    if (all.len == 0) {
+        reply_null(call->reply);
+        return;
+    }
+    for (struct cursor in = cursor_of(all); next_element(&in, type, &element, &score);)
+        n++;
+    dump_put_type(&payload, type);
+    dump_put_length(&payload, n);
+    for (struct cursor in = cursor_of(all); next_element(&in, type, &element, &score);) {
+        dump_put_length(&payload, element.len);
+        buf_put(&payload, element.at, element.len);
+        buf_put(&payload, score.at, score.len);
+    }
+    reply_payload(call, &payload);
+}
+
+bool txresult_runs(const struct command *c)
+{
+    switch ((int)c->id) {
+    case COMMAND_GEORADIUS:
+    case COMMAND_GEORADIUSBYMEMBER:
+    case COMMAND_GEOSEARCHSTORE:
+    case COMMAND_SDIFFSTORE:
+    case COMMAND_SINTERSTORE:
+    case COMMAND_SORT:
+    case COMMAND_SUNIONSTORE:
+    case COMMAND_ZDIFFSTORE:
+    case COMMAND_ZINTERSTORE:
+    case COMMAND_ZRANGESTORE:
+    case COMMAND_ZUNIONSTORE: return true;
+    }
+    return false;
+}
+
+uint32_t txresult_destination(const struct command *c, const struct bytes *args,
+                              uint32_t n_args)
+{
+    const uint32_t first = command_next_key(c, 0, args, n_args);
+
+    return (c->flags & CF_KEY_RO) != 0 ? command_next_key(c, first, args, n_args) : first;
+}
+
+/* Returns whether the command has a destination, and its other keys are the `n` keys in
+ * `keys`. Only those keys were used to choose the shard and to check key locks. */
+static bool reads_only(const struct command_call *call, const struct bytes *keys,
+                       uint32_t n)
+{
+    const struct command *c = call->command;
+    const uint32_t to = txresult_destination(c, call->args, call->n_args);
+    uint32_t at = 0, i = 0;
+
+    while ((at = command_next_key(c, at, call->args, call->n_args)) != 0)
+        if (at != to && (i == n || !bytes_equal(call->args[at], keys[i++]))) return false;
+    return to != 0 && i == n;
+}
+
+/* Refuses the keys that the BY and GET patterns of SORT name. */
+static enum error_code refuse_key(void *ctx, struct bytes key, bool writes)
+{
+    (void)ctx;
+    (void)key;
+    (void)writes;
+    return ERROR_CROSSSLOT;
+}
+
+void eval_txresult(const struct command_call *call)
+{
+    struct command_call inner = *call;
+    struct view view = *call->view;
+    const struct command *container;
+    uint32_t n;
+
+    if (!eval_numkeys(call, 1, &n)) return;
+    inner.args += 2 + n;
+    inner.n_args -= 2 + n;
+    inner.command = inner.n_args > 0 ? command_find(inner.args, inner.n_args, &container)
+                                     : NULL;
+    inner.view = &view;
+    inner.dumps_result = true;
+    view.touch = refuse_key;
+    if (call->many_write)
+        eval_refuse(call, ERROR_MANY_REFUSED);
+    else if (inner.command == NULL || !txresult_runs(inner.command) ||
+             !command_arity_ok(inner.command, inner.n_args) ||
+             !reads_only(&inner, call->args + 2, n))
+        eval_refuse(call, ERROR_SYNTAX);
+    else
+        inner.command->eval(&inner);
 }

@@ -40,9 +40,8 @@ struct begin {
     struct term term;
     struct log_index wanted;
     struct instant ask_at;
-    /* In MODE paxos, the id of the pass over all hash slots that brings the local replica
-     * up to date before the backup (see is_swept()). */
-    uint64_t sweep;
+    /* In MODE paxos, the local replica must first get the writes that were acknowledged before this time. 0 once the replica has them. */
+    struct instant catches_up_to;
 };
 
 /* ---- lifecycle ---- */
@@ -188,30 +187,25 @@ static bool is_written(struct server *s, struct begin *w)
 }
 
 /* Returns whether the local replica is complete enough for a backup. A MODE paxos replica
- * may lack writes that a majority of the other replicas has accepted. The replica must
- * therefore first run a sweep: it becomes the proposer of every hash slot once, and so
- * learns all agreed writes. */
-static bool is_swept(struct server *s, struct begin *w)
+ * may lack writes that a majority of the other replicas has accepted, and must fetch them
+ * first. */
+static bool is_complete(struct server *s, struct begin *w)
 {
-    const struct meta_shard *record = meta_shard(&s->meta, w->group);
     struct group_state *gs = server_group_state_find(s, w->group);
 
-    if (group_state_replica(gs) == NULL || record == NULL ||
+    if (w->catches_up_to.ns == 0 || group_state_replica(gs) == NULL ||
         !shard_is_acceptor(gs->shard))
         return true;
-    if (w->sweep != 0 && shard_swept(gs->shard, w->sweep)) return true;
-    if (!shard_sweeps(gs->shard)) {
-        w->sweep = shard_sweep(gs->shard, record->slot_first, record->slot_last);
-        group_state_touch(s, gs);
-    }
+    if (!shard_has_caught_up(gs->shard, w->catches_up_to)) return false;
+    w->catches_up_to.ns = 0;
     w->wanted = shard_status(gs->shard).last;
-    return false;
+    return true;
 }
 
 static bool begin_step(struct server *s, struct task *t)
 {
     struct begin *w = (struct begin *)(void *)t;
-    const struct group_state *gs = server_group_state_find(s, w->group);
+    struct group_state *gs = server_group_state_find(s, w->group);
 
     if (t->deadline.ns == 0) {
         /* The deadline is unset, so this is the task's first step. t->last holds the
@@ -220,8 +214,11 @@ static bool begin_step(struct server *s, struct task *t)
         if (!group_state_leads(gs) || shard_term(gs->shard).v != w->term.v)
             return task_fail(t, ERROR_NOLEADER);
         t->deadline.ns = s->now.ns + WAIT_MS * MS_NS;
+        w->catches_up_to = s->now;
+        /* Let the replica start to catch up in this event loop iteration. */
+        if (shard_is_acceptor(gs->shard)) group_state_touch(s, gs);
     }
-    return is_swept(s, w) && is_written(s, w);
+    return is_complete(s, w) && is_written(s, w);
 }
 
 static void begin_too_late(struct server *s, struct task *t)

@@ -203,6 +203,9 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_paxos_sweep] = RULE_SWEEP,
         [MUTANT_paxos_sweep_writes] = RULE_SWEEP_WRITES,
         [MUTANT_paxos_expiry] = RULE_EXPIRY_AGREED,
+        [MUTANT_paxos_element_version] = RULE_ELEMENT_VERSION,
+        [MUTANT_paxos_state_merges] = RULE_STATE_REPLACES,
+        [MUTANT_paxos_backup_stale] = RULE_CATCH_UP,
     };
 
     if (m < sizeof rules / sizeof *rules) c->paxos.without = rules[m];

@@ -244,13 +244,14 @@ static struct tree_finger *view_finger(void *ctx)
     return store_finger(s->store);
 }
 
-/* Returns whether collections are available. They are not in MODE paxos, or before all
- * servers support them. */
+/* Returns whether collections are available. They are not before all servers support
+ * them. */
 static bool has_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return s->acceptor == NULL && (m == NULL || m->cluster.feature >= META_FEATURE_TYPES);
+    if (UNLIKELY(s->acceptor != NULL)) return acceptor_has_collections(s);
+    return m == NULL || m->cluster.feature >= META_FEATURE_TYPES;
 }
 
 /* Returns whether hashes keep their fields in insertion order. They do not in MODE multi,

@@ -213,6 +213,12 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
         command_run(&call);
         if (UNLIKELY(stopped)) undo(s, q, reply->out, start, at);
     }
+    if (UNLIKELY(s->acceptor != NULL) && !stopped && acceptor_exceeds_limits(s)) {
+        const size_t at = reply->out->len;
+        shard_reply_error(s, reply, ERROR_PAXOS_LARGE, NULL);
+        undo(s, q, reply->out, start, at);
+        stopped = true;
+    }
     s->reads_at.ms = 0;
     s->request = NULL;
     if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_hold(s, false);

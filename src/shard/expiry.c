@@ -4,6 +4,8 @@
 #include "data/collection/field_ttl.h"
 #include "shard/shard_internal.h"
 
+enum { STAGED = 200 }; /* The number of changed items at which an entry is complete. */
+
 static bool is_due(struct shard *s, struct wall now)
 {
     struct wall first;
@@ -29,6 +31,21 @@ static void sweep_dead(struct shard *s, uint64_t staged_max)
     }
 }
 
+/* Logs an entry that removes pages of deleted collections from a MODE paxos replica.
+ * Pages are local to a replica, so the entry is not replicated. */
+static bool sweep_dead_locally(struct shard *s, struct wall now)
+{
+    const uint64_t staged_max = store_count_staged(s->store) + STAGED;
+    struct shard_reply_condition condition;
+
+    if (shard_is_tidying(s) || shard_remembered(s) == 0) return false;
+    evaluation_begin(s, now);
+    sweep_dead(s, staged_max);
+    if (store_count_staged(s->store) >= staged_max) s->tidying = s->next_index;
+    evaluation_end(s, READ_ANY, &condition);
+    return condition.wrote;
+}
+
 bool shard_is_tidying(const struct shard *s)
 {
     return s->tidying.v != 0;
@@ -36,7 +53,7 @@ bool shard_is_tidying(const struct shard *s)
 
 bool shard_expire(struct shard *s, struct wall now, struct instant at)
 {
-    enum { KEYS_PER_ENTRY = 128, STEPS = 512, STAGED = 200 };
+    enum { KEYS_PER_ENTRY = 128, STEPS = 512 };
     const uint64_t staged_max = store_count_staged(s->store) + STAGED;
     uint32_t steps = STEPS;
     struct bytes key;
@@ -44,7 +61,10 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (s->site != NULL) return site_expire(s, now);
-    if (s->acceptor != NULL) return acceptor_expire(s, now);
+    if (s->acceptor != NULL) {
+        const bool swept = sweep_dead_locally(s, now);
+        return acceptor_expire(s, now) || swept;
+    }
     /* A key expires only when `now` is after its expiry time, so look for expiry times up
      * to 1 ms before `now`. */
     const struct wall due = {now.ms - 1};

@@ -25,6 +25,7 @@ core_sources += files(
     'multi/site_versions.c',
     'multi/site_write.c',
     'paxos/acceptor.c',
+    'paxos/acceptor_collection.c',
     'paxos/acceptor_log.c',
     'paxos/acceptor_range.c',
     'paxos/acceptor_sweep.c',

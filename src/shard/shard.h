@@ -711,6 +711,17 @@ uint32_t shard_members_now(const struct shard *s,
                            struct server_id ids[PAXOS_MEMBERS_MAX]);
 /* Returns the acceptor's Paxos status and counters. */
 struct paxos_info shard_agreement(const struct shard *s, struct instant now);
+/* Returns whether this replica has every write that was acknowledged before `since`. If
+ * not, the replica fetches the missing writes in the following event loop iterations. */
+bool shard_has_caught_up(struct shard *s, struct instant since);
+/* Returns ERROR_NONE if the blocking command `q` may wait for an element of this type.
+ * Call this before shard_has_done() and shard_confirm_keys(). */
+enum error_code shard_may_block(struct shard *s, const struct shard_request *q,
+                                enum item_type type);
+/* Sets `condition` to wait until a majority confirms this replica's state of the keys of
+ * the command `q`. The command is not evaluated. */
+enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_request *q,
+                                      struct shard_reply_condition *condition);
 /* Starts a sweep, in which this server acquires each hash slot from `first` to `last`.
  * Afterwards this server and a majority of the members have every write that was agreed
  * before the sweep. A membership change cancels the sweep. Returns the sweep's number for

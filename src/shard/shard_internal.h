@@ -265,6 +265,11 @@ void acceptor_logged(struct shard *s, struct log_index at, struct bytes payload,
                      struct block *block);
 /* Applies an entry during log replay. */
 void acceptor_replay(struct shard *s, const struct raft_entry *entry);
+/* Returns whether all servers support collections in MODE paxos. */
+bool acceptor_has_collections(const struct shard *s);
+/* Returns whether the current request has made a collection larger than MODE paxos
+ * allows. The caller must then undo the request. */
+bool acceptor_exceeds_limits(struct shard *s);
 /* Implements shard_run() for MODE paxos. */
 enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
                                 struct reply *reply,

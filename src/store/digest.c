@@ -13,7 +13,8 @@
  * on all replicas (crdt/cell.h).
  *
  * In MODE paxos, each acceptor also has its own log. A key is hashed with the ballot of
- * its last change. Instead of a log index, a hash of the accepted ballots of all hash
+ * its last change. The pages of a collection differ between acceptors, so its elements are
+ * hashed by walking the tree. Instead of a log index, a hash of the accepted ballots of all hash
  * slots (buckets) identifies the state that was hashed (digest.position). */
 #include "base/check.h"
 #include "base/hash.h"
@@ -158,18 +159,60 @@ static void note_bucket(struct look *l)
                                        ballots, l->key.len);
 }
 
+/* A collection whose tree the job reads from the storage engine. */
+struct tree_source {
+    struct collection c;
+    struct ekey key;
+    struct look page; /* The page or large value that was read last. */
+};
+
+static struct bytes read_page(void *ctx, uint64_t number)
+{
+    struct tree_source *t = ctx;
+    const struct job *job = t->page.job;
+    uint8_t key[PAGE_KEY_BYTES];
+    const struct bytes name = {key, sizeof key};
+    struct bytes value;
+
+    page_key(key, t->c.id, number);
+    ekey_data(&t->key, job->root.gen, page_place_of(name).v, name);
+    check(job->kv.ops->get(job->reader, ekey_bytes(&t->key), &value));
+    check(data_key_decode(ekey_bytes(&t->key), &t->page.at));
+    check(record_decode(value, &t->page.r));
+    return (struct bytes){t->page.r.value.at, t->page.r.length};
+}
+
+/* Hashes a MODE paxos collection. The result is independent of the tree's id and pages,
+ * and of whether a sorted set has an index by name. */
+static uint64_t hash_agreed_elements(const struct look *l)
+{
+    struct tree_source t = {.page.job = l->job};
+    const struct tree_pages pages = {.find = read_page, .ctx = &t};
+    struct tree_walk w;
+    struct element e;
+
+    collection_open(&t.c, l->r.value, &pages, &l->job->digest_mem);
+    uint64_t h = hash64_seed(t.c.head, l->r.type);
+    uint64_t n = collection_count(&t.c, l->r.type) + t.c.timed.count;
+    for (tree_seek_rank(&w, &t.c.tree, 0); n > 0 && tree_next(&w, &e); n--)
+        h = hash64_seed(e.key, h + (e.value.len > 0 ? hash_value(&t.page, e.value) : 0));
+    tree_walk_end(&w);
+    collection_close(&t.c);
+    return h;
+}
+
 static uint64_t hash_agreed(struct look *l)
 {
+    const enum place_kind kind = key_place_kind((struct key_place){l->at.place});
     uint8_t deadline[8];
 
-    if (key_place_is_system((struct key_place){l->at.place})) {
-        note_bucket(l);
-        return 0;
-    }
+    if (kind == PLACE_SYSTEM) note_bucket(l);
+    if (kind != PLACE_KEY) return 0;
     store_u64le(deadline, (uint64_t)l->r.deadline_ms);
     const bool pieces = (l->r.flags & RECORD_PIECES) != 0;
-    uint64_t h = hash_value(l,
-                            (struct bytes){pieces ? NULL : l->r.value.at, l->r.length});
+    const struct bytes value = {pieces ? NULL : l->r.value.at, l->r.length};
+    uint64_t h = item_has_fields(l->r.type) ? hash_agreed_elements(l)
+                                            : hash_value(l, value);
     h = hash64_seed((struct bytes){deadline, sizeof deadline}, h);
     h = hash64_seed(l->r.meta, h);
     return hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
@@ -215,6 +258,8 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     s->job.reader = reader;
     s->job.cells = cells;
     s->job.agreed = agreed;
+    s->job.digest_mem = (struct mem){.resize = s->config.mem->resize,
+                                     .ctx = s->config.mem->ctx};
     root_copy(&s->job.root, s->config.mem, &s->root);
     return kv;
 }

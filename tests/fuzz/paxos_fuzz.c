@@ -57,8 +57,14 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
     return looks.len % 2 == bucket % 2;
 }
 
-static const struct paxos_log log_of_member = {log_it,    take_write, take_state,
-                                               put_known, put_state,  agrees};
+static bool is_busy(void *ctx)
+{
+    (void)ctx;
+    return false;
+}
+
+static const struct paxos_log log_of_member = {
+    log_it, take_write, take_state, put_known, put_state, agrees, is_busy};
 
 static void ask(struct member *m, uint32_t bucket, struct instant now)
 {

@@ -81,6 +81,7 @@ static void on_fetch(struct paxos *p, const struct paxos_heard *m, struct paxos_
         refuse(p, m, m->round, b);
         return;
     }
+    if (paxos_postpones(p, m)) return;
     p->scratch.len = 0;
     if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
     yes.body = buf_bytes(&p->scratch);
@@ -149,7 +150,8 @@ static bool on_accept(struct paxos *p, const struct paxos_heard *m,
         return true;
     }
     if (!ballot_is(b->now.accepted, s.base) && paxos_keeps(p, RULE_BASE)) {
-        behind(p, m, s.ballot);
+        /* If the missing state is in the backlog, this write is applied after it. */
+        if (!paxos_postpones(p, m)) behind(p, m, s.ballot);
         return true;
     }
     return took(p, m, b, s.ballot,
@@ -170,6 +172,7 @@ static bool on_fill(struct paxos *p, const struct paxos_heard *m, struct paxos_b
         accepted(p, m, b, m->ballot);
         return true;
     }
+    if (paxos_postpones(p, m)) return true;
     return took(p, m, b, m->ballot, p->config.log->state(p->config.ctx, &s, m->body));
 }
 

@@ -1,2 +1,9 @@
 # The core of MODE paxos: leaderless consensus for each hash slot.
-core_sources += files('acceptor.c', 'message.c', 'paxos.c', 'proposer.c', 'survey.c')
+core_sources += files(
+    'acceptor.c',
+    'backlog.c',
+    'message.c',
+    'paxos.c',
+    'proposer.c',
+    'survey.c',
+)

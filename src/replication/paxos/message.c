@@ -245,7 +245,7 @@ static bool is_answer(enum paxos_kind kind)
            kind == SAY_LEFT;
 }
 
-static bool dispatch(struct paxos *p, const struct paxos_heard *m)
+bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m)
 {
     if (m->kind == SAY_SURVEY) return paxos_on_survey(p, m);
     if (m->kind == SAY_BALLOTS) return paxos_on_ballots(p, m);
@@ -265,7 +265,7 @@ bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
         if (!read_one(&in, &m)) return false;
         /* Ignore messages from a server that is not a member. */
         if (place == p->n_members) continue;
-        if (!dispatch(p, &m)) return false;
+        if (!paxos_dispatch(p, &m)) return false;
     }
     return true;
 }

@@ -67,6 +67,7 @@ void paxos_free(struct paxos *p)
     void *value;
 
     paxos_surveys_free(p);
+    paxos_backlog_free(p);
     while (hmap_next(&p->buckets, &at, &key, &value)) {
         paxos_owner_free(p, value);
         mem_free(p->mem, value, sizeof(struct paxos_bucket));
@@ -355,6 +356,7 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
     *out = (struct paxos_out){0};
     p->now = now;
     paxos_due(p);
+    paxos_backlog_resume(p);
     const struct instant survey_due = paxos_surveys_on_iteration(p);
     paxos_give(p, out);
     out->progressed = p->progressed;
@@ -365,6 +367,7 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
         out->wake = p->reads->until;
     if (survey_due.ns != 0 && (out->wake.ns == 0 || survey_due.ns < out->wake.ns))
         out->wake = survey_due;
+    if (paxos_has_backlog(p)) out->wake = now;
 }
 
 bool paxos_knows(const struct paxos *p, uint32_t bucket)

@@ -115,6 +115,9 @@ struct paxos_log {
      * from another server, which has read those keys locally and needs a majority to
      * confirm the result; see paxos_read(). */
     bool (*agrees)(void *ctx, uint32_t bucket, struct bytes looks);
+    /* Returns true if state(), known() and put_state() have used up their budget for this
+     * event loop iteration. The core then postpones the messages that need them. */
+    bool (*is_busy)(void *ctx);
 };
 
 /* ---- the core ---- */
@@ -143,11 +146,13 @@ enum paxos_rule {
     RULE_KNOWN_MEMBERS,
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
-    /* Tests can disable RULE_SWEEP, RULE_SWEEP_WRITES and RULE_EXPIRY_AGREED like the
-     * other safety rules, but the code for these three is in src/shard/paxos. */
+    /* The code for the remaining rules is in src/shard/paxos. */
     RULE_SWEEP,
     RULE_SWEEP_WRITES,
     RULE_EXPIRY_AGREED,
+    RULE_ELEMENT_VERSION, /* A change to an element changes the version of its key. */
+    RULE_STATE_REPLACES,  /* A transferred collection replaces the local one. */
+    RULE_CATCH_UP,        /* A replica catches up before it serves a backup. */
     PAXOS_RULE_END,
 };
 
@@ -214,6 +219,9 @@ MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
  * recently, or if this server is not in the latest member list or does not have that list
  * yet. */
 bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
+/* Reports that the request for which paxos_owns() was called will not write to the hash
+ * slot. This server then gives the slot up as soon as another server asks. */
+void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now);
 /* Returns the log entry header, with the next ballot, for a write to a hash slot that
  * this server owns. */
 struct paxos_stamp paxos_next(const struct paxos *p, uint32_t bucket);
@@ -293,6 +301,8 @@ struct paxos_out {
 void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out);
 
 /* ---- status ---- */
+/* Returns true if received messages are waiting for a later event loop iteration. */
+bool paxos_has_backlog(const struct paxos *p);
 /* Returns true if this server has logged a promise or a write for the hash slot. */
 bool paxos_knows(const struct paxos *p, uint32_t bucket);
 /* Returns true if this server currently owns the hash slot, meaning that it can write to

@@ -89,11 +89,12 @@ struct paxos_owner {
     /* Number of retries while acquiring the hash slot. Once this server owns the slot,
      * the number of resends of a write since the last acknowledgement. */
     uint32_t tries;
+    uint32_t slow_fetches; /* Number of FETCH requests that have timed out. */
     /* Bit mask of the members that have asked this server to give up the hash slot. */
     uint32_t asked;
     bool wrote;
-    /* True if paxos_prefetch() acquired the hash slot ahead of a queued request, and no
-     * request has used the slot yet. */
+    /* True if no request is about to write to the hash slot; see paxos_prefetch() and
+     * paxos_yield(). */
     bool prefetched;
     /* While backing off (PHASE_RESTS), the server to which this server lost or released
      * the hash slot. In PHASE_ASKS, the server that was asked to release the slot. */
@@ -108,6 +109,7 @@ struct paxos_owner {
         /* The ballot.number of the last full copy of the hash slot (FILL) sent to the
          * member. */
         uint64_t filled;
+        struct instant refill_at; /* The same FILL is not sent again before this time. */
     } at[]; /* This proposer's progress with each member, indexed like paxos.members. */
 };
 
@@ -181,6 +183,7 @@ struct paxos_heard {
     uint8_t agrees;
     struct bytes body;
     struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
+    bool postponed;      /* The message has already waited in the backlog. */
 };
 
 /* An acceptor's reply that is held back until the log is durable up to index `after`, so
@@ -240,6 +243,12 @@ struct paxos {
     uint32_t fresh_at, n_fresh, fresh_cap;
     struct paxos_held *held;
     uint32_t n_held, held_cap;
+
+    /* Received messages that wait for a later event loop iteration (backlog.c). */
+    struct paxos_backlog {
+        struct paxos_postponed *first, *last;
+        size_t bytes;
+    } backlog;
 
     struct hmap tickets;
     uint64_t last_ticket;
@@ -306,6 +315,17 @@ void paxos_hold(struct paxos *p, const struct paxos_held *h);
 void paxos_give(struct paxos *p, struct paxos_out *out);
 /* Discards the queued messages, which the caller has sent or no longer needs. */
 void paxos_given(struct paxos *p);
+/* Handles a message from a member. Returns false if the message is malformed. */
+bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m);
+
+/* ---- backlog.c ---- */
+/* Called before a message is handled that needs work on a whole hash slot. Returns true
+ * if the message was copied to the backlog instead, and will be dispatched again. */
+bool paxos_postpones(struct paxos *p, const struct paxos_heard *m);
+/* Handles messages from the backlog until this iteration's budget is spent. */
+void paxos_backlog_resume(struct paxos *p);
+/* Discards the messages in the backlog. */
+void paxos_backlog_free(struct paxos *p);
 
 /* ---- acceptor.c ---- */
 /* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or ASK request. Returns false if the

@@ -289,6 +289,16 @@ bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
     return b->owner->phase == PHASE_OWNS && !is_to_leave(p, b->owner);
 }
 
+void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)
+{
+    const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
+
+    p->now = now;
+    if (b == NULL || b->owner == NULL) return;
+    b->owner->prefetched = true;
+    leave(p, b->owner);
+}
+
 static void owns(struct paxos *p, struct paxos_owner *o)
 {
     o->phase = PHASE_OWNS;
@@ -314,7 +324,7 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
     o->phase = PHASE_FETCHES;
     p->info.counts.trips++;
     paxos_say(p, o->best_from, &m);
-    due_in(p, o, p->config.resend_ns);
+    due_in(p, o, p->config.resend_ns << o->slow_fetches);
 }
 
 /* Completes Phase 1 once a majority has promised. The majority must include this server's
@@ -405,7 +415,7 @@ static void on_fetched(struct paxos *p, const struct paxos_heard *m,
                                   .deleted = m->deleted};
 
     if (o->phase != PHASE_FETCHES || m->round != o->round ||
-        !ballot_is(m->ballot, o->best))
+        !ballot_is(m->ballot, o->best) || paxos_postpones(p, m))
         return;
     switch (p->config.log->state(p->config.ctx, &s, m->body)) {
     case PAXOS_TOOK: break;
@@ -509,6 +519,7 @@ void paxos_own_durable(struct paxos *p, struct paxos_bucket *b)
 static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos_owner *o)
 {
     const struct paxos_bucket *b = o->bucket;
+    struct paxos_told *told = &o->at[m->from];
     struct paxos_heard fill = {.kind = SAY_FILL,
                                .bucket = m->bucket,
                                .ballot = b->now.accepted,
@@ -517,11 +528,15 @@ static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos
     if (o->phase != PHASE_OWNS || m->ballot.round != o->round) return;
     /* Ignore the report if the acceptor has already been sent a full copy of the hash
      * slot that is newer than the write which the acceptor could not apply. */
-    if (m->ballot.number < o->at[m->from].filled) return;
+    if (m->ballot.number < told->filled) return;
+    /* A report about the state that was last sent may have crossed that FILL. */
+    if (m->ballot.number == told->filled && p->now.ns < told->refill_at.ns) return;
+    if (paxos_postpones(p, m)) return;
     p->scratch.len = 0;
     if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
     fill.body = buf_bytes(&p->scratch);
-    o->at[m->from].filled = fill.ballot.number;
+    told->filled = fill.ballot.number;
+    told->refill_at.ns = p->now.ns + (p->config.resend_ns << o->tries);
     paxos_say(p, m->from, &fill);
 }
 
@@ -660,9 +675,17 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         }
         start_phase1(p, o->bucket);
         return;
-    /* The fetch has timed out, so the acceptor with the highest ballot may have failed. A
-     * new Phase 1 can complete without that acceptor. */
-    case PHASE_FETCHES: start_phase1(p, o->bucket); return;
+    case PHASE_FETCHES:
+        /* The reply may be in the backlog. */
+        if (paxos_has_backlog(p)) {
+            due_in(p, o, p->config.resend_ns);
+            return;
+        }
+        /* The acceptor with the highest ballot may have failed, and a new Phase 1 can
+         * complete without that acceptor. Or the state is large and needs more time. */
+        if (o->slow_fetches < DOUBLED_MAX) o->slow_fetches++;
+        start_phase1(p, o->bucket);
+        return;
     case PHASE_OWNS:
         if (resend_ballot(p, o)) due_in(p, o, p->config.resend_ns << o->tries);
         if (o->tries < DOUBLED_MAX) o->tries++;

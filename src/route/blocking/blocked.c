@@ -543,14 +543,17 @@ static void on_renewed(struct server *s, struct request *r,
 
     shard->renewal = NULL;
     if (!placed_read(reply, o, &p) && trouble_of(reply, o) != ERROR_NONE) return;
-    if (p.lease == shard->lease && !shard->unsure) return;
+    /* A MODE paxos replica can miss a push whose writer fails, so check every command. */
+    const struct policy *policy = policy_of_group(s, r->group);
+    const bool checks_all = policy != NULL && policy->mode == MODE_PAXOS;
+    if (p.lease == shard->lease && !shard->unsure && !checks_all) return;
     shard->lease = p.lease;
     shard->unsure = false;
     for (struct chain_link *at = shard->legs.first; at != NULL; at = at->next) {
         struct leg *leg = OWNER_OF(at, struct leg, link);
         const bool is_out = leg->of->out != NULL && leg->of->tried == leg;
         if (leg->lease != 0 && s->config.mutant == MUTANT_waiter_forgotten) continue;
-        if (leg->lease != p.lease && !is_out) leg_wake(s, leg, LEG_LOOKS);
+        if ((leg->lease != p.lease || checks_all) && !is_out) leg_wake(s, leg, LEG_LOOKS);
     }
 }
 

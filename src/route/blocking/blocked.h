@@ -25,6 +25,9 @@
  * the reply names a different lease, the commands have lost their places in the queues,
  * and they queue again in their original order.
  *
+ * In MODE paxos, every replica acts as a leader with its own queues. The commands that
+ * wait at different replicas compete for an element like any other writes.
+ *
  *  B1  A command has at most one try in flight. The command ends only when the result of
  *      that try is known, or with UNCERTAIN.
  *  B2  The server reads no further commands of the client until the blocking command

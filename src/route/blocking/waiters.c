@@ -560,18 +560,41 @@ static enum shard_refusal stand_at_end(struct server *s, struct attempt *t)
     return refusal;
 }
 
+/* Queues a command that has found no element in a MODE paxos replica. The replica may have
+ * missed a push, so the reply waits until a majority confirms the keys. Otherwise the try
+ * is evaluated again. */
+static enum shard_refusal stand_confirmed(struct server *s, struct attempt *t)
+{
+    enum shard_refusal refusal = shard_confirm_keys(t->gs->shard, &t->request,
+                                                    t->condition);
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    refusal = stand(s, t, false);
+    if (refusal != SHARD_TAKEN) shard_condition_end(t->gs->shard, t->condition);
+    return refusal;
+}
+
 static enum shard_refusal try_command(struct server *s, struct attempt *t)
 {
-    const enum shard_refusal refusal = shard_may_run(t->gs->shard, &t->request);
+    struct shard *shard = t->gs->shard;
+    const enum shard_refusal refusal = shard_may_run(shard, &t->request);
+    const bool in_paxos = shard_is_acceptor(shard);
     uint32_t nth;
 
     if (refusal != SHARD_TAKEN) return refusal;
+    const enum error_code o = in_paxos ? shard_may_block(shard, &t->request, t->call.type)
+                                       : ERROR_NONE;
+    if (o != ERROR_NONE) {
+        shard_reply_error(shard, &t->reply, o, NULL);
+        return SHARD_TAKEN;
+    }
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
     const enum turn turn = turn_of(s, t, &nth);
     if (turn == TURN_NOW && !(t->flags & TRY_LOOKS)) return take(s, t, nth);
     if (turn == TURN_EMPTY && t->call.type == ITEM_STREAM && !(t->flags & TRY_AGAIN) &&
         (t->waiter == NULL || !(t->call.command->flags & CF_WRITE)))
         return stand_at_end(s, t);
+    if (in_paxos && turn < TURN_SOON) return stand_confirmed(s, t);
     return stand(s, t, turn >= TURN_SOON);
 }
 
@@ -614,7 +637,7 @@ enum shard_refusal run_block(struct server *s, struct group_state *gs, struct re
 
     if (!decode(s, f, &d) || !attempt_read(s, &d, &t)) {
         reply_error(&t.reply, error_row(ERROR_SYNTAX)->text);
-    } else if (shard_is_site(gs->shard) || shard_is_acceptor(gs->shard)) {
+    } else if (shard_is_site(gs->shard) && !shard_is_acceptor(gs->shard)) {
         shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
     } else if (d.n == 0) {
         t.lease = lease_renew(s, gs, r);

@@ -4,6 +4,7 @@
 #include "shard/paxos/acceptor.h"
 
 #include "base/hash.h"
+#include "data/collection/field_ttl.h"
 #include "meta/meta.h"
 
 enum {
@@ -28,6 +29,8 @@ void acceptor_new(struct shard *s)
     config.ctx = s;
     a->core = paxos_new(&config);
     a->change = buf_new(mem);
+    a->grown = buf_new(mem);
+    a->size_bounds = hmap_new(mem);
     a->looks = buf_new(mem);
     a->scratch = buf_new(mem);
     s->acceptor = a;
@@ -41,6 +44,8 @@ void acceptor_free(struct shard *s)
     acceptor_sweep_end(s);
     paxos_free(a->core);
     buf_free(&a->change);
+    buf_free(&a->grown);
+    hmap_free(&a->size_bounds);
     buf_free(&a->looks);
     buf_free(&a->scratch);
     mem_free(s->config.mem, a->letters, a->letters_cap * sizeof *a->letters);
@@ -139,6 +144,13 @@ static struct names names_of(const struct shard_request *q)
     return n;
 }
 
+bool acceptor_has_collections(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m == NULL || m->cluster.feature >= META_FEATURE_PAXOS_TYPES;
+}
+
 bool acceptor_has(const struct shard *s, struct bytes key)
 {
     return key_slot(key) == s->acceptor->bucket;
@@ -181,6 +193,15 @@ static bool gives_positions(const struct shard *s)
     return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
 }
 
+/* Begins a log entry for a hash slot that this server owns. */
+static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
+{
+    const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
+
+    evaluation_begin(s, now);
+    acceptor_stamp(s, &stamp, true);
+}
+
 /* Evaluates a request as a write. The reply waits until a majority has the entry on disk.
  * A command that changes nothing still logs an entry, which proves that this server still
  * owns the hash slot. */
@@ -193,9 +214,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
 
     if (refusal != SHARD_TAKEN) return refusal;
     if (!paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
-    evaluation_begin(s, q->now);
-    const struct paxos_stamp stamp = paxos_next(a->core, a->bucket);
-    acceptor_stamp(s, &stamp, true);
+    begin_own(s, q->now, a->bucket);
     if (is_flush(q))
         acceptor_flush_bucket(s, reply);
     else if (q->dedup.len == 0)
@@ -203,6 +222,9 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     else if (is_new(s, q, reply))
         (void)evaluation_dedup(s, q, reply);
     if (s->refused != SHARD_TAKEN) return s->refused;
+    /* The request was undone together with the entry's stamp. Its error depends on the
+     * data, so a majority must still confirm an entry. */
+    if (s->entry.len == 0 && s->entry_block == NULL) begin_own(s, q->now, a->bucket);
     const bool changes = a->changes;
     evaluation_end(s, READ_ANY, condition);
     *condition = (struct shard_reply_condition){.term = s->lead_term,
@@ -281,6 +303,49 @@ enum shard_refusal acceptor_run(struct shard *s, const struct shard_request *q,
                                         : run_read(s, q, reply, condition);
 }
 
+enum error_code shard_may_block(struct shard *s, const struct shard_request *q,
+                                enum item_type type)
+{
+    const struct names names = names_of(q);
+
+    if (!acceptor_has_collections(s)) return ERROR_TYPES_VERSION;
+    if (type == ITEM_STREAM) return ERROR_MANY_STREAM;
+    s->acceptor->bucket = names.bucket;
+    return names.apart ? ERROR_BUCKETS : ERROR_NONE;
+}
+
+enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_request *q,
+                                      struct shard_reply_condition *condition)
+{
+    struct acceptor *a = s->acceptor;
+    const bool writes = q->settles || shard_sees_deadline(s, q);
+    const enum shard_refusal refusal = writes ? shard_may_write(s, q) : SHARD_TAKEN;
+    const struct bytes *args = q->args[0];
+    struct item item;
+
+    if (refusal != SHARD_TAKEN) return refusal;
+    if (writes && !paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
+    if (writes) begin_own(s, q->now, a->bucket);
+    a->looks.len = 0;
+    a->looking = !writes;
+    for (uint32_t at = 0;
+         (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
+        if (writes)
+            (void)command_expire(&s->view, args[at], q->now);
+        else
+            acceptor_saw(s, args[at], store_find(s->store, args[at], &item), &item);
+    a->looking = false;
+    if (writes) evaluation_end(s, READ_ANY, condition);
+    /* An earlier attempt may have acquired the hash slot for an element that another
+     * server has popped meanwhile. */
+    paxos_yield(a->core, a->bucket, s->now);
+    const uint64_t ticket =
+        writes ? a->ticket : paxos_read(a->core, a->bucket, buf_bytes(&a->looks), s->now);
+    *condition = (struct shard_reply_condition){
+        .term = s->lead_term, .round = ticket, .agreed = true};
+    return SHARD_TAKEN;
+}
+
 enum shard_condition_state acceptor_condition(
     const struct shard *s, const struct shard_reply_condition *condition)
 {
@@ -311,14 +376,6 @@ void shard_condition_end(struct shard *s, const struct shard_reply_condition *co
 }
 
 /* ---- removing expired keys and old request ids ---- */
-
-static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
-{
-    const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
-
-    evaluation_begin(s, now);
-    acceptor_stamp(s, &stamp, true);
-}
 
 /* Proposes the current log entry, which no client requested. No reply waits for the
  * entry, so its outcome is not tracked. */
@@ -362,7 +419,8 @@ static bool is_ours(struct shard *s, struct bytes key, struct wall now)
     struct item item;
 
     if (paxos_has(s->acceptor->core, bucket)) return true;
-    return store_find(s->store, key, &item) && item.deadline_ms + STRAY_MS < now.ms &&
+    return store_find(s->store, key, &item) &&
+           item_is_due(&item, (struct wall){now.ms - STRAY_MS}) &&
            paxos_owns(s->acceptor->core, bucket, s->now);
 }
 
@@ -377,9 +435,12 @@ bool acceptor_expire(struct shard *s, struct wall now)
            store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) &&
            is_ours(s, key, now)) {
         begin_own(s, now, key_slot(key));
-        if (!command_expire(&s->view, key, now)) break;
+        const uint32_t gone = command_expire(&s->view, key, now);
+        if (gone == 0) break;
         end_own(s);
-        n++;
+        /* The hash may have more expired fields, so request another pass. */
+        if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
+        n += gone;
     }
     a->forgets = PAXOS_BUCKETS;
     dedup_sweep(s);
@@ -403,6 +464,7 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
     /* Drop the message if this replica has not finished starting. The sender will
      * retransmit. */
     if (!s->ready) return true;
+    a->had_room = has_room;
     a->refuses = !has_room;
     const bool ok = paxos_receive(a->core, from, body, block, s->now);
     a->refuses = false;
@@ -431,10 +493,15 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     if (!s->ready) return;
     const struct log_index logged = raft_last(s->raft);
     paxos_durable(a->core, s->applied);
+    acceptor_catch_up_on_iteration(s);
     acceptor_sweep_on_iteration(s);
+    a->refuses = !a->had_room && paxos_has_backlog(a->core);
     paxos_end_iteration(a->core, s->now, &p);
-    if (raft_last(s->raft).v > logged.v)
-        /* New entries were proposed. Run another iteration to write them to the WAL. */
+    a->refuses = false;
+    a->work = 0;
+    /* Run another iteration to write new entries to the WAL, or to look at the outcome of
+     * a survey. */
+    if (raft_last(s->raft).v > logged.v || (p.progressed && a->catch_up.aim.ns != 0))
         out->wake = s->now;
     if (s->config.counts != NULL) count(s);
     if (p.n_msgs > a->letters_cap) {

@@ -47,9 +47,22 @@ struct acceptor_sweep {
     } at[ACCEPTOR_SWEEPS];
 };
 
+/* The progress of shard_has_caught_up(). Each time stands for the writes that were
+ * acknowledged before it. */
+struct acceptor_catch_up {
+    struct instant wanted, done;
+    struct instant aim; /* What the attempt in progress will achieve, or 0. */
+    /* The attempt's survey, or below feature level 4 its sweep. 0 if there is none. */
+    uint64_t ticket, sweep;
+};
+
 struct acceptor {
     struct paxos *core;
-    bool refuses; /* Refuse other servers' entries because there is no free space. */
+    bool refuses;  /* Refuse other servers' entries because there is no free space. */
+    bool had_room; /* There was free space when the last message arrived. */
+    /* The work on whole hash slots in this event loop iteration: one unit for each key,
+     * element and kilobyte. */
+    uint64_t work;
     /* Number of internal records (system items) that hold a hash slot's Paxos state. */
     uint64_t n_records;
 
@@ -60,6 +73,11 @@ struct acceptor {
     bool changes;
     /* The entry's ballot, encoded as it is stored with each changed key. */
     struct buf change;
+    /* The collections to which the entry adds, as blobs, and the offset of the last. */
+    struct buf grown;
+    size_t grown_last;
+    /* Maps the hash of a key to an upper bound for the bytes of its collection. */
+    struct hmap size_bounds;
     /* Id by which the outcome of this server's last write is looked up. */
     uint64_t ticket;
     /* The values of the Paxos counters when they were last added to the server's totals
@@ -85,6 +103,7 @@ struct acceptor {
     uint32_t forgets;
 
     struct acceptor_sweep sweep;
+    struct acceptor_catch_up catch_up;
     struct buf scratch;
     struct causal_msg *letters;
     uint32_t letters_cap;
@@ -95,7 +114,23 @@ struct acceptor {
  * id's hash slot, and the caller adds the removal to it. dedup_sweep() calls this. */
 bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change);
 
+/* ---- acceptor_collection.c ---- */
+/* Appends the elements of the collection `item` as one blob, for another replica. */
+void acceptor_put_collection(struct shard *s, const struct item *item, struct buf *out);
+/* Returns whether a received collection is well formed. `whole` has the key, type, meta
+ * and expiry time, and its value is the blob of acceptor_put_collection(). */
+bool acceptor_collection_is_sound(const struct effect *whole);
+/* Adds the effects that create a received collection to the current log entry. The key
+ * must be absent. */
+void acceptor_take_collection(struct shard *s, const struct effect *whole);
+/* Records an effect of a local request for acceptor_exceeds_limits(). */
+void acceptor_note_growth(struct acceptor *a, const struct effect *e);
+/* Discards the remembered size of a collection that another server has changed. */
+void acceptor_forget_size(struct acceptor *a, struct bytes key);
+
 /* ---- acceptor_range.c ---- */
+/* Continues the work that shard_has_caught_up() has requested. */
+void acceptor_catch_up_on_iteration(struct shard *s);
 /* Sets `condition` to wait until a majority confirms that this replica has missed no
  * write in the hash slots `first` to `last`. The condition is unchanged if the shard has
  * none of those slots. */
@@ -128,6 +163,11 @@ extern const struct paxos_log acceptor_log;
 static inline uint32_t acceptor_bucket_of(struct bytes system_key)
 {
     return (uint32_t)system_key.at[1] << 8 | system_key.at[2];
+}
+/* Returns the flags of the EFFECT_CLEAR that deletes a key of this type. */
+static inline uint8_t acceptor_clear_flags(enum item_type type)
+{
+    return item_has_fields(type) ? EFFECT_ELEMENTS : 0;
 }
 /* Returns the position in the store's key order at which a hash slot begins. */
 struct key_place acceptor_place(uint32_t bucket);

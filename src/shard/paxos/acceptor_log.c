@@ -8,11 +8,16 @@
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
 static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot");
 
+/* The budget of one event loop iteration for transfers, in the units of acceptor.work,
+ * and the work that is counted for visiting a hash slot and for a kilobyte of values. */
+enum { WORK_MAX = 4096, SLOT_WORK = 4, BYTES_PER_WORK = 1024 };
+
 /* ---- building an entry ---- */
 
 void acceptor_begin(struct shard *s)
 {
     s->acceptor->stamped = s->acceptor->deletes = s->acceptor->changes = false;
+    s->acceptor->grown.len = 0;
 }
 
 static void set_stamp(struct acceptor *a, const struct paxos_stamp *stamp, bool is_own)
@@ -37,20 +42,25 @@ void acceptor_stamp(struct shard *s, const struct paxos_stamp *stamp, bool is_ow
 
 /* Returns the effect in the form in which it is stored: with the ballot of the current
  * log entry in its `meta` field. */
-static struct effect marked(struct acceptor *a, const struct effect *e)
+static struct effect marked(struct shard *s, const struct effect *e)
 {
+    struct acceptor *a = s->acceptor;
     struct effect own = *e;
 
     if (!a->stamped) return own;
     if (e->kind == EFFECT_CLEAR && (e->flags & EFFECT_SYSTEM) == 0) a->deletes = true;
+    if (e->kind == EFFECT_RENAME) a->deletes = true;
     if (e->kind != EFFECT_CLEAR && e->meta.len == 0) own.meta = buf_bytes(&a->change);
+    if (e->field.len > 0 && s->config.paxos.without == RULE_ELEMENT_VERSION)
+        own.meta = BYTES_OF("\1\1");
     return own;
 }
 
 void acceptor_emit(struct shard *s, const struct effect *e)
 {
-    const struct effect staged = marked(s->acceptor, e);
+    const struct effect staged = marked(s, e);
 
+    acceptor_note_growth(s->acceptor, e);
     s->acceptor->changes = true;
     shard_put(s, e, &staged);
 }
@@ -113,7 +123,7 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
     }
     while (effect_decode(&in, &e) == EFFECT_OK) {
         e.block = entry->block;
-        e = marked(a, &e);
+        e = marked(s, &e);
         store_apply(s->store, entry->index, &e);
         close_note(s, &e);
     }
@@ -158,6 +168,20 @@ static bool is_in_bucket(struct bytes key, bool system, uint32_t bucket)
            acceptor_bucket_of(key) == bucket;
 }
 
+static bool is_collection(enum item_type type)
+{
+    return type >= ITEM_HASH && type <= ITEM_LIST;
+}
+
+static bool is_sound_effect(const struct effect *e, uint32_t bucket)
+{
+    if (e->kind == EFFECT_WIPE || e->meta.len > 0) return false;
+    if (e->kind == EFFECT_REMOVE && e->field.len == 0) return false;
+    if (e->kind == EFFECT_RENAME && !is_in_bucket(e->value, false, bucket)) return false;
+    if (item_has_fields(e->type) && !is_collection(e->type)) return false;
+    return is_in_bucket(e->key, (e->flags & EFFECT_SYSTEM) != 0, bucket);
+}
+
 /* Returns whether every effect of another server's entry is well formed and belongs to
  * the hash slot `bucket`. This is checked first, because such an entry must be applied
  * completely or not at all (B2 in acceptor.h). */
@@ -168,9 +192,7 @@ static bool is_sound(struct bytes payload, uint32_t bucket)
     struct effect e;
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        if (e.kind == EFFECT_WIPE || e.kind == EFFECT_REMOVE || e.meta.len > 0 ||
-            !is_in_bucket(e.key, (e.flags & EFFECT_SYSTEM) != 0, bucket))
-            return false;
+        if (!is_sound_effect(&e, bucket)) return false;
     return got == EFFECT_END;
 }
 
@@ -195,10 +217,13 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
     struct cursor in = entry_effects(payload, NULL);
     while (effect_decode(&in, &e) == EFFECT_OK) {
         e.block = block;
-        const struct effect staged = marked(s->acceptor, &e);
+        const struct effect staged = marked(s, &e);
         store_stage(s->store, s->next_index, &staged);
         close_note(s, &staged);
         if (notifications_is_tracked(s)) notifications_note(s, &staged);
+        if (e.type == ITEM_STRING) continue;
+        acceptor_forget_size(s->acceptor, e.kind == EFFECT_RENAME ? e.value : e.key);
+        if (s->awaits != NULL) s->awaits(s->awaits_ctx, &e);
     }
     end(s);
     return PAXOS_TOOK;
@@ -240,6 +265,7 @@ struct walk {
 
 static struct walk walk_from(struct shard *s, uint32_t bucket)
 {
+    s->acceptor->work += SLOT_WORK;
     return (struct walk){.s = s, .bucket = bucket, .at = acceptor_place(bucket)};
 }
 
@@ -251,6 +277,7 @@ static bool walk_part(struct walk *w, struct key_place end)
     if (!store_walk(w->s->store, w->at, w->skip, &k->place, &k->key, &k->item) ||
         k->place.v >= end.v)
         return false;
+    w->s->acceptor->work++;
     k->meta = k->item.meta;
     w->skip = k->place.v == w->at.v ? w->skip + 1 : 1;
     w->at = k->place;
@@ -314,7 +341,8 @@ static struct known *list_room(struct mem *mem, struct known *list, uint32_t n,
 }
 
 /* Returns the effect that stores the item `k`, which another replica has sent. The caller
- * adds EFFECT_CREATED if the key is new. */
+ * adds EFFECT_CREATED if the key is new. For a collection, the value lists the elements
+ * (acceptor_collection.c). */
 static struct effect put_of(const struct known *k)
 {
     return (struct effect){.kind = EFFECT_PUT,
@@ -352,7 +380,8 @@ static bool get_listed(struct cursor *in, uint32_t bucket, struct known *k)
     k->item.type = (enum item_type)type;
     k->item.deadline_ms = (int64_t)deadline;
     const struct effect e = put_of(k);
-    return type != ITEM_MARK && effect_is_sound(&e);
+    return is_collection(e.type) ? acceptor_collection_is_sound(&e)
+                                 : e.type == ITEM_STRING && effect_is_sound(&e);
 }
 
 /* Parses a list of a hash slot's items, as written by put_known() or put_state(). Returns
@@ -377,6 +406,10 @@ static bool read_list(struct mem *mem, struct bytes text, uint32_t bucket,
 static void put_value(struct shard *s, struct bytes key, const struct item *item,
                       struct buf *out)
 {
+    if (item_has_fields(item->type)) {
+        acceptor_put_collection(s, item, out);
+        return;
+    }
     buf_put_varint(out, item->value.len);
     if (item->value.at != NULL || item->value.len == 0)
         buf_put(out, item->value.at, item->value.len);
@@ -406,6 +439,7 @@ static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf
         buf_put_u64(out, (uint64_t)item->deadline_ms);
         put_value(s, w.now.key, item, out);
     }
+    s->acceptor->work += out->len / BYTES_PER_WORK;
     mem_free(s->config.mem, list, cap * sizeof *list);
     return ok;
 }
@@ -439,7 +473,8 @@ static void clear_others(struct shard *s, uint32_t bucket, const struct known *l
 
     while (walk_next(&w)) {
         if (find_known(list, n, w.now.place, w.now.key) != NULL) continue;
-        buf_put_u8(&gone, w.now.system ? EFFECT_SYSTEM : 0);
+        buf_put_u8(&gone,
+                   w.now.system ? EFFECT_SYSTEM : acceptor_clear_flags(w.now.item.type));
         buf_put_blob(&gone, w.now.key);
     }
     struct cursor in = cursor_of(buf_bytes(&gone));
@@ -454,7 +489,19 @@ static void put_changed(struct shard *s, const struct known *k)
 
     if (!k->there) return;
     struct effect e = put_of(k);
-    if (!find(s, k, &item)) e.flags |= EFFECT_CREATED;
+    const bool found = find(s, k, &item);
+    const bool clears = found && (item_has_fields(item.type) || item_has_fields(e.type));
+    if (clears) {
+        const struct effect clear = {
+            .kind = EFFECT_CLEAR, .flags = acceptor_clear_flags(item.type), .key = e.key};
+        if (item.type != e.type || s->config.paxos.without != RULE_STATE_REPLACES)
+            shard_put(s, &clear, &clear);
+    }
+    if (item_has_fields(e.type)) {
+        acceptor_take_collection(s, &e);
+        return;
+    }
+    if (!found || clears) e.flags |= EFFECT_CREATED;
     shard_put(s, &e, &e);
 }
 
@@ -477,9 +524,17 @@ static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
         for (uint32_t i = 0; i < n; i++)
             put_changed(s, &list[i]);
         end(s);
+        s->acceptor->work += n + state.len / BYTES_PER_WORK;
     }
     mem_free(s->config.mem, list, cap * sizeof *list);
     return took;
+}
+
+static bool is_busy(void *ctx)
+{
+    const struct shard *s = ctx;
+
+    return s->acceptor->work >= WORK_MAX;
 }
 
 /* ---- confirming reads ---- */
@@ -529,4 +584,5 @@ const struct paxos_log acceptor_log = {
     .known = put_known,
     .put_state = put_state,
     .agrees = agrees,
+    .is_busy = is_busy,
 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* MODE paxos requests that cover a range of hash slots (buckets): reads that scan or
- * count keys, and FLUSHALL. A survey (replication/paxos/survey.c) confirms with a
+ * count keys, backups and FLUSHALL. A survey (replication/paxos/survey.c) confirms with a
  * majority that this replica has missed no write in the range. */
 #include "base/hash.h"
 #include "base/text.h"
@@ -31,24 +31,75 @@ static void clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *las
     if (*last > record->slot_last) *last = record->slot_last;
 }
 
+static bool has_surveys(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m == NULL || m->cluster.feature >= META_FEATURE_SURVEY;
+}
+
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
                             uint32_t first, uint32_t last,
                             struct shard_reply_condition *condition)
 {
-    const struct meta *m = s->config.meta;
-
     clamp_to_shard(s, &first, &last);
     if (first > last) return;
     const struct paxos_range_read read = {
         .first = first,
         .last = last,
         .arrived = q->since.ns != 0 ? q->since : s->now,
-        .without_messages = m != NULL && m->cluster.feature < META_FEATURE_SURVEY,
+        .without_messages = !has_surveys(s),
     };
     const uint64_t ticket = paxos_survey(s->acceptor->core, &read, s->now);
     *condition = (struct shard_reply_condition){
         .term = s->lead_term, .round = ticket, .agreed = true};
 }
+
+/* ---- catching up for a backup ---- */
+
+bool shard_has_caught_up(struct shard *s, struct instant since)
+{
+    struct acceptor_catch_up *c = &s->acceptor->catch_up;
+
+    if (since.ns > c->wanted.ns) c->wanted = since;
+    return c->done.ns >= since.ns || s->config.paxos.without == RULE_CATCH_UP;
+}
+
+/* Checks the attempt in progress. Returns true while its outcome is unknown. A survey
+ * that fails has fetched the missing writes, so the next attempt usually succeeds. */
+static bool attempt_is_pending(struct shard *s, struct acceptor_catch_up *c)
+{
+    bool done = c->sweep != 0 && shard_swept(s, c->sweep);
+
+    if (c->sweep != 0 && !done && shard_sweeps(s)) return true;
+    if (c->ticket != 0) {
+        const enum paxos_outcome outcome = paxos_outcome(s->acceptor->core, c->ticket);
+        if (outcome == PAXOS_WAITS) return true;
+        paxos_drop(s->acceptor->core, c->ticket);
+        done = outcome == PAXOS_AGREED;
+    }
+    c->ticket = c->sweep = 0;
+    if (done) *c = (struct acceptor_catch_up){.wanted = c->wanted, .done = c->aim};
+    return false;
+}
+
+void acceptor_catch_up_on_iteration(struct shard *s)
+{
+    struct acceptor *a = s->acceptor;
+    struct acceptor_catch_up *c = &a->catch_up;
+    struct paxos_range_read all = {.last = PAXOS_BUCKETS - 1};
+
+    if (attempt_is_pending(s, c) || c->done.ns >= c->wanted.ns) return;
+    if (c->aim.ns == 0) c->aim = c->wanted;
+    all.arrived = c->aim;
+    clamp_to_shard(s, &all.first, &all.last);
+    if (has_surveys(s) && paxos_may_survey(a->core))
+        c->ticket = paxos_survey(a->core, &all, s->now);
+    else if (!has_surveys(s) && !shard_sweeps(s))
+        c->sweep = shard_sweep(s, all.first, all.last);
+}
+
+/* ---- FLUSHALL ---- */
 
 bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
                           struct reply *reply, struct shard_reply_condition *condition)
@@ -92,8 +143,9 @@ void acceptor_flush_bucket(struct shard *s, struct reply *reply)
         /* Copy the key, because the store's pointer is valid only until the next store
          * call. */
         buf_put(&a->looks, key.at, key.len);
-        shard_emit(s,
-                   &(struct effect){.kind = EFFECT_CLEAR, .key = buf_bytes(&a->looks)});
+        shard_emit(s, &(struct effect){.kind = EFFECT_CLEAR,
+                                       .flags = acceptor_clear_flags(item.type),
+                                       .key = buf_bytes(&a->looks)});
     }
     reply_int(reply, (int64_t)at.v);
 }

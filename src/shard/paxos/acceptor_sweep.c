@@ -2,7 +2,7 @@
 /* A sweep acquires every hash slot (bucket) of a MODE paxos shard once, and writes an
  * empty entry to each bucket that has data. Afterwards this server and a majority of the
  * current members have every write that was agreed before the sweep. Membership changes
- * and backups need this. */
+ * need this, and so do backups below feature level 4. */
 #include "shard/paxos/acceptor.h"
 
 static uint64_t write_nothing(struct shard *s, uint32_t bucket)
@@ -44,6 +44,7 @@ static bool go_on(struct shard *s, struct acceptor_swept *b)
     paxos_drop(core, b->ticket);
     b->ticket = 0;
     b->differs = outcome != PAXOS_AGREED;
+    if (!b->differs) paxos_yield(core, b->bucket, s->now);
     return !b->differs;
 }
 

@@ -22,12 +22,16 @@ enum { PERIOD = 89 };
 
 /* ---- turning numbers into names and values ---- */
 
-const char *model_key_name(uint32_t key)
+const char *model_key_name(enum model_kind kind, uint32_t key)
 {
     static const char *const names[MODEL_KEYS + 1] = {
         "own:{a}0", "own:{a}1", "own:{b}2", "own:{b}3",
         "own:{c}4", "own:{c}5", "own:{a}6", "own:{b}fleeting"};
-    return names[key];
+    static const char *const in_one_slot[MODEL_KEYS + 1] = {
+        "own:{a}0", "own:{a}1", "own:{a}2", "own:{a}3",
+        "own:{a}4", "own:{a}5", "own:{a}6", "own:{a}fleeting"};
+
+    return (kind == MODEL_PAXOS ? in_one_slot : names)[key];
 }
 
 /* Writes the test string for `number` as a RESP bulk string: seven digits, followed by
@@ -513,11 +517,12 @@ void model_run(struct collection_model *model, const struct model_step *step,
 
 /* Expands one placeholder letter of a command template into RESP bulk strings, using the
  * values in `step`. Returns the number of strings written to `r`. */
-static uint32_t put_argument(struct reply *r, char letter, const struct model_step *step)
+static uint32_t put_argument(struct reply *r, enum model_kind kind, char letter,
+                             const struct model_step *step)
 {
     switch (letter) {
-    case 'k': reply_bulk_str(r, model_key_name(step->key)); return 1;
-    case 'o': reply_bulk_str(r, model_key_name(step->other)); return 1;
+    case 'k': reply_bulk_str(r, model_key_name(kind, step->key)); return 1;
+    case 'o': reply_bulk_str(r, model_key_name(kind, step->other)); return 1;
     case 'i': reply_bulk_int(r, step->from); return 1;
     case 'j': reply_bulk_int(r, step->from + step->n - 1); return 1;
     case 'n': reply_bulk_int(r, step->n); return 1;
@@ -543,7 +548,7 @@ static uint32_t put_argument(struct reply *r, char letter, const struct model_st
     return letter == 'p' || letter == 'z' ? 2 * step->n : step->n;
 }
 
-uint32_t model_words(const struct model_step *step, struct buf *out)
+uint32_t model_words(enum model_kind kind, const struct model_step *step, struct buf *out)
 {
     struct reply r = {out, 2};
     uint32_t n = 0;
@@ -551,7 +556,7 @@ uint32_t model_words(const struct model_step *step, struct buf *out)
     for (const char *at = verbs[step->verb].words; *at != 0; at += *at == ' ') {
         const struct bytes word = {(const uint8_t *)at, strcspn(at, " ")};
         if (*at < 'a') reply_bulk(&r, word);
-        n += *at < 'a' ? 1 : put_argument(&r, *at, step);
+        n += *at < 'a' ? 1 : put_argument(&r, kind, *at, step);
         at += word.len;
     }
     return n;
@@ -581,11 +586,19 @@ static struct span span_of(enum model_kind kind)
                : (struct span){0, verb_named("SETRANGE ")};
 }
 
-static uint32_t draw_verb(struct prng *p, struct span span, bool writes)
+static bool is_supported(enum model_kind kind, uint32_t verb)
 {
+    return kind != MODEL_PAXOS || verbs[verb].type != ITEM_STREAM;
+}
+
+static uint32_t draw_verb(struct prng *p, enum model_kind kind, bool writes)
+{
+    const struct span span = span_of(kind);
+
     for (;;) {
         const uint32_t verb = span.first + (uint32_t)prng_below(p, span.end - span.first);
         const uint32_t often = verbs[verb].often;
+        if (!is_supported(kind, verb)) continue;
         if (writes ? prng_below(p, OFTEN_MAX) < often : often == 0) return verb;
     }
 }
@@ -634,7 +647,7 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
                     struct model_step out[MODEL_DRAWN_MAX])
 {
     const bool writes = may_write && prng_chance(p, 750);
-    struct model_step step = {.verb = draw_verb(p, span_of(kind), writes)};
+    struct model_step step = {.verb = draw_verb(p, kind, writes)};
     const struct verb *verb = &verbs[step.verb];
     uint32_t n = 0;
 
@@ -674,6 +687,7 @@ bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
     *out = (struct model_step){
         .verb = span.first, .key = key, .other = key, .n = MODEL_NAMES};
     for (; out->verb < span.end; out->verb++)
-        if (verbs[out->verb].often == 0 && nth-- == 0) return true;
+        if (verbs[out->verb].often == 0 && is_supported(kind, out->verb) && nth-- == 0)
+            return true;
     return false;
 }

@@ -4,7 +4,7 @@
  * their state.
  *
  *   n = model_draw(&prng, MODEL_COLLECTIONS, true, steps);
- *   model_words(&steps[0], &words);          the command to send to a server
+ *   model_words(kind, &steps[0], &words);    the command to send to a server
  *   model_run(&model, &steps[0], &reply);    the reply that the server must give
  *
  * Element names and values are numbers, each of which stands for a text. Some texts are
@@ -25,8 +25,9 @@ enum {
 };
 
 /* Selects the set of commands from which a test draws at random: commands on collections,
- * commands on parts of long strings, or commands on small hashes. */
-enum model_kind { MODEL_COLLECTIONS = 0, MODEL_STRINGS, MODEL_SMALL_HASHES };
+ * commands on parts of long strings, or commands on small hashes. MODEL_PAXOS is like
+ * MODEL_COLLECTIONS, but has no streams and keeps all keys in one hash slot. */
+enum model_kind { MODEL_COLLECTIONS = 0, MODEL_STRINGS, MODEL_SMALL_HASHES, MODEL_PAXOS };
 
 /* A range of bytes that was written to a long string. */
 struct model_piece {
@@ -76,10 +77,11 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
 bool model_survey(enum model_kind kind, uint32_t key, uint32_t nth,
                   struct model_step *out);
 /* Returns the name of the key with this number. */
-const char *model_key_name(uint32_t key);
+const char *model_key_name(enum model_kind kind, uint32_t key);
 /* Appends the name and arguments of the command `step` to `out` as RESP bulk strings.
  * Returns the number of strings. */
-uint32_t model_words(const struct model_step *step, struct buf *out);
+uint32_t model_words(enum model_kind kind, const struct model_step *step,
+                     struct buf *out);
 /* Applies the command `step` to the model, and writes the reply that a server must give.
  * Writes no reply for the key MODEL_FLEETING, which has short TTLs that the model does
  * not track. */

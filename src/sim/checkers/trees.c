@@ -22,6 +22,7 @@ struct audit {
      * ids. */
     struct hmap dead;
     uint64_t digest;
+    struct hmap *states; /* The digests of all earlier audits. */
 };
 
 static _Noreturn void fail(const struct audit *a, const char *what)
@@ -49,6 +50,34 @@ static bool is_indexed(struct store *store, const struct timed *timed)
 
     if (timed->count == 0 || store_has_staged(store)) return true;
     return store_next_deadline(store, &next) && next.ms <= timed->first_ms;
+}
+
+static void compare(const struct audit *a, uint64_t state, uint64_t digest,
+                    const char *what)
+{
+    /* NOLINT: the map stores pointers, so the hash is cast to a pointer that is never
+     * dereferenced. */
+    void *own = (void *)(uintptr_t)(digest | 1);
+    const void *other = hmap_put(a->states, state, own);
+
+    if (other != NULL && other != own) fail(a, what);
+}
+
+/* Compares a MODE paxos collection with all others that had the same key and ballot. The
+ * pages of the trees may differ. */
+static void compare_version(struct audit *a, struct bytes key, const struct item *item,
+                            const struct collection *c)
+{
+    uint64_t n = collection_count(c, item->type) + c->timed.count;
+    uint64_t digest = hash64_seed(c->head, (uint64_t)item->deadline_ms + item->type);
+    struct tree_walk walk;
+    struct element e;
+
+    for (tree_seek_rank(&walk, &c->tree, 0); n > 0 && tree_next(&walk, &e); n--)
+        digest = hash64_pair(e.key, e.value, digest);
+    tree_walk_end(&walk);
+    compare(a, hash64_pair(key, item->meta, shard_group(a->shard).v), digest,
+            "a collection had different elements under the same ballot (E8)");
 }
 
 static void visit_key(struct audit *a, struct bytes key, const struct item *item)
@@ -79,6 +108,7 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
     if (!is_indexed(shard_store(a->shard), &c.timed))
         fail(a, "the TTL of a field is missing from the expiry index (E7)");
     tree_walk_end(&walk);
+    if (shard_is_acceptor(a->shard)) compare_version(a, key, item, &c);
     collection_close(&c);
     buf_free(&last);
 }
@@ -117,19 +147,6 @@ static void visit_all(struct audit *a, enum place_kind kind,
     }
 }
 
-static void compare(const struct audit *a, struct hmap *states)
-{
-    const uint64_t at = (uint64_t)shard_group(a->shard).v << 32 |
-                        shard_applied(a->shard).v;
-    /* NOLINT: the map stores pointers, so the hash is cast to a pointer that is never
-     * dereferenced. */
-    void *digest = (void *)(uintptr_t)(a->digest | 1);
-    const void *other = hmap_put(states, at, digest);
-
-    if (other != NULL && other != digest)
-        fail(a, "another replica had different collections at this index (E6)");
-}
-
 /* Checks the collections of one replica. Returns true if the pages of all deleted
  * collections have been freed. */
 static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
@@ -137,13 +154,16 @@ static bool audit(const struct machine *m, struct shard *s, struct hmap *states)
     struct audit a = {.world = m->world,
                       .machine = m,
                       .shard = s,
+                      .states = states,
                       .reached = hmap_new(states->mem),
                       .dead = hmap_new(states->mem)};
 
     visit_all(&a, PLACE_KEY, visit_key);
     visit_all(&a, PLACE_SYSTEM, visit_system);
     visit_all(&a, PLACE_PAGE, visit_page);
-    if (!store_has_staged(shard_store(s))) compare(&a, states);
+    if (!store_has_staged(shard_store(s)) && !shard_is_acceptor(s))
+        compare(&a, (uint64_t)shard_group(s).v << 32 | shard_applied(s).v, a.digest,
+                "another replica had different collections at this index (E6)");
     const bool tidy = a.dead.count == 0;
     hmap_free(&a.reached);
     hmap_free(&a.dead);

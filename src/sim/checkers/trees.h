@@ -7,13 +7,15 @@
  *   E6  Replicas at the same applied index have the same keys, trees and elements,
  *       even if they reach that index at different times.
  *   E7  The earliest field TTL of a collection is in the expiry index, so that any
- *       leader would expire the field. */
+ *       leader would expire the field.
+ *   E8  In MODE paxos, instead of E6: a collection's key and ballot determine its
+ *       elements, on all replicas and at all times. */
 #pragma once
 
 #include "sim/world/world.h"
 
 /* Checks on every replica that the page trees of collections are consistent and agree
- * between replicas (rules E4 to E7 above). Pass the same map `states`, initially empty,
+ * between replicas (rules E4 to E8 above). Pass the same map `states`, initially empty,
  * to every call; the map keeps hashes for comparing replicas. Returns true if every
  * replica has freed the pages of all deleted collections, and no replica still has the
  * key `expiring_key`. */

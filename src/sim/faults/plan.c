@@ -218,6 +218,35 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "paxos-trees",
+        .about = "collections and scripts in MODE paxos: kills, power cuts, partitions "
+                 "and lost disks",
+        .machines = 4, .shards = 1, .faults_ms = 8000, .collection_clients = true,
+        .traits = PLAN_HALVES,
+        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 2, 5, 50, 1500, 0, 0}, {FAULT_POWER, 0, 2, 50, 1500, 0, 0},
+            {FAULT_CUT_BOTH, 1, 3, 300, 2000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+            {FAULT_KILL_HALVED, 0, 2, 20, 500, 0, 1}, {FAULT_LOST, 0, 1, 50, 1000, 0, 0},
+        },
+        .marks = {MARK_collected, MARK_stopped, MARK_values_apart, MARK_pages_dead},
+        .n_marks = 4,
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "paxos-queues",
+        .about = "job queues in MODE paxos: kills, pauses and partitions",
+        .machines = 4, .shards = 1, .faults_ms = 10000, .queue_clients = true,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_KILL, 1, 4, 50, 1500, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 2000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 3, 300, 2000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_jobs_got, MARK_jobs_moved, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "paxos-kills",
         .about = "MODE paxos: one of three servers is killed repeatedly, and clients of "
                  "the others must not wait",

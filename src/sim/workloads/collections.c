@@ -133,11 +133,11 @@ static void put_step(struct collection_client *c, const struct model_step *step,
     struct reply r = {&c->all->text, 2};
 
     words->len = 0;
-    reply_array(&r, model_words(step, words) + (scripted ? 4 : 0));
+    reply_array(&r, model_words(c->all->kind, step, words) + (scripted ? 4 : 0));
     if (scripted) {
         put_eval(&r, &c->deed, SCRIPT_OF_ONE, ending);
         reply_bulk_int(&r, 1);
-        reply_bulk_str(&r, model_key_name(step->key));
+        reply_bulk_str(&r, model_key_name(c->all->kind, step->key));
     }
     buf_put(r.out, words->at, words->len);
 }
@@ -173,7 +173,7 @@ static void put_script(struct collection_client *c)
     args.out->len = 0;
     reply_bulk_int(&args, d->number);
     for (uint32_t i = 0; i < d->n; i++) {
-        const uint32_t n = model_words(&d->steps[i], r.out);
+        const uint32_t n = model_words(c->all->kind, &d->steps[i], r.out);
         reply_bulk_int(&args, n);
         buf_put(args.out, r.out->at, r.out->len);
         r.out->len = 0;
@@ -184,8 +184,8 @@ static void put_script(struct collection_client *c)
     reply_bulk_int(&r, 1 + n_keys);
     reply_bulk_str(&r, TRAIL);
     for (uint32_t i = 0; i < n_keys / 2; i++) {
-        reply_bulk_str(&r, model_key_name(d->steps[i].key));
-        reply_bulk_str(&r, model_key_name(d->steps[i].other));
+        reply_bulk_str(&r, model_key_name(c->all->kind, d->steps[i].key));
+        reply_bulk_str(&r, model_key_name(c->all->kind, d->steps[i].other));
     }
     buf_put(r.out, args.out->at, args.out->len);
     c->waits = 1;
@@ -204,8 +204,8 @@ static void ask(struct collection_client *c)
 
 static bool has_tag_of_trail(const struct model_step *step)
 {
-    return strstr(model_key_name(step->key), "{a}") != NULL &&
-           strstr(model_key_name(step->other), "{a}") != NULL;
+    return strstr(model_key_name(MODEL_COLLECTIONS, step->key), "{a}") != NULL &&
+           strstr(model_key_name(MODEL_COLLECTIONS, step->other), "{a}") != NULL;
 }
 
 static void act(struct collection_client *c)
@@ -330,7 +330,7 @@ static _Noreturn void differs(struct collection_client *c, const struct model_st
     while (same < told.len && same < expected.len && told.at[same] == expected.at[same])
         same++;
     same -= same % (TOLD_MAX / 2);
-    (void)model_words(step, &words);
+    (void)model_words(c->all->kind, step, &words);
     put_line(&why, "\n  asked: ", buf_bytes(&words), 0);
     put_line(&why, "\n  told:  ", told, same);
     put_line(&why, "\n  model: ", expected, same);
@@ -453,7 +453,7 @@ static void on_audit(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     all->tidy = trees_audit(w, &all->states,
-                            bytes_of_str(model_key_name(MODEL_FLEETING)));
+                            bytes_of_str(model_key_name(all->kind, MODEL_FLEETING)));
     for (uint32_t i = 0; i < CLIENTS; i++)
         all->tidy &= all->list[i].surveyed == MODEL_KEYS;
     if (!all->tidy)
@@ -469,6 +469,8 @@ struct collection_clients *collection_clients_new(struct world *w)
     all->kind = w->plan->long_strings   ? MODEL_STRINGS
                 : w->plan->small_hashes ? MODEL_SMALL_HASHES
                                         : MODEL_COLLECTIONS;
+    const char *policy = w->plan->policies[0];
+    if (policy != NULL && strcmp(policy, "MODE paxos") == 0) all->kind = MODEL_PAXOS;
     all->deeds = all->text = all->words = buf_new(&w->mem);
     all->states = hmap_new(&w->mem);
     for (uint32_t i = 0; i < CLIENTS; i++) {

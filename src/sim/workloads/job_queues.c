@@ -74,6 +74,8 @@ struct queue_clients {
     struct buf news;
     uint32_t newest; /* The highest stream id that any client has seen. */
     bool sorted;     /* The queues are sorted sets, with the job numbers as scores. */
+    bool has_streams;
+    const char *names[2]; /* The keys of the two queues. */
     bool ends, drains, drained;
 };
 
@@ -186,7 +188,8 @@ static void add_stream_entry(struct queue_client *p)
  * stream, and XREAD would never block. */
 static enum task draw_task(struct queue_client *p)
 {
-    if (prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80)) return TASK_NEWS;
+    if (p->all->has_streams && prng_chance(&p->prng, p->task == TASK_NEWS ? 500 : 80))
+        return TASK_NEWS;
     return !p->all->sorted && prng_chance(&p->prng, 200) ? TASK_MOVE : TASK_POP;
 }
 
@@ -203,10 +206,12 @@ static void pop(struct queue_client *p)
                             ? (uint32_t)prng_range(&p->prng, 1, 400)
                             : 0;
     const bool hangs_up = nothing_fails(p->all) && prng_chance(&p->prng, 400);
-    const char *keys = prng_chance(&p->prng, 500) ? "jobs0 jobs1" : "jobs1 jobs0";
+    const char *const *names = p->all->names;
+    const bool in_order = prng_chance(&p->prng, 500);
     const bool sorted = p->all->sorted, high = prng_chance(&p->prng, 500);
-    char text[80], from[12];
+    char text[80], from[12], keys[32];
 
+    snprintf(keys, sizeof keys, "%s %s", names[!in_order], names[in_order]);
     p->task = draw_task(p);
     p->timeout_ns = ms * MS_NS;
     p->hangs_up_ns = hangs_up ? now_ns + prng_below(&p->prng, 200 * MS_NS) : 0;
@@ -216,7 +221,7 @@ static void pop(struct queue_client *p)
         snprintf(text, sizeof text, "XREAD COUNT 5 BLOCK %u STREAMS news %s\r\n", ms,
                  from);
     } else if (p->task == TASK_MOVE) {
-        snprintf(text, sizeof text, "BLMOVE jobs0 jobs1 %s LEFT 0.%03u\r\n",
+        snprintf(text, sizeof text, "BLMOVE %s %s %s LEFT 0.%03u\r\n", names[0], names[1],
                  words[sorted][high].side, ms);
     } else if (prng_chance(&p->prng, 700)) {
         snprintf(text, sizeof text, "%s %s 0.%03u\r\n", words[sorted][high].pop, keys,
@@ -237,7 +242,8 @@ static void got(struct queue_client *p, const struct parsed_reply *a)
     struct world *w = all->world;
     const struct bytes text = a->parts[a->n - 1 - all->sorted].b;
     const bool moves = p->task == TASK_MOVE;
-    const bool of_jobs0 = moves || bytes_equal(a->parts[1].b, BYTES_OF("jobs0"));
+    const bool of_jobs0 = moves ||
+                          bytes_equal(a->parts[1].b, bytes_of_str(all->names[0]));
     int64_t job;
 
     if (!parse_i64(text, &job) || (uint64_t)job >= all->jobs.len ||
@@ -312,9 +318,9 @@ static void push(struct queue_client *p)
 {
     struct queue_clients *all = p->all;
     char text[80];
-    size_t len = (size_t)snprintf(text, sizeof text, "%s jobs%u",
+    size_t len = (size_t)snprintf(text, sizeof text, "%s %s",
                                   all->sorted ? "ZADD" : "RPUSH",
-                                  (unsigned)prng_below(&p->prng, 2));
+                                  all->names[(unsigned)prng_below(&p->prng, 2)]);
 
     all->pushing = all->jobs.len;
     for (uint64_t n = prng_range(&p->prng, 1, PUSHED_MAX); n > 0; n--) {
@@ -386,6 +392,16 @@ static bool all_rest(const struct queue_clients *all)
     return true;
 }
 
+static void drain(struct queue_client *p)
+{
+    const struct queue_clients *all = p->all;
+    char text[80];
+
+    snprintf(text, sizeof text, "%s 2 %s %s %s\r\n", all->sorted ? "ZMPOP" : "LMPOP",
+             all->names[0], all->names[1], all->sorted ? "MIN" : "LEFT");
+    caller_ask(&p->caller, text);
+}
+
 static void ask(struct queue_client *p)
 {
     struct queue_clients *all = p->all;
@@ -394,10 +410,11 @@ static void ask(struct queue_client *p)
     all->drains |= all->ends && all_rest(all);
     p->waits = true;
     if (number_of(p) == CLIENTS)
-        p->task = !all->drains && prng_chance(&p->prng, 300) ? TASK_NEWS : TASK_POP;
+        p->task = !all->drains && all->has_streams && prng_chance(&p->prng, 300)
+                      ? TASK_NEWS
+                      : TASK_POP;
     if (all->drains)
-        caller_ask(&p->caller, all->sorted ? "ZMPOP 2 jobs0 jobs1 MIN\r\n"
-                                           : "LMPOP 2 jobs0 jobs1 LEFT\r\n");
+        drain(p);
     else if (pops(p))
         pop(p);
     else
@@ -432,6 +449,11 @@ struct queue_clients *queue_clients_new(struct world *w)
     all->world = w;
     all->jobs = all->news = buf_new(&w->mem);
     all->sorted = w->seed % 2 == 0;
+    const char *policy = w->plan->policies[0];
+    const bool in_paxos = policy != NULL && strcmp(policy, "MODE paxos") == 0;
+    all->has_streams = !in_paxos;
+    all->names[0] = in_paxos ? "own:{q}jobs0" : "jobs0";
+    all->names[1] = in_paxos ? "own:{q}jobs1" : "jobs1";
     for (uint32_t i = 0; i <= CLIENTS; i++) {
         struct queue_client *p = &all->list[i];
         p->all = all;

@@ -4,7 +4,7 @@
  *
  * With even seeds, the queues are sorted sets instead of lists. With odd seeds, BLMOVE
  * first moves some jobs from one list to the other. Sometimes a worker blocks on a stream
- * with XREAD instead.
+ * with XREAD instead, except in MODE paxos, which has no streams.
  *
  *   Q1  A job is popped at most once, and only if its push was not rejected.
  *   Q2  Every acknowledged job is popped. One job may be lost for each pop that got

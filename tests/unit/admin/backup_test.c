@@ -215,24 +215,10 @@ bool shard_is_acceptor(const struct shard *s)
     return false;
 }
 
-uint64_t shard_sweep(struct shard *s, uint32_t first, uint32_t last)
+bool shard_has_caught_up(struct shard *s, struct instant since)
 {
     (void)s;
-    (void)first;
-    (void)last;
-    return 0;
-}
-
-bool shard_swept(const struct shard *s, uint64_t sweep)
-{
-    (void)s;
-    (void)sweep;
-    return false;
-}
-
-bool shard_sweeps(const struct shard *s)
-{
-    (void)s;
+    (void)since;
     return false;
 }
 

@@ -179,8 +179,14 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
     return same;
 }
 
-static const struct paxos_log rig_log = {promise, write_entry, take_state,
-                                         known,   put_state,   agrees};
+static bool is_busy(void *ctx)
+{
+    (void)ctx;
+    return false;
+}
+
+static const struct paxos_log rig_log = {promise,   write_entry, take_state, known,
+                                         put_state, agrees,      is_busy};
 
 /* ---- members ---- */
 

@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collections in MODE paxos: their transfer to a replica that has missed writes, and
+ * their size limits.
+ *
+ * A collection is stored as in the other modes, as a tree (data/collection/collection.h),
+ * and a write replicates only the changed elements. The record of the key has the ballot
+ * of the last change to any element, so Paxos treats the collection as one value.
+ *
+ * The id and the pages of a tree are local to a replica, because each replica has its own
+ * log. A transfer therefore lists the elements, and the receiver builds a new tree:
+ *
+ *    u8 1 for a hash that keeps its insertion order, else 0
+ *    for each element: blob field, blob value, as in an EFFECT_PUT
+ *
+ * The receiver applies a transfer in one step, which is why the size is limited. A tree
+ * stores its number of elements but not its bytes. To avoid adding up the bytes at every
+ * write, the acceptor remembers an upper bound for recently written keys. */
+#include "base/hash.h"
+#include "data/collection/hash_order.h"
+#include "data/collection/ordered_walk.h"
+#include "shard/paxos/acceptor.h"
+
+/* The map of upper bounds is emptied when it has this many keys. */
+enum { SIZE_BOUNDS_MAX = 4096 };
+
+/* An open collection of this replica's store. */
+struct stored {
+    struct store *store;
+    struct tree_pages pages;
+    struct collection c;
+};
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct stored *stored = ctx;
+
+    return store_page(stored->store, stored->c.id, number);
+}
+
+static void stored_open(struct stored *stored, struct shard *s, const struct item *item)
+{
+    stored->store = s->store;
+    stored->pages = (struct tree_pages){.find = find_page, .ctx = stored};
+    collection_open(&stored->c, item->value, &stored->pages, s->config.mem);
+}
+
+/* ---- transfer ---- */
+
+static void put_element(const struct stored *from, struct element e, struct buf *field,
+                        struct buf *out)
+{
+    if (e.key.at[0] == PART_SCORES) {
+        field->len = 0;
+        part_put_field(field, part_member(e.key));
+        e.value = (struct bytes){e.key.at + 1, SCORE_BYTES};
+        e.key = buf_bytes(field);
+    }
+    buf_put_blob(out, e.key);
+    buf_put_varint(out, e.value.len);
+    if (e.value.at != NULL || e.value.len == 0)
+        buf_put(out, e.value.at, e.value.len);
+    else
+        store_read_page(from->store, from->c.id, e.apart, out);
+}
+
+void acceptor_put_collection(struct shard *s, const struct item *item, struct buf *out)
+{
+    struct buf field = buf_new(s->config.mem), all = buf_new(s->config.mem);
+    struct ordered_walk w;
+    struct stored from;
+    struct element e;
+
+    stored_open(&from, s, item);
+    const bool ordered = item->type == ITEM_HASH && hash_is_ordered(&from.c);
+    /* The TTLs of hash fields follow the fields in the tree. */
+    uint64_t n = collection_count(&from.c, item->type) + from.c.timed.count;
+    s->acceptor->work += n;
+    buf_put_u8(&all, ordered);
+    ordered_walk_begin(&w, &from.c, ordered ? ITEM_HASH : ITEM_NONE, 0);
+    for (; n > 0 && ordered_walk_next(&w, &e); n--)
+        put_element(&from, e, &field, &all);
+    ordered_walk_end(&w);
+    collection_close(&from.c);
+    buf_put_blob(out, buf_bytes(&all));
+    buf_free(&field);
+    buf_free(&all);
+}
+
+/* Starts to read a transferred collection. Sets `*put` to the effect for the first
+ * element, except for its field and value. */
+static bool first_put(const struct effect *whole, struct cursor *in, struct effect *put)
+{
+    uint8_t ordered = 0;
+
+    *in = cursor_of(whole->value);
+    const bool ok = get_u8(in, &ordered) && ordered <= 1 && cursor_left(in) > 0;
+    *put = (struct effect){.kind = EFFECT_PUT,
+                           .flags = EFFECT_CREATED | (ordered ? EFFECT_ORDERED : 0),
+                           .type = whole->type,
+                           .key = whole->key,
+                           .meta = whole->meta};
+    return ok;
+}
+
+static bool next_put(struct cursor *in, struct effect *put)
+{
+    return get_blob(in, &put->field) && get_blob(in, &put->value);
+}
+
+bool acceptor_collection_is_sound(const struct effect *whole)
+{
+    struct effect put;
+    struct cursor in;
+
+    if (whole->flags != 0 || whole->deadline_ms < 0 || !first_put(whole, &in, &put))
+        return false;
+    for (; cursor_left(&in) > 0; put.flags = 0)
+        if (!next_put(&in, &put) || !effect_is_sound(&put)) return false;
+    return true;
+}
+
+void acceptor_take_collection(struct shard *s, const struct effect *whole)
+{
+    const struct effect deadline = {.kind = EFFECT_DEADLINE,
+                                    .key = whole->key,
+                                    .meta = whole->meta,
+                                    .deadline_ms = whole->deadline_ms};
+    struct effect put;
+    struct cursor in;
+
+    check(first_put(whole, &in, &put));
+    for (; next_put(&in, &put); put.flags = 0) {
+        shard_put(s, &put, &put);
+        s->acceptor->work++;
+    }
+    if (whole->deadline_ms != 0) shard_put(s, &deadline, &deadline);
+    acceptor_forget_size(s->acceptor, whole->key);
+}
+
+/* ---- size limits ---- */
+
+void acceptor_forget_size(struct acceptor *a, struct bytes key)
+{
+    if (a->size_bounds.count > 0) (void)hmap_remove(&a->size_bounds, hash64(key));
+}
+
+/* Returns the upper bound for the bytes of a collection, or 0 if none is known. */
+static uint64_t size_bound(const struct acceptor *a, struct bytes key)
+{
+    return (uintptr_t)hmap_find(&a->size_bounds, hash64(key));
+}
+
+static void set_size_bound(struct acceptor *a, struct bytes key, uint64_t bytes)
+{
+    if (a->size_bounds.count == SIZE_BOUNDS_MAX) {
+        hmap_free(&a->size_bounds);
+        a->size_bounds = hmap_new(a->grown.mem);
+    }
+    (void)hmap_put(&a->size_bounds, hash64(key), (void *)(uintptr_t)bytes);
+}
+
+void acceptor_note_growth(struct acceptor *a, const struct effect *e)
+{
+    /* The key counts towards the size, so a new name can make a collection larger. */
+    const bool renames = e->kind == EFFECT_RENAME;
+    const struct bytes key = renames ? e->value : e->key;
+    struct bytes last;
+
+    if (!renames && !item_has_fields(e->type)) return;
+    const uint64_t bound = renames ? 0 : size_bound(a, key);
+    if (bound == 0)
+        acceptor_forget_size(a, key);
+    else
+        set_size_bound(a, key, bound + key.len + e->field.len + e->value.len);
+    if (a->grown.len > 0) {
+        struct cursor in = {a->grown.at + a->grown_last, a->grown.at + a->grown.len};
+        if (get_blob(&in, &last) && bytes_equal(last, key)) return;
+    }
+    a->grown_last = a->grown.len;
+    buf_put_blob(&a->grown, key);
+}
+
+static uint64_t measure(const struct collection *c, uint64_t n, struct bytes key)
+{
+    uint64_t bytes = n * key.len;
+    struct tree_walk w;
+    struct element e;
+
+    for (tree_seek_rank(&w, &c->tree, 0); n > 0 && tree_next(&w, &e); n--)
+        bytes += e.key.len + e.value.len;
+    tree_walk_end(&w);
+    return bytes;
+}
+
+static bool is_too_large(struct shard *s, struct bytes key)
+{
+    uint64_t bytes = size_bound(s->acceptor, key);
+    struct stored stored;
+    struct item item;
+
+    if (!store_find(s->store, key, &item) || !item_has_fields(item.type)) return false;
+    stored_open(&stored, s, &item);
+    const uint64_t n = collection_count(&stored.c, item.type);
+    if (n <= PAXOS_ELEMENTS_MAX && (bytes == 0 || bytes > PAXOS_COLLECTION_BYTES_MAX)) {
+        bytes = measure(&stored.c, n, key);
+        set_size_bound(s->acceptor, key, bytes);
+    }
+    collection_close(&stored.c);
+    return n > PAXOS_ELEMENTS_MAX || bytes > PAXOS_COLLECTION_BYTES_MAX;
+}
+
+bool acceptor_exceeds_limits(struct shard *s)
+{
+    struct acceptor *a = s->acceptor;
+    struct cursor in = cursor_of(buf_bytes(&a->grown));
+    bool exceeds = false;
+    struct bytes key;
+
+    while (!exceeds && get_blob(&in, &key))
+        exceeds = is_too_large(s, key);
+    /* The caller undoes the request, including its removals. The sizes that were just
+     * measured may then be too low. */
+    for (in = cursor_of(buf_bytes(&a->grown)); exceeds && get_blob(&in, &key);)
+        acceptor_forget_size(a, key);
+    return exceeds;
+}

@@ -44,6 +44,7 @@ static const char *missing_row_reason(const struct gather_part *part, const char
     case PART_LOST: return "did not answer: the server is not reachable from here";
     case PART_ASKED:
     case PART_SILENT: return "did not answer";
+    case PART_BUSY: return "did not answer: the server is busy with a long command";
     case PART_TAKEN: break;
     }
     return "did not answer: the server is still preparing its reply";

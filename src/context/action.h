@@ -30,7 +30,12 @@ enum server_action_kind {
     /* Open the client port, because the server has recovered its data and knows its
      * identity. */
     SERVER_READY,
+    /* Keep a copy of the frame in `bytes`. During a long event loop iteration, send the
+     * frame on peer connection `conn` every BUSY_NOTICE_MS, between whole frames. */
+    SERVER_BUSY_NOTICE,
 };
+
+enum { BUSY_NOTICE_MS = 100 };
 
 /* An exit code that asks the host to restart the server with the same directory and
  * settings. A host that cannot restart exits with code 1. */
@@ -41,7 +46,7 @@ enum server_log_level { LOG_DEBUG = 1, LOG_INFO, LOG_WARNING, LOG_ERROR };
 struct server_action {
     enum server_action_kind kind;
     struct conn_id conn;
-    struct bytes bytes;    /* Payload of SERVER_SEND and SERVER_ROLLBACK. */
+    struct bytes bytes;    /* The payload, for the kinds that mention `bytes`. */
     struct group_id group; /* For SERVER_ROLLBACK: the Raft group of the entries. */
     /* For SERVER_SEND: the connection has more output queued. The next iteration returns
      * that output once server_sent() has reported all of `bytes` as sent. */

@@ -20,6 +20,7 @@ struct server_limits server_limits_default(void)
         .checkpoint_part_keys = 16384,
         .log_bytes_checkpoint = 128 << 20,
         .request_timeout_ns = 5 * SEC_NS,
+        .busy_timeout_ns = 30 * SEC_NS,
         .dedup_max = 1000000,
         .dedup_keep_ns = 600 * SEC_NS,
         .election_ns = 1 * SEC_NS,

@@ -46,6 +46,9 @@ struct server_limits {
     uint64_t log_bytes_checkpoint;
     /* How long a request waits for a leader or a majority. */
     uint64_t request_timeout_ns;
+    /* How long one event loop iteration of a server may take before the server counts as
+     * dead (peer/busy.h). */
+    uint64_t busy_timeout_ns;
     /* Maximum number of request ids that a shard remembers for deduplication. */
     uint32_t dedup_max;
     uint64_t dedup_keep_ns; /* Minimum time for which a shard remembers a request id. */

@@ -72,6 +72,9 @@ struct group_state {
     /* A storage job of the shard, such as a checkpoint, that must wait until the shard's
      * discarded log entries have been saved in rollback/. */
     struct kv_job *job;
+    /* Requests for this group do not time out before this time, because a server that
+     * they depend on was busy. See server_is_overdue(). */
+    struct instant patient_until;
     struct route_group *route; /* Per-group state of the routing layer. */
     struct controller_group *controller;
 };
@@ -169,6 +172,8 @@ struct server {
     /* The server executes no commands on keys before this time. The field is set to 0
      * once the server has started to serve keys. */
     struct instant keys_at;
+    /* Like group_state.patient_until, for work that may depend on any server. */
+    struct instant patient_until;
     struct server_stats stats;
     struct latency latencies[LATENCY_EVENTS];
     struct notice notices[NOTICES_MAX];
@@ -286,6 +291,16 @@ enum { SERVER_NS_PER_BYTE = 64 };
  * allows request-timeout plus a transfer time of SERVER_NS_PER_BYTE per byte. If the
  * WAL's backlog is larger than `bytes`, the size of the backlog is used instead. */
 struct instant server_deadline(const struct server *s, uint64_t bytes);
+/* Returns whether a request with this deadline has timed out. A deadline is postponed
+ * until `patient_until`, but by at most twice busy-timeout: once for a long command, and
+ * once for replicating its result. */
+static inline bool server_is_overdue(const struct server *s, struct instant deadline,
+                                     struct instant patient_until)
+{
+    return s->now.ns >= deadline.ns &&
+           (s->now.ns >= patient_until.ns ||
+            s->now.ns - deadline.ns >= 2 * s->config.limits.busy_timeout_ns);
+}
 
 /* ---- lifecycle ---- */
 /* Initializes the shared state. `s` must be zeroed. The caller sets s->group_state_new

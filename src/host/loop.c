@@ -26,6 +26,8 @@ enum {
     /* Minimum delay of the sub-millisecond timer. Without this minimum, the timers of
      * thousands of shards would wake the event loop constantly. */
     FINE_NS = 250000,
+    /* The core gets the current time again if one iteration has taken this long. */
+    TIME_AGAIN_MS = 20,
 };
 
 struct instant loop_now(const struct loop *loop)
@@ -35,19 +37,33 @@ struct instant loop_now(const struct loop *loop)
 
 /* ---- iterations ---- */
 
+/* Passes the current time to the core, and how long the loop was busy before. Begins to
+ * time the iteration if that has not happened yet. */
+static void pass_time(struct loop *loop, uint64_t coarse_ns)
+{
+    const uint64_t busy_ns = busy_thread_take_ns(loop->busy);
+    const struct instant now = loop_now(loop);
+
+    loop->time_passed_ns = coarse_ns;
+    server_time(loop->server, now, clock_wall());
+    if (busy_ns > 0) server_was_busy(loop->server, busy_ns);
+    stopwatch_begin(&loop->watch, now.ns);
+    busy_thread_set_working(loop->busy, true);
+}
+
 bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
 {
     if (loop->exiting) return false;
     trace_put(&loop->trace, what, a, b);
-    if (!loop->iteration_open) {
-        /* Pass the current time to the server core before the iteration's first event,
-         * because the loop may have slept long since the last iteration. */
-        const struct instant now = loop_now(loop);
-        server_time(loop->server, now, clock_wall());
-        stopwatch_begin(&loop->watch, now.ns);
-        loop->iteration_open = loop->soon = true;
-    }
-    stopwatch_step(&loop->watch, what, clock_coarse_ns());
+    const uint64_t coarse_ns = clock_coarse_ns();
+    /* The loop may have slept long before the iteration's first event. A later event may
+     * have arrived during a long command, and must not see the time before that command:
+     * a lease would look valid after its end. */
+    if (!loop->iteration_open ||
+        coarse_ns - loop->time_passed_ns >= TIME_AGAIN_MS * MS_NS)
+        pass_time(loop, coarse_ns);
+    loop->iteration_open = loop->soon = true;
+    stopwatch_step(&loop->watch, what, coarse_ns);
     return true;
 }
 
@@ -235,6 +251,9 @@ static void perform(struct loop *loop, const struct server_action *a)
     case SERVER_LOG: log_line(loop->log, a->level, a->text); break;
     case SERVER_EXIT: begin_exit(loop, a); break;
     case SERVER_READY: listen_for_clients(loop); break;
+    case SERVER_BUSY_NOTICE:
+        if (c != NULL && c->state == CONN_OPEN) busy_thread_add(loop->busy, c, a->bytes);
+        break;
     }
 }
 
@@ -320,11 +339,10 @@ static void end_iteration(struct loop *loop)
     struct server_actions actions = {0};
 
     if (loop->exiting) return;
-    const struct instant now = loop_now(loop);
+    const uint64_t coarse_ns = clock_coarse_ns();
     loop->soon = false;
-    stopwatch_begin(&loop->watch, now.ns);
-    stopwatch_step(&loop->watch, "ending the iteration", clock_coarse_ns());
-    server_time(loop->server, now, clock_wall());
+    pass_time(loop, coarse_ns);
+    stopwatch_step(&loop->watch, "ending the iteration", coarse_ns);
     server_end_iteration(loop->server, &actions);
     trace_put(&loop->trace, "turn", actions.n, actions.wake.ns);
     loop->iteration_open = false;
@@ -332,7 +350,9 @@ static void end_iteration(struct loop *loop)
 
     submit_wal_ops(loop, &actions);
     stopwatch_step(&loop->watch, "sending", clock_coarse_ns());
+    busy_thread_reclaim(loop->busy);
     conns_send(loop, &actions);
+    busy_thread_lend(loop->busy);
     stopwatch_step(&loop->watch, "actions", clock_coarse_ns());
     for (uint32_t i = 0; i < actions.n && !loop->exiting; i++)
         perform(loop, &actions.at[i]);
@@ -341,6 +361,7 @@ static void end_iteration(struct loop *loop)
         stopwatch_step(&loop->watch, "writing the log", clock_coarse_ns());
     }
     if (!loop->exiting) record_iteration_time(loop);
+    busy_thread_set_working(loop->busy, false);
     report_results(loop);
 }
 
@@ -554,7 +575,8 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     if (loop->syncer != NULL)
         loop->maker = wal_thread_start(config->wal_dir, true, notify, loop);
     if (loop->maker != NULL) loop->jobs = job_thread_start(config->engine, notify, loop);
-    if (loop->jobs != NULL) return loop;
+    if (loop->jobs != NULL) loop->busy = busy_thread_start();
+    if (loop->busy != NULL) return loop;
     snprintf(why, LOOP_ERROR_MAX,
              "cannot start a thread: %s; raise the limit of processes (ulimit -u) or of "
              "the address space (ulimit -v)",
@@ -594,6 +616,7 @@ void loop_free(struct loop *loop)
         conn_close(value);
         at = 0;
     }
+    if (loop->busy != NULL) busy_thread_stop(loop->busy);
     uv_walk(&loop->uv, close_handle, NULL);
     while (uv_run(&loop->uv, UV_RUN_DEFAULT) != 0)
         /* Repeat until all handles are closed, because a pending uv_stop() can make

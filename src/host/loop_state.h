@@ -16,6 +16,7 @@
 #include "host/disk/rollback.h"
 #include "host/disk/wal_thread.h"
 #include "host/loop.h"
+#include "host/net/busy_thread.h"
 #include "host/net/socket_batch.h"
 #include "host/os/fatal.h"
 #include "host/os/stall_log.h"
@@ -119,6 +120,7 @@ struct loop {
     struct wal_thread *syncer;
     struct wal_thread *maker; /* Thread that creates new WAL segments, which is slow. */
     struct job_thread *jobs;
+    struct busy_thread *busy;
     const char *rollback_dir;
     uint32_t rollback_files;
     /* List of failed rollback jobs, which the `rollback_again` timer retries. */
@@ -145,6 +147,7 @@ struct loop {
     /* True if an event loop iteration has begun, which means that server_time() has
      * passed the current time to the server core. */
     bool iteration_open;
+    uint64_t time_passed_ns; /* When that last happened, by clock_coarse_ns(). */
     /* Maximum number of ready connections (epoll events) that the next iteration handles.
      * The limit is lower when each connection delivers much data, so that the data of one
      * iteration stays in the CPU caches. */

@@ -14,6 +14,7 @@ host_sources = files(
     'disk/rollback.c',
     'disk/wal_file.c',
     'disk/wal_thread.c',
+    'net/busy_thread.c',
     'net/conn.c',
     'net/dial.c',
     'net/listen.c',

@@ -49,6 +49,7 @@ static void perform(struct world *w, const struct server_action *a)
     case SERVER_LOG:
     case SERVER_EXIT:
     case SERVER_READY:
+    case SERVER_BUSY_NOTICE:
     case SERVER_SEND:
     case SERVER_CLOSE:
     case SERVER_PAUSE:

@@ -63,6 +63,7 @@ enum {
     /* Feature level for relaying messages through a third server when the direct link
      * between two servers is broken. */
     META_FEATURE_RELAY = 4,
+    META_FEATURE_BUSY = 4,       /* Servers send busy notices (peer/busy.h). */
     META_FEATURE_HASH_ORDER = 4, /* New hashes store the order of their fields. */
     /* Feature level for a KEYS command inside MULTI/EXEC that the shard itself
      * evaluates. */

@@ -1,4 +1,5 @@
 core_sources += files(
+    'busy.c',
     'clock.c',
     'clocks.c',
     'connection.c',

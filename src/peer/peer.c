@@ -118,6 +118,7 @@ void peers_end_iteration(struct server *s)
     }
     peers_close_timed_out(s);
     vouch_beats(s);
+    busy_prepare_notices(s);
     /* Tunnels go first, because their output becomes messages on direct connections. */
     if (s->peer->n_tunnels > 0) peers_flush(s, true);
     peers_flush(s, false);

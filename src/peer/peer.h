@@ -43,6 +43,9 @@ struct peer { /* Another server of the cluster. */
     /* When the last frame arrived that proves that the link works in both directions. A
      * HELLO on a connection that the other server opened does not prove that. */
     struct instant responded;
+    /* When the first of the peer's busy notices arrived (busy.h), or 0 if another frame
+     * has arrived since. */
+    struct instant busy_since;
     /* When a query of all servers, such as KEYSPACE HEALTH, last timed out waiting for
      * the peer, or 0. */
     struct instant missed;

@@ -10,6 +10,7 @@
  *        connection from its leader. */
 #pragma once
 
+#include "peer/busy.h"
 #include "peer/clocks.h"
 #include "peer/idle_heartbeat.h"
 #include "peer/links.h"
@@ -70,6 +71,7 @@ struct peer_conn {
      * this server's set of those groups (`in_vouches`). */
     struct instant vouched_at;
     bool pong_due;
+    bool has_notice; /* The host has the connection's busy notice (busy.h). */
     struct tunnel tunnel;
     char address[META_ADDRESS_MAX + 1];
 };

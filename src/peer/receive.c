@@ -110,6 +110,13 @@ static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
     return alive;
 }
 
+static bool on_notice(struct server *s, struct peer_conn *c, struct bytes body)
+{
+    if (c->id.v == 0 || busy_on_notice(s, c, body)) return true;
+    peer_refuse(s, c, "malformed busy notice");
+    return false;
+}
+
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (f->kind == FRAME_REFUSED) return peer_on_refused(s, c, f);
@@ -117,7 +124,9 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         peer_refuse(s, c, "the frame is not from the other end of the tunnel");
         return false;
     }
-    c->heard = s->now;
+    /* A busy notice is a sign of life only for a limited time, which busy.c decides. */
+    const bool is_notice = f->kind == FRAME_BUSY;
+    if (!is_notice) c->heard = s->now;
     if (c->hello_got) {
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
             (f->cluster.v != s->identity.cluster.v && f->cluster.v != 0 &&
@@ -126,8 +135,9 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
                         "the frame is from a different sender, cluster or incarnation");
             return false;
         }
-        struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
+        struct peer *p = c->id.v == 0 || is_notice ? NULL : peer_find(s, c->id);
         if (p != NULL) p->heard = s->now;
+        if (p != NULL) p->busy_since.ns = 0;
         if (p != NULL && c->state == PEER_UP) p->responded = s->now;
     }
     switch (f->kind) {
@@ -136,6 +146,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_JOIN:
     case FRAME_JOINED:
     case FRAME_BATCH:
+    case FRAME_BUSY:
     case FRAME_PIECE: break;
     case FRAME_REFUSED:
     case FRAME_KIND_END: check(false);
@@ -144,6 +155,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         peer_refuse(s, c, "received a message before the handshake was complete");
         return false;
     }
+    if (is_notice) return on_notice(s, c, f->body);
     if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
     if (f->kind == FRAME_BATCH && f->body.len == 0) {

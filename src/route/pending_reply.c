@@ -509,7 +509,7 @@ void pending_replies_expire(struct server *s, struct group_state *gs)
     struct pending_reply **at = &gs->route->awaiting;
 
     while (*at != NULL) {
-        if ((*at)->deadline.ns > s->now.ns) {
+        if (!server_is_overdue(s, (*at)->deadline, gs->patient_until)) {
             at = &(*at)->condition_next;
             continue;
         }

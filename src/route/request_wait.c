@@ -599,11 +599,30 @@ static bool extend_parked_deadline(struct server *s, struct request *r)
     return true;
 }
 
+/* Postpones the timeout of a request that may be waiting for a busy server (peer/busy.h).
+ * Returns false if the request times out now. A timeout that the client chose, or that an
+ * outage or a leader change has shortened, is not postponed. */
+static bool waits_for_busy_server(struct server *s, const struct group_state *gs,
+                                  struct request *r)
+{
+    enum { AGAIN_MS = 100 };
+
+    if (r->state == REQUEST_COPIES || r->state == REQUEST_REFUSED) return false;
+    if (s->now.ns < r->deadline.ns) return false;
+    if (server_is_overdue(s, r->deadline, gs->patient_until)) return false;
+    if (r->state == REQUEST_SENT && gs->shard != NULL && r->term.v != 0 &&
+        r->term.v < shard_term(gs->shard).v)
+        return false;
+    heap_set(&s->route->timers, &r->timer, s->now.ns + AGAIN_MS * MS_NS);
+    return true;
+}
+
 void request_timeout(struct server *s, struct request *r)
 {
     struct group_state *gs = server_group_state(s, r->group);
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
+    if (waits_for_busy_server(s, gs, r)) return;
 
     /* The timeout is extended while large transfers delay the reply. Such transfers may
      * never end, so the extension is at most the time needed to send the largest possible

@@ -130,7 +130,8 @@ static bool step(struct server *s, struct task *t)
     } else if (!t->kind->step(s, t)) {
         if (t->state == TASK_CALLS || t->state == TASK_DUE) return true;
         if (t->state == TASK_NEW) move(s, t, TASK_WAITS);
-        if (t->deadline.ns == 0 || s->now.ns < t->deadline.ns) return true;
+        if (t->deadline.ns == 0 || !server_is_overdue(s, t->deadline, s->patient_until))
+            return true;
         t->kind->too_late(s, t);
     }
     task_end(s, t);

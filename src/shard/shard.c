@@ -304,6 +304,11 @@ bool shard_wake(struct shard *s, struct server_id leader, struct instant now)
     return on_peer_event(s, RAFT_WAKE, leader, now);
 }
 
+void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns, struct instant now)
+{
+    raft_excuse(s->raft, busy, ns, now);
+}
+
 static bool is_safe(const struct shard_pending *p, struct lsn durable, struct lsn written)
 {
     return p->lsn.v <= (p->lazy ? written.v : durable.v);

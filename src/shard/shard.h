@@ -764,6 +764,9 @@ bool shard_peer_lost(struct shard *s, struct server_id peer, struct instant now)
 bool shard_peer_up(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_silent(struct shard *s, struct server_id peer, struct instant now);
 bool shard_wake(struct shard *s, struct server_id leader, struct instant now);
+/* Moves the timeouts that wait for server `busy` by `ns`. See raft_excuse(). */
+void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns,
+                  struct instant now);
 /* Reports that the WAL is synced up to `durable` and written up to `written`. `alive`
  * means that the disk has made progress since the last call, possibly only for other
  * shards. */

@@ -56,6 +56,9 @@ enum frame_kind {
     FRAME_REFUSED,
     FRAME_BATCH,
     FRAME_PIECE,
+    /* A server is alive, but in a long event loop iteration (src/peer/busy.h). Since
+     * feature level 4. */
+    FRAME_BUSY,
     FRAME_KIND_END,
 };
 

@@ -128,6 +128,7 @@ void conn_close(struct host_conn *c)
 
     if (c->state == CONN_CLOSING) return;
     c->state = CONN_CLOSING;
+    if (!c->is_client) busy_thread_remove(loop->busy, c);
     conn_clear_deadline(c);
     dial_end(c);
     check(hmap_remove(&loop->conns, c->id.v) == c);

@@ -1,6 +1,7 @@
 # The Raft core, which MODE raft and MODE primary use.
 core_sources += files(
     'election.c',
+    'excuse.c',
     'follower.c',
     'idle.c',
     'log.c',

@@ -678,6 +678,12 @@ bool raft_answers_at_once(const struct raft *raft);
  * request does wait for the commit. Has no effect under other values of the ACK
  * option. */
 void raft_hurry(struct raft *raft);
+/* Reports that server `busy` was alive during the last `ns`, but could not send or read
+ * messages. Moves the timers that wait for that server by `ns`. If `busy` is this server,
+ * moves the timers that wait for any server. Timers only become later, so the caller need
+ * not end an iteration. */
+void raft_excuse(struct raft *raft, struct server_id busy, uint64_t ns,
+                 struct instant now);
 /* Returns the log index of the latest committed configuration if that configuration
  * includes this replica, or else 0. */
 struct log_index raft_placed_at(const struct raft *raft);

@@ -179,10 +179,10 @@ static bool part_ended(struct server *s, struct gather_part *part)
     if (p == NULL || p->way == NULL || p->incarnation.v != part->incarnation.v) {
         part->state = PART_LOST;
     } else if (s->now.ns >= part->deadline.ns) {
-        part->state = PART_SILENT;
+        part->state = p->busy_since.ns != 0 ? PART_BUSY : PART_SILENT;
         p->missed = s->now;
     }
-    return part->state == PART_LOST || part->state == PART_SILENT;
+    return part->state != PART_ASKED && part->state != PART_TAKEN;
 }
 
 bool gather_ended(struct server *s, const struct gather *g)

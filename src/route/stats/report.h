@@ -88,6 +88,7 @@ enum part_state {
     PART_TAKEN,
     PART_ANSWERED,
     PART_SILENT, /* The other server did not send its report in time. */
+    PART_BUSY,   /* Like PART_SILENT, but that server is executing a long command. */
     /* The request for the report could not be sent, or the connection was lost before the
      * report arrived. */
     PART_LOST,

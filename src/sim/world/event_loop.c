@@ -323,6 +323,7 @@ static void perform(struct machine *m, const struct server_action *a, const char
         checks_log_line(w, m->index, text);
         break;
     case SERVER_EXIT: machine_handle_exit(m, a->code, text); break;
+    case SERVER_BUSY_NOTICE: break;
     case SERVER_READY:
         l->ready = true;
         world_log(w, "%s is ready", m->name);

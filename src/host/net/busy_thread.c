@@ -1,0 +1,207 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the thread that sends busy notices. See busy_thread.h. */
+#include "host/net/busy_thread.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <time.h>
+
+#include "host/loop_state.h"
+#include "host/os/allocation.h"
+
+enum { NOTICE_BYTES_MAX = 64 };
+
+struct target {
+    struct host_conn *conn; /* Only the event loop's thread follows this pointer. */
+    int fd;
+    bool is_lent;
+    size_t len;
+    uint8_t notice[NOTICE_BYTES_MAX];
+};
+
+struct busy_thread {
+    pthread_mutex_t lock; /* Protects the targets, `may_send` and `stopping`. */
+    pthread_cond_t stop;
+    struct target *targets;
+    size_t n_targets;
+    bool may_send, stopping;
+
+    /* Incremented at the beginning and the end of an iteration, so odd during one. */
+    _Atomic uint64_t phase;
+    _Atomic uint64_t busy_ns;
+    clockid_t loop_cpu_clock;
+    pthread_t thread;
+};
+
+static void lock(struct busy_thread *t)
+{
+    check(pthread_mutex_lock(&t->lock) == 0);
+}
+
+static void unlock(struct busy_thread *t)
+{
+    check(pthread_mutex_unlock(&t->lock) == 0);
+}
+
+/* ---- the thread ---- */
+
+struct sample {
+    uint64_t phase, cpu_ns, at_ns;
+};
+
+static uint64_t read_clock_ns(clockid_t clock)
+{
+    struct timespec t;
+
+    check(clock_gettime(clock, &t) == 0);
+    return (uint64_t)t.tv_sec * SEC_NS + (uint64_t)t.tv_nsec;
+}
+
+static struct sample take_sample(struct busy_thread *t)
+{
+    return (struct sample){atomic_load(&t->phase), read_clock_ns(t->loop_cpu_clock),
+                           read_clock_ns(CLOCK_MONOTONIC)};
+}
+
+/* Sends the notice if the socket has space. A writable socket takes so few bytes whole.
+ * If it does not, the stream would be corrupt, so the connection is shut down. */
+static void send_notice(const struct target *to)
+{
+    struct pollfd socket = {.fd = to->fd, .events = POLLOUT};
+
+    if (poll(&socket, 1, 0) != 1) return;
+    const ssize_t sent = send(to->fd, to->notice, to->len, MSG_DONTWAIT | MSG_NOSIGNAL);
+    if (sent > 0 && (size_t)sent < to->len) (void)shutdown(to->fd, SHUT_RDWR);
+}
+
+/* Waits until `until_ns`. Returns false if the thread must stop. */
+static bool wait_until(struct busy_thread *t, uint64_t until_ns)
+{
+    const struct timespec until = {(time_t)(until_ns / SEC_NS),
+                                   (long)(until_ns % SEC_NS)};
+    int error = 0;
+
+    while (!t->stopping && error == 0)
+        error = pthread_cond_clockwait(&t->stop, &t->lock, CLOCK_MONOTONIC, &until);
+    return !t->stopping;
+}
+
+static void *work(void *arg)
+{
+    /* A longer gap between two samples means that the whole process was stopped. */
+    const uint64_t gap_max_ns = 10 * BUSY_NOTICE_MS * MS_NS;
+    struct busy_thread *t = arg;
+    struct sample last = take_sample(t);
+
+    lock(t);
+    while (wait_until(t, last.at_ns + BUSY_NOTICE_MS * MS_NS)) {
+        const struct sample now = take_sample(t);
+        const bool is_busy = now.phase % 2 == 1 && now.phase == last.phase &&
+                             now.cpu_ns > last.cpu_ns &&
+                             now.at_ns - last.at_ns < gap_max_ns;
+        if (is_busy) atomic_fetch_add(&t->busy_ns, now.at_ns - last.at_ns);
+        for (size_t i = 0; is_busy && t->may_send && i < t->n_targets; i++)
+            if (t->targets[i].is_lent) send_notice(&t->targets[i]);
+        last = now;
+    }
+    unlock(t);
+    return NULL;
+}
+
+static void free_all(struct busy_thread *t)
+{
+    check(pthread_cond_destroy(&t->stop) == 0);
+    check(pthread_mutex_destroy(&t->lock) == 0);
+    free(t->targets);
+    free(t);
+}
+
+struct busy_thread *busy_thread_start(void)
+{
+    struct busy_thread *t = calloc(1, sizeof *t);
+
+    exit_unless_allocated(t);
+    check(pthread_getcpuclockid(pthread_self(), &t->loop_cpu_clock) == 0);
+    check(pthread_mutex_init(&t->lock, NULL) == 0);
+    check(pthread_cond_init(&t->stop, NULL) == 0);
+    const int error = pthread_create(&t->thread, NULL, work, t);
+    if (error == 0) return t;
+    free_all(t);
+    errno = error;
+    return NULL;
+}
+
+void busy_thread_stop(struct busy_thread *t)
+{
+    lock(t);
+    t->stopping = true;
+    check(pthread_cond_signal(&t->stop) == 0);
+    unlock(t);
+    check(pthread_join(t->thread, NULL) == 0);
+    free_all(t);
+}
+
+/* ---- connections ---- */
+
+void busy_thread_add(struct busy_thread *t, struct host_conn *c, struct bytes notice)
+{
+    struct target target = {.conn = c, .fd = c->fd, .len = notice.len};
+
+    check(notice.len <= sizeof target.notice);
+    memcpy(target.notice, notice.at, notice.len);
+    lock(t);
+    t->targets = realloc(t->targets, (t->n_targets + 1) * sizeof *t->targets);
+    exit_unless_allocated(t->targets);
+    t->targets[t->n_targets++] = target;
+    unlock(t);
+}
+
+void busy_thread_remove(struct busy_thread *t, const struct host_conn *c)
+{
+    lock(t);
+    for (size_t i = 0; i < t->n_targets; i++)
+        if (t->targets[i].conn == c) t->targets[i] = t->targets[--t->n_targets];
+    unlock(t);
+}
+
+void busy_thread_reclaim(struct busy_thread *t)
+{
+    if (t->n_targets == 0) return;
+    lock(t);
+    t->may_send = false;
+    unlock(t);
+}
+
+void busy_thread_lend(struct busy_thread *t)
+{
+    if (t->n_targets == 0) return;
+    lock(t);
+    for (size_t i = 0; i < t->n_targets; i++) {
+        const struct host_conn *c = t->targets[i].conn;
+        t->targets[i].is_lent = c->state == CONN_OPEN && !c->failed && c->out == NULL &&
+                                !c->owes_writable;
+    }
+    t->may_send = true;
+    unlock(t);
+}
+
+/* ---- iterations ---- */
+
+void busy_thread_set_working(struct busy_thread *t, bool working)
+{
+    const uint64_t phase = atomic_load_explicit(&t->phase, memory_order_relaxed);
+
+    if ((phase % 2 == 1) != working)
+        atomic_store_explicit(&t->phase, phase + 1, memory_order_relaxed);
+}
+
+uint64_t busy_thread_take_ns(struct busy_thread *t)
+{
+    if (atomic_load_explicit(&t->busy_ns, memory_order_relaxed) == 0) return 0;
+    return atomic_exchange(&t->busy_ns, 0);
+}

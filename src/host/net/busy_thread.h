@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The thread that sends busy notices (peer/busy.h) while the event loop is in a long
+ * iteration.
+ *
+ * The thread looks at the loop every BUSY_NOTICE_MS. The loop is busy if it is still in
+ * the same iteration, and its CPU clock has advanced. A stopped or blocked loop uses no
+ * CPU time, so its peers get no notice and replace the server.
+ *
+ * A notice is a frame on an established peer connection, so it needs no port and no
+ * authentication of its own. The thread must not write into the middle of another frame.
+ * So after each iteration's sends, the loop lends the thread the connections that have no
+ * output left, and takes them back before the next sends. A peer has two connections, and
+ * the accepted one rarely has output.
+ *
+ * Only the event loop's thread calls these functions. */
+#pragma once
+
+#include "base/bytes.h"
+
+struct busy_thread;
+struct host_conn;
+
+/* Starts the thread, which observes the calling thread. Returns NULL with errno set on
+ * failure. */
+struct busy_thread *busy_thread_start(void);
+/* Stops and frees the thread. */
+void busy_thread_stop(struct busy_thread *t);
+
+/* Stores a copy of the notice for connection `c`. */
+void busy_thread_add(struct busy_thread *t, struct host_conn *c, struct bytes notice);
+/* Removes the connection, if it was added. Call this before the socket is closed. */
+void busy_thread_remove(struct busy_thread *t, const struct host_conn *c);
+/* Takes all connections back from the thread, so that the loop may write to them. */
+void busy_thread_reclaim(struct busy_thread *t);
+/* Lends the thread the connections that have no output left. */
+void busy_thread_lend(struct busy_thread *t);
+
+/* Reports that the loop begins an iteration, or that it has ended one. */
+void busy_thread_set_working(struct busy_thread *t, bool working);
+/* Returns for how long the thread has found the loop busy since the last call. */
+uint64_t busy_thread_take_ns(struct busy_thread *t);

@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A long command delays the other clients of its server, but causes no election and no error."""
+
+import time
+
+import pytest
+
+from cluster import wait_until
+from wire import Error
+
+SPIN = ("EVAL", "while true do end", 1, "spin")
+KEYSPACES = {"p": ("MODE", "primary"), "m": ("MODE", "multi", "CONFLICT", "crdt"),
+             "x": ("MODE", "paxos")}
+
+
+def terms(cluster):
+    return {(row["shard"], row.get("term")) for row in cluster.shard_rows(cluster[0])}
+
+
+def steady_terms(cluster):
+    """Returns the terms once leader balancing has stopped changing them."""
+    def unchanged():
+        before = terms(cluster)
+        time.sleep(1.5)
+        return before if before == terms(cluster) else None
+    return wait_until(unchanged, 40, "stable leaders")
+
+
+def begin_spinning(server):
+    c = server.conn(timeout=120)
+    used_s = server.cpu_s()
+    c.send(*SPIN)
+    wait_until(lambda: server.cpu_s() > used_s + 0.1, 20, "the script to start")
+    return c
+
+
+@pytest.mark.parametrize("spin, timeout", [("2500", "1s"),
+                                           pytest.param("12s", "5s", marks=pytest.mark.long)])
+def test_a_long_command_causes_no_election_and_no_error(make_cluster, spin, timeout):
+    cluster = make_cluster(3, args=["--busy-reply-threshold", spin])
+    for name, options in KEYSPACES.items():
+        assert cluster[0].ask("KEYSPACE", "CREATE", name, *options) == "OK"
+    cluster.wait_ready()
+    before = steady_terms(cluster)
+    leader = cluster.wait_leader()
+    for server in cluster:
+        assert server.ask("CONFIG", "SET", "request-timeout", timeout) == "OK"
+    commands = [("INCR", "n"), ("GET", "n"), *(("INCR", f"{name}:n") for name in KEYSPACES)]
+    clients = [(server.conn(timeout=120), command) for server in cluster for command in commands]
+    blocked = cluster.followers()[0].conn(timeout=120)
+    blocked.send("BLPOP", "queue", 0)
+    logged = [len(server.log_text()) for server in cluster]
+
+    with begin_spinning(leader) as spinner:
+        for c, command in clients:
+            c.send(*command)
+        assert "the script ran for more than" in spinner.read()
+    for c, command in clients:
+        with c:
+            assert not isinstance(reply := c.read(), Error), (command, reply)
+    assert leader.ask("RPUSH", "queue", "job") == 1
+    with blocked:
+        assert blocked.read() == [b"queue", b"job"]
+    assert leader.ask("GET", "n") == b"3"
+    assert terms(cluster) == before
+    for server, start in zip(cluster, logged):
+        for word in ("unreachable", "lost the connection", "broken link", "clock"):
+            assert word not in server.log_text()[start:]
+
+
+def test_a_server_that_is_busy_beyond_the_limit_is_replaced(make_cluster):
+    cluster = make_cluster(3, args=["--busy-reply-threshold", "10m", "--busy-timeout", "300"])
+    leader = cluster.wait_leader()
+    follower = cluster.followers()[0]
+    with begin_spinning(leader):
+        cluster.wait_writes(follower)
+        leader.kill9()
+
+
+def test_a_server_that_is_stopped_during_a_long_command_is_replaced(make_cluster):
+    cluster = make_cluster(3, args=["--busy-reply-threshold", "10m", "--busy-timeout", "10m"])
+    leader = cluster.wait_leader()
+    follower = cluster.followers()[0]
+    with begin_spinning(leader):
+        time.sleep(0.4)
+        leader.pause()
+        cluster.wait_writes(follower)
+        leader.kill9()

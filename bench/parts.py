@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import elements
 import failover
+import heavy
 from loads import VALUE, Load, Pace, benchmark, fill, open_loop, percentile, resp
 from locks import take_locks
 from report import LESS, MORE, Row
@@ -419,6 +420,28 @@ def measure_lost_primary(run: Run) -> None:
                          ("SIGSTOP", failover.stand_still, (0, 20))))
 
 
+def measure_heavy(run: Run) -> None:
+    figures = (("reply", "ms, reply"), ("wait", "ms, wait"), ("errors", "errors"),
+               ("elections", "elections"), ("memory", "MB, peak"))
+    for operation in heavy.OPERATIONS:
+        if run.part.strategy == "multi" and not operation.in_multi:
+            continue
+        for n in run.times([100000], [100000, 1000000]):
+            found = run.each(1, lambda cluster: heavy.measure(cluster, operation, n))
+            for figure, unit in figures:
+                run.add(f"{operation.title}, {n:,}", unit, LESS,
+                        {name: [r[figure] for r in runs] for name, runs in found.items()},
+                        drawn=False)
+
+
+def heavy_part(strategy: str) -> Part:
+    return Part(f"heavy-{strategy}", strategy,
+                f"heavy operations: {strategy} on three servers; redis with two replicas",
+                {"sennit": lambda d: Sennit(d, 3, f"MODE {strategy}", keyspaces=(heavy.KEYSPACE,)),
+                 "redis": lambda d: Redis(d, 3, "always")},
+                keys=(1, 1), measures=(measure_heavy,))  # The operations create their own keys.
+
+
 # ---- the table ----
 
 AGREED = (Load("SET, one client", "set", 1), Load("SET, 64 clients", "set", 64),
@@ -515,6 +538,8 @@ PARTS = (
     open_loop_part("primary", CACHE, "everysec"),
     open_loop_part("multi", "multi", "always"),
     open_loop_part("paxos", "paxos", "always"),
+    heavy_part("raft"),
+    heavy_part("multi"),
     Part("data", "primary", f"{CACHE}, one server and its data; redis, everysec",
          {"sennit": lambda d: Sennit(d, 1, ASYNC), "redis": lambda d: Redis(d, 1, "everysec")},
          keys=(300000, 5000000), measures=(measure_data,)),

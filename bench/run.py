@@ -109,7 +109,7 @@ def measure(part: Part, quick: bool, directory: str) -> Run:
     for cluster in systems.values():
         cluster.stop()
     shutil.rmtree(place)
-    tell(f"{part.title}; {run.keys:,} keys", run.rows)
+    tell(part.title + (f"; {run.keys:,} keys" if run.keys > 1 else ""), run.rows)
     return run
 
 

@@ -64,6 +64,7 @@ src_inc = include_directories('src')
 command_index = executable('command-index', 'tools/command_index.c',
     include_directories: src_inc,
     native: true,
+    override_options: ['b_sanitize=none'], # The search takes half a minute with a sanitizer.
 )
 
 subdir('src')

@@ -8,7 +8,7 @@
 #   release  build/        the default; uses link-time and profile-guided optimization
 #   asan     build-asan/   AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
 #   tsan     build-tsan/   ThreadSanitizer; builds only the server
-#   clang    build-clang/  like asan, but uses clang and also builds the fuzz targets
+#   clang    build-clang/  like asan, but uses clang; builds only the unit tests and fuzz targets
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -35,6 +35,7 @@ clang)
     options=(-Db_sanitize=address,undefined -Db_lundef=false -Dslow_checks=true
         -Doptimization=1 -Dfuzzers=true "${line_numbers_only[@]}"
         -Dc_link_args=-fuse-ld=lld) # lld is faster, and about 140 programs are linked.
+    targets=(meson-test-prereq fuzzers)
     ;;
 *)
     echo "usage: $0 [release|asan|tsan|clang] [TARGET...]" >&2

@@ -28,7 +28,15 @@ done
 phases=("$@")
 [ $# -gt 0 ] || phases=("${every_phase[@]}")
 
-tidy_seconds=2400
+# A complete run does these phases in the background, in the processor time that the others leave
+# unused. The step "background" waits for them and prints their output.
+background_phases=(clang tsan format tidy)
+background=
+if [ $# -eq 0 ] && [ $long = no ]; then
+    phases=(deps start release rules unit simulator model system background sanitized fuzz threads)
+fi
+
+tidy_seconds=3600
 export tidy_nodes=20000 # This limits how far the analyzer follows the paths of a function.
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-5}
 fuzz_seed=1 # A fixed seed makes runs repeatable. --long uses random seeds.
@@ -52,7 +60,7 @@ if [ $long = yes ]; then
 fi
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap '[ -z "$background" ] || kill -- "-$background"; rm -rf "$work"' EXIT
 log=$work/log
 passed=0
 failed=0
@@ -157,18 +165,20 @@ run_model() {
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
 }
 
-# clang-tidy runs in the background at low priority, because several phases leave a processor idle.
-# The slow path analysis covers only src/.
-tidy_job=
 tidy_sources() {
     find src tools tests/unit tests/fuzz -name '*.c' "$@"
 }
 
-begin_tidy() {
-    [ -z "$tidy_job" ] && [ -e build-clang/compile_commands.json ] || return
+# Runs clang-tidy, which also reports Clang's warnings. The slow path analysis covers only src/.
+# A file counts as failed if it was not checked because of a timeout or a missing compile command.
+run_tidy() {
+    if [ ! -e build-clang/compile_commands.json ]; then
+        nothing "clang build to check"
+        return
+    fi
     mkdir "$work/tidy"
     # shellcheck disable=SC2016
-    tidy_sources -print0 | work=$work/tidy timeout "$tidy_seconds" nice -n 19 \
+    tidy_sources -print0 | work=$work/tidy timeout --foreground "$tidy_seconds" \
         xargs -0 -r -P 2 -n 1 bash -c 'out=$work/${1//\//_}
             [[ $1 == src/* ]] || checks="--checks=-clang-analyzer-*"
             if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$1" \
@@ -177,18 +187,7 @@ begin_tidy() {
                 touch "$out.ok"
             elif grep -qE "(warning|error):" "$out.log"; then
                 touch "$out.bad"
-            fi' tidy &
-    tidy_job=$!
-}
-
-# A file counts as failed if it was not checked because of a timeout or a missing compile command.
-run_tidy() {
-    if [ ! -e build-clang/compile_commands.json ]; then
-        nothing "clang build to check"
-        return
-    fi
-    begin_tidy
-    wait "$tidy_job"
+            fi' tidy
     local all good
     all=$(tidy_sources | wc -l)
     good=$(find "$work/tidy" -name '*.ok' | wc -l)
@@ -196,6 +195,26 @@ run_tidy() {
         grep -vE '^(Suppressed|Use -)' "${file%.bad}.log" | head -n 40
     done
     count "$good" $((all - good))
+}
+
+# Starts this script again for `background_phases`, at the lowest priority. Linux may schedule each
+# session as one group, so the phases get their own session, whose priority is lowered too.
+start_background() {
+    # shellcheck disable=SC2016
+    setsid sh -c 'echo 19 2>/dev/null >/proc/self/autogroup; exec nice -n 19 "$@"' background \
+        bash scripts/test.sh "${background_phases[@]}" >"$work/background" 2>&1 </dev/null &
+    background=$!
+}
+
+finish_background() {
+    wait "$background"
+    local status=$? last bad
+    background=
+    last=$(tail -n 1 "$work/background")
+    bad=$(number "$last" failed)
+    if [ "$bad" -eq 0 ] && [ $status -ne 0 ]; then bad=1; fi
+    sed '$d' "$work/background"
+    count "$(number "$last" passed)" "$bad"
 }
 
 run_unit() {
@@ -342,13 +361,16 @@ run_phase() {
         phase "dependencies"
         expect "all packages are installed" scripts/deps.sh build test
         ;;
+    background)
+        phase "phases that ran in the background: ${background_phases[*]}"
+        finish_background
+        ;;
     release | clang | tsan)
         phase "build: $1"
         build "$1"
         ;;
     format)
         phase "format"
-        [[ " ${phases[*]} " != *" tidy "* ]] || begin_tidy
         expect "all sources are formatted with clang-format" check_format
         ;;
     rules)
@@ -395,6 +417,10 @@ run_phase() {
 }
 
 for name in "${phases[@]}"; do
+    if [ "$name" = start ]; then
+        start_background
+        continue
+    fi
     began=$SECONDS
     failed_before=$failed
     run_phase "$name"

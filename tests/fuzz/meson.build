@@ -27,8 +27,9 @@ fuzz_support = static_library('fuzz_support',
     include_directories: src_inc,
 )
 
+fuzzers = []
 foreach t : fuzz_targets
-    executable('fuzz_' + t[0], t[1],
+    fuzzers += executable('fuzz_' + t[0], t[1],
         include_directories: [src_inc, include_directories('../unit')],
         link_with: [sennit_core, fuzz_support],
         dependencies: lua,
@@ -36,3 +37,4 @@ foreach t : fuzz_targets
         link_args: '-fsanitize=fuzzer',
     )
 endforeach
+alias_target('fuzzers', fuzzers)

@@ -202,6 +202,7 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_paxos_both_sets] = RULE_BOTH_SETS,
         [MUTANT_paxos_sweep] = RULE_SWEEP,
         [MUTANT_paxos_sweep_writes] = RULE_SWEEP_WRITES,
+        [MUTANT_paxos_census] = RULE_CENSUS_EMPTY,
         [MUTANT_paxos_expiry] = RULE_EXPIRY_AGREED,
         [MUTANT_paxos_element_version] = RULE_ELEMENT_VERSION,
         [MUTANT_paxos_state_merges] = RULE_STATE_REPLACES,

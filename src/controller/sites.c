@@ -103,7 +103,7 @@ static bool is_given_up(const struct server *s, struct server_id id)
 }
 
 /* Returns whether a MODE paxos membership change is complete. The first reachable new
- * member must sweep all hash slots once, which means running a Paxos round for each slot.
+ * member must sweep the hash slots, which means a Paxos round for each slot with data.
  * After that, a majority of the new members has every value that a majority of the old
  * members had accepted. */
 static bool acceptors_have_settled(struct server *s, struct group_state *gs,

@@ -27,9 +27,10 @@
  *    LEFT      replies to ASK: varint id of the server that may acquire the slot next
  *    SURVEY    asks for the ballots of a range of slots, starting at the slot in the
  *              header: varint ticket id, varint last slot
- *    BALLOTS   replies to SURVEY: varint ticket id, varint last slot, blob. For each slot
- *              that has a state, the blob has: varint slot, accepted ballot, last ballot
- *              accepted in an earlier round. */
+ *    BALLOTS   replies to SURVEY: varint ticket id, varint last slot, u8 (1 if the
+ *              request's epoch is on disk), blob. For each slot that has a state, the
+ *              blob has: varint slot, accepted ballot, last ballot accepted in an earlier
+ *              round. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
@@ -56,7 +57,7 @@ static const uint8_t fields[SAY_END] = {
     [SAY_ASK] = 0,
     [SAY_LEFT] = HAS_ROUND,
     [SAY_SURVEY] = HAS_ROUND | HAS_PROMISED,
-    [SAY_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_BODY,
+    [SAY_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_FLAG | HAS_BODY,
 };
 
 /* ---- stamps ---- */

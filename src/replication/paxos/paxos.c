@@ -23,6 +23,7 @@ bool paxos_load(struct paxos *p, uint32_t bucket, struct bytes saved)
      * paxos_knows(). */
     b->index.v = 1;
     if (epoch > p->epoch) p->epoch = epoch;
+    if (epoch > p->epoch_logged) p->epoch_logged = epoch;
     return true;
 }
 
@@ -254,6 +255,7 @@ void paxos_logged(struct paxos *p, struct log_index index, const struct paxos_st
     struct paxos_bucket *b = paxos_bucket(p, s->bucket);
 
     paxos_hear_epoch(p, s->epoch);
+    if (s->epoch > p->epoch_logged) p->epoch_logged = s->epoch;
     change(p, &b->now, s, deletes);
     b->index = p->last = index;
     fresh_add(p, &(struct paxos_fresh){index, b, b->now});

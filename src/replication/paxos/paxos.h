@@ -146,6 +146,7 @@ enum paxos_rule {
     RULE_KNOWN_MEMBERS,
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
+    RULE_CENSUS_EMPTY,
     /* The code for the remaining rules is in src/shard/paxos. */
     RULE_SWEEP,
     RULE_SWEEP_WRITES,
@@ -255,6 +256,13 @@ bool paxos_may_survey(const struct paxos *p);
  * handle (ticket) for paxos_outcome(). */
 uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
                       struct instant now);
+/* Starts a census, which finds the hash slots from `first` to `last` that a membership
+ * change must copy. The conditions are those of paxos_survey(). This server must first
+ * make a write in the current epoch, so that the members log that epoch. If the outcome
+ * of the returned ticket is PAXOS_AGREED, the bitmap `occupied` has a set bit for each
+ * such slot. The bitmap must stay valid until the ticket is dropped. */
+uint64_t paxos_census(struct paxos *p, uint32_t first, uint32_t last,
+                      uint8_t occupied[PAXOS_BUCKETS / 8], struct instant now);
 
 enum paxos_outcome {
     PAXOS_AGREED = 1,

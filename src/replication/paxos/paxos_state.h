@@ -180,6 +180,7 @@ struct paxos_heard {
      * reader's accepted state. In SURVEY and BALLOTS, the last hash slot of the range. */
     uint64_t promised;
     struct ballot ballot, deleted;
+    /* In SEEN, the versions match. In BALLOTS, the request's epoch is on disk. */
     uint8_t agrees;
     struct bytes body;
     struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
@@ -226,7 +227,8 @@ struct paxos {
     struct prng prng;
 
     uint64_t epoch; /* The highest member list version seen in a message or log entry. */
-    uint64_t epoch_known; /* The version of the member list in `members`. */
+    uint64_t epoch_logged; /* The highest member list version in this server's log. */
+    uint64_t epoch_known;  /* The version of the member list in `members`. */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
     /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;

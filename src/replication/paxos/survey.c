@@ -17,7 +17,12 @@
  * Under load some member is always ahead in some hash slot, so the second attempt would
  * fail like the first. The second attempt therefore skips the test for "recent". That is
  * safe, because after the catch-up this server has every write that was acknowledged
- * before the request arrived. */
+ * before the request arrived.
+ *
+ * A "census" uses the same messages to find the hash slots that a membership change can
+ * skip, because no member of a majority has a write there. A member counts only if the
+ * current epoch is on its disk. Otherwise the member could still accept a write from an
+ * earlier epoch, and that write could succeed with the old members alone. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
@@ -64,6 +69,7 @@ struct paxos_survey {
     struct paxos_catch_up range;
     enum survey_phase phase;
     bool must_be_recent;
+    uint8_t *occupied; /* For a census, the caller's bitmap for the result; else NULL. */
     /* Bit mask of the members that have reported their ballots. This server counts once
      * the state that its local read saw is durable. */
     uint32_t replied;
@@ -184,6 +190,22 @@ uint64_t paxos_survey(struct paxos *p, const struct paxos_range_read *read,
     return t->id;
 }
 
+uint64_t paxos_census(struct paxos *p, uint32_t first, uint32_t last,
+                      uint8_t occupied[PAXOS_BUCKETS / 8], struct instant now)
+{
+    struct paxos_ticket *t = paxos_ticket(p);
+
+    p->now = now;
+    t->surveys = true;
+    t->saw = p->last;
+    struct paxos_survey *v = survey_new(
+        p, t, &(struct paxos_range_read){.first = first, .last = last});
+    v->occupied = occupied;
+    v->phase = SURVEY_ASKS;
+    ask_members(p, v);
+    return t->id;
+}
+
 /* ---- messages ---- */
 
 bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m)
@@ -191,7 +213,8 @@ bool paxos_on_survey(struct paxos *p, const struct paxos_heard *m)
     const struct paxos_heard reply = {.kind = SAY_BALLOTS,
                                       .bucket = m->bucket,
                                       .round = m->round,
-                                      .promised = m->promised};
+                                      .promised = m->promised,
+                                      .agrees = p->epoch_logged >= m->epoch};
 
     if (m->promised < m->bucket || m->promised >= PAXOS_BUCKETS) return false;
     paxos_hold(p, &(struct paxos_held){p->last, p->members[m->from].id, reply});
@@ -229,6 +252,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
         v = v->next;
     if (v == NULL || v->phase > SURVEY_AWAITS_REST || (v->replied & bit(m->from)))
         return true;
+    if (v->occupied != NULL && !m->agrees) return true;
     while (cursor_left(&in) > 0) {
         if (!get_varint(&in, &bucket) || bucket < v->range.first ||
             bucket > v->range.last || !ballot_get(&in, &accepted) ||
@@ -279,6 +303,27 @@ static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
                                                       : SURVEY_AWAITS_WRITES;
     v->due.ns = p->now.ns + p->config.resend_ns;
     return false;
+}
+
+/* Completes a census once a majority has replied. Gives up after several resends, because
+ * a member that has missed the caller's write in this epoch may never count. */
+static enum paxos_outcome census_step(struct paxos *p, struct paxos_survey *v)
+{
+    if (v->ticket->saw.v <= p->durable.v && p->epoch_logged == p->epoch)
+        v->replied |= bit(p->self);
+    if (!paxos_majority(p, v->replied)) {
+        if (p->now.ns < v->due.ns) return PAXOS_WAITS;
+        if (v->resends == RESEND_DOUBLINGS_MAX) return PAXOS_LOST;
+        ask_members(p, v);
+        return PAXOS_WAITS;
+    }
+    memset(v->occupied, 0, PAXOS_BUCKETS / 8);
+    for (uint32_t i = v->range.first; i <= v->range.last; i++) {
+        const bool elsewhere = v->buckets[i - v->range.first].highest.round != 0;
+        if (!paxos_is_empty(p, i) || (elsewhere && paxos_keeps(p, RULE_CENSUS_EMPTY)))
+            v->occupied[i / 8] |= (uint8_t)(1u << i % 8);
+    }
+    return PAXOS_AGREED;
 }
 
 /* ---- catching up ---- */
@@ -337,6 +382,7 @@ static enum paxos_outcome survey_step(struct paxos *p, struct paxos_survey *v)
 {
     if (v->ticket->dropped || v->range.epoch != p->epoch || !has_majority(p))
         return PAXOS_LOST;
+    if (v->occupied != NULL) return census_step(p, v);
     if (v->phase <= SURVEY_AWAITS_REST && compare_ballots(p, v)) return PAXOS_AGREED;
     if (v->phase <= SURVEY_AWAITS_REST || !catch_up(p, v)) return PAXOS_WAITS;
     if (v->must_be_recent) p->catch_ups[p->n_catch_ups++ % PAXOS_SURVEYS_MAX] = v->range;

@@ -193,8 +193,7 @@ static bool gives_positions(const struct shard *s)
     return m != NULL && m->cluster.feature >= META_FEATURE_COPIES;
 }
 
-/* Begins a log entry for a hash slot that this server owns. */
-static void begin_own(struct shard *s, struct wall now, uint32_t bucket)
+void acceptor_begin_own(struct shard *s, struct wall now, uint32_t bucket)
 {
     const struct paxos_stamp stamp = paxos_next(s->acceptor->core, bucket);
 
@@ -214,7 +213,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
 
     if (refusal != SHARD_TAKEN) return refusal;
     if (!paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
-    begin_own(s, q->now, a->bucket);
+    acceptor_begin_own(s, q->now, a->bucket);
     if (is_flush(q))
         acceptor_flush_bucket(s, reply);
     else if (q->dedup.len == 0)
@@ -224,7 +223,8 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     if (s->refused != SHARD_TAKEN) return s->refused;
     /* The request was undone together with the entry's stamp. Its error depends on the
      * data, so a majority must still confirm an entry. */
-    if (s->entry.len == 0 && s->entry_block == NULL) begin_own(s, q->now, a->bucket);
+    if (s->entry.len == 0 && s->entry_block == NULL)
+        acceptor_begin_own(s, q->now, a->bucket);
     const bool changes = a->changes;
     evaluation_end(s, READ_ANY, condition);
     *condition = (struct shard_reply_condition){.term = s->lead_term,
@@ -234,6 +234,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
                                                 .wrote = changes};
     if ((changes || q->dedup.len > 0) && gives_positions(s))
         condition->saw.v = a->bucket + 1;
+    if (is_flush(q)) acceptor_flush_ahead(s);
     return SHARD_TAKEN;
 }
 
@@ -325,7 +326,7 @@ enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_reques
 
     if (refusal != SHARD_TAKEN) return refusal;
     if (writes && !paxos_owns(a->core, a->bucket, s->now)) return SHARD_BUSY;
-    if (writes) begin_own(s, q->now, a->bucket);
+    if (writes) acceptor_begin_own(s, q->now, a->bucket);
     a->looks.len = 0;
     a->looking = !writes;
     for (uint32_t at = 0;
@@ -377,9 +378,7 @@ void shard_condition_end(struct shard *s, const struct shard_reply_condition *co
 
 /* ---- removing expired keys and old request ids ---- */
 
-/* Proposes the current log entry, which no client requested. No reply waits for the
- * entry, so its outcome is not tracked. */
-static void end_own(struct shard *s)
+void acceptor_end_own(struct shard *s)
 {
     struct shard_reply_condition condition;
 
@@ -389,7 +388,7 @@ static void end_own(struct shard *s)
 
 static void forget_end(struct shard *s)
 {
-    if (s->acceptor->forgets != PAXOS_BUCKETS) end_own(s);
+    if (s->acceptor->forgets != PAXOS_BUCKETS) acceptor_end_own(s);
     s->acceptor->forgets = PAXOS_BUCKETS;
 }
 
@@ -405,7 +404,7 @@ bool acceptor_forgets(struct shard *s, struct bytes key, struct log_index change
     if (!paxos_has(a->core, bucket) &&
         (change.v > s->ages.older.v || !paxos_owns(a->core, bucket, s->now)))
         return false;
-    begin_own(s, s->wall, bucket);
+    acceptor_begin_own(s, s->wall, bucket);
     a->forgets = bucket;
     return true;
 }
@@ -434,10 +433,10 @@ bool acceptor_expire(struct shard *s, struct wall now)
     while (n < EXPIRED_PER_ITERATION &&
            store_due(s->store, (struct wall){now.ms - 1}, &steps, &key) &&
            is_ours(s, key, now)) {
-        begin_own(s, now, key_slot(key));
+        acceptor_begin_own(s, now, key_slot(key));
         const uint32_t gone = command_expire(&s->view, key, now);
         if (gone == 0) break;
-        end_own(s);
+        acceptor_end_own(s);
         /* The hash may have more expired fields, so request another pass. */
         if (gone == FIELD_TTL_CUT_MAX) s->tidying = s->next_index;
         n += gone;
@@ -501,7 +500,8 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     a->work = 0;
     /* Run another iteration to write new entries to the WAL, or to look at the outcome of
      * a survey. */
-    if (raft_last(s->raft).v > logged.v || (p.progressed && a->catch_up.aim.ns != 0))
+    if (raft_last(s->raft).v > logged.v ||
+        (p.progressed && (a->catch_up.aim.ns != 0 || a->sweep.active)))
         out->wake = s->now;
     if (s->config.counts != NULL) count(s);
     if (p.n_msgs > a->letters_cap) {

@@ -25,7 +25,7 @@
 #include "replication/paxos/paxos.h"
 #include "shard/shard_internal.h"
 
-/* A sweep acquires every hash slot of the shard once (acceptor_sweep.c). This is the
+/* A sweep acquires each hash slot that has data once (acceptor_sweep.c). This is the
  * maximum number of slots that it acquires concurrently. */
 enum { ACCEPTOR_SWEEPS = 128 };
 struct acceptor_sweep {
@@ -35,6 +35,9 @@ struct acceptor_sweep {
     bool active;
     uint64_t epoch;
     uint32_t next, last, n;
+    enum { SWEEP_LOGS_EPOCH, SWEEP_TAKES_CENSUS, SWEEP_COPIES } phase;
+    uint64_t census;                     /* The ticket of the census in progress, or 0. */
+    uint8_t occupied[PAXOS_BUCKETS / 8]; /* A bit for each slot that must be acquired. */
     struct acceptor_swept {
         uint32_t bucket;
         /* Id of the Paxos read or write by which a majority confirms that this server
@@ -109,6 +112,11 @@ struct acceptor {
     uint32_t letters_cap;
 };
 
+/* Begins a log entry for a hash slot that this server owns. */
+void acceptor_begin_own(struct shard *s, struct wall now, uint32_t bucket);
+/* Proposes the current log entry, which no client requested. No reply waits for the
+ * entry, so its outcome is not tracked. */
+void acceptor_end_own(struct shard *s);
 /* Returns whether this server may now remove the old request id stored under `key`, which
  * was written at log index `change`. If so, the function has begun a log entry for the
  * id's hash slot, and the caller adds the removal to it. dedup_sweep() calls this. */
@@ -129,6 +137,8 @@ void acceptor_note_growth(struct acceptor *a, const struct effect *e);
 void acceptor_forget_size(struct acceptor *a, struct bytes key);
 
 /* ---- acceptor_range.c ---- */
+/* Returns whether all servers support the messages SURVEY and BALLOTS. */
+bool acceptor_has_surveys(const struct shard *s);
 /* Continues the work that shard_has_caught_up() has requested. */
 void acceptor_catch_up_on_iteration(struct shard *s);
 /* Sets `condition` to wait until a majority confirms that this replica has missed no
@@ -147,6 +157,9 @@ bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
 /* Deletes some keys of the request's hash slot, and replies with the position in the key
  * order at which FLUSHALL continues. */
 void acceptor_flush_bucket(struct shard *s, struct reply *reply);
+/* Does work for the later steps of FLUSHALL in advance, after the entry of
+ * acceptor_flush_bucket() has been logged. */
+void acceptor_flush_ahead(struct shard *s);
 
 /* ---- acceptor_sweep.c ---- */
 /* Continues to acquire hash slots for the pass that shard_sweep() started, if one is

@@ -7,7 +7,9 @@
 #include "meta/meta.h"
 #include "shard/paxos/acceptor.h"
 
-enum { FLUSHED_PER_CALL = 500 };
+/* One step of FLUSHALL deletes at most FLUSHED_PER_ENTRY keys of its own hash slot. The
+ * step works ahead on at most AHEAD_SLOTS further slots and about AHEAD_KEYS keys. */
+enum { FLUSHED_PER_ENTRY = 500, AHEAD_SLOTS = 512, AHEAD_KEYS = 2000 };
 
 void acceptor_walked(struct shard *s, struct key_place from, const struct key_place *to)
 {
@@ -31,7 +33,7 @@ static void clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *las
     if (*last > record->slot_last) *last = record->slot_last;
 }
 
-static bool has_surveys(const struct shard *s)
+bool acceptor_has_surveys(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
@@ -48,7 +50,7 @@ void acceptor_confirm_range(struct shard *s, const struct shard_request *q,
         .first = first,
         .last = last,
         .arrived = q->since.ns != 0 ? q->since : s->now,
-        .without_messages = !has_surveys(s),
+        .without_messages = !acceptor_has_surveys(s),
     };
     const uint64_t ticket = paxos_survey(s->acceptor->core, &read, s->now);
     *condition = (struct shard_reply_condition){
@@ -93,9 +95,9 @@ void acceptor_catch_up_on_iteration(struct shard *s)
     if (c->aim.ns == 0) c->aim = c->wanted;
     all.arrived = c->aim;
     clamp_to_shard(s, &all.first, &all.last);
-    if (has_surveys(s) && paxos_may_survey(a->core))
+    if (acceptor_has_surveys(s) && paxos_may_survey(a->core))
         c->ticket = paxos_survey(a->core, &all, s->now);
-    else if (!has_surveys(s) && !shard_sweeps(s))
+    else if (!acceptor_has_surveys(s) && !shard_sweeps(s))
         c->sweep = shard_sweep(s, all.first, all.last);
 }
 
@@ -126,19 +128,19 @@ bool acceptor_flush_skips(struct shard *s, const struct shard_request *q,
     return true;
 }
 
-void acceptor_flush_bucket(struct shard *s, struct reply *reply)
+/* Adds the deletion of some keys of a hash slot to the current log entry, and returns
+ * their number. */
+static uint32_t clear_keys(struct shard *s, uint32_t bucket)
 {
     struct acceptor *a = s->acceptor;
-    struct key_place at = acceptor_place(a->bucket);
+    struct key_place at = acceptor_place(bucket);
     struct bytes key;
     struct item item;
+    uint32_t n = 0;
 
-    for (uint32_t n = 0; n < FLUSHED_PER_CALL; n++) {
-        if (!store_walk(s->store, at, 0, &at, &key, &item) ||
-            key_slot(key) != a->bucket) {
-            at = acceptor_place(a->bucket + 1);
-            break;
-        }
+    for (; n < FLUSHED_PER_ENTRY && store_walk(s->store, at, 0, &at, &key, &item) &&
+           key_slot(key) == bucket;
+         n++) {
         a->looks.len = 0;
         /* Copy the key, because the store's pointer is valid only until the next store
          * call. */
@@ -147,5 +149,40 @@ void acceptor_flush_bucket(struct shard *s, struct reply *reply)
                                        .flags = acceptor_clear_flags(item.type),
                                        .key = buf_bytes(&a->looks)});
     }
-    reply_int(reply, (int64_t)at.v);
+    return n;
+}
+
+void acceptor_flush_bucket(struct shard *s, struct reply *reply)
+{
+    const uint32_t bucket = s->acceptor->bucket;
+    const bool is_empty = clear_keys(s, bucket) < FLUSHED_PER_ENTRY;
+
+    reply_int(reply, (int64_t)acceptor_place(bucket + is_empty).v);
+}
+
+/* Each step of FLUSHALL costs round trips and disk syncs, so one step for each hash slot
+ * would take a minute. This function therefore starts to acquire the next slots that have
+ * keys, and empties those that it owns already. No reply waits for these writes. The step
+ * that later skips the empty slots confirms them with a survey. */
+void acceptor_flush_ahead(struct shard *s)
+{
+    struct acceptor *a = s->acceptor;
+    uint32_t bucket = a->bucket, keys = 0;
+    struct key_place at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t n = 0; n < AHEAD_SLOTS && keys < AHEAD_KEYS; n++) {
+        if (++bucket == PAXOS_BUCKETS || raft_may_propose(s->raft) != RAFT_PROPOSED ||
+            !store_walk(s->store, acceptor_place(bucket), 0, &at, &key, &item))
+            return;
+        bucket = key_slot(key);
+        if (!paxos_has(a->core, bucket)) {
+            (void)paxos_prefetch(a->core, bucket, s->now);
+            continue;
+        }
+        acceptor_begin_own(s, s->wall, bucket);
+        keys += clear_keys(s, bucket);
+        acceptor_end_own(s);
+    }
 }

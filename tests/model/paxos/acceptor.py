@@ -27,7 +27,8 @@ class Acceptor(Part):
         if message.kind == "READ":  # it changes no epoch
             return message.answer("SEEN", Ballot(self.bucket.ballot.round), self.sees(message.body))
         if message.kind == "SURVEY":
-            return message.answer("BALLOTS", self.bucket.ballot, self.previous)
+            reply = message.answer("BALLOTS", self.bucket.ballot, self.previous)
+            return reply._replace(epoch=self.epoch)
         if message.epoch > self.epoch:
             self.enters(message.epoch)
         if message.kind == "FETCH":

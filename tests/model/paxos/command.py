@@ -6,6 +6,7 @@
     EXPIRED x 5                           a server's clock has passed it: delete x if x still has it
     SCAN x                                as GET, but the other servers are not told the key
     SWEEP                                 nothing, but a majority must have the bucket
+    SWEEP EMPTY                           as SWEEP, but first a census: an empty bucket is skipped
 """
 from collections.abc import Iterable
 

@@ -8,7 +8,7 @@ from world import World
 def call(world: World, name: str, server: str, text: str) -> bool:
     if name in world.calls or server not in world.servers:
         return False
-    if text == "SWEEP":  # it belongs to a change of members
+    if text.startswith("SWEEP"):  # it belongs to a change of members
         if world.epoch % 2 == 0:
             return False
         hears_of(world, server, str(world.epoch))

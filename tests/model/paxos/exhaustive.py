@@ -36,6 +36,8 @@ PLANS = {
                      ("S at A: ADD x, EXPIRE x 5", *OWNER[1:], "A hears ACCEPT 1A.1",
                       "B hears ACCEPT 1A.1", "T at A: EXPIRE x 9", "A hears ACCEPT 1A.2")),
     "members": Plan(0, ("epoch 1 begins", "W at B: SWEEP"), OWNER, MEMBERS),
+    "census": Plan(0, (), (*OWNER, "epoch 1 begins", "A hears of epoch 1", "W at B: SWEEP EMPTY"),
+                   MEMBERS),
 }
 
 

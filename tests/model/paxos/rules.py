@@ -66,6 +66,9 @@ RULES = {
     "sweep writes": Rule("15, T11", "So they have when the sweep only reads."),
     "both sets": Rule("15, T11", "So they have when the sweep asks a majority of the new members"
                       " only."),
+    "census is empty": Rule("new", "The sweep skips a bucket that only its own server lacks."),
+    "census is fenced": Rule("new", "A member reports an empty bucket, and then accepts a write"
+                             " of the old members that the sweep has skipped."),
     "more than half": Rule("16, T12", "Two of four have a write, and the other two do not."),
     "new id": Rule("17, T13", "A server that has lost its disk counts as one that has never had a"
                    " write."),

@@ -24,7 +24,8 @@ def plan(draw: random.Random, members: tuple[str, ...]) -> tuple[str, ...]:
     lines = [f"{name} at {draw.choice(members[0])}: {call(draw)}"
              for name in "STUVX"[:draw.randint(2, 5)]]
     for epoch in range(1, draw.choice([1, 1, 2, len(members)]), 2):
-        lines += [f"epoch {epoch} begins", f"W{epoch} at {draw.choice(members[-1])}: SWEEP"]
+        sweep = draw.choice(["SWEEP", "SWEEP EMPTY"])
+        lines += [f"epoch {epoch} begins", f"W{epoch} at {draw.choice(members[-1])}: {sweep}"]
     return tuple(lines)
 
 

@@ -10,6 +10,8 @@ from command import evaluate
 from rules import Rules
 from state import Ballot, Bucket, Command, Item, Message, Replies, Round, majority
 
+CENSUS = Command("SWEEP", "EMPTY")
+
 
 class Request(NamedTuple):
     call: str
@@ -72,7 +74,7 @@ class Writer(Acceptor):
 
     def begins(self, request: Request) -> None:
         reads = {"GET"} if "expiry is agreed" in self.rules else {"GET", "EXPIRED"}
-        if request.commands[0].verb == "SCAN":
+        if request.commands[0].verb == "SCAN" or request.commands[0] == CENSUS:
             self.surveys += (Survey(request, self.epoch),)
             self.send("SURVEY", Ballot(), request.call)
         elif {command.verb for command in request.commands} <= reads:
@@ -279,10 +281,20 @@ class Writer(Acceptor):
     def on_ballots(self, message: Message) -> None:
         for survey in self.surveys:
             if survey.request.call == message.call and survey.epoch == self.epoch:
+                is_census = survey.request.commands[0] == CENSUS
+                if is_census and message.epoch != self.epoch and "census is fenced" in self.rules:
+                    continue
                 reply = message.source, message.base, message.body
                 now = survey._replace(replies=survey.replies | {reply})
                 self.surveys = tuple(now if other is survey else other for other in self.surveys)
-                self.judge(now)
+                (self.skip_if_empty if is_census else self.judge)(now)
+
+    def skip_if_empty(self, census: Survey) -> None:
+        """Ends a sweep if a majority has no write.  Otherwise the sweep tries again, and writes."""
+        empty = frozenset(name for name, ballot, _ in census.replies
+                          if ballot == Ballot() or "census is empty" not in self.rules)
+        if self.decided(census.epoch, empty):
+            self.answer(census.request.call, (), census.epoch)
 
     def judge(self, survey: Survey) -> None:
         """Replies from the local bucket if that is recent and chosen.

@@ -45,6 +45,8 @@ static bool value_text(const struct server *s, const struct setting *at,
         snprintf(out, VALUE_TEXT_MAX, "%s", at->text);
     } else if (at == &settings[SETTING_NAME]) {
         snprintf(out, VALUE_TEXT_MAX, "%s", s->identity.name);
+    } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+        output_limits_text(&s->config.limits.client_output_limits, out);
     } else if (number_of(s, at, &v)) {
         setting_text(at, v, out);
     } else {
@@ -126,6 +128,12 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
                            : "can't set immutable config");
         return false;
     }
+    if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+        struct output_limits unused = {0};
+        const char *error = output_limits_read(value, &unused);
+        if (error != NULL) refuse(r, name, error);
+        return error == NULL;
+    }
     if (setting_read(at, value, &v)) return true;
     setting_wanted(at, wanted);
     snprintf(why, sizeof why, "argument must be %s", wanted);
@@ -155,6 +163,9 @@ static void set(struct server *s, const struct bytes *pairs, uint32_t n, struct 
     for (uint32_t i = 0; i < n; i += 2) {
         const struct setting *at = setting_find(pairs[i]);
         uint64_t v;
+        if (at->kind == SETTING_IS_OUTPUT_LIMITS)
+            check(output_limits_read(pairs[i + 1],
+                                     &s->config.limits.client_output_limits) == NULL);
         if (!at->may_set || !setting_read(at, pairs[i + 1], &v)) continue;
         if (at == &settings[SETTING_MEMORY] || at->limit_bytes > 0)
             number_set(s, at, v);

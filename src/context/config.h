@@ -9,6 +9,7 @@
 #include "base/ids.h"
 #include "base/mem.h"
 #include "context/mutant.h"
+#include "context/output_limits.h"
 #include "store/disk/kv.h"
 #include "wal/wal.h"
 
@@ -24,6 +25,8 @@ enum {
 #define SERVER_SKEW_MAX_NS (24 * 3600 * SEC_NS)
 #define SERVER_REPLACE_MIN_NS SEC_NS
 #define SERVER_REPLACE_MAX_NS (366 * 24 * 3600 * SEC_NS)
+/* This bit marks the value of a setting as a percentage of --memory instead of a size. */
+#define SERVER_PERCENT (UINT64_C(1) << 63)
 
 struct server_limits {
     uint32_t clients_max; /* Maximum number of client connections. */
@@ -32,6 +35,10 @@ struct server_limits {
     /* The server stops reading from a client whose unsent replies exceed this many
      * bytes. */
     uint64_t client_output_pause_bytes;
+    struct output_limits client_output_limits;
+    /* The limit on the buffers of all clients together: a size, or SERVER_PERCENT plus a
+     * percentage. 0 means unlimited. */
+    uint64_t client_memory;
     uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
     /* A shard writes its memtable to the storage engine (a checkpoint) when the memtable

@@ -4,6 +4,7 @@ core_sources += files(
     'latency.c',
     'log_repeats.c',
     'out_of_space.c',
+    'output_limits.c',
     'setting.c',
     'tombstone.c',
 )

@@ -102,6 +102,18 @@ static bool read_micros(struct bytes text, uint64_t *out)
     return true;
 }
 
+/* Parses a percentage from "0%" to "100%". */
+static bool read_percent(struct bytes text, uint64_t *out)
+{
+    uint64_t percent;
+
+    if (text.len == 0 || text.at[text.len - 1] != '%') return false;
+    if (!read_count((struct bytes){text.at, text.len - 1}, &percent) || percent > 100)
+        return false;
+    *out = percent == 0 ? 0 : SERVER_PERCENT | percent;
+    return true;
+}
+
 bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
 {
     uint64_t v = 0;
@@ -112,10 +124,14 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_NAME:
     case SETTING_IS_PATH:
     case SETTING_IS_ENDPOINT:
+    case SETTING_IS_OUTPUT_LIMITS:
     case SETTING_IS_ENDPOINT_OR_OFF: return false;
     case SETTING_IS_EVENTS: return event_flags_read(text, out);
     case SETTING_IS_WORD:
     case SETTING_IS_SWITCH: return read_word(at, text, out);
+    case SETTING_IS_SHARE:
+        if (read_percent(text, out)) return true;
+        /* fall through */
     case SETTING_IS_SIZE:
         if (!parse_size(text, &v)) return false;
         break;
@@ -153,6 +169,8 @@ void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MA
         snprintf(out, SETTING_TEXT_MAX, "%s", word_of(at, v));
     else if (at->kind == SETTING_IS_EVENTS)
         event_flags_text(v, out);
+    else if (at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) != 0)
+        snprintf(out, SETTING_TEXT_MAX, "%u%%", (unsigned)(v & ~SERVER_PERCENT));
     else if (at->kind == SETTING_IS_MICROS)
         snprintf(out, SETTING_TEXT_MAX, "%lld",
                  v == UINT64_MAX ? -1LL : (long long)(v / 1000));
@@ -216,6 +234,11 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
     if (at->kind == SETTING_IS_EVENTS) {
         snprintf(out, SETTING_WANTED_MAX, "letters of A%s, such as KEA or Ex",
                  EVENT_LETTERS);
+        return;
+    }
+    if (at->kind == SETTING_IS_SHARE) {
+        snprintf(out, SETTING_WANTED_MAX,
+                 "a size such as 512mb, or a percentage up to 100%%");
         return;
     }
     setting_plain(at, at->least, least);

@@ -23,9 +23,12 @@ enum setting_kind {
     SETTING_IS_PATH,
     SETTING_IS_ENDPOINT,        /* An address of the form HOST:PORT. */
     SETTING_IS_ENDPOINT_OR_OFF, /* An address of the form HOST:PORT, or "off". */
+    SETTING_IS_OUTPUT_LIMITS,   /* A struct output_limits (output_limits.h). */
     /* The remaining kinds are stored as numbers. setting_read() parses them and
      * setting_text() formats them. */
     SETTING_IS_SIZE, /* A size, stored in bytes. */
+    /* A size, or a percentage of --memory such as "25%" (see SERVER_PERCENT). */
+    SETTING_IS_SHARE,
     SETTING_IS_TIME, /* A duration, stored in nanoseconds. */
     /* A duration that users write in microseconds without a unit. It is stored in
      * nanoseconds. -1 means never and is stored as UINT64_MAX. */

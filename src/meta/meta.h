@@ -88,6 +88,9 @@ enum {
     /* Feature level for reservations, hub shards and higher limits in cross-shard
      * transactions (shard/txn/txn.h), and for TXSIZE, TXFILTER and TXRESULT. */
     META_FEATURE_RESERVE = 4,
+    /* Feature level for forwarded requests that limit the size of their reply, and for
+     * the status FORWARD_DEFERRED (route/reply_flow.h). */
+    META_FEATURE_REPLY_LIMIT = 4,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

@@ -65,6 +65,7 @@ void config_default(struct config *c)
         .client = {"127.0.0.1", 6379},
         .memory_bytes = CONFIG_MEMORY_HALF,
         .log_level = LOG_INFO,
+        .client_output_limits = limits.client_output_limits,
     };
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
@@ -184,6 +185,17 @@ static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint 
                   (const char *)v.at);
 }
 
+static bool set_output_limits(const struct place *p, struct bytes v,
+                              struct output_limits *out, struct config_error *why)
+{
+    if (output_limits_read(v, out) == NULL) return true;
+    return refuse(
+        why,
+        "%s: %s must be one value with groups of CLASS HARD SOFT SECONDS, such as "
+        "'pubsub 64mb 16mb 60', not '%.*s'; the classes are normal, pubsub and replica",
+        p->where, p->setting->name, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+}
+
 static bool lacks_unit(struct bytes v)
 {
     return v.len > 0 && v.at[v.len - 1] >= '0' && v.at[v.len - 1] <= '9' &&
@@ -252,7 +264,9 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     case SETTING_IS_ENDPOINT_OR_OFF:
         c->http_off = bytes_equal_nocase(v, "off");
         return c->http_off || set_endpoint(p, v, field, why);
+    case SETTING_IS_OUTPUT_LIMITS: return set_output_limits(p, v, field, why);
     case SETTING_IS_SIZE:
+    case SETTING_IS_SHARE:
     case SETTING_IS_TIME:
     case SETTING_IS_MICROS:
     case SETTING_IS_COUNT:
@@ -276,6 +290,9 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
     } else if (at->kind == SETTING_IS_NAME || at->kind == SETTING_IS_PATH) {
         snprintf(out, out_bytes, "%s", (const char *)field);
         return;
+    } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+        static_assert(sizeof text >= OUTPUT_LIMITS_TEXT_MAX, "the limits must fit");
+        output_limits_text(field, text);
     } else if (at->kind == SETTING_IS_ENDPOINT_OR_OFF && c->http_off) {
         snprintf(text, sizeof text, "off");
     } else if (((const struct endpoint *)field)->host[0] != 0) {
@@ -286,6 +303,7 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
 
 void config_limits(const struct config *c, struct server_limits *out)
 {
+    out->client_output_limits = c->client_output_limits;
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
             setting_limit_set(&settings[id], out, number_in(c, id));

@@ -49,6 +49,8 @@ struct config {
     bool insecure, cross_shard, hang_up, redis_compatibility;
     uint64_t memory_bytes; /* Memory limit. 0 means unlimited. */
     uint64_t clients_max;
+    uint64_t client_memory;
+    struct output_limits client_output_limits;
     uint64_t request_timeout_ns, busy_timeout_ns;
     uint64_t wal_keep_bytes, transfer_bytes_per_s;
     uint64_t max_clock_skew_ns;

@@ -177,6 +177,11 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
         out[n++] = "yes";
         out[n++] = "No";
         break;
+    case SETTING_IS_OUTPUT_LIMITS:
+        out[n++] = "pubsub 64mb 16mb 60";
+        out[n++] = "normal 1gb 0 0 replica 0 0 0";
+        break;
+    case SETTING_IS_SHARE: out[n++] = "10%"; /* fall through */
     case SETTING_IS_SIZE:
     case SETTING_IS_TIME:
     case SETTING_IS_MICROS:

@@ -38,6 +38,7 @@ struct server_limits server_limits_default(void)
         .wal_keep_bytes = 128 << 20,
         .replace_after_ns = 600 * SEC_NS,
         .transfer_bytes_per_s = 64 << 20,
+        .multi_work_max = 4096,
         .max_clock_skew_ms = 500,
         .slow_ns = 10 * MS_NS,
         .slow_calls_max = 128,

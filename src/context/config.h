@@ -75,6 +75,9 @@ struct server_limits {
     uint64_t replace_after_ns;
     /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */
     uint64_t transfer_bytes_per_s;
+    /* Units of MODE multi replication work per event loop iteration
+     * (shard/multi/site_budget.h). */
+    uint32_t multi_work_max;
     uint64_t max_clock_skew_ms;
     /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
     uint64_t slow_ns;

@@ -33,6 +33,7 @@
 #include "context/latency.h"
 #include "context/log_repeats.h"
 #include "meta/meta.h"
+#include "shard/multi/site_budget.h"
 #include "shard/shard.h"
 
 struct server;
@@ -197,6 +198,7 @@ struct server {
     struct kv_reader *kv_reader;
     struct store_read_cache kept;
     struct shard_rate transfer_rate;
+    struct site_budget site_budget;
     struct shard_counts counts;
     struct notifications notifications;
     struct scripts *scripts; /* The script cache (script/cache.h). */

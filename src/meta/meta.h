@@ -91,6 +91,7 @@ enum {
     /* Feature level for forwarded requests that limit the size of their reply, and for
      * the status FORWARD_DEFERRED (route/reply_flow.h). */
     META_FEATURE_REPLY_LIMIT = 4,
+    META_FEATURE_WINDOW = 4, /* The WINDOW message: flow control in MODE multi. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

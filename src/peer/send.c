@@ -57,6 +57,13 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
     return &p->batch;
 }
 
+bool peer_is_congested(const struct server *s, struct server_id to)
+{
+    const struct peer *p = peer_find(s, to);
+
+    return p != NULL && p->way != NULL && p->way->out.len >= PEER_OUT_PAUSE_BYTES;
+}
+
 /* Moves the last message in p->batch, which begins at offset `start`, to the queue of
  * large messages that are sent in pieces. To avoid copying that message, the queue takes
  * over the buffer, and the smaller preceding messages are copied instead. */

@@ -1,5 +1,6 @@
 core_sources += files(
     'lost_disk.c',
+    'multi_budget.c',
     'recover.c',
     'role_log.c',
     'server.c',

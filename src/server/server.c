@@ -16,6 +16,7 @@
 #include "route/outage.h"
 #include "script/cache.h"
 #include "server/lifecycle.h"
+#include "server/multi_budget.h"
 #include "server/role_log.h"
 #include "txn/transact.h"
 
@@ -120,6 +121,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     clients_prepare(s);
     s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
+    multi_budget_begin(s);
     start_begin(s);
     clocks_load(s);
     return s;
@@ -495,6 +497,7 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
     /* Ignore the message if this server has no replica of the shard. */
     if (gs == NULL || gs->shard == NULL) return true;
     group_state_touch(s, gs);
+    multi_budget_check_log(s);
     return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room,
                       s->now);
 }
@@ -850,6 +853,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
          * pipelined after them. Running them now lets them share one log write with the
          * commands (such as LPUSH) that supplied the data in this iteration. */
         if (blocked_turn(s)) clients_go_on(s);
+        multi_budget_on_iteration(s);
         more = step_dirty_groups(s);
         /* Stepping the groups may have made the writes of blocked commands (such as
          * BLPOP) ready to be acknowledged. Reply to those clients. */
@@ -867,6 +871,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         struct wal_out wal;
         wal_end_iteration(s->wal, s->now, &wal);
         server_take_wal(s, &wal);
+        more = multi_budget_end_iteration(s) || more;
     }
     if (s->phase == PHASE_JOINING) start_join_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);

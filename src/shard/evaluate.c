@@ -26,7 +26,10 @@ enum {
 
 static enum shard_refusal may_serve(const struct shard *s)
 {
-    if (s->site != NULL && s->site->switches) return SHARD_NOT_READY;
+    if (s->site != NULL) {
+        if (s->site->switches) return SHARD_NOT_READY;
+        if (site_is_applying(s) && !s->config.bugs.unwaited) return SHARD_BUSY;
+    }
     if (s->ready) return SHARD_TAKEN;
 
     struct raft_info info;
@@ -279,6 +282,7 @@ void evaluation_close(struct shard *s)
 void evaluation_begin(struct shard *s, struct wall now)
 {
     evaluation_close(s);
+    if (s->site != NULL) site_finish_entry(s);
     s->next_index.v = raft_last(s->raft).v + 1;
     s->seen.v = s->saw.v = 0;
     s->proves = false;

@@ -238,6 +238,10 @@ static struct raft_event event_of(struct shard *s, enum raft_event_kind kind)
     /* Requests of this iteration may share a log entry that is not proposed yet. Propose
      * it first, because the event may append to the log. */
     evaluation_close(s);
+    /* A partly applied MODE multi entry has reserved the next log index. */
+    if (s->site != NULL &&
+        (kind == RAFT_CHANGE || kind == RAFT_EPOCH || kind == RAFT_DECREE))
+        site_finish_entry(s);
     return (struct raft_event){.kind = kind, .now = s->now};
 }
 

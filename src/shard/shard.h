@@ -220,6 +220,10 @@ struct site_bugs {
     bool hides_deletes;
     /* Bug: a collection removes tombstones before every replica has received them. */
     bool forgets_early;
+    /* Bug: a replica applies a whole backlog in one event loop iteration. */
+    bool unbudgeted;
+    /* Bug: a request completes a partly applied entry instead of waiting for it. */
+    bool unwaited;
 };
 
 /* Deliberate bugs in cross-shard transactions that the simulator enables to test its
@@ -257,6 +261,7 @@ static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
 struct shard_config {
     struct shard_rate *rate;     /* Snapshot rate limit; NULL if unlimited. */
     struct shard_counts *counts; /* Counters to update; may be NULL. */
+    struct site_budget *budget;  /* Shared by the server's MODE multi replicas. */
     /* Receives keyspace events and changed keys; may be NULL. */
     struct notifications *notifications;
     struct scripts *scripts; /* The server's script cache. */

@@ -302,6 +302,11 @@ void site_save(struct shard *s, struct buf *out);
 /* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
  * of the previous entry, such as whether that entry was local. */
 void site_begin(struct shard *s, struct wall now);
+/* Returns whether another replica's entry is only partly applied (multi/site_remote.c).
+ * Requests must wait until that entry is complete. */
+bool site_is_applying(const struct shard *s);
+/* Completes a partly applied entry immediately, regardless of the budget. */
+void site_finish_entry(struct shard *s);
 /* Marks the current log entry as local, so that it is not sent to the other MODE multi
  * replicas. */
 void site_stays_here(struct shard *s);

@@ -47,6 +47,7 @@ sim_sources = files(
     'workloads/publish_order.c',
     'workloads/ttl_extension.c',
     'workloads/locks.c',
+    'workloads/multi_backlog.c',
     'workloads/multi_collections.c',
     'workloads/multi_master.c',
     'workloads/open_loop.c',

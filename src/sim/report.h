@@ -126,6 +126,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(heard, "pub/sub messages received")                                             \
     MARK(copies, "backups completed")                                                    \
     MARK(copies_ended, "backups interrupted")                                            \
+    MARK(backlog, "times a server had buffered more than one window of entries")         \
+    MARK(split, "checks that found an entry applied in several steps")                   \
     MARK(stale, "reads rejected with STALE")                                             \
     MARK(ahead, "iterations in which a follower showed uncommitted writes")              \
     MARK(lagged, "histories with a stale read")                                          \

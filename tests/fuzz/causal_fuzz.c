@@ -99,7 +99,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         .seen_ns = 5 * MS_NS,
         .resend_ns = SEC_NS,
         .ahead_us_max = 1000000,
-        .aside_bytes_max = 4096,
         .flight_bytes_max = 4096,
         .message_bytes_max = 1024,
         .mark_entries = 2,

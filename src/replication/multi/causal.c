@@ -16,7 +16,9 @@ static struct causal *new_core(const struct causal_config *config)
     c->config = *config;
     c->mem = mem;
     c->vector = c->on_disk = c->before = c->grew = c->read = c->read_too = c->untold =
-        c->mark.vector = vector_new(mem);
+        c->aside_last = c->mark.vector = vector_new(mem);
+    c->aside = hmap_new(mem);
+    c->window = config->flight_bytes_max;
     c->writers = writers_new(mem);
     c->text = buf_new(mem);
     /* Each write is identified by a writer id and a sequence number. A new writer id is
@@ -65,16 +67,17 @@ static void free_peers(struct causal *c, struct causal_peer *peers, uint32_t n)
 
 void causal_free(struct causal *c)
 {
-    struct vector *vectors[] = {&c->vector, &c->on_disk,  &c->before, &c->grew,
-                                &c->read,   &c->read_too, &c->untold, &c->mark.vector};
+    struct vector *vectors[] = {&c->vector, &c->on_disk,     &c->before,
+                                &c->grew,   &c->read,        &c->read_too,
+                                &c->untold, &c->mark.vector, &c->aside_last};
 
+    causal_discard(c, (struct server_id){0});
+    hmap_free(&c->aside);
     for (uint32_t i = 0; i < sizeof vectors / sizeof *vectors; i++)
         vector_free(vectors[i]);
     for (uint32_t i = 0; i < c->n_spans; i++)
         vector_free(&c->spans[i].grew);
     mem_free(c->mem, c->spans, c->spans_cap * sizeof *c->spans);
-    causal_take_none(c);
-    mem_free(c->mem, c->aside, c->aside_cap * sizeof *c->aside);
     mem_free(c->mem, c->fresh, c->fresh_cap * sizeof *c->fresh);
     mem_free(c->mem, c->msgs, c->msgs_cap * sizeof *c->msgs);
     free_peers(c, c->peers, c->n_peers);
@@ -124,16 +127,25 @@ static void replace_peers(struct causal *c, const struct server_id *ids, uint32_
     c->n_peers = others;
 }
 
+/* Discards the buffered entries of the peers that are not among the `n` servers in `ids`.
+ * Entries from a removed replica must be ignored (M13 in tests/model/README.md). */
+static void discard_removed(struct causal *c, const struct server_id *ids, uint32_t n)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        bool stays = false;
+        for (uint32_t k = 0; k < n; k++)
+            stays = stays || ids[k].v == c->peers[i].id.v;
+        if (!stays) causal_discard(c, c->peers[i].id);
+    }
+}
+
 void causal_members(struct causal *c, uint64_t version, const struct server_id *ids,
                     uint32_t n, bool ready)
 {
     if (version < c->members || (version == c->members && ready == c->ready)) return;
     if (version > c->members) {
+        discard_removed(c, ids, n);
         replace_peers(c, ids, n);
-        /* Discard the received entries that are waiting for their causal dependencies.
-         * They may come from a replica that was just removed, and entries from such a
-         * replica must be ignored (M13 in tests/model/README.md). */
-        causal_take_none(c);
         c->asked = 0;
         c->helps = false;
     }
@@ -163,7 +175,14 @@ void causal_peer_lost(struct causal *c, struct server_id peer, struct instant no
     p->up = p->cut = false;
     p->cursor = CAUSAL_WAITS;
     p->asked_until.ns = 0;
-    memset(p->flight, 0, sizeof p->flight);
+    p->n_flights = 0;
+    p->window_said = 0;
+}
+
+void causal_window(struct causal *c, uint64_t bytes, bool announces)
+{
+    c->window = bytes;
+    c->announces = announces;
 }
 
 /* ---- local writes ---- */
@@ -176,8 +195,8 @@ void causal_peer_lost(struct causal *c, struct server_id peer, struct instant no
  * is missing here. Otherwise two writes would get the same sequence number. So every peer
  * must have reported a version vector without such a write. Every peer must also have the
  * same member list and know of every server's latest restart (causal_starts()). A peer
- * discards its buffer of undelivered entries on learning of a restart, so no such write
- * can be waiting in that buffer. */
+ * that learns of a restart discards the undelivered entries from the restarted server. Any
+ * other buffered entry is in its sender's version vector. */
 static bool may_keep_writer(const struct causal *c)
 {
     const uint64_t w = c->last_writer, n = vector_of(&c->vector, w);
@@ -322,15 +341,14 @@ static void watch(struct causal_lag *lag, const struct vector *has,
  * server can have thousands of shards, most of them idle. */
 static void free_idle_buffers(struct causal *c)
 {
-    if (c->n_msgs > 0 || c->n_fresh > 0 || c->n_aside > 0) return;
+    if (c->n_msgs > 0 || c->n_fresh > 0 || c->aside.count > 0) return;
     buf_free(&c->text);
     mem_free(c->mem, c->msgs, c->msgs_cap * sizeof *c->msgs);
     mem_free(c->mem, c->fresh, c->fresh_cap * sizeof *c->fresh);
-    mem_free(c->mem, c->aside, c->aside_cap * sizeof *c->aside);
+    hmap_free(&c->aside);
     c->msgs = NULL;
     c->fresh = NULL;
-    c->aside = NULL;
-    c->msgs_cap = c->fresh_cap = c->aside_cap = 0;
+    c->msgs_cap = c->fresh_cap = 0;
 }
 
 static void give(struct causal *c, struct causal_out *out)
@@ -345,6 +363,9 @@ static void give(struct causal *c, struct causal_out *out)
     out->wake.ns = c->wake == UINT64_MAX ? 0 : c->wake;
     out->progressed = c->progressed;
     out->early = c->early;
+    out->dropped = c->dropped;
+    out->repeated = c->repeated;
+    c->dropped = c->repeated = 0;
     c->progressed = false;
     c->early.v = 0;
 }
@@ -357,10 +378,12 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall wall
     c->wake = UINT64_MAX;
     c->text.len = 0;
     c->n_msgs = 0;
+    causal_arrived(c, &c->read);
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
         watch(&p->lacks, &c->on_disk, &p->vector, now);
-        watch(&p->brings, &p->vector, &c->vector, now);
+        watch(&p->brings, &p->vector, c->config.bug_asks_buffered ? &c->vector : &c->read,
+              now);
     }
     out->joined = causal_has_joined(c);
     out->settled = causal_settle(c, wall, forgets);

@@ -21,6 +21,7 @@
  *      causal_stamp()         ─┐                   ┌─► messages to other sites
  *      causal_logged()         │                   ├─► the take() callback
  *      causal_receive()        ├──► struct causal ─┼─► requests to read entries from disk
+ *      causal_deliver()        │                   │
  *      causal_durable()        │                   ├─► the causally stable point
  *      causal_end_iteration() ─┘                   └─► a request for a state transfer
  *
@@ -116,9 +117,8 @@ struct causal_config {
     /* An entry is rejected while its timestamp is more than this far ahead of the local
      * wall clock. */
     int64_t ahead_us_max;
-    /* Maximum bytes in the buffer for received entries that arrived before their causal
-     * dependencies. */
-    uint64_t aside_bytes_max;
+    /* Maximum bytes of unacknowledged entries for each peer. A peer can lower this limit
+     * by announcing a smaller window (causal_window()). */
     uint64_t flight_bytes_max;
     uint64_t message_bytes_max;
     /* To find a lagging peer's missing entries quickly, the core divides the log into
@@ -128,21 +128,25 @@ struct causal_config {
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
      * log and apply the entry, and call causal_logged(), before returning true. The
-     * callback may return false to decline the entry for now; the core then delivers the
-     * entry again later. Only causal_receive() calls this callback. */
+     * callback may return false to decline the entry for now; the core then buffers the
+     * entry until causal_deliver(). Only causal_receive() and causal_deliver() call this
+     * callback. */
     bool (*take)(void *ctx, const struct causal_entry *e);
     /* Looks up the durable entry at `index` in the local log, and sets out->payload and
      * out->block if the entry is in memory. The callback need not set out->stamp, the
      * decoded header, because the payload contains that header. */
     enum causal_at (*entry_at)(void *ctx, struct log_index index,
                                struct causal_entry *out);
+    /* Returns false while the connection to `peer` has too much unsent data to take more
+     * entries. May be NULL. */
+    bool (*may_send)(void *ctx, struct server_id peer);
     void *ctx;
 
     /* Mutants: each flag deliberately breaks one rule, so that the simulator can be shown
      * to detect the bug. All are false in production. */
     bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time,
         bug_settled_there, bug_settled_here, bug_settled_clocks, bug_same_members,
-        bug_same_start, bug_removed, bug_before_durable;
+        bug_same_start, bug_removed, bug_before_durable, bug_window, bug_asks_buffered;
 };
 
 struct causal;
@@ -208,6 +212,17 @@ void causal_log_begins(struct causal *c, struct log_index first);
  * buffer that contains `body`, or NULL. Returns false if the message is malformed. */
 MUST_USE bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
                              struct block *block, struct instant now, struct wall wall);
+/* Passes the buffered entries whose dependencies are satisfied to the take() callback. The
+ * caller must call this function when it can accept an entry that take() has declined. */
+void causal_deliver(struct causal *c);
+/* Discards the buffered entries that were received from the peer `from`, or from any peer
+ * if `from` is 0. The core requests them again later. */
+void causal_discard(struct causal *c, struct server_id from);
+/* Sets the window: the bytes of unacknowledged entries that each peer may send to this
+ * replica. The window limits the buffer for undelivered entries, and is initially
+ * flight_bytes_max. If `announces` is true, the core sends the window to the peers, which
+ * must then support feature level 4. */
+void causal_window(struct causal *c, uint64_t bytes, bool announces);
 /* Reports that the replica on server `peer` is connected. Entries are sent to that
  * replica once the two have exchanged version vectors (BEAT messages). */
 void causal_peer_up(struct causal *c, struct server_id peer, struct instant now);
@@ -254,6 +269,9 @@ struct causal_out {
     struct server_id cut;
     /* A replica whose clock is too far ahead for its entries to be accepted, or 0. */
     struct server_id early;
+    /* Number of received entries, since the last call, that found the buffer full
+     * (`dropped`) or that had been received before (`repeated`). */
+    uint64_t dropped, repeated;
 };
 /* Fills `out` with the messages and results of this event loop iteration. `out` is valid
  * until the next call to the core.
@@ -313,6 +331,8 @@ struct causal_site {
  * false if there is no such replica. */
 bool causal_site(const struct causal *c, uint32_t i, struct instant now,
                  struct causal_site *out);
+/* Returns the bytes of received entries that await delivery. */
+uint64_t causal_buffered(const struct causal *c);
 /* Returns a replica whose status message or entries this replica must receive before it
  * can remove more tombstones, or 0 if there is none. */
 struct server_id causal_waits_for(const struct causal *c);

@@ -18,8 +18,8 @@
  *      older entries, they add up to `on_disk`.
  *  N4  The log index from which a peer is sent entries (its send cursor) is not before
  *      the first entry of the log.
- *  N5  The received entries that await delivery (`aside`) are sorted by dot, unique, and
- *      within aside_bytes_max.
+ *  N5  Each received entry that awaits delivery (`aside`) is counted in the `aside_bytes`
+ *      of the peer that sent it, and is covered by `aside_last`.
  *  N6  `clock` never decreases. It is at least the time of `settled`, the point up to
  *      which tombstones can be removed, and of `mark`, the next such point.
  *  N7  The log index of `mark` is at least that of `settled`.
@@ -27,6 +27,7 @@
  *  N9  `peers` contains no duplicates and does not contain this replica. */
 #pragma once
 
+#include "base/hmap.h"
 #include "crdt/rows.h"
 #include "replication/multi/causal.h"
 
@@ -37,6 +38,20 @@ enum causal_kind {
     CAUSAL_SEEN,
     CAUSAL_ASK,
     CAUSAL_CUT,
+    CAUSAL_WINDOW,
+};
+
+enum {
+    /* An entry counts towards a window as its size plus this many bytes, which the
+     * receiver needs to buffer the entry. */
+    CAUSAL_ENTRY_COST = 128,
+    /* A replica buffers at most this many windows of one peer's entries. The second
+     * window is for entries that the peer sends again after a loss, and for entries that
+     * were sent before the window shrank. */
+    CAUSAL_ASIDE_WINDOWS = 2,
+    /* The entries in flight are tracked in this many batches. Each acknowledged batch
+     * frees its part of the window. */
+    CAUSAL_FLIGHTS = 8,
 };
 
 /* Tracks one write that a replica is missing, and since when, to measure replication lag.
@@ -101,9 +116,13 @@ struct causal_peer {
      * if not, why not. */
     enum causal_cursor cursor;
     struct log_index next;
-    /* The entries sent but not yet acknowledged, in two batches. New entries are added to
-     * the second batch while the first waits for its acknowledgement. */
-    struct causal_flight flight[2];
+    /* The batches of entries that were sent but not yet acknowledged, oldest first. */
+    struct causal_flight flight[CAUSAL_FLIGHTS];
+    uint32_t n_flights;
+    /* The window that the peer has announced, and the window that was last announced to
+     * the peer. Each is 0 if there was no announcement. */
+    uint64_t window, window_said;
+    uint64_t aside_bytes;   /* The cost of the peer's entries that await delivery. */
     struct instant lost_at; /* When to assume that the entries in flight were lost. */
     /* Until this time the peer also gets entries written by other replicas, because the
      * peer has requested missing entries (ASK). */
@@ -135,8 +154,11 @@ struct causal_span {
  * callback declined. */
 struct causal_aside {
     struct dot dot;
+    struct server_id from; /* The peer that sent the entry. */
     struct bytes payload;
-    struct block *block; /* The reference-counted buffer that holds the payload. */
+    /* The reference-counted buffer that holds a large payload. If NULL, the payload
+     * follows this struct in the same allocation. */
+    struct block *block;
 };
 
 /* The "stability mark": a clock value and log position up to which this replica wants to
@@ -205,11 +227,17 @@ struct causal {
     struct causal_peer *peers;
     uint32_t n_peers;
 
-    /* The received entries that cannot be applied yet, usually because they arrived
-     * before their causal dependencies. Sorted by write id. */
-    struct causal_aside *aside;
-    uint32_t n_aside, aside_cap;
-    uint64_t aside_bytes;
+    /* The received entries that await delivery: a map from a hash of the dot to a struct
+     * causal_aside. */
+    struct hmap aside;
+    /* For each writer, the highest dot since `aside` was last empty. */
+    struct vector aside_last;
+    /* The index in `aside_last` of the writer whose entry was delivered last. */
+    uint32_t aside_turn;
+    /* The arguments of the last causal_window(). */
+    uint64_t window;
+    bool announces;
+    uint64_t dropped, repeated; /* See struct causal_out. */
     /* Scratch vectors for decoding and encoding messages. */
     struct vector read, read_too;
     /* The index in `peers` of the peer that was last asked for missing entries (ASK). */
@@ -254,6 +282,12 @@ static inline bool causal_is_for(const struct causal *c, const struct causal_pee
                                  uint64_t writer)
 {
     return writer >> 32 == c->config.self.v || c->now.ns < p->asked_until.ns;
+}
+
+/* Returns how many bytes of a window the entry `payload` takes. */
+static inline uint64_t causal_cost(struct bytes payload)
+{
+    return payload.len + CAUSAL_ENTRY_COST;
 }
 
 /* Returns true if timestamp `time` is too far ahead of the wall clock to be accepted. */
@@ -318,8 +352,11 @@ bool causal_send_all(struct causal *c, struct causal_peer *p);
  * false if the message is malformed. */
 MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
                           struct block *block, struct wall wall);
-/* Discards all received entries that are still waiting for delivery. */
-void causal_take_none(struct causal *c);
+/* Sets `out` to the version vector of the entries that need not be requested. These are
+ * the logged entries, and all entries of a writer for which this replica itself causes
+ * the delay: the writer's next entry is buffered, or its last entry is not durable and
+ * therefore not acknowledged yet. */
+void causal_arrived(const struct causal *c, struct vector *out);
 
 /* ---- message.c ---- */
 /* Returns the sum of the random process ids (causal_config.start) of all replicas, as far
@@ -328,8 +365,8 @@ uint64_t causal_starts(const struct causal *c);
 /* Advances the replica's clock to the wall clock and returns the new value, in
  * microseconds. The result never decreases. */
 int64_t causal_clock(struct causal *c, struct wall wall);
-/* Queues the acknowledgements (SEEN), requests for missing entries (ASK) and status
- * messages (BEAT) that are due. If the missing entries are in no peer's log any more,
+/* Queues the acknowledgements (SEEN), requests for missing entries (ASK), windows and
+ * status messages (BEAT) that are due. If the missing entries are in no peer's log any more,
  * sets *cut to a peer whose checkpoint must be fetched instead. */
 void causal_tell(struct causal *c, struct wall wall, struct server_id *cut);
 

@@ -15,6 +15,8 @@
  *    SEEN     An acknowledgement: the changed part of the durable version vector.
  *    ASK      A request for missing entries of any writer: the durable version vector.
  *    CUT      No fields. The sender's log no longer has entries that the receiver needs.
+ *    WINDOW   varint: the bytes of unacknowledged entries that the receiver of this message
+ *             may send. Sent before each BEAT and after a change, from feature level 4.
  *
  * BEAT messages are not periodic. A site requests a BEAT from a peer after connecting,
  * when the peer has been missing an entry for beat_ns, or when causal stability needs
@@ -30,12 +32,34 @@ static uint64_t later(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
+/* ---- WINDOW ---- */
+
+static void say_window(struct causal *c, struct causal_peer *p)
+{
+    const size_t at = c->text.len;
+
+    if (!c->announces) return;
+    buf_put_u8(&c->text, CAUSAL_WINDOW);
+    buf_put_varint(&c->text, c->window);
+    causal_post(c, p, at, c->text.len - at, NULL);
+    p->window_said = c->window;
+}
+
+static bool on_window(struct causal_peer *p, struct cursor *in)
+{
+    uint64_t bytes;
+
+    if (!get_varint(in, &bytes) || bytes == 0 || cursor_left(in) > 0) return false;
+    p->window = bytes;
+    return true;
+}
+
 /* ---- BEAT ---- */
 
 /* Returns the sum of the random process ids of all replicas, as far as this replica knows
  * them. A server gets a new id at each start, so two replicas that compute the same sum
  * know about the same restarts. Both have then discarded the undelivered entries that
- * they received before those restarts; see on_peer_restart(). */
+ * they received from the earlier processes; see on_peer_restart(). */
 uint64_t causal_starts(const struct causal *c)
 {
     uint64_t sum = c->config.start;
@@ -87,6 +111,8 @@ static void say_beats(struct causal *c, struct wall wall)
         if (!p->up) continue;
         const bool asks = causal_due(c, beat_due(c, p));
         if (asks) p->beat_at.ns = c->now.ns + c->config.beat_ns;
+        /* A peer sends entries only after a BEAT, and so always knows the window. */
+        if (asks || p->answer || p->window_said != c->window) say_window(c, p);
         if (asks || p->answer) say_beat(c, p, wall, asks);
         p->answer = false;
     }
@@ -111,7 +137,7 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
 /* Handles a restart of peer `p`, whose new process has the id `start`. The peer may have
  * lost entries that it had reported, for example by a restore from backup. Our copy of
  * its version vector and the pending attempt to remove tombstones (c->mark) are therefore
- * reset, so that we do not wait forever for those entries. Received entries that await
+ * reset, so that we do not wait forever for those entries. The peer's entries that await
  * delivery are discarded too, so that an entry which the peer has lost cannot be applied
  * here later (M13 in tests/model/README.md). Every peer then gets a status message
  * (BEAT), which shows that we know of the restart. */
@@ -121,7 +147,7 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t st
     p->vector.n = p->more.n = 0;
     p->cut = false;
     p->cursor = CAUSAL_WAITS;
-    causal_take_none(c);
+    causal_discard(c, p->id);
     if (!c->config.bug_same_start) c->mark.is_set = false;
     for (uint32_t i = 0; i < c->n_peers; i++)
         c->peers[i].answer = true;
@@ -269,7 +295,8 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
 
     c->now = now;
     c->stamped.n = 0;
-    if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_CUT) return false;
+    if (!get_u8(&in, &kind) || kind < CAUSAL_ENTRIES || kind > CAUSAL_WINDOW)
+        return false;
     /* If the sender is not a member, ignore its message. Its entries could be older than
      * tombstones that have already been removed, and would then bring back deleted keys
      * (M13 in tests/model/README.md). */
@@ -284,6 +311,7 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
     case CAUSAL_ASK:
         return get_vector(c, &in) && on_vector(c, p) && causal_send_all(c, p);
     case CAUSAL_CUT: return cursor_left(&in) == 0 && on_cut(c, p);
+    case CAUSAL_WINDOW: return on_window(p, &in);
     }
     return false;
 }

@@ -2,14 +2,15 @@
 /* Receives entries from the other replicas (sites) of a MODE multi shard and delivers
  * them in causal order.
  *
- * An entry that arrives before its dependencies is buffered (in `aside`) and retried
- * after each ENTRIES message. If the buffer is full, the entry is dropped. This replica
- * later notices that the entry is missing and requests the entry with an ASK message. */
+ * An entry is buffered (in `aside`) if it arrives before its dependencies, or if the
+ * caller declines it for lack of time or memory. Each peer may have one window of
+ * unacknowledged entries in flight (send.c), and a buffered entry is unacknowledged. A
+ * slow replica therefore slows its senders down, and the buffer does not overflow.
+ *
+ * A peer below feature level 4 ignores the window, so its entries may find the buffer
+ * full and are then dropped. This replica later notices that they are missing and
+ * requests them with an ASK message. */
 #include "replication/multi/causal_state.h"
-
-/* Each received entry that awaits delivery counts as its payload size plus this many
- * bytes towards the buffer's limit, aside_bytes_max. */
-enum { ASIDE_COST = 256 };
 
 /* Returns true if the entry with header `s` can be delivered: all earlier entries with
  * the same writer id, and all the entry's causal dependencies, have been delivered (M4 in
@@ -33,98 +34,128 @@ static bool take(struct causal *c, const struct causal_entry *e)
 
 /* ---- the buffer of undelivered entries ---- */
 
-static struct block *large_block(struct bytes payload, struct block *block)
+/* Returns the key of an entry in c->aside. If two entries get the same key, the second
+ * one is dropped and later requested again. */
+static uint64_t key_of(struct dot dot)
 {
-    return payload.len >= BLOCK_BYTES_MIN ? block : NULL;
+    return dot.writer * UINT64_C(0x9e3779b97f4a7c15) + dot.n;
 }
 
-/* Returns the position of the entry with id `dot` in the sorted buffer of undelivered
- * entries, or the insertion point if the entry is absent. */
-static uint32_t place_of(const struct causal *c, struct dot dot)
+static struct causal_aside *find_aside(const struct causal *c, struct dot dot)
 {
-    uint32_t from = 0, to = c->n_aside;
+    struct causal_aside *a = hmap_find(&c->aside, key_of(dot));
 
-    while (from < to) {
-        const uint32_t middle = from + (to - from) / 2;
-        if (dot_order(c->aside[middle].dot, dot) < 0)
-            from = middle + 1;
-        else
-            to = middle;
+    return a != NULL && dot_equal(a->dot, dot) ? a : NULL;
+}
+
+/* Returns the buffered entry that directly follows the writer's last logged entry, or
+ * NULL. */
+static struct causal_aside *next_of(const struct causal *c, uint64_t writer)
+{
+    return find_aside(c, (struct dot){writer, vector_of(&c->vector, writer) + 1});
+}
+
+static size_t aside_size(struct bytes payload, const struct block *block)
+{
+    return sizeof(struct causal_aside) + (block != NULL ? 0 : payload.len);
+}
+
+static bool is_full(const struct causal *c, const struct causal_peer *p)
+{
+    return p->aside_bytes >= CAUSAL_ASIDE_WINDOWS * c->window;
+}
+
+static void put_aside(struct causal *c, struct causal_peer *p,
+                      const struct causal_entry *e)
+{
+    const uint64_t key = key_of(e->stamp.dot);
+
+    /* The buffered entries may be waiting for this one, so they must give way. */
+    if (is_full(c, p) && may_come(c, &e->stamp)) causal_discard(c, p->id);
+    if (is_full(c, p) || hmap_find(&c->aside, key) != NULL) {
+        c->dropped++;
+        return;
     }
-    return from;
+    struct causal_aside *a = mem_alloc(c->mem, aside_size(e->payload, e->block));
+    *a = (struct causal_aside){e->stamp.dot, p->id, e->payload, block_ref(e->block)};
+    if (e->block == NULL) a->payload.at = memcpy(a + 1, e->payload.at, e->payload.len);
+    hmap_put(&c->aside, key, a);
+    vector_raise(&c->aside_last, a->dot);
+    p->aside_bytes += causal_cost(a->payload);
 }
 
-static void put_aside(struct causal *c, const struct causal_entry *e)
+static void drop(struct causal *c, struct causal_aside *a)
 {
-    const uint32_t i = place_of(c, e->stamp.dot);
-    const uint64_t cost = e->payload.len + ASIDE_COST;
+    struct block *block = a->block;
 
-    if (i < c->n_aside && dot_order(c->aside[i].dot, e->stamp.dot) == 0) return;
-    if (c->aside_bytes + cost > c->config.aside_bytes_max) return;
+    causal_peer_find(c, a->from)->aside_bytes -= causal_cost(a->payload);
+    hmap_remove(&c->aside, key_of(a->dot));
+    mem_free(c->mem, a, aside_size(a->payload, block));
+    block_unref(block);
+    if (c->aside.count == 0) c->aside_last.n = 0;
+}
 
-    struct bytes payload = e->payload;
-    struct block *block = block_ref(e->block);
-    if (block == NULL) {
-        struct buf copy = buf_new(c->mem);
-        buf_put(&copy, payload.at, payload.len);
-        block = block_take(&copy);
-        payload = buf_bytes(&block->bytes);
+void causal_discard(struct causal *c, struct server_id from)
+{
+    struct buf found = buf_new(c->mem);
+    struct causal_aside *a;
+    uint64_t at = 0, key;
+    void *value;
+
+    /* Collect the entries first, because the map must not change during an iteration. */
+    while (hmap_next(&c->aside, &at, &key, &value)) {
+        a = value;
+        if (from.v == 0 || a->from.v == from.v) buf_put(&found, &value, sizeof value);
     }
-    c->aside = rows_open(c->mem, c->aside, &c->n_aside, &c->aside_cap, i,
-                         sizeof *c->aside);
-    c->aside[i] = (struct causal_aside){e->stamp.dot, payload, block};
-    c->aside_bytes += cost;
-}
-
-static void drop(struct causal *c, uint32_t from, uint32_t to)
-{
-    if (from == to) return;
-    for (uint32_t i = from; i < to; i++) {
-        c->aside_bytes -= c->aside[i].payload.len + ASIDE_COST;
-        block_unref(c->aside[i].block);
+    for (size_t i = 0; i < found.len; i += sizeof value) {
+        memcpy(&value, found.at + i, sizeof value);
+        drop(c, value);
     }
-    memmove(&c->aside[from], &c->aside[to], (c->n_aside - to) * sizeof *c->aside);
-    c->n_aside -= to - from;
+    buf_free(&found);
 }
 
-void causal_take_none(struct causal *c)
+/* Delivers the writer's next entry if that entry is buffered and can be delivered. */
+static bool deliver_next(struct causal *c, uint64_t writer)
 {
-    drop(c, 0, c->n_aside);
-}
+    struct causal_aside *a = next_of(c, writer);
 
-/* Tries to deliver a buffered entry. Returns true if the entry was delivered, now or
- * earlier, and can leave the buffer. */
-static bool try_again(struct causal *c, const struct causal_aside *a)
-{
-    struct causal_entry e = {.payload = a->payload,
-                             .block = large_block(a->payload, a->block)};
-
-    if (vector_sees(&c->vector, a->dot)) return true;
+    if (a == NULL) return false;
+    struct causal_entry e = {.payload = a->payload, .block = a->block};
     const bool is_whole = causal_read_stamp(a->payload, &c->read, &e.stamp);
     check(is_whole);
-    return take(c, &e);
+    if (!take(c, &e)) return false;
+    drop(c, a);
+    return true;
 }
 
-/* Delivers buffered entries until no more can be delivered. The buffer is sorted by
- * writer id and sequence number, and entries with the same writer id must be delivered in
- * order. So when an entry cannot be delivered, the loop skips to the next writer id. */
-static void take_aside(struct causal *c)
+/* The writers take turns, and each call starts after the writer of the last delivered
+ * entry. One writer's backlog therefore does not hold back the other writers. */
+void causal_deliver(struct causal *c)
 {
-    bool again = c->n_aside > 0;
+    uint32_t i = c->aside_turn;
 
-    while (again) {
-        again = false;
-        for (uint32_t i = 0; i < c->n_aside;) {
-            const uint64_t writer = c->aside[i].dot.writer;
-            uint32_t k = i;
-            while (k < c->n_aside && c->aside[k].dot.writer == writer &&
-                   try_again(c, &c->aside[k]))
-                k++;
-            again = again || k > i;
-            drop(c, i, k);
-            i = place_of(c, (struct dot){writer, UINT64_MAX});
+    c->stamped.n = 0;
+    for (uint32_t in_vain = 0; in_vain < c->aside_last.n; in_vain++) {
+        i = (i + 1) % c->aside_last.n;
+        while (deliver_next(c, c->aside_last.at[i].writer)) {
+            c->aside_turn = i;
+            if (c->aside_last.n == 0) return;
+            i = (i + 1) % c->aside_last.n;
+            in_vain = 0;
         }
     }
+}
+
+void causal_arrived(const struct causal *c, struct vector *out)
+{
+    out->n = 0;
+    vector_join(out, &c->vector);
+    for (uint32_t i = 0; i < c->aside_last.n; i++)
+        if (next_of(c, c->aside_last.at[i].writer) != NULL)
+            vector_raise(out, (struct dot){c->aside_last.at[i].writer, UINT64_MAX});
+    for (uint32_t i = 0; i < c->vector.n; i++)
+        if (!vector_sees(&c->on_disk, c->vector.at[i]))
+            vector_raise(out, (struct dot){c->vector.at[i].writer, UINT64_MAX});
 }
 
 /* ---- handling an ENTRIES message ---- */
@@ -154,6 +185,11 @@ static void on_entry(struct causal *c, struct causal_peer *p,
          * have missed the first acknowledgement. */
         vector_raise(&c->untold,
                      (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
+        c->repeated++;
+        return;
+    }
+    if (find_aside(c, dot) != NULL) {
+        c->repeated++;
         return;
     }
     /* Only this process writes under the id c->writer, and has logged all of its own
@@ -164,10 +200,14 @@ static void on_entry(struct causal *c, struct causal_peer *p,
         c->early.v = server;
         return;
     }
-    if (!take(c, e))
-        put_aside(c, e);
-    else if (p != NULL && p == &c->peers[c->asked] && server != p->id.v)
-        on_help(c);
+    const bool taken = take(c, e);
+    if (p == NULL) return;
+    if (p == &c->peers[c->asked] && server != p->id.v) on_help(c);
+    if (taken) return;
+    put_aside(c, p, e);
+    /* The sender also has the entry's dependencies, and can be asked for them. */
+    for (uint32_t i = 0; i < e->stamp.n_grew; i++)
+        vector_raise(&p->vector, e->stamp.grew[i]);
 }
 
 bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
@@ -179,9 +219,9 @@ bool causal_take(struct causal *c, struct causal_peer *p, struct cursor *in,
         if (!get_blob(in, &e.payload) ||
             !causal_read_stamp(e.payload, &c->read, &e.stamp))
             return false;
-        e.block = large_block(e.payload, block);
+        e.block = e.payload.len >= BLOCK_BYTES_MIN ? block : NULL;
         on_entry(c, p, &e, wall);
     }
-    take_aside(c);
+    causal_deliver(c);
     return true;
 }

@@ -4,7 +4,11 @@
  * Each peer has a cursor in the local log, which is initially computed from the peer's
  * version vector. Usually all cursors are at the same entry, so one encoded message
  * serves all peers. The sender has no retransmission timer. A peer that misses an entry
- * notices the gap in the version vectors and requests the entry with an ASK message. */
+ * notices the gap in the version vectors and requests the entry with an ASK message.
+ *
+ * Flow control: a peer announces a window, and acknowledges entries once they are applied
+ * and durable. An entry is sent only while the unacknowledged entries are smaller than the
+ * window. The last entry may exceed the window, so an entry of any size can be sent. */
 #include "replication/multi/causal_state.h"
 
 enum {
@@ -16,6 +20,7 @@ enum {
 };
 
 #define ASKED_NS (3 * SEC_NS)
+#define CONGESTED_NS (2 * MS_NS)
 
 /* One ENTRIES message, built from the log entries from index `from` to just before
  * `next`. */
@@ -27,7 +32,8 @@ struct parcel {
     /* The ids of the message's first and last entry. Their sequence numbers are 0 if the
      * message is empty. */
     struct dot first, last;
-    uint64_t bytes;
+    /* The total size of the entries, and the part of a window that they take. */
+    uint64_t bytes, cost;
     /* True if other peers can be sent the same encoded message. Such a peer must meet
      * three conditions: its next entry to send is at index `from`, it is missing the
      * entry `first`, and it has not asked us to relay other replicas' entries (ASK). */
@@ -38,7 +44,26 @@ struct parcel {
 
 static uint64_t in_flight(const struct causal_peer *p)
 {
-    return p->flight[0].bytes + p->flight[1].bytes;
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < p->n_flights; i++)
+        bytes += p->flight[i].bytes;
+    return bytes;
+}
+
+static uint64_t window_of(const struct causal *c, const struct causal_peer *p)
+{
+    const uint64_t most = c->config.flight_bytes_max;
+
+    return p->window == 0 || p->window > most || c->config.bug_window ? most : p->window;
+}
+
+/* Returns how many more bytes fit into the window of peer `p`. */
+static uint64_t window_left(const struct causal *c, const struct causal_peer *p)
+{
+    const uint64_t window = window_of(c, p), used = in_flight(p);
+
+    return used < window ? window - used : 0;
 }
 
 static void wait_for_it(const struct causal *c, struct causal_peer *p)
@@ -46,22 +71,28 @@ static void wait_for_it(const struct causal *c, struct causal_peer *p)
     p->lost_at.ns = c->now.ns + in_flight(p) * LOST_NS_PER_BYTE;
 }
 
+/* Counts `parcel` as in flight. The oldest batch never grows, because its acknowledgement
+ * could otherwise be postponed indefinitely. */
 static void fly(const struct causal *c, struct causal_peer *p,
                 const struct parcel *parcel)
 {
-    struct causal_flight *f = &p->flight[p->flight[0].bytes > 0];
+    const uint32_t n = p->n_flights;
 
+    if (n < 2 || (n < CAUSAL_FLIGHTS &&
+                  p->flight[n - 1].bytes >= window_of(c, p) / CAUSAL_FLIGHTS))
+        p->flight[p->n_flights++].bytes = 0;
+    struct causal_flight *f = &p->flight[p->n_flights - 1];
     f->last = parcel->last;
-    f->bytes += parcel->bytes;
+    f->bytes += parcel->cost;
     p->bytes_sent += parcel->bytes;
     wait_for_it(c, p);
 }
 
 void causal_send_heard(struct causal *c, struct causal_peer *p)
 {
-    while (in_flight(p) > 0 && vector_sees(&p->vector, p->flight[0].last)) {
-        p->flight[0] = p->flight[1];
-        p->flight[1] = (struct causal_flight){0};
+    while (p->n_flights > 0 && vector_sees(&p->vector, p->flight[0].last)) {
+        p->n_flights--;
+        memmove(p->flight, p->flight + 1, p->n_flights * sizeof *p->flight);
         wait_for_it(c, p);
     }
 }
@@ -88,7 +119,7 @@ bool causal_send_all(struct causal *c, struct causal_peer *p)
 static bool find_place(struct causal *c, struct causal_peer *p)
 {
     if (in_flight(p) > 0 && !causal_due(c, p->lost_at.ns)) return false;
-    memset(p->flight, 0, sizeof p->flight);
+    p->n_flights = 0;
 
     bool cut = causal_lacks(c, p, &c->before);
     if (cut && p->cursor == CAUSAL_LOST) {
@@ -122,12 +153,14 @@ static bool add(struct causal *c, const struct causal_peer *p, struct parcel *pa
         return true;
     }
     if (parcel->last.n > 0 &&
-        parcel->bytes + e->payload.len > c->config.message_bytes_max)
+        (parcel->cost >= window_left(c, p) ||
+         parcel->cost + causal_cost(e->payload) > c->config.message_bytes_max))
         return false;
     if (parcel->last.n == 0) parcel->first = dot;
     if (dot.writer != parcel->first.writer) parcel->is_plain = false;
     parcel->last = dot;
     parcel->bytes += e->payload.len;
+    parcel->cost += causal_cost(e->payload);
     if (e->block == NULL || e->payload.len < BLOCK_BYTES_MIN) {
         buf_put_blob(&c->text, e->payload);
         return true;
@@ -186,7 +219,7 @@ static bool suits(const struct causal *c, const struct causal_peer *p,
                   const struct parcel *parcel)
 {
     return parcel->is_plain && parcel->from.v == p->next.v &&
-           c->now.ns >= p->asked_until.ns &&
+           c->now.ns >= p->asked_until.ns && parcel->cost <= window_left(c, p) &&
            (parcel->first.n == 0 || !vector_sees(&p->vector, parcel->first));
 }
 
@@ -210,6 +243,17 @@ static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parc
     fly(c, p, parcel);
 }
 
+/* Returns true if entries are waiting for peer `p` but the connection cannot take them.
+ * No event reports the end of that state, so this function requests a wakeup. */
+static bool is_congested(struct causal *c, const struct causal_peer *p)
+{
+    if (p->next.v > c->durable.v || c->config.may_send == NULL ||
+        c->config.may_send(c->config.ctx, p->id))
+        return false;
+    causal_due(c, c->now.ns + CONGESTED_NS);
+    return true;
+}
+
 void causal_send(struct causal *c)
 {
     struct parcel parcel = {0};
@@ -219,6 +263,6 @@ void causal_send(struct causal *c)
         struct causal_peer *p = &c->peers[i];
         if (!p->up || p->cursor == CAUSAL_WAITS) continue;
         if (p->cursor != CAUSAL_SET && !find_place(c, p)) continue;
-        if (in_flight(p) < c->config.flight_bytes_max) send_to(c, p, &parcel);
+        if (window_left(c, p) > 0 && !is_congested(c, p)) send_to(c, p, &parcel);
     }
 }

@@ -74,6 +74,15 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
     return true;
 }
 
+uint64_t causal_buffered(const struct causal *c)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        bytes += c->peers[i].aside_bytes;
+    return bytes;
+}
+
 struct server_id causal_waits_for(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {
@@ -115,13 +124,20 @@ static void verify_log(const struct causal *c)
     vector_free(&spans);
 }
 
-/* Checks that the received entries that await delivery are sorted by write id, unique,
- * and within their size limit (N5 in causal_state.h). */
+/* Checks the accounting of the received entries that await delivery (N5 in
+ * causal_state.h). */
 static void verify_aside(const struct causal *c)
 {
-    for (uint32_t i = 1; i < c->n_aside; i++)
-        check(dot_order(c->aside[i - 1].dot, c->aside[i].dot) < 0);
-    check(c->aside_bytes <= c->config.aside_bytes_max);
+    uint64_t at = 0, key, bytes = 0;
+    void *value;
+
+    while (hmap_next(&c->aside, &at, &key, &value)) {
+        const struct causal_aside *a = value;
+        check(causal_peer_find(c, a->from) != NULL);
+        check(vector_sees(&c->aside_last, a->dot));
+        bytes += causal_cost(a->payload);
+    }
+    check(bytes == causal_buffered(c));
 }
 
 static void verify_peers(const struct causal *c)
@@ -132,7 +148,7 @@ static void verify_peers(const struct causal *c)
          * causal_state.h). */
         check(p->cursor != CAUSAL_SET || p->next.v >= c->first.v);
         /* Only a connected peer has entries in flight (N8 in causal_state.h). */
-        check(p->up || p->flight[0].bytes + p->flight[1].bytes == 0);
+        check(p->up || p->n_flights == 0);
         /* The peers do not include this replica, and no peer is listed twice (N9 in
          * causal_state.h). */
         check(p->id.v != c->config.self.v);

@@ -14,12 +14,25 @@ enum {
      * yet. The replica cannot serve before that. */
     TIME_KNOWN_MS = 100,
     BACK_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
+    BACK_KEPT_MS = 1000, /* Entries from the WAL are freed if unused for this long. */
+    /* An entry of tombstone removals costs FORGET_UNITS of work (site_budget.h), plus one
+     * unit for each FORGET_UNIT_BYTES of the entry. */
+    FORGET_UNITS = 16,
+    FORGET_UNIT_BYTES = 32,
 };
 
 /* ---- creation, saving and configuration ---- */
 
 static enum causal_at entry_at(void *ctx, struct log_index index,
                                struct causal_entry *out);
+
+static bool may_send(void *ctx, struct server_id peer)
+{
+    const struct shard *s = ctx;
+    const struct site_budget *b = s->config.budget;
+
+    return b->may_send == NULL || b->may_send(b->ctx, peer);
+}
 
 struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base)
 {
@@ -29,6 +42,7 @@ struct causal *site_core(struct shard *s, struct bytes saved, struct log_index b
     config.self = s->config.self;
     config.take = site_take;
     config.entry_at = entry_at;
+    config.may_send = may_send;
     config.ctx = s;
     return causal_new(&config, saved, base);
 }
@@ -73,11 +87,25 @@ static void back_free(struct site *site, struct mem *mem)
     b->n = b->cap = 0;
 }
 
+/* Returns the number of other replicas in the list of replicas. */
+static uint32_t count_peers(const struct shard *s)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < s->site->n_ids; i++)
+        n += s->site->ids[i].v != s->config.self.v;
+    return n;
+}
+
 void site_free(struct shard *s)
 {
     struct site *site = s->site;
 
     if (site == NULL) return;
+    site_budget_leave(s);
+    s->config.budget->n_links -= count_peers(s);
+    s->config.budget->buffered -= site->remote.buffered;
+    site_remote_free(s);
     causal_free(site->causal);
     site_state_free(s);
     site_conflicts_free(s);
@@ -213,10 +241,12 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
 {
     struct site *site = s->site;
 
+    s->config.budget->n_links -= count_peers(s);
     site->list = version;
     site->n_ids = n;
     check(n <= CAUSAL_SITES_MAX);
-    memcpy(site->ids, ids, n * sizeof *ids);
+    memmove(site->ids, ids, n * sizeof *ids);
+    s->config.budget->n_links += count_peers(s);
     /* Add 1, because causal_members() reserves version 0 for "no list yet". */
     causal_members(site->causal, version + 1, ids, n, site->ready);
 }
@@ -259,13 +289,13 @@ void site_log_ends(struct shard *s)
 
 /* Gets an entry from the last WAL read. Those entries stay in memory until the next
  * read. */
-static bool read_back(const struct site *site, struct log_index index,
-                      struct raft_entry *out)
+static bool read_back(struct shard *s, struct log_index index, struct raft_entry *out)
 {
-    const struct site_back *b = &site->back;
+    struct site_back *b = &s->site->back;
 
     if (index.v < b->from.v || index.v - b->from.v >= b->n) return false;
     *out = b->entries[index.v - b->from.v];
+    b->used = s->now;
     return true;
 }
 
@@ -281,6 +311,7 @@ void site_loaded(struct shard *s, const struct wal_read_done *done)
     buf_reserve(&b->bytes, bytes);
     b->entries = mem_alloc(s->config.mem, n * sizeof *b->entries);
     b->cap = n;
+    b->used = s->now;
     for (uint32_t i = 0; i < n; i++) {
         struct raft_entry e;
         if (!shard_entry(&done->records[i], &e)) break;
@@ -297,15 +328,19 @@ void site_loaded(struct shard *s, const struct wal_read_done *done)
 
 bool site_entry(struct shard *s, struct log_index index, struct raft_entry *out)
 {
-    return raft_entry_at(s->raft, index, out) || read_back(s->site, index, out);
+    return raft_entry_at(s->raft, index, out) || read_back(s, index, out);
 }
 
 void site_load_log(struct shard *s, struct log_index from, struct shard_out *out)
 {
+    /* The window is this replica's share of the server's memory. */
+    const uint64_t window = s->config.budget->window;
+
     /* Only one read from the WAL runs at a time. The caller asks again later. */
     if (s->site->loading) return;
     s->site->loading = out->load_wanted = true;
-    out->load = (struct raft_load){from, raft_last(s->raft), BACK_BYTES_MAX};
+    out->load = (struct raft_load){from, raft_last(s->raft),
+                                   window < BACK_BYTES_MAX ? window : BACK_BYTES_MAX};
 }
 
 static enum causal_at entry_at(void *ctx, struct log_index index,
@@ -359,6 +394,7 @@ struct shard_position shard_session(struct shard *s)
 {
     struct shard_reply_condition condition;
 
+    if (s->site != NULL) site_finish_entry(s);
     if (s->site == NULL || !site_may_log(s)) return (struct shard_position){0};
     evaluation_begin(s, s->wall);
     causal_stamp(s->site->causal, s->wall, &s->site->stamp);
@@ -400,6 +436,21 @@ bool shard_told(struct shard *s, struct log_index index)
 
 /* ---- tombstone removal ---- */
 
+static bool may_forget(const struct shard *s)
+{
+    return s->config.budget->cleaned < s->config.budget->work_max;
+}
+
+/* Logs the current entry of tombstone removals, and charges it to the budget. */
+static void end_forget(struct shard *s)
+{
+    struct shard_reply_condition condition;
+
+    if (s->entry.len > 0)
+        s->config.budget->cleaned += FORGET_UNITS + s->entry.len / FORGET_UNIT_BYTES;
+    evaluation_end(s, READ_ANY, &condition);
+}
+
 /* Cleans up the next string key that has tombstones or expired versions from before
  * `before_ms`. Removes them, provided that every replica has received the key's last
  * change (log index at most `seen`). Returns true if the caller should continue with
@@ -432,7 +483,6 @@ static bool forget_next(struct shard *s, int64_t before_ms, struct log_index see
 static bool forget_crdt_collection(struct shard *s, struct wall now,
                                    struct settled settled, uint32_t *steps)
 {
-    struct shard_reply_condition condition;
     struct bytes key;
     struct item item;
 
@@ -442,7 +492,9 @@ static bool forget_crdt_collection(struct shard *s, struct wall now,
         return false;
     evaluation_begin(s, now);
     const bool any = site_collection_forget(s, key, settled);
-    evaluation_end(s, READ_ANY, &condition);
+    /* A search for elements to remove is work, even if it logs nothing. */
+    if (any) s->config.budget->cleaned += FORGET_UNITS;
+    end_forget(s);
     return any;
 }
 
@@ -450,7 +502,6 @@ bool site_expire(struct shard *s, struct wall now)
 {
     struct settled settled = causal_settled(s->site->causal);
     uint32_t steps = FORGET_STEPS, n = 0;
-    struct shard_reply_condition condition;
 
     site_extend_queued(s);
     if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s)))
@@ -459,13 +510,14 @@ bool site_expire(struct shard *s, struct wall now)
     for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
         const bool first = n == 0;
 
+        if (!may_forget(s)) return true;
         evaluation_begin(s, now);
         site_stays_here(s);
         while (n < FORGET_PER_ENTRY &&
                forget_next(s, settled.time_ms, settled.index, &steps))
             n++;
         if (first) dedup_sweep(s);
-        evaluation_end(s, READ_ANY, &condition);
+        end_forget(s);
         if (!forget_crdt_collection(s, now, settled, &steps)) break;
     }
     return n >= FORGET_PER_ENTRY || steps == 0;
@@ -487,12 +539,14 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
     /* This replica has not finished starting, so drop the message. The sender will
      * retransmit. */
     if (s->site == NULL || !s->site->begun) return true;
-    s->site->has_room = has_room;
     evaluation_close(s);
-    if (site_is_state(body)) return site_state_receive(s, from, body);
+    if (site_is_state(body)) {
+        const bool sound = site_state_receive(s, from, body, block);
+        if (site_state_can_work(s)) site_budget_queue(s);
+        return sound;
+    }
     const bool sound = causal_receive(s->site->causal, from, body, block, now, s->wall);
-    site_extend_queued(s);
-    (void)site_restore_queued(s);
+    site_remote_delivered(s);
     return sound;
 }
 
@@ -541,6 +595,29 @@ static struct instant sooner(struct instant a, struct instant b)
     return b.ns != 0 && (a.ns == 0 || b.ns < a.ns) ? b : a;
 }
 
+/* Frees the entries from the last WAL read if they are no longer used. Returns when to
+ * check again, or 0. */
+static struct instant expire_back(struct shard *s)
+{
+    const struct instant until = {s->site->back.used.ns + BACK_KEPT_MS * MS_NS};
+
+    if (s->site->back.cap == 0) return (struct instant){0};
+    if (s->now.ns < until.ns) return until;
+    back_free(s->site, s->config.mem);
+    return (struct instant){0};
+}
+
+static void count_flow(struct shard *s, const struct causal_out *c)
+{
+    struct site_budget *b = s->config.budget;
+    const uint64_t buffered = causal_buffered(s->site->causal);
+
+    b->buffered += buffered - s->site->remote.buffered;
+    s->site->remote.buffered = buffered;
+    b->dropped += c->dropped;
+    b->repeated += c->repeated;
+}
+
 void site_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct site *site = s->site;
@@ -557,10 +634,14 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         if (s->wall.ms == 0) out->wake = sooner(out->wake, later);
         return;
     }
+    site_remote_on_iteration(s, out);
     site_state_on_iteration(s, out);
+    if (site_state_can_work(s)) site_budget_queue(s);
+    causal_window(site->causal, s->config.budget->window, s->config.budget->announces);
     const bool forgets = store_next_deadline(s->store, &due) && due.ms <= s->wall.ms;
     causal_end_iteration(site->causal, s->now, s->wall, forgets, &c);
     give_letters(s, &c, out);
+    count_flow(s, &c);
     out->progressed = out->progressed || c.progressed;
     out->early = c.early;
     out->malformed = site->malformed;
@@ -576,4 +657,5 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     }
     if (c.cut.v != 0) site_state_want(s, c.cut);
     out->wake = sooner(sooner(out->wake, c.wake), site_state_wake(s));
+    out->wake = sooner(out->wake, expire_back(s));
 }

@@ -35,6 +35,7 @@
 #include "crdt/cell.h"
 #include "replication/multi/causal.h"
 #include "script/merge.h"
+#include "shard/multi/site_budget.h"
 #include "shard/shard_internal.h"
 #include "store/multi/cells.h"
 #include "store/multi/crdt_collections.h"
@@ -45,6 +46,31 @@ struct site_back {
     struct raft_entry *entries;
     uint32_t n, cap;
     struct buf bytes;
+    struct instant used; /* When an entry was last read from here. */
+};
+
+/* The progress of applying other replicas' entries (site_remote.c). */
+struct site_remote {
+    bool declined; /* The replication core has buffered an entry that could be applied. */
+    /* The entry that is being applied, and its effects that are not merged yet. `rest.at`
+     * is NULL between entries. */
+    struct bytes payload;
+    struct cursor rest;
+    bool direct;    /* The entry's changes go directly to the memtable. */
+    bool has_ended; /* A split entry was completed in this event loop iteration. */
+    /* The large entry that is being validated: its buffer or NULL, its first byte, and
+     * its first effect that is not validated yet. */
+    struct block *checked_block;
+    const uint8_t *checked, *checked_upto;
+    bool is_offered; /* The core has delivered that entry again. */
+    bool has_malformed;
+    uint64_t buffered; /* This replica's part of site_budget.buffered. */
+};
+
+/* A replica's place in the queue of struct site_budget. */
+struct site_queued {
+    bool is_queued;
+    struct shard *before, *after;
 };
 
 /* Number of recent conflicts that a replica keeps for the CONFLICTS command. */
@@ -136,9 +162,8 @@ struct site {
     bool begun;
     /* A replica that sent malformed data, to be reported in shard_out.malformed. */
     struct server_id malformed;
-    /* At the last received message, this server had enough disk space and memory to
-     * accept other replicas' entries. */
-    bool has_room;
+    struct site_remote remote;
+    struct site_queued queued;
     /* The memtable contains the log entries up to this index, even if they are not yet
      * durable. That is safe because this replica is the only writer of its local log and
      * never discards entries. But a checkpoint must contain only durable entries. So
@@ -424,12 +449,51 @@ bool site_is_ahead(const struct shard *s);
  * its entries are durable in the log. If not, new entries are kept out of the memtable
  * until the log has caught up, so that a later call succeeds. */
 bool site_may_freeze(struct shard *s);
-/* Logs and merges the next entry from another replica. Returns false if the entry is
- * malformed or cannot be logged now. This implements causal_config.take. */
-bool site_take(void *ctx, const struct causal_entry *e);
+/* Merges effects from `rest`, a part of another replica's entry that will get the log
+ * index s->next_index. Stops after about `units` of work (site_budget.h), and returns the
+ * units spent. If `direct` is true, the changes go to the memtable. */
+uint64_t site_join_remote(struct shard *s, const struct stamp *stamp, struct cursor *rest,
+                          bool direct, uint64_t units);
 /* Replays an entry of this replica's log into the new store that a state transfer is
- * building, unless that store already contains the entry's writes. */
-void site_replay_joined(struct shard *s, const struct raft_entry *entry);
+ * building, unless that store already contains the entry's writes. Stops after about
+ * `units` of work, and returns the units spent. `*done` is the offset in the entry at
+ * which to continue, and is 0 before the first call and after the last. */
+uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, size_t *done,
+                            uint64_t units);
+
+/* ---- site_remote.c: applying other replicas' entries ---- */
+
+/* Starts to apply the next entry from another replica. Returns false if the entry is
+ * malformed or must wait. This implements causal_config.take. */
+bool site_take(void *ctx, const struct causal_entry *e);
+/* Does the work that received entries have queued. Call this after the replication core
+ * has delivered entries. */
+void site_remote_delivered(struct shard *s);
+/* Returns whether site_remote_work() would make progress, given time. */
+bool site_remote_can_work(const struct shard *s);
+/* Applies the partly applied entry and the buffered entries, as far as the budget
+ * allows. */
+void site_remote_work(struct shard *s);
+/* Reports in `out` that waiting requests can run, if a split entry has ended. */
+void site_remote_on_iteration(struct shard *s, struct shard_out *out);
+/* Releases the entry that is being validated or applied. */
+void site_remote_free(struct shard *s);
+
+/* ---- site_budget.c: a replica's share of the server's budget ---- */
+
+enum { SITE_UNIT_BYTES = 1024 }; /* This many bytes of data cost one unit of work. */
+/* Returns whether the server has the memory and log space to apply received entries. */
+bool site_budget_has_room(const struct shard *s);
+/* Returns whether the replica may start a step of work now. */
+bool site_budget_allows(const struct shard *s);
+/* Returns the units of work in one step. */
+uint64_t site_budget_step(const struct shard *s);
+/* Records work that the replica has done. */
+void site_budget_spend(struct shard *s, uint64_t units);
+/* Adds the replica to the queue of those with work left, unless it is already there. */
+void site_budget_queue(struct shard *s);
+/* Removes the replica from that queue, if it is there. */
+void site_budget_leave(struct shard *s);
 
 /* ---- site.c ---- */
 /* Creates the replication state machine (struct causal) from the output of causal_save().
@@ -456,11 +520,16 @@ struct cells *site_cells(struct shard *s, const struct store_base *base);
  * to ordinary replication. */
 bool site_is_state(struct bytes body);
 /* Handles a state transfer message. Returns false if the message is malformed. */
-bool site_state_receive(struct shard *s, struct server_id from, struct bytes body);
+bool site_state_receive(struct shard *s, struct server_id from, struct bytes body,
+                        struct block *block);
+/* Returns whether an incoming or outgoing transfer has work for site_state_step(). */
+bool site_state_can_work(const struct shard *s);
+/* Does one step of a transfer's work, and charges it to the budget. */
+void site_state_step(struct shard *s);
 /* Starts to fetch the whole state of `from`, unless a transfer is already running. */
 void site_state_want(struct shard *s, struct server_id from);
-/* Advances the incoming and outgoing transfers of a replica's whole state, and handles
- * their timeouts. */
+/* Starts the storage jobs of a transfer of a replica's whole state, and handles the
+ * timeouts of the incoming and outgoing transfers. */
 void site_state_on_iteration(struct shard *s, struct shard_out *out);
 /* Handles the end of a storage job that was started for fetching another replica's whole
  * state. */

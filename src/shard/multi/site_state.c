@@ -17,7 +17,10 @@
  *             data/multi/crdt_collection.h), blob meta, blob value
  *
  * The receiver requests one part at a time and so sets the pace. The sender keeps its
- * checkpoint open until the transfer is done or the requests stop. */
+ * checkpoint open until the transfer is done or the requests stop.
+ *
+ * Both ends build, merge and replay in steps, within the server's budget (site_budget.h).
+ * site_state_step() does that work. site_state_on_iteration() starts the storage jobs. */
 #include "base/hash.h"
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
@@ -28,14 +31,33 @@ enum {
     STATE_WANT = 0x40,
     STATE_PART,
     PART_BYTES = 512 * 1024,
-    /* Maximum collection elements per message of a state transfer. A message is merged in
-     * one event loop iteration, and elements cost more than strings. */
+    /* Maximum collection elements per message of a state transfer. A receiver below
+     * feature level 4 merges a message in one event loop iteration. */
     PART_ELEMENTS = 2000,
     ASK_AGAIN_MS = 2000,
     GIVE_UP_MS = 20000,
-    JOIN_PER_ITERATION = 500,
-    REPLAY_PER_ITERATION = 2000,
+    /* Merging a cell searches two stores and writes to one, and so costs this many units
+     * of work (site_budget.h). */
+    JOIN_UNITS = 3,
+    /* At the memory limit, the new store's memtable is written to disk at this size. */
+    TIGHT_TABLE_BYTES = 1 << 20,
 };
+
+static uint64_t join_units(struct cell_bytes cell)
+{
+    return JOIN_UNITS + cell.value.len / SITE_UNIT_BYTES;
+}
+
+/* Returns the value of the server's work counter at which a step that starts now ends. */
+static uint64_t step_end(const struct shard *s)
+{
+    return s->config.budget->work + site_budget_step(s);
+}
+
+static bool in_step(const struct shard *s, uint64_t end)
+{
+    return s->config.budget->work < end;
+}
 
 bool site_is_state(struct bytes body)
 {
@@ -64,7 +86,11 @@ struct site_sender {
     /* Number of items that precede the positions `at` and `before` in the scan. */
     uint64_t given, given_before;
     struct instant asked;
+    /* The next message, and the number of collection elements in that message. */
     struct buf part;
+    uint32_t elements;
+    size_t last_at; /* Offset in `part` of the byte that marks the last part. */
+    bool fills;     /* The message was requested and is not complete yet. */
 };
 
 static void sender_end(struct shard *s, struct site_sender *g)
@@ -84,30 +110,43 @@ static void put_item(struct buf *out, const struct cell_found *cell)
     buf_put_blob(out, cell->bytes.value);
 }
 
-static void fill_part(struct site_sender *g)
+static void begin_part(struct site_sender *g)
 {
-    struct buf *out = &g->part, room = buf_new(out->mem);
-    struct cell_found cell;
-    uint32_t elements = 0;
-    bool more = true;
+    struct buf *out = &g->part;
 
     g->before = g->at;
     g->given_before = g->given;
+    g->elements = 0;
+    g->fills = true;
+    out->len = 0;
     buf_put_u8(out, STATE_PART);
     buf_put_u64(out, g->number);
     buf_put_varint(out, g->given);
-    const size_t last = out->len;
+    g->last_at = out->len;
     buf_put_u8(out, 0);
     if (g->given == 0) buf_put_blob(out, site_saved(store_base(g->store).extra));
-    while (out->len < PART_BYTES && elements < PART_ELEMENTS) {
-        more = store_next_cell(g->store, &g->at, &room, &cell);
-        if (!more) break;
-        put_item(out, &cell);
-        elements += cell.name.type != ITEM_STRING;
+}
+
+/* Adds one step's items to the requested part, and sends the part if it is complete. */
+static void fill_part(struct shard *s, struct site_sender *g)
+{
+    struct buf room = buf_new(s->config.mem);
+    struct cell_found cell;
+
+    for (const uint64_t end = step_end(s); g->fills && in_step(s, end);) {
+        if (!store_next_cell(g->store, &g->at, &room, &cell)) {
+            g->part.at[g->last_at] = 1;
+            g->fills = false;
+            break;
+        }
+        put_item(&g->part, &cell);
+        site_budget_spend(s, 1 + cell.bytes.value.len / SITE_UNIT_BYTES);
+        g->elements += cell.name.type != ITEM_STRING;
         g->given++;
+        g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
     }
-    out->at[last] = !more;
     buf_free(&room);
+    if (!g->fills) site_send(s, g->to, buf_bytes(&g->part));
 }
 
 static struct site_sender *sender_new(struct shard *s, struct server_id to,
@@ -157,9 +196,7 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
         g->given = g->given_before;
     }
     if (taken != g->given) return;
-    g->part.len = 0;
-    fill_part(g);
-    site_send(s, from, buf_bytes(&g->part));
+    begin_part(g);
 }
 
 /* ---- receiver ---- */
@@ -175,6 +212,7 @@ enum state_step {
     STATE_TAKES,
     /* Add to the temporary store the keys and elements that only this replica has. */
     STATE_ADDS,
+    STATE_ADDS_SYSTEM, /* Add this replica's system items, such as request ids. */
     STATE_KEEPS, /* Write the temporary store with both replicas' merged data to disk. */
     /* Replay this replica's log entries after its checkpoint into the temporary store. */
     STATE_REPLAYS,
@@ -202,6 +240,17 @@ struct site_receiver {
      * other lacked. Only such a key can have a new conflict between data types. */
     uint64_t new_key;
     struct buf room, whole;
+    /* The items of the received part that are not merged yet (`items`), the buffer that
+     * holds them, and whether the part is the last one. `part` is NULL between parts. */
+    struct cursor items;
+    struct block *part;
+    bool is_last;
+    /* Position of the scan over the system items of this replica's checkpoint. */
+    struct key_place system_from;
+    uint32_t system_skip;
+    /* Bytes of the entry after `applied` that are already replayed. */
+    size_t replayed;
+    bool caught_up; /* The last replay step reached the end of the durable log. */
     struct kv_job *job;
     bool loads; /* The next entry to replay must be read from the WAL. */
     /* The new, merged store has caught up with the log once, and a checkpoint of it was
@@ -226,6 +275,7 @@ static void receiver_end(struct shard *s)
     cell_free(&t->other);
     buf_free(&t->room);
     buf_free(&t->whole);
+    block_unref(t->part);
     mem_free(s->config.mem, t, sizeof *t);
     s->site->receiver = NULL;
 }
@@ -368,25 +418,20 @@ static bool take_item(struct shard *s, struct site_receiver *t, struct cursor *i
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
     (void)store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
     t->taken++;
+    site_budget_spend(s, join_units(their));
     return join_cell(s, t, &our, their);
 }
 
-/* Merges one received part. Returns false if the part is malformed, which aborts the
- * transfer. */
-static bool take_part(struct shard *s, struct site_receiver *t, struct cursor *in,
-                      bool last)
+/* Reads the sender's replication state from the first part. Returns false if that state is
+ * malformed. */
+static bool take_saved(struct shard *s, struct site_receiver *t, struct cursor *in)
 {
     struct bytes saved;
 
-    if (t->taken == 0 && t->theirs == NULL) {
-        if (!get_blob(in, &saved)) return false;
-        t->theirs = site_core(s, saved, (struct log_index){UINT64_MAX});
-        if (t->theirs == NULL) return false;
-        t->joined = causal_joined(t->ours, t->theirs, store_base(t->own).index);
-    }
-    while (cursor_left(in) > 0)
-        if (!take_item(s, t, in)) return false;
-    t->ended = last;
+    if (!get_blob(in, &saved)) return false;
+    t->theirs = site_core(s, saved, (struct log_index){UINT64_MAX});
+    if (t->theirs == NULL) return false;
+    t->joined = causal_joined(t->ours, t->theirs, store_base(t->own).index);
     return true;
 }
 
@@ -401,27 +446,57 @@ static void ask(struct shard *s, struct site_receiver *t)
     t->asked = s->now;
 }
 
+static void reject_part(struct shard *s, struct site_receiver *t)
+{
+    s->site->malformed = t->from;
+    t->failed = true;
+}
+
+/* Merges one step's items of the received part. Requests the next part after the last
+ * item. */
+static void merge_part(struct shard *s, struct site_receiver *t)
+{
+    for (const uint64_t end = step_end(s); cursor_left(&t->items) > 0;) {
+        if (!in_step(s, end)) return;
+        if (take_item(s, t, &t->items)) continue;
+        reject_part(s, t);
+        return;
+    }
+    block_unref(t->part);
+    t->part = NULL;
+    t->heard = s->now;
+    t->ended = t->is_last;
+    if (t->ended) t->step = STATE_ADDS;
+    ask(s, t);
+}
+
+/* Keeps a received part for merge_part(). `block` contains the part, or is NULL. */
 static void on_part(struct shard *s, struct server_id from, uint64_t number,
-                    uint64_t before, struct cursor *in)
+                    uint64_t before, struct cursor *in, struct block *block)
 {
     struct site_receiver *t = s->site->receiver;
     uint8_t last;
 
-    if (t == NULL || t->step != STATE_TAKES || t->ended || t->failed) return;
+    if (t == NULL || t->step != STATE_TAKES || t->part != NULL || t->failed) return;
     if (t->from.v != from.v || t->number != number || t->taken != before) return;
-    t->heard = s->now;
-    /* The store that collects the merged data is being written to disk and must not
-     * change meanwhile. Drop the received part; it is requested again afterwards. */
-    if (t->job != NULL) return;
-    if (!get_u8(in, &last) || !take_part(s, t, in, last == 1)) {
-        s->site->malformed = from;
-        t->failed = true;
+    if (!get_u8(in, &last) || (t->theirs == NULL && !take_saved(s, t, in))) {
+        reject_part(s, t);
         return;
     }
-    ask(s, t);
+    t->is_last = last == 1;
+    t->items = *in;
+    t->part = block_ref(block);
+    if (block != NULL) return;
+    struct buf copy = buf_new(s->config.mem);
+    /* An empty part also needs a buffer for the cursor to point into. */
+    buf_reserve(&copy, cursor_left(in) + 1);
+    buf_put(&copy, in->at, cursor_left(in));
+    t->part = block_take(&copy);
+    t->items = cursor_of(buf_bytes(&t->part->bytes));
 }
 
-bool site_state_receive(struct shard *s, struct server_id from, struct bytes body)
+bool site_state_receive(struct shard *s, struct server_id from, struct bytes body,
+                        struct block *block)
 {
     struct cursor in = cursor_of(body);
     uint64_t number, items;
@@ -435,7 +510,7 @@ bool site_state_receive(struct shard *s, struct server_id from, struct bytes bod
         return true;
     }
     if (kind != STATE_PART) return false;
-    on_part(s, from, number, items, &in);
+    on_part(s, from, number, items, &in, block);
     return true;
 }
 
@@ -463,6 +538,14 @@ static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *jo
     out->job = job;
 }
 
+/* Returns whether the transfer must wait until the new store's memtable is written to
+ * disk, because the server has reached its memory limit. */
+static bool lacks_memory(const struct shard *s, const struct site_receiver *t)
+{
+    return !mem_room(s->config.mem, 0) && t->replayed == 0 &&
+           store_memtable_bytes(t->next) >= TIGHT_TABLE_BYTES;
+}
+
 /* Writes the memtable of the new store, which collects both replicas' merged data, to
  * disk. Does so only if the memtable is large, unless `all` is true.
  *
@@ -474,8 +557,10 @@ static void give_job(struct shard *s, struct site_receiver *t, struct kv_job *jo
 static void checkpoint_next_store(struct shard *s, struct site_receiver *t, bool all,
                                   struct shard_out *out)
 {
-    if (s->job != NULL || out->job != NULL) return;
-    if (!all && store_memtable_bytes(t->next) < s->config.table_bytes_max) return;
+    if (s->job != NULL || out->job != NULL || t->replayed > 0) return;
+    if (!all && store_memtable_bytes(t->next) < s->config.table_bytes_max &&
+        !lacks_memory(s, t))
+        return;
     struct store_base base = base_of(s, t);
     if (t->step < STATE_KEEPS) base.index.v--;
     give_job(s, t, store_checkpoint(t->next, &base), out);
@@ -508,11 +593,13 @@ static void add_own(struct shard *s, struct site_receiver *t)
     struct cell_found our;
     struct cell_bytes there;
 
-    for (uint32_t n = 0; n < JOIN_PER_ITERATION; n++) {
+    for (const uint64_t end = step_end(s); in_step(s, end);) {
         if (!store_next_cell(t->own, &t->at, &t->whole, &our)) {
-            t->step = STATE_KEEPS;
+            t->step = STATE_ADDS_SYSTEM;
+            t->system_from = system_kind_place(0);
             return;
         }
+        site_budget_spend(s, join_units(our.bytes));
         if (s->config.bugs.own_elements_lost && our.name.field.len > 0) continue;
         if (!store_cell(t->next, our.key, our.name, &t->room, &there))
             check(join_cell(s, t, &our, (struct cell_bytes){0}));
@@ -521,14 +608,18 @@ static void add_own(struct shard *s, struct site_receiver *t)
 
 /* Copies the shard's internal records (system items), such as request ids, to the new
  * store that the state transfer builds. */
-static void add_system(struct site_receiver *t)
+static void add_system(struct shard *s, struct site_receiver *t)
 {
-    struct key_place from = system_kind_place(0), place;
+    struct key_place place;
     struct bytes key;
     struct item item;
-    uint32_t skip = 0;
 
-    while (store_walk_all(t->own, from, skip, &place, &key, &item)) {
+    for (const uint64_t end = step_end(s); in_step(s, end);) {
+        if (!store_walk_all(t->own, t->system_from, t->system_skip, &place, &key,
+                            &item)) {
+            t->step = STATE_KEEPS;
+            return;
+        }
         const struct effect e = {
             .kind = EFFECT_PUT,
             .flags = EFFECT_SYSTEM | EFFECT_CREATED,
@@ -537,8 +628,9 @@ static void add_system(struct site_receiver *t)
             .value = item.value,
         };
         store_apply(t->next, store_base(t->own).index, &e);
-        skip = place.v == from.v ? skip + 1 : 1;
-        from = place;
+        site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);
+        t->system_skip = place.v == t->system_from.v ? t->system_skip + 1 : 1;
+        t->system_from = place;
     }
 }
 
@@ -549,23 +641,27 @@ static void replay(struct shard *s, struct site_receiver *t)
     struct store *const store = s->store;
     struct causal *const causal = s->site->causal;
 
-    t->loads = false;
     /* Invalidate the cache of the last key lookup. That key was found in the store that
      * serves clients, which is swapped out below. */
     s->site->has_found = false;
     s->store = t->next;
     s->site->causal = t->joined;
-    for (uint32_t n = 0; n < REPLAY_PER_ITERATION && t->applied.v < s->applied.v; n++) {
+    for (const uint64_t end = step_end(s);
+         in_step(s, end) && t->applied.v < s->applied.v;) {
         struct raft_entry e;
         if (!site_entry(s, (struct log_index){t->applied.v + 1}, &e)) {
             t->loads = true;
             break;
         }
+        site_budget_spend(s, 1);
         if (e.kind == RAFT_COMMAND && !s->config.bugs.unreplayed)
-            site_replay_joined(s, &e);
+            site_budget_spend(
+                s, site_replay_joined(s, &e, &t->replayed, end - s->config.budget->work));
+        if (t->replayed > 0) break;
         t->applied = e.index;
         t->applied_term = e.term;
     }
+    t->caught_up = t->applied.v == s->applied.v;
     causal_durable(t->joined, t->applied);
     s->store = store;
     s->site->causal = causal;
@@ -578,41 +674,80 @@ static void replay(struct shard *s, struct site_receiver *t)
  * last entries. */
 static void approach(struct shard *s, struct site_receiver *t, struct shard_out *out)
 {
-    s->site->switches = t->near && t->applied.v + REPLAY_PER_ITERATION >= s->applied.v;
+    const bool is_close = t->caught_up || t->applied.v == s->applied.v;
+
+    if (site_is_applying(s)) return;
+    if (is_close && !t->near) {
+        t->near = true;
+        t->caught_up = false;
+        if (store_base(t->next).index.v < t->applied.v) {
+            checkpoint_next_store(s, t, true, out);
+            return;
+        }
+    }
+    if (is_close) s->site->switches = true;
     /* The new store must replay the log to its very end. Even entries without changes
      * must be replayed, because they advance the version vector. */
     if (t->applied.v < raft_last(s->raft).v) {
         checkpoint_next_store(s, t, false, out);
     } else if (store_base(t->next).index.v < t->applied.v) {
-        t->near = true;
         checkpoint_next_store(s, t, true, out);
     } else {
-        s->site->switches = true;
         t->step = STATE_SWITCHES;
         give_job(s, t, store_take_place(t->next, s->store), out);
     }
 }
 
-static void step(struct shard *s, struct site_receiver *t, struct shard_out *out)
+static bool receiver_can_work(const struct shard *s, const struct site_receiver *t)
 {
+    /* The new store must not change while one of its storage jobs runs. */
+    if (t == NULL || t->job != NULL || t->failed || lacks_memory(s, t)) return false;
+    if (t->step == STATE_REPLAYS) return !t->loads && t->applied.v < s->applied.v;
+    return t->part != NULL || t->step == STATE_ADDS || t->step == STATE_ADDS_SYSTEM;
+}
+
+bool site_state_can_work(const struct shard *s)
+{
+    const struct site *site = s->site;
+
+    return !site_is_applying(s) && ((site->sender != NULL && site->sender->fills) ||
+                                    receiver_can_work(s, site->receiver));
+}
+
+void site_state_step(struct shard *s)
+{
+    struct site_receiver *t = s->site->receiver;
+
+    if (s->site->sender != NULL && s->site->sender->fills)
+        fill_part(s, s->site->sender);
+    else if (t->step == STATE_TAKES)
+        merge_part(s, t);
+    else if (t->step == STATE_ADDS)
+        add_own(s, t);
+    else if (t->step == STATE_ADDS_SYSTEM)
+        add_system(s, t);
+    else
+        replay(s, t);
+}
+
+/* Starts the storage job or the read from the WAL that the transfer needs next. */
+static void start_io(struct shard *s, struct site_receiver *t, struct shard_out *out)
+{
+    const struct log_index next = {t->applied.v + 1};
+    struct raft_entry entry;
+
     switch (t->step) {
     case STATE_CLEARS:
         if (s->job == NULL && out->job == NULL) give_job(s, t, store_drop(t->next), out);
         return;
     case STATE_MARKS: mark(s, t); return;
     case STATE_TAKES:
-        if (t->ended) t->step = STATE_ADDS;
-        checkpoint_next_store(s, t, false, out);
-        return;
     case STATE_ADDS:
-        add_own(s, t);
-        if (t->step == STATE_KEEPS) add_system(t);
-        checkpoint_next_store(s, t, false, out);
-        return;
+    case STATE_ADDS_SYSTEM: checkpoint_next_store(s, t, false, out); return;
     case STATE_KEEPS: checkpoint_next_store(s, t, true, out); return;
     case STATE_REPLAYS:
-        replay(s, t);
-        if (t->loads) site_load_log(s, (struct log_index){t->applied.v + 1}, out);
+        t->loads = t->loads && !site_entry(s, next, &entry);
+        if (t->loads) site_load_log(s, next, out);
         if (s->job == NULL && out->job == NULL) approach(s, t, out);
         return;
     case STATE_SWITCHES: return;
@@ -657,7 +792,6 @@ void site_state_job_done(struct shard *s, int error)
         return;
     }
     if (at == STATE_CLEARS) t->step = STATE_MARKS;
-    if (at == STATE_TAKES) ask(s, t);
     if (at == STATE_KEEPS) t->step = STATE_REPLAYS;
     if (at == STATE_SWITCHES) take_over(s, t);
 }
@@ -669,7 +803,8 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
 
     if (g != NULL && s->now.ns > g->asked.ns + GIVE_UP_MS * MS_NS) sender_end(s, g);
     if (t == NULL) return;
-    if (t->step == STATE_TAKES && !t->ended) {
+    if (t->step == STATE_TAKES) {
+        if (t->part != NULL) t->heard = s->now;
         if (s->now.ns > t->heard.ns + GIVE_UP_MS * MS_NS) t->failed = true;
         if (s->now.ns > t->asked.ns + ASK_AGAIN_MS * MS_NS) ask(s, t);
     }
@@ -677,7 +812,7 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
     if (t->failed)
         receiver_end(s);
     else
-        step(s, t, out);
+        start_io(s, t, out);
 }
 
 /* Returns whether the incoming state transfer waits for an event that will wake the shard
@@ -688,6 +823,8 @@ static bool waits(const struct shard *s, const struct site_receiver *t)
     /* The next checkpoint is waiting for a WAL sync. */
     if (s->site->store_waits) return true;
     if (s->retry_at.ns > s->now.ns) return true;
+    /* site_state_step() is due, and the shard's iteration follows that step. */
+    if (site_is_applying(s) || receiver_can_work(s, t)) return true;
     return t->step == STATE_REPLAYS && t->applied.v == s->applied.v;
 }
 
@@ -696,7 +833,7 @@ struct instant site_state_wake(const struct shard *s)
     const struct site_receiver *t = s->site->receiver;
 
     if (t == NULL) return (struct instant){0};
-    if (t->step == STATE_TAKES && !t->ended)
+    if (t->step == STATE_TAKES)
         return (struct instant){t->asked.ns + ASK_AGAIN_MS * MS_NS + 1};
     return waits(s, t) ? (struct instant){0} : s->now;
 }

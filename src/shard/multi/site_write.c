@@ -206,10 +206,12 @@ static void note_more(uint8_t *flags, enum effect_kind kind, int8_t more)
 static void to_store(const struct joined *j, struct log_index index,
                      const struct effect *e)
 {
-    if (j->direct)
+    if (j->direct) {
+        if (store_has_staged(j->s->store)) store_commit(j->s->store, index);
         store_apply(j->s->store, index, e);
-    else
+    } else {
         store_stage(j->s->store, index, e);
+    }
     close_note(j->s, e);
     if (notifications_is_tracked(j->s)) notifications_note(j->s, e);
 }
@@ -276,89 +278,52 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     const bool was_key = site_load(s, e->key, &item);
     if (UNLIKELY(site_is_collection_key(e) || meta_is_crdt_collection(item.meta))) {
         site_collection_join(s, index, e, w.write, !j->noted);
-        if (j->direct) store_commit(s->store, index);
         if (notifications_is_tracked(s)) notifications_note(s, e);
         if (was_over && !site_find(s, e->key, &item))
             notifications_site_expired(s, e->key);
         return;
     }
     const bool ok = site_join(s, &w, was_key, &out, &more);
-    check(ok); /* The merge cannot fail, because is_sound() has validated the entry. */
+    check(ok); /* The merge cannot fail, because site_take() has validated it. */
     if (!j->again) note_more(flags, e->kind, more);
     if (out.kind != 0) to_store(j, index, &out);
 }
 
-static void join_all(const struct joined *j, struct log_index index, struct bytes payload)
+/* Merges effects from `in` until about `units` of work are done, and returns the units
+ * spent. Changes of collections are committed together, so that a page which several
+ * effects change is copied to the memtable only once. */
+static uint64_t join_some(const struct joined *j, struct log_index index,
+                          struct cursor *in, uint64_t units)
 {
-    struct cursor in = entry_effects(payload, NULL);
+    const uint8_t *const from = in->at;
+    uint64_t n = 0, spent = 0;
     struct effect e;
 
-    while (cursor_left(&in) > 0) {
-        uint8_t *flags = (uint8_t *)(uintptr_t)in.at + 1;
-        const enum effect_result got = effect_decode(&in, &e);
+    while (cursor_left(in) > 0 && (n == 0 || spent < units)) {
+        uint8_t *flags = (uint8_t *)(uintptr_t)in->at + 1;
+        const enum effect_result got = effect_decode(in, &e);
         check(got == EFFECT_OK);
         join_effect(j, index, &e, flags);
-        if (j->s->config.bugs.halves && !j->again) return;
+        spent = ++n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
+        if (j->s->config.bugs.halves && !j->again) in->at = in->end;
     }
+    if (j->direct && store_has_staged(j->s->store)) store_commit(j->s->store, index);
+    return spent;
 }
 
 bool site_may_log(const struct shard *s)
 {
-    return s->ready && !s->site->switches && raft_may_propose(s->raft) == RAFT_PROPOSED;
+    return s->ready && !s->site->switches && !site_is_applying(s) &&
+           raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
-/* Returns whether every effect of another replica's entry is well formed. This is checked
- * first, because such an entry must be applied completely or not at all (W3 in site.h).
- * Also prefetches the entry's keys into the CPU cache. */
-static bool is_sound(struct shard *s, const struct causal_entry *entry)
+uint64_t site_join_remote(struct shard *s, const struct stamp *stamp, struct cursor *rest,
+                          bool direct, uint64_t units)
 {
-    struct cursor in = entry_effects(entry->payload, NULL);
-    enum effect_result got;
-    struct effect e;
-
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
-        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
-        const struct write w = site_write_of(&e, &entry->stamp);
-        if (w.kind == 0) return false;
-        if (site_is_collection_key(&e) ? !site_collection_takes(&e, w, s->site->lww)
-                                       : !write_is_sound(&w, s->site->lww))
-            return false;
-        store_prefetch_effect(s->store, &e);
-    }
-    store_expected(s->store);
-    return got == EFFECT_END;
-}
-
-bool site_take(void *ctx, const struct causal_entry *e)
-{
-    struct shard *s = ctx;
-    struct bytes payload = e->payload;
-    struct shard_reply_condition condition;
-
-    if (!site_may_log(s) || !s->site->has_room) return false;
-    if (!is_sound(s, e)) {
-        s->site->malformed.v = (uint32_t)(e->stamp.dot.writer >> 32);
-        return false;
-    }
-    evaluation_begin(s, s->wall);
-    s->site->stamp = e->stamp;
-    s->site->stamped = true;
-    if (e->block == NULL) {
-        buf_put(&s->entry, payload.at, payload.len);
-        payload = buf_bytes(&s->entry);
-    } else {
-        s->entry_block = block_ref(e->block);
-        s->entry_lent = payload;
-    }
     const struct joined j = {
-        .s = s,
-        .stamp = &e->stamp,
-        .block = e->block,
-        .direct = !s->site->store_waits && !store_has_staged(s->store),
-    };
-    join_all(&j, s->next_index, payload);
-    evaluation_end(s, READ_ANY, &condition);
-    return true;
+        .s = s, .stamp = stamp, .block = s->entry_block, .direct = direct};
+
+    return join_some(&j, s->next_index, rest, units);
 }
 
 void site_replay(struct shard *s, const struct raft_entry *entry)
@@ -390,10 +355,11 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
                              .again = true,
                              .noted = true,
                              .direct = true};
-    join_all(&j, entry->index, entry->payload);
+    (void)join_some(&j, entry->index, &in, UINT64_MAX);
 }
 
-void site_replay_joined(struct shard *s, const struct raft_entry *entry)
+uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, size_t *done,
+                            uint64_t units)
 {
     struct site *site = s->site;
     struct stamp stamp;
@@ -409,15 +375,21 @@ void site_replay_joined(struct shard *s, const struct raft_entry *entry)
         const struct joined j = {.s = s, .again = true, .direct = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
             if ((e.flags & EFFECT_SYSTEM) != 0) join_system(&j, entry->index, &e, NULL);
-        return;
+        return entry->payload.len / SITE_UNIT_BYTES;
     }
     const bool ok = stamp_decode(meta, &site->grew, &stamp);
     check(ok);
-    if (vector_sees(causal_vector(site->causal), stamp.dot)) return;
-    causal_logged(site->causal, entry->index, &stamp);
+    if (*done > 0)
+        in.at = entry->payload.at + *done;
+    else if (vector_sees(causal_vector(site->causal), stamp.dot))
+        return 0;
+    else
+        causal_logged(site->causal, entry->index, &stamp);
     const struct joined j = {
         .s = s, .stamp = &stamp, .block = entry->block, .again = true, .direct = true};
-    join_all(&j, entry->index, entry->payload);
+    const uint64_t spent = join_some(&j, entry->index, &in, units);
+    *done = cursor_left(&in) > 0 ? (size_t)(in.at - entry->payload.at) : 0;
+    return spent;
 }
 
 /* A checkpoint that a crash interrupted may already contain values from writers (replica

@@ -673,13 +673,19 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     if (!shard_leads(shard)) return true;
     look_halved(s, machine, shard);
     const uint64_t clashes = shard->config.counts->conflicts[shard->site->conflict];
-    w->report.marks[MARK_clashes] += clashes - log->clashes;
     read_log(s, machine, shard, &info);
     if (s->overruled && clashes == log->clashes && log->core == shard->site->causal)
         world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)",
                    machine + 1);
-    log->clashes = clashes;
-    check_vector(s, machine, shard);
+    /* A partly applied entry is in the version vector and has recorded some conflicts,
+     * but is not in the log yet. Clients cannot see the replica meanwhile. */
+    const bool is_applying = site_is_applying(shard);
+    w->report.marks[MARK_split] += is_applying;
+    if (!is_applying) {
+        w->report.marks[MARK_clashes] += clashes - log->clashes;
+        log->clashes = clashes;
+        check_vector(s, machine, shard);
+    }
     look_serving(s, machine);
     sight_add(&log->ever, &log->seen);
     note_lately(s, log);
@@ -687,7 +693,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     note_settled(s, log, shard);
     /* Do not read keys while a log entry is still being built, because reads would show
      * writes that are not in the log yet. */
-    if (shard->open) return true;
+    if (shard->open || is_applying) return true;
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
     if (s->n_keys > 0)

@@ -1447,6 +1447,35 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
+        .name = "multi-backlog",
+        .about = "MODE multi on healthy links, while slow disks and a low memory limit "
+                 "cause backlogs",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_multi_backlog,
+        .traits = PLAN_LONG_LOGS, .memory_bytes = 4 << 20, .multi_work_max = 16,
+        .net_us_low = 100, .net_us_high = 2000, .sync_us_low = 100, .sync_us_high = 2000,
+        .faults = {
+            {FAULT_DISK_STALL, 3, 5, 300, 1500, 0, 0}, {FAULT_DISK_SLOW, 1, 3, 500, 2000, 5, 20},
+        },
+        .marks = {MARK_backlog, MARK_split},
+        .n_marks = 2,
+    },
+    {
+        .name = "multi-steps",
+        .about = "MODE multi with so small a budget that entries and state transfers "
+                 "take many steps, while servers are partitioned and killed",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .crdt_clients = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .multi_work_max = 2,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 1, 3, 1000, 5000, 0, 0}, {FAULT_KILL, 1, 3, 50, 4000, 0, 0},
+            {FAULT_POWER, 0, 2, 50, 2000, 0, 0}, {FAULT_BREAK, 2, 5, 0, 0, 0, 0},
+        },
+        .marks = {MARK_split, MARK_states, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
         .name = "multi-forwarded",
         .about = "MODE multi through servers without a replica, while replicas are "
                  "partitioned, killed and drained",

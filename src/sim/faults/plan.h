@@ -263,6 +263,10 @@ struct plan {
     /* Size of WAL segments, whose files are then reused as early as possible. If 0, the
      * seed chooses the size. */
     uint32_t segment_bytes;
+    uint32_t memory_bytes; /* The memory limit of each server, or 0 for none. */
+    /* The budget of MODE multi replication (shard/multi/site_budget.h), or 0 for the
+     * default. */
+    uint32_t multi_work_max;
     /* Adds collection clients, which are the only users of the keyspace "own". See
      * collections.h. */
     bool collection_clients;

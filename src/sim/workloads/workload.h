@@ -89,6 +89,8 @@ extern const struct workload workload_databases;
 extern const struct workload workload_open_loop;
 /* Tests MODE multi counters on servers without a replica. See counter_reader.c. */
 extern const struct workload workload_counters;
+/* Tests the budget and flow control of MODE multi replication. See multi_backlog.c. */
+extern const struct workload workload_multi_backlog;
 /* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See key_lister.c. */
 extern const struct workload workload_key_lists;
 /* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */

@@ -38,6 +38,7 @@ static struct process *process_new(struct machine *m)
 
     l->number = ++w->incarnations;
     l->mem = w->server_mem;
+    l->mem.limit = w->plan->memory_bytes;
     l->next_conn = 1;
     l->streams = hmap_new(&w->mem);
     l->paused = hmap_new(&w->mem);

@@ -32,6 +32,13 @@ static void on_reset(void *ctx)
     r->n_resets++;
 }
 
+/* Every replica gets an iteration in each round, so no replica needs to be woken. */
+static void on_worked(void *ctx, struct shard *s)
+{
+    (void)ctx;
+    (void)s;
+}
+
 static struct shard_config config_of(struct shards *w, struct replica *r)
 {
     return (struct shard_config){
@@ -65,7 +72,6 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
                 .seen_ns = 5 * MS_NS,
                 .resend_ns = 200 * MS_NS,
                 .ahead_us_max = 1000000,
-                .aside_bytes_max = 1 << 18,
                 .flight_bytes_max = 1 << 20,
                 .message_bytes_max = 1 << 14,
                 .mark_entries = 16,
@@ -74,6 +80,7 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
         .clock_skew_ms = 100,
         .rate = &w->rate,
         .counts = &r->counts,
+        .budget = &r->budget,
         .scripts = w->scripts,
         .snapshot_piece_bytes = 512,
         .snapshot_pieces_max = 4,
@@ -116,6 +123,9 @@ void shards_start(struct shards *w, uint32_t id, bool doubt)
     r->log->now = w->now;
     world_start(r->log);
     assert_true(r->log->opened);
+    r->budget = (struct site_budget){
+        .work_max = 4096, .log_has_room = true, .announces = true, .worked = on_worked};
+    (void)site_budget_size_window(&r->budget, &r->mem);
     r->shard = shard_new(&config, w->now);
     for (size_t i = 0; i < r->log->recovered.n; i++) {
         const struct wal_record *record = &r->log->recovered.at[i].record;
@@ -199,6 +209,7 @@ static void turn(struct shards *w, struct replica *r)
     struct shard_out out;
 
     r->log->now = w->now;
+    site_budget_run(&r->budget);
     shard_end_iteration(r->shard, r->log->wal, w->now, wall_of(w, r), &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         post(w, r->id, &out.msgs[i]);
@@ -226,6 +237,7 @@ static void turn(struct shards *w, struct replica *r)
         shard_job_done(r->shard, job, error, w->now);
         r->wake = w->now;
     }
+    if (site_budget_end_iteration(&r->budget)) r->wake = w->now;
     shard_verify(r->shard);
 }
 

@@ -724,7 +724,6 @@ static struct causal_config usual(void)
         .seen_ns = 5 * MS_NS,
         .resend_ns = SEC_NS,
         .ahead_us_max = AHEAD_MS * 1000,
-        .aside_bytes_max = 4096,
         .flight_bytes_max = 2048,
         .message_bytes_max = 512,
         .mark_entries = 4,

@@ -24,29 +24,128 @@ static void an_entry_waits_for_all_that_its_writer_had_seen(void **state)
     (void)state;
     const struct dot second = write_unheard(r, 10);
     assert_false(rig_has(r, 3, second));
-    assert_int_equal(r->sites[3].core->n_aside, 1);
+    assert_int_equal(r->sites[3].core->aside.count, 1);
     r->deaf[1][3] = false;
     rig_write(r, 1, 10); /* Site 3 still lacks the first write of site 1. */
     rig_carry(r);
     assert_int_equal(r->sites[3].taken, 0);
     rig_pass(r, SEC_NS);
     assert_int_equal(r->sites[3].taken, 3);
-    assert_int_equal(r->sites[3].core->n_aside, 0);
-    assert_int_equal(r->sites[3].core->aside_bytes, 0);
+    assert_int_equal(r->sites[3].core->aside.count, 0);
+    assert_int_equal(causal_buffered(r->sites[3].core), 0);
     rig_free(r);
 }
 
-/* Invariant N5 of causal_state.h. */
-static void an_entry_without_room_aside_comes_again(void **state)
+enum { WINDOW = 2000, ENTRY_BYTES = 100, ENTRIES = 100 };
+
+/* Makes ENTRIES writes on site 1 while site 3 declines entries, and returns the last
+ * dot. */
+static struct dot write_backlog(struct rig *r, bool announces)
+{
+    struct dot last = {0};
+
+    causal_window(r->sites[3].core, WINDOW, announces);
+    rig_carry(r);
+    r->sites[3].refuses = true;
+    for (uint32_t i = 0; i < ENTRIES; i++)
+        last = rig_write(r, 1, ENTRY_BYTES);
+    rig_pass(r, 20 * SEC_NS);
+    return last;
+}
+
+static void resume(struct rig *r, uint32_t site)
+{
+    r->sites[site].refuses = false;
+    causal_deliver(r->sites[site].core);
+}
+
+static uint64_t bytes_sent(const struct rig *r, uint32_t from, uint32_t to)
+{
+    return causal_peer_find(r->sites[from].core, (struct server_id){to})->bytes_sent;
+}
+
+static void a_slow_replica_slows_its_sender_down(void **state)
 {
     struct rig *r = rig_new();
 
     (void)state;
-    r->sites[3].core->config.aside_bytes_max = 1000;
-    const struct dot second = write_unheard(r, 1000);
-    assert_int_equal(r->sites[3].core->n_aside, 0);
-    rig_pass(r, SEC_NS);
-    assert_true(rig_has(r, 3, second)); /* Site 2 has sent both writes. */
+    const struct dot last = write_backlog(r, true);
+    assert_true(rig_has(r, 2, last));
+    assert_in_range(causal_buffered(r->sites[3].core), WINDOW,
+                    WINDOW + 2 * ENTRY_BYTES + CAUSAL_ENTRY_COST);
+    resume(r, 3);
+    /* This time is too short for a request for missing entries. */
+    rig_pass(r, r->config.ask_ns - 1);
+    assert_true(rig_has(r, 3, last));
+    assert_int_equal(bytes_sent(r, 1, 3), bytes_sent(r, 1, 2));
+    assert_int_equal(bytes_sent(r, 2, 3), 0);
+    rig_free(r);
+}
+
+/* Below feature level 4, the sender does not know the window. */
+static void entries_beyond_an_unannounced_window_come_again(void **state)
+{
+    struct rig *r = rig_new();
+
+    (void)state;
+    const struct dot last = write_backlog(r, false);
+    assert_in_range(causal_buffered(r->sites[3].core), 2 * WINDOW, 3 * WINDOW);
+    resume(r, 3);
+    assert_false(rig_has(r, 3, last));
+    rig_pass(r, 2 * SEC_NS);
+    assert_true(rig_has(r, 3, last));
+    rig_free(r);
+}
+
+static void a_buffered_entry_gives_way_to_its_dependency(void **state)
+{
+    struct rig *r = rig_new();
+
+    (void)state;
+    causal_window(r->sites[3].core, WINDOW, true);
+    const struct dot second = write_unheard(r, 3 * WINDOW);
+    /* Site 2 relays the first write while the second one fills the buffer. */
+    r->sites[3].refuses = true;
+    rig_pass(r, 5 * SEC_NS);
+    resume(r, 3);
+    assert_true(r->sites[3].taken >= 1);
+    rig_pass(r, 10 * SEC_NS);
+    assert_true(rig_has(r, 3, second));
+    rig_free(r);
+}
+
+static void a_restart_discards_only_the_entries_of_that_peer(void **state)
+{
+    struct rig *r = rig_new();
+
+    (void)state;
+    r->sites[3].refuses = true;
+    const struct dot kept = rig_write(r, 1, 10), lost = rig_write(r, 2, 10);
+    rig_carry(r);
+    rig_restart(r, 2, false);
+    rig_turn(r, 2);
+    while (r->n_wire > 0)
+        rig_deliver(r);
+    resume(r, 3);
+    assert_true(rig_has(r, 3, kept));
+    assert_false(rig_has(r, 3, lost));
+    rig_free(r);
+}
+
+static void writers_take_turns(void **state)
+{
+    struct rig *r = rig_new();
+
+    (void)state;
+    r->sites[3].refuses = true;
+    for (uint32_t i = 0; i < 2 * ENTRIES; i++)
+        rig_write(r, 1 + i / ENTRIES, 10);
+    rig_carry(r);
+    resume(r, 3);
+    assert_int_equal(r->sites[3].taken, 2 * ENTRIES);
+    for (uint32_t i = 1; i < 2 * ENTRIES; i++)
+        assert_int_not_equal(causal_dot_of(r->sites[3].log[i].payload).writer,
+                             causal_dot_of(r->sites[3].log[i + 1].payload).writer);
     rig_free(r);
 }
 
@@ -60,7 +159,7 @@ static void an_entry_that_is_refused_is_tried_again(void **state)
     rig_carry(r);
     assert_false(rig_has(r, 2, dot));
     r->sites[2].refuses = false;
-    rig_pass(r, 2 * SEC_NS);
+    causal_deliver(r->sites[2].core);
     assert_true(rig_has(r, 2, dot));
     rig_free(r);
 }
@@ -90,7 +189,11 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_entry_waits_for_all_that_its_writer_had_seen),
-        cmocka_unit_test(an_entry_without_room_aside_comes_again),
+        cmocka_unit_test(a_slow_replica_slows_its_sender_down),
+        cmocka_unit_test(entries_beyond_an_unannounced_window_come_again),
+        cmocka_unit_test(a_buffered_entry_gives_way_to_its_dependency),
+        cmocka_unit_test(a_restart_discards_only_the_entries_of_that_peer),
+        cmocka_unit_test(writers_take_turns),
         cmocka_unit_test(an_entry_that_is_refused_is_tried_again),
         cmocka_unit_test(a_write_from_the_future_is_not_taken_and_told),
     };

@@ -83,7 +83,6 @@ struct rig *rig_new(void)
         .seen_ns = 5 * MS_NS,
         .resend_ns = SEC_NS,
         .ahead_us_max = 1000000,
-        .aside_bytes_max = 1 << 20,
         .flight_bytes_max = 1 << 20,
         .message_bytes_max = 64 << 10,
         .mark_entries = 16,

@@ -48,8 +48,8 @@ static void no_more_is_on_its_way_than_allowed(void **state)
     struct dot last = {0};
 
     (void)state;
-    r->sites[1].core->config.flight_bytes_max = 1000;
-    r->sites[1].core->config.message_bytes_max = 400;
+    r->sites[1].core->config.flight_bytes_max = 2000;
+    r->sites[1].core->config.message_bytes_max = 800;
     for (uint32_t i = 0; i < 100; i++)
         last = rig_write(r, 1, 100);
     assert_int_equal(rig_turn(r, 1)->wake.ns, r->now.ns);

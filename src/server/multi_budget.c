@@ -1,0 +1,57 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Connects the budget of MODE multi replication (shard/multi/site_budget.h) to the
+ * server's settings, write-ahead log, connections and event loop iteration. */
+#include "server/multi_budget.h"
+
+#include "peer/peer.h"
+
+static bool may_send(void *ctx, struct server_id peer)
+{
+    return !peer_is_congested(ctx, peer);
+}
+
+static void worked(void *ctx, struct shard *shard)
+{
+    struct server *s = ctx;
+
+    group_state_touch(s, server_group_state_find(s, shard_group(shard)));
+}
+
+void multi_budget_begin(struct server *s)
+{
+    s->site_budget = (struct site_budget){
+        .work_max = s->config.limits.multi_work_max,
+        .may_send = may_send,
+        .worked = worked,
+        .ctx = s,
+    };
+    (void)site_budget_size_window(&s->site_budget, s->mem);
+}
+
+void multi_budget_check_log(struct server *s)
+{
+    s->site_budget.log_has_room = s->wal_full == 0 && wal_room(s->wal);
+}
+
+void multi_budget_on_iteration(struct server *s)
+{
+    struct site_budget *b = &s->site_budget;
+    const bool announces = s->meta.cluster.feature >= META_FEATURE_WINDOW;
+
+    if (site_budget_size_window(b, s->mem) || announces != b->announces) {
+        b->announces = announces;
+        for (uint32_t i = 0; i < s->n_slots; i++) {
+            struct group_state *gs = s->all_groups[i];
+            if (gs->shard != NULL && shard_is_site(gs->shard)) group_state_touch(s, gs);
+        }
+    }
+    if (b->first == NULL) return;
+    multi_budget_check_log(s);
+    site_budget_run(b);
+}
+
+bool multi_budget_end_iteration(struct server *s)
+{
+    if (s->site_budget.first != NULL) multi_budget_check_log(s);
+    return site_budget_end_iteration(&s->site_budget);
+}

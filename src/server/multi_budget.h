@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The server's part of the budget for MODE multi replication. See
+ * shard/multi/site_budget.h. */
+#pragma once
+
+#include "context/context.h"
+
+/* Initializes s->site_budget. */
+void multi_budget_begin(struct server *s);
+/* Records in the budget whether the write-ahead log can take more entries. */
+void multi_budget_check_log(struct server *s);
+/* Updates the windows, and lets the replicas that have a backlog work on it. Must be
+ * called before the groups are stepped. */
+void multi_budget_on_iteration(struct server *s);
+/* Starts the budget of the next event loop iteration. Returns true if work remains, in
+ * which case that iteration must start immediately. */
+bool multi_budget_end_iteration(struct server *s);

@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Limits the time and memory that MODE multi replication takes on one server. All sites
+ * of the server share one struct site_budget. A site is one server's replica of a MODE
+ * multi shard.
+ *
+ * Time. Work is counted in units: one for each merged change or transferred element, and
+ * one for each KiB. An event loop iteration starts no further work after `work_max`
+ * units. Work is done in steps of about half that amount, so an iteration exceeds the
+ * limit by at most one step. A site with work left joins a queue, and the queued sites
+ * take turns in the next iterations. Tombstone removal has a second budget of the same
+ * size, so that neither kind of work can starve the other.
+ *
+ * Memory. A link is a pair of a site on this server and one of the site's peers. The
+ * links share 1/16 of the memory limit equally. A link's share is its window: the bytes
+ * of unacknowledged entries that the peer may send (replication/multi/send.c).
+ *
+ * Clients must stop writing at the memory limit, but received entries are applied until
+ * memory exceeds the limit by 1/8. Replication therefore has priority over local writers,
+ * and the replicas do not drift apart under memory pressure. */
+#pragma once
+
+#include "base/ids.h"
+#include "base/mem.h"
+
+struct shard;
+
+struct site_budget {
+    /* ---- set by the server ---- */
+    uint32_t work_max;
+    bool log_has_room; /* The write-ahead log can take more entries. */
+    bool announces;    /* All servers understand WINDOW messages. */
+    /* Returns whether the connection to `peer` can take more entries. May be NULL. */
+    bool (*may_send)(void *ctx, struct server_id peer);
+    /* Reports that the shard has worked, and needs shard_end_iteration(). */
+    void (*worked)(void *ctx, struct shard *s);
+    void *ctx;
+
+    /* Units that this iteration has spent on replication and on tombstone removal. */
+    uint64_t spent, cleaned;
+    struct shard *first, *last; /* The queue of sites that have work left. */
+    uint32_t n_queued;
+    struct shard *turn; /* The site that was taken from the queue and is working. */
+    uint32_t n_links;
+    uint64_t window;
+
+    /* ---- statistics ---- */
+    uint64_t buffered;   /* Bytes of received entries that are not applied yet. */
+    uint64_t spent_peak; /* The highest value of `spent` in any iteration. */
+    uint64_t work;       /* Units spent on replication since the server started. */
+    /* Received entries that found the buffer full, and that had been received before. */
+    uint64_t dropped, repeated;
+    uint64_t split; /* Received entries that were applied in several steps. */
+};
+
+/* Recomputes the window from the memory limit and the number of links. Returns true if
+ * the window has changed. Every site then needs shard_end_iteration(), to announce the
+ * new window. */
+bool site_budget_size_window(struct site_budget *b, const struct mem *mem);
+/* Lets the queued sites work until this iteration's budget is spent. */
+void site_budget_run(struct site_budget *b);
+/* Starts the budget of the next iteration. Returns true if a queued site can work, in
+ * which case that iteration must start immediately. */
+bool site_budget_end_iteration(struct site_budget *b);

@@ -1,0 +1,142 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for the budget and the flow control of MODE multi replication
+ * (shard/multi/site_budget.h). Clients at all servers write sets and strings, while slow
+ * disks and a low memory limit make the replicas fall behind. The plan must not have
+ * faults that lose or delay messages.
+ *
+ *    MB1  No event loop iteration exceeds its budget by more than one step.
+ *    MB2  A server buffers no more entries than its windows allow.
+ *    MB3  No server drops an entry or receives an entry twice.
+ *    MB4  No client sees a part of a SADD, although each SADD takes several steps.
+ *    MB5  In the quiet period, every server has all acknowledged members. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "context/context.h"
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+#include "sim/world/machine.h"
+
+enum {
+    SETS = 4,
+    MEMBERS = 24, /* The number of members in each SADD. */
+    STRINGS = 200,
+    STRING_BYTES = 6000,
+    /* A step may exceed its size by one change, and by the cost of logging an entry. */
+    STEP_SLACK_UNITS = STRING_BYTES / 1024 + 4,
+    ENTRY_BYTES_MAX = 32 << 10,
+    /* The clients start this long after KEYSPACE CREATE. Messages to a replica that does
+     * not exist yet are lost. */
+    START_MS = 3000,
+};
+
+enum request { REQUEST_ADD = 1, REQUEST_STRING, REQUEST_COUNT, REQUEST_FINAL_COUNT };
+
+struct backlog_client {
+    enum request request;
+    uint32_t set;
+    uint32_t complete; /* The number of sets that this client has found complete. */
+};
+
+struct backlog {
+    struct backlog_client list[WORKLOAD_CLIENTS];
+    uint64_t starts_ns; /* 0 until the keyspace exists. */
+    uint32_t n_adds;
+    int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
+    uint32_t n_finished;
+};
+
+static void check_server(struct world *w, const struct machine *m)
+{
+    const struct site_budget *b = &m->process->server->site_budget;
+    const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
+
+    if (b->spent_peak > b->work_max + step)
+        world_fail(w,
+                   "%s did %" PRIu64
+                   " units of work in one iteration, with a budget of %" PRIu32 " (MB1)",
+                   m->name, b->spent_peak, b->work_max);
+    if (b->buffered > b->n_links * (b->window + ENTRY_BYTES_MAX))
+        world_fail(w,
+                   "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64
+                   " bytes (MB2)",
+                   m->name, b->buffered, b->n_links, b->window);
+    if (b->dropped + b->repeated > 0)
+        world_fail(w,
+                   "%s dropped %" PRIu64 " entries and received %" PRIu64
+                   " twice, although no message was lost (MB3)",
+                   m->name, b->dropped, b->repeated);
+    w->report.marks[MARK_backlog] += b->buffered > b->window;
+    w->report.marks[MARK_split] += b->split > 0;
+}
+
+static void add_members(struct workload_client *m, uint32_t set, uint32_t number)
+{
+    char members[MEMBERS * 16];
+    size_t len = 0;
+
+    for (uint32_t i = 0; i < MEMBERS; i++)
+        len += (size_t)snprintf(members + len, sizeof members - len, " %" PRIu32,
+                                number * MEMBERS + i);
+    workload_send(m, "SADD m:set%" PRIu32 "%s", set, members);
+}
+
+static void ask(struct workload_client *m)
+{
+    struct backlog *all = m->run->state;
+    struct backlog_client *c = &all->list[m->number];
+    struct world *w = m->run->world;
+    const uint64_t dice = prng_below(&m->prng, 10);
+
+    if (all->starts_ns == 0 && m->number == 0)
+        workload_send(m, "KEYSPACE CREATE m MODE multi SHARDS 4");
+    if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS)
+        return;
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].process != NULL) check_server(w, &w->machines[i]);
+    c->request = m->run->ends ? REQUEST_FINAL_COUNT
+                 : dice < 1   ? REQUEST_ADD
+                 : dice < 7   ? REQUEST_STRING
+                              : REQUEST_COUNT;
+    c->set = m->run->ends ? c->complete : (uint32_t)prng_below(&m->prng, SETS);
+    if (c->request == REQUEST_ADD)
+        add_members(m, c->set, all->n_adds++);
+    else if (c->request == REQUEST_STRING)
+        workload_send(m, "SETRANGE m:%" PRIu64 " %d x", prng_below(&m->prng, STRINGS),
+                      STRING_BYTES);
+    else
+        workload_send(m, "SCARD m:set%" PRIu32, c->set);
+}
+
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+{
+    struct backlog *all = m->run->state;
+    struct backlog_client *c = &all->list[m->number];
+    struct world *w = m->run->world;
+    int64_t n;
+
+    if (fate != FATE_DONE) return;
+    if (all->starts_ns == 0) {
+        all->starts_ns = w->time.now_ns + START_MS * MS_NS;
+        return;
+    }
+    if (c->request == REQUEST_ADD) all->acknowledged[c->set] += MEMBERS;
+    if (c->request == REQUEST_ADD || c->request == REQUEST_STRING) return;
+    check(reply_read_int(reply, &n));
+    if (n % MEMBERS != 0)
+        world_fail(w,
+                   "client %" PRIu32 " counted %" PRId64
+                   " members, but each SADD adds %d (MB4)",
+                   m->number, n, MEMBERS);
+    if (c->request != REQUEST_FINAL_COUNT || n < all->acknowledged[c->set]) return;
+    all->n_finished += ++c->complete == SETS;
+    m->run->done = all->n_finished == WORKLOAD_CLIENTS;
+}
+
+const struct workload workload_multi_backlog = {
+    .state_bytes = sizeof(struct backlog),
+    .ask = ask,
+    .told = told,
+    .pause_ms = 5,
+    .stuck = "a replica lacks acknowledged members although all faults have ended (MB5)",
+};

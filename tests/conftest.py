@@ -76,10 +76,11 @@ def three():
 
 @pytest.fixture(scope="module")
 def databases(three):
-    """The number of a database of `three` for each MODE that has all types."""
+    """The number of a database of `three` for MODE raft, primary and paxos."""
+    assert three[0].ask("KEYSPACE", "CREATE", "px", "MODE", "paxos", "DATABASE", 2) == "OK"
     assert three[0].ask("KEYSPACE", "CREATE", "p", "MODE", "primary", "DATABASE", 1) == "OK"
     three.wait_ready()
-    return {"raft": 0, "primary": 1}
+    return {"raft": 0, "primary": 1, "paxos": 2}
 
 
 class WallClock:

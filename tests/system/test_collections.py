@@ -213,7 +213,8 @@ def content(c, keys=KEYS):
 
 @pytest.mark.parametrize("names", [6, 400], ids=["small", "large"])
 @pytest.mark.parametrize("kind", [hashes, sets, zsets, members, lists])
-@pytest.mark.parametrize("mode,seed", [("raft", 0), ("raft", 1), ("raft", 2), ("primary", 3)])
+@pytest.mark.parametrize("mode,seed", [("raft", 0), ("raft", 1), ("raft", 2), ("primary", 3),
+                                       ("paxos", 5)])
 def test_collections_answer_as_those_of_redis(three, databases, redis_port, kind, names, mode,
                                               seed):
     draw = Draw(f"{kind.__name__} {names} {seed}", names)

@@ -8,8 +8,7 @@ LONG = "k" * 64
 # Each keyspace has one replica, so the other server must forward the command.
 KEYSPACES = {"bank": "raft", "cache": "primary", "cart": "multi", "config": "paxos",
              "strict": "multi STRICT yes", "db": "paxos DATABASE 3", LONG: "multi"}
-ONLY_STRINGS = ("MODE collections require MODE raft, primary or multi (streams: raft or primary); "
-                "keyspace 'config' is MODE paxos, which stores only strings")
+NO_STREAMS = "MODE streams require MODE raft or primary; keyspace 'config' is MODE paxos"
 ONE_SLOT = ("MODE keyspace 'config' is MODE paxos, where all keys of a command or MULTI must be in "
             "one hash slot; nothing was applied; use the same {hash tag} for all keys")
 
@@ -26,8 +25,8 @@ def cross_shard(keyspace):
 
 
 def no_leader(keyspace):
-    return (f"MODE blocking commands require MODE raft or primary; keyspace '{keyspace}' is MODE "
-            f"{KEYSPACES[keyspace]}, which has no leader to give each element to exactly one "
+    return (f"MODE blocking commands require MODE raft, paxos or primary; keyspace '{keyspace}' is "
+            f"MODE {KEYSPACES[keyspace]}, which has no leader to give each element to exactly one "
             "waiting client")
 
 
@@ -36,12 +35,12 @@ ANYWHERE = {
     "VGET bank:a": "MODE VGET requires MODE multi; keyspace 'bank' is MODE raft",
     "VSET config:a x y": "MODE VSET requires MODE multi; keyspace 'config' is MODE paxos",
     "VDEL cache:a x": "MODE VDEL requires MODE multi; keyspace 'cache' is MODE primary",
-    "HSET config:h f v": ONLY_STRINGS,
-    "XADD config:x * f v": ONLY_STRINGS,
+    "XADD config:x * f v": NO_STREAMS,
     "XADD cart:x * f v": cannot_merge("XADD"),
     f"LINSERT {LONG}:l BEFORE a b": cannot_merge("LINSERT", LONG),
     "HSETEX cart:h EX 9 FIELDS 1 f v":
-        "MODE TTLs on hash fields require MODE raft or primary; keyspace 'cart' is MODE multi",
+        "MODE TTLs on hash fields require MODE raft, paxos or primary; keyspace 'cart' is "
+        "MODE multi",
     "SETNX strict:a 1":
         "MODE keyspace 'strict' is STRICT and refuses set-if-absent writes such as SET NX, because "
         "in MODE multi another server may set the key concurrently; use MODE raft",
@@ -54,7 +53,7 @@ ALONE = {
     "CONFLICTS bank": "MODE CONFLICTS requires MODE multi; keyspace 'bank' is MODE raft",
     "FAILOVER cart": "MODE FAILOVER requires MODE raft or primary; keyspace 'cart' is MODE multi",
     "BLPOP cart:q 0": no_leader("cart"),
-    "BLPOP config:q 0": no_leader("config"),
+    "XREAD BLOCK 0 STREAMS config:x $": NO_STREAMS,
     "MSET config:a 1 config:b 2": ONE_SLOT,
     "MSET bank:a 1 cart:a 2": cross_shard("cart"),
 }
@@ -123,7 +122,7 @@ def test_request_id_in_a_strict_keyspace(c):
 def test_restore_of_unsupported_values(c):
     assert c("XADD", "bank:x", "*", "f", "v")
     dump = c("DUMP", "bank:x")
-    assert c("RESTORE", "config:x", 0, dump) == ONLY_STRINGS
+    assert c("RESTORE", "config:x", 0, dump) == NO_STREAMS
     assert c("RESTORE", "cart:x", 0, dump) == (
         "MODE streams require MODE raft or primary; keyspace 'cart' is MODE multi")
 

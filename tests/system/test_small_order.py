@@ -41,7 +41,8 @@ def ordered_reads(kind, key, other):
 
 
 @pytest.mark.parametrize("kind", [hashes, sets])
-@pytest.mark.parametrize("mode,names", [("raft", 12), ("raft", 400), ("primary", 60)])
+@pytest.mark.parametrize("mode,names", [("raft", 12), ("raft", 400), ("primary", 60),
+                                        ("paxos", 30)])
 def test_order_matches_redis_wherever_redis_defines_it(three, databases, redis_port, kind, mode,
                                                        names):
     draw = SmallDraw(f"{kind.__name__} {names}", names)

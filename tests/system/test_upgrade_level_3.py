@@ -110,10 +110,12 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster, old):
     replace(cluster[0], old)  # A downgrade works until the last server is upgraded.
     for server in cluster:
         assert {level_of(cluster, s) for s in cluster} == {3}
+        assert cluster[0].ask("HSET", "paxos:hash", "f", "v").code == "MODE"
         replace(server, SENNIT)
     wait_until(lambda: all(level_of(cluster, s) > 3 for s in cluster))
     wait_until_safe(cluster[0])
     collections.add_at_every_server()
+    assert cluster[0].ask("HSET", "paxos:hash", "f", "v") == 1
     for keyspace in ("raft", "primary"):  # Only hashes created at level 4 keep their order.
         assert cluster[0].ask("HKEYS", f"{keyspace}:hash{collections.added[-1]}") == [b"a", b"b"]
         assert cluster[0].ask("HKEYS", f"{keyspace}:hash100") == [b"b", b"a"]

@@ -271,10 +271,9 @@ def test_a_waiter_stays_with_the_number_of_its_database(cluster, block):
     assert waiter.read() == [b"d", b"x"] and ids_of(reader) == [b"1-1"]
 
 
-def test_modes_without_a_leader_refuse(cluster):
-    for mode in ("multi", "paxos"):
-        assert cluster[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
-        assert "require MODE raft or primary" in cluster[0].ask("BLPOP", f"{mode}:q", 0)
+def test_mode_multi_refuses(cluster):
+    assert cluster[0].ask("KEYSPACE", "CREATE", "multi", "MODE", "multi") == "OK"
+    assert "require MODE raft, paxos or primary" in cluster[0].ask("BLPOP", "multi:q", 0)
 
 
 # ---- clients that go, servers that die ----

@@ -145,9 +145,11 @@ which frees the elements in the background.
 
 ## MODE paxos
 
-A keyspace in [MODE paxos](../modes/paxos.md) holds only strings, bitmaps and HyperLogLogs. Its
-replicas agree on whole values, whereas collections need changes to single elements. Keep
-collections in MODE raft, which is also linearizable.
+A keyspace in [MODE paxos](../modes/paxos.md) holds all data types except streams. A replica that
+has missed a write receives the whole collection, so a collection can have at most
+{count("data/item.h", "PAXOS_ELEMENTS_MAX")} elements and
+{size("data/item.h", "PAXOS_COLLECTION_BYTES_MAX")}. Keep streams and larger collections in
+MODE raft, which is also linearizable.
 
 The replicas agree on each hash slot separately. All keys of one command, transaction or script
 therefore need the same {{hash tag}}.

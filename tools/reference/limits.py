@@ -26,6 +26,9 @@ DATA = "## Keys and values\n\n" + limits(
     ("Length of a hash value, list element or stream entry", size(ELEMENTS, "ELEMENT_MAX")),
     ("Length of a hash value or list element in MODE multi",
      size("data/multi/crdt_collection.h", "CRDT_COLLECTION_ELEMENT_MAX")),
+    ("Elements of a collection in MODE paxos", count("data/item.h", "PAXOS_ELEMENTS_MAX")),
+    ("Size of a collection in MODE paxos, with the key counted once per element",
+     size("data/item.h", "PAXOS_COLLECTION_BYTES_MAX")),
     ("Length of the name of a stream consumer or consumer group",
      size("data/stream/stream_tree.h", "STREAM_NAME_MAX")),
     ("Concurrent values (siblings) that clients can create for one key in MODE multi",
@@ -158,8 +161,7 @@ confirmed in time fails with UNCERTAIN.
 """
 
 UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"], [
-    ("Hashes, lists, sets, sorted sets and streams in MODE paxos",
-     "The commands fail with the error code MODE."),
+    ("Streams in MODE paxos", "The commands fail with the error code MODE."),
     ("Streams and hash field TTLs in MODE multi", "The commands fail with the error code MODE."),
     ("A memory limit per keyspace (MAXMEMORY)",
      "The option fails with BADPOLICY. Limit the whole server with `--memory`."),

@@ -10,7 +10,7 @@ static_assert(PAXOS_BUCKETS == 1 << 14, "there must be one bucket per hash slot"
 
 /* The budget of one event loop iteration for transfers, in the units of acceptor.work,
  * and the work that is counted for visiting a hash slot and for a kilobyte of values. */
-enum { WORK_MAX = 4096, SLOT_WORK = 4, BYTES_PER_WORK = 1024 };
+enum { WORK_MAX = 2048, SLOT_WORK = 16, BYTES_PER_WORK = 1024 };
 
 /* ---- building an entry ---- */
 

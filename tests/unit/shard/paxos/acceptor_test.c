@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "replication/paxos/paxos_state.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/shard_world.h"
 
@@ -155,6 +156,8 @@ static void a_damaged_state_is_taken_whole_or_not_at_all(void **state)
     expect(w, 1, "SET {a}1 one", "+OK\r\n");
     expect(w, 1, "SET {a}2 two PX 100000", "+OK\r\n");
     expect_once(w, 1, "id", "SET {a}3 three", "+OK\r\n");
+    expect(w, 1, "HSET {a}4 f v g w", ":2\r\n");
+    expect(w, 1, "ZADD {a}5 1 m", ":1\r\n");
     assert_true(acceptor_log.put_state(from, bucket, buf_bytes(&known), &sound));
     for (uint64_t i = 1; i <= 20000; i++) {
         text.len = 0;
@@ -208,6 +211,46 @@ static void a_state_without_what_is_missing_here_is_not_taken(void **state)
     shards_free(w);
 }
 
+/* Appends the FILL message with which replica 1 would send the hash slot of `key`. */
+static void put_fill(struct shards *w, struct bytes key, struct buf *out)
+{
+    struct shard *from = w->at[1].shard;
+    const struct paxos *core = from->acceptor->core;
+    struct buf state = buf_new(&w->mem);
+
+    assert_true(acceptor_log.put_state(from, key_slot(key), BYTES_OF(""), &state));
+    buf_put_u8(out, SAY_FILL);
+    buf_put_varint(out, paxos_epoch(core));
+    buf_put_varint(out, key_slot(key));
+    ballot_put(out, paxos_accepted(core, key_slot(key)));
+    ballot_put(out, paxos_deleted(core, key_slot(key)));
+    buf_put_blob(out, buf_bytes(&state));
+    buf_free(&state);
+}
+
+static void a_second_large_slot_waits_for_the_next_iteration(void **state)
+{
+    struct shards *w = three();
+    struct shard *to = w->at[3].shard;
+    struct buf fills = buf_new(&w->mem);
+    (void)state;
+
+    shards_isolate(w, 3, true);
+    expect(w, 1, "EVAL for\ti=1,3000\tdo\tredis.call('RPUSH',KEYS[1],i)end 1 {a}",
+           "$-1\r\n");
+    expect(w, 1, "EVAL for\ti=1,3000\tdo\tredis.call('SADD',KEYS[1],i)end 1 {b}",
+           "$-1\r\n");
+    put_fill(w, BYTES_OF("{a}"), &fills);
+    put_fill(w, BYTES_OF("{b}"), &fills);
+    assert_true(
+        acceptor_receive(to, (struct server_id){1}, buf_bytes(&fills), NULL, true));
+    assert_int_equal(store_count(to->store), 1);
+    shards_run(w, 20);
+    assert_int_equal(store_count(to->store), 2);
+    buf_free(&fills);
+    shards_free(w);
+}
+
 static void a_write_of_other_keys_is_refused_whole(void **state)
 {
     struct shards *w = three();
@@ -244,6 +287,7 @@ int main(void)
         cmocka_unit_test(ids_are_forgotten_when_they_are_old),
         cmocka_unit_test(a_damaged_state_is_taken_whole_or_not_at_all),
         cmocka_unit_test(a_state_without_what_is_missing_here_is_not_taken),
+        cmocka_unit_test(a_second_large_slot_waits_for_the_next_iteration),
         cmocka_unit_test(a_write_of_other_keys_is_refused_whole),
     };
 

@@ -15,6 +15,7 @@ class Case(NamedTuple):
     rule: str
     told: str
     story: list[str]
+    shards: str = "AB"
 
 
 BOTH = "S EXEC ADD a, ADD b"
@@ -47,6 +48,16 @@ CASES = [
     Case("silence is uncertain",
          "The YES of A is lost. A and B settle it, and forget it. Then the coordinator asks A.",
          [BOTH, "A hears PREPARE S1", "A commits", "S1 never hears YES from A"]),
+    Case("reservations",
+         "S and T move in opposite directions, and each changes the value that the other expects.",
+         ["S NEW EXEC TAKE a, ADD b", "T NEW EXEC TAKE b, ADD a"]),
+    Case("holder goes first",
+         "S and T conflict. T waits for the keys that S has reserved when S prepares.",
+         ["S NEW EXEC ADD a, ADD b", "T NEW EXEC ADD a, ADD b", "B hears PREPARE T1"]),
+    Case("hub decides",
+         "The hub A and B are PREPARED, and B asks A. C has refused.",
+         ["S NEW EXEC ADD a, ADD b, ADD c", "A hears PREPARE S1", "B hears PREPARE S1",
+          "A commits", "B commits", "B asks A about S1", "C gets a new leader"], "ABC"),
     Case("mark",
          "B asks A and hears NOTHING. Then PREPARE reaches A.",
          [BOTH, "B hears PREPARE S1", "B commits", "B asks A about S1"]),
@@ -158,13 +169,13 @@ CASES = [
 def wrong_case(case: Case) -> str:
     """Says why a case does not show its rule; empty: it does."""
     everything, without = Rules(), Rules([case.rule])
-    failure, _ = play(case.story, everything)
+    failure, _ = play(case.story, everything, case.shards)
     if failure:
         return f"fails with all rules: {failure}"
-    if not play(case.story, without)[0]:
+    if not play(case.story, without, case.shards)[0]:
         return "passes without the rule"
     for at, line in enumerate(case.story):
-        if play(case.story[:at] + case.story[at + 1:], without)[0]:
+        if play(case.story[:at] + case.story[at + 1:], without, case.shards)[0]:
             return f"does not need the line: {line}"
     return ""
 
@@ -174,7 +185,7 @@ def main() -> int:
               for rule in RULES.keys() - {case.rule for case in CASES}]
     for case in CASES:
         wrong = wrong_case(case)
-        failure, rest = play(case.story, Rules([case.rule]))
+        failure, rest = play(case.story, Rules([case.rule]), case.shards)
         if wrong:
             failed.append(f"FAILED {case.rule}: {wrong}")
         print(f"{case.rule}: {case.told}")

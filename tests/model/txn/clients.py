@@ -10,8 +10,8 @@ from world import LOCK, Call, Owner, World
 
 # ---- calls ----
 
-def call(world: World, name: str, once: str | None, text: str) -> bool:
-    """EXEC, or one command.  REQUEST: it has an id, and may be repeated."""
+def call(world: World, name: str, new: str | None, once: str | None, text: str) -> bool:
+    """EXEC, or one command.  NEW: at level 4.  REQUEST: it has an id, and may be repeated."""
     if name in world.calls:
         return False
     commands = tuple(command(world, part) for part in text.removeprefix("EXEC ").split(", "))
@@ -19,6 +19,7 @@ def call(world: World, name: str, once: str | None, text: str) -> bool:
         shards = dict.fromkeys(one.key[0] for one in commands)
         commands += tuple(Command("REQUEST", f"{shard}?{name}") for shard in shards)
     world.calls[name] = new_call(world, name, commands)
+    world.calls[name].new = bool(new)
     world.begin(world.calls[name])
     return True
 
@@ -28,6 +29,8 @@ def command(world: World, text: str) -> Command:
     verb, key = text.split()
     if verb == "FENCE":
         return Command(verb, LOCK, world.owners.get(key, Owner()).token)
+    if verb == "TAKE":
+        return Command("ADD", key, ())
     if verb == "WATCH":
         return Command(verb, key, world.shards[key[0].upper()].committed.data.get(key, ()))
     return Command(verb, key)

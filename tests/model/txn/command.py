@@ -2,6 +2,7 @@
 """Commands on the data of one shard: what they touch, whether they may run, and what they do.
 
     GET key     ADD key             ADD writes the caller's name behind the value, as INCR would add
+    TAKE key                        an ADD with an expected value, on which the other parts depend
     WATCH key   FENCE lock          conditions
     REQUEST key                     the call has an id; its answer is kept under this key
 """
@@ -34,6 +35,12 @@ def refusal(data: Mapping[str, Any], commands: Iterable[Command]) -> str:
         if verb == "FENCE" and (key not in data or data[key].token != argument):
             return "FENCED"  # no matter whether the lease is over (rule 30)
     return ""
+
+
+def expecting(commands: Iterable[Command], data: Mapping[str, Any]) -> tuple[Command, ...]:
+    """Returns the commands, with each TAKE expecting the value that its key has in the data."""
+    return tuple(one._replace(argument=data.get(one.key, ()))
+                 if one.verb == "ADD" and one.argument is not None else one for one in commands)
 
 
 def evaluate(data: Mapping[str, Any], name: str,

@@ -10,8 +10,8 @@ from world import LOCK, World, Wrong
 def may_arrive(world: World, message: Message) -> bool:
     """COMMIT, ABORT and TOLD never stand behind a request that waits (18)."""
     shard = world.shards.get(message.target)
-    return not shard or message.kind == "PREPARE" or "words pass" in world.rules or (
-        not shard.waiting)
+    return not shard or message.kind in ("PREPARE", "RESERVE") or (
+        "words pass" in world.rules or not shard.waiting)
 
 
 def arrives(world: World, heard: str, line: str) -> bool:
@@ -126,6 +126,17 @@ def waits_no_longer(world: World, name: str, id_: str) -> bool:
     shard = world.shards[name]
     if not shard.end_wait(id_):
         return False
+    world.flush(shard)
+    return True
+
+
+def drops_reservation(world: World, name: str, id_: str) -> bool:
+    """The reservation has expired, or its coordinator is unreachable."""
+    shard = world.shards[name]
+    if all(message.id != id_ for message in shard.reserved):
+        return False
+    shard.release(id_)
+    shard.look_again()
     world.flush(shard)
     return True
 

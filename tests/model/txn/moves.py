@@ -23,7 +23,7 @@ def natural(world: World) -> list[str]:
 
 def patience(world: World) -> list[str]:
     """Nothing else is possible, so somebody's time is over."""
-    return (list(doubts(world)) or list(silence(world))
+    return (list(doubts(world)) or list(reservations(world, True)) or list(silence(world))
             or ["the backup is given up"] * any(shard.held for shard in world.shards.values())
             or ["time passes 1"] * any(message.commands[0].verb == "ACQUIRE"
                                        for message in world.shards["A"].waiting))
@@ -39,9 +39,20 @@ def doubts(world: World) -> Iterator[str]:
                 word = world.shards[name].tells(id_, False)
                 if name == shard.name or not word or item.done and word == "PREPARED":
                     continue
+                if shard.waits_for_hub(item, word):
+                    continue
                 told = f"{shard.name} hears TOLD {word} {id_} from {name}"
                 if (id_, name) not in shard.heard and told not in world.messages:
                     yield f"{shard.name} asks {name} about {id_}"
+
+
+def reservations(world: World, abandoned: bool) -> Iterator[str]:
+    """Yields the end of each reservation, or only of those whose try is over."""
+    for shard in world.shards.values():
+        for message in shard.reserved:
+            one = world.coordinators.get(message.id)
+            if not abandoned or not one or one.over:
+                yield f"{shard.name} drops the reservation of {message.id}"
 
 
 def silence(world: World) -> Iterator[str]:
@@ -62,7 +73,8 @@ def deadlock(world: World) -> str:
     running = {id_ for id_, one in world.coordinators.items() if not one.over}
     prepared = {id_ for shard in world.shards.values()
                 for id_, item in shard.newest.items.items() if not item.done}
-    if running and running <= waiting and prepared <= running:
+    reserved = {message.id for shard in world.shards.values() for message in shard.reserved}
+    if running and running <= waiting and prepared | reserved <= running:
         if not any(shard.held for shard in world.shards.values()):
             return f"{' and '.join(sorted(running))} wait for each other"
         if any(not item.done for name, shard in world.shards.items() if name not in world.copies
@@ -88,6 +100,7 @@ def troubles(world: World) -> Iterator[str]:
     if LOCK in world.shards["A"].newest.data:
         yield from ("A begins a transfer", "A transfers leadership")
     yield from doubts(world)
+    yield from reservations(world, False)
     yield from deposed(world)
     yield from silence(world)
     yield from ages(world)

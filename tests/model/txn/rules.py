@@ -24,6 +24,12 @@ RULES = {
                                     " committed, and then ABORT comes to one."),
     "silence is uncertain": Rule("7, T10", "A shard that has NOTHING may have forgotten it, as it"
                                  " was applied long ago."),
+    "reservations": Rule("new", "The value that a move depends on changes again before each try, so"
+                         " the move never commits."),
+    "holder goes first": Rule("new", "A PREPARE is refused because of a request that waits for the"
+                              " PREPARE's own reservation."),
+    "hub decides": Rule("new", "A shard commits because the hub is PREPARED, but a third shard has"
+                        " refused."),
     # The shards.
     "mark": Rule("13, T4", "A shard says NOTHING, and then PREPARE comes."),
     "mark ends waiting": Rule("new", "So it does if that PREPARE was waiting there."),

@@ -41,9 +41,9 @@ def call(draw: random.Random, shards: str) -> str:
         return f"READ {', '.join(keys)}"
     if kind < .35:
         return f"{draw.choice(['ADD', 'GET'])} {keys[0]}"
-    parts = ", ".join(f"{draw.choice(['ADD', 'ADD', 'GET', 'WATCH'])} {key}"
+    parts = ", ".join(f"{draw.choice(['ADD', 'TAKE', 'GET', 'WATCH'])} {key}"
                       for key in keys[:draw.randint(2, 3)])
-    return f"{draw.choice(['REQUEST ', ''])}EXEC {parts}"
+    return f"{draw.choice(['NEW ', ''])}{draw.choice(['REQUEST ', ''])}EXEC {parts}"
 
 
 def next_line(draw: random.Random, world: World, known: list[str], risk: float) -> str:
@@ -61,7 +61,8 @@ def walk(draw: random.Random, rules: Rules, shards: str) -> tuple[list[str], str
     """A story, and how it fails: something new, or a known case with other lines between."""
     world = World(rules, shards, draw.choice([0, 1, 2, 4, 8]))
     world.plan = plan(draw, shards)
-    known = list(draw.choice(CASES).story) if draw.random() < .5 else []
+    cases = [case for case in CASES if case.shards in shards]
+    known = list(draw.choice(cases).story) if draw.random() < .5 else []
     risk = draw.choice([.02, .1, .3])
     story: list[str] = []
     try:

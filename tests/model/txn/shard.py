@@ -6,7 +6,7 @@ that rests on what was only looked at takes an empty entry here; the product nee
 the answer until what it saw is committed and a read round has confirmed the leader.
 """
 import lock
-from command import evaluate, known, refusal, touched
+from command import evaluate, expecting, known, refusal, touched
 from log import Log
 from rules import Rules
 from state import Command, Entry, Item, Message, Replies, State, caller, number
@@ -23,6 +23,7 @@ class Shard(Log):
         # refused too: they are old, and NO does no harm.  So marks do not grow.
         self.marks: tuple[tuple[str, int], ...] = ()
         self.waiting: tuple[Message, ...] = ()  # in order of arrival
+        self.reserved: tuple[Message, ...] = ()  # each RESERVE that holds its keys; in memory only
         self.heard: frozenset[tuple[str, str]] = frozenset()  # (id, shard) of good answers to ASK
         self.leases: tuple[tuple[str, int], ...] = ()  # locks, and when each ends
 
@@ -34,7 +35,7 @@ class Shard(Log):
         for message in self.waiting:
             self.say(message, "NO", "TERM")
         self.elect(keeps)
-        self.marks, self.waiting, self.heard = (), (), frozenset()
+        self.marks, self.waiting, self.reserved, self.heard = (), (), (), frozenset()
         self.leases = tuple((key, self.now + held.remaining)
                             for key, held in self.newest.data.items() if key.endswith("lock"))
 
@@ -58,7 +59,7 @@ class Shard(Log):
         for message in waiting:
             if (message is new or "mark ends waiting" in self.rules) and self.refused(message):
                 continue
-            held = self.held and message.kind == "PREPARE"
+            held = self.held and message.kind != "COMMANDS"
             if not held and not self.claimed(message) and self.take(message):
                 continue
             if message.wait and not (held and "hold refuses" in self.rules):
@@ -88,7 +89,9 @@ class Shard(Log):
             return False
         reads, writes = touched(message.commands)
         claims = [(item.reads, item.writes) for item in self.newest.items.values() if not item.done]
-        if "order of arrival" in self.rules:
+        claims += [touched(other.commands) for other in self.reserved if other.id != message.id]
+        holds = any(other.id == message.id for other in self.reserved)
+        if "order of arrival" in self.rules and not (holds and "holder goes first" in self.rules):
             claims += [touched(other.commands) for other in self.waiting
                        if acquires == (other.commands[0].verb == "ACQUIRE")]
         return any(writes & (read | written) or reads & written for read, written in claims)
@@ -98,7 +101,14 @@ class Shard(Log):
         data, commands = self.newest.data, message.commands
         if commands[0].verb in ("ACQUIRE", "RENEW", "RELEASE"):
             return self.on_lock(message)
+        if message.kind == "RESERVE":
+            self.reserved += (message,)
+            values = tuple((key, data.get(key, ())) for verb, key, _ in commands if verb == "ADD")
+            self.out += (reply(message, "RESERVED", replies=values),)
+            return True
         answer, why = known(data, commands), refusal(data, commands)
+        if not why and message.kind == "PREPARE" and expecting(commands, data) != commands:
+            why = "OTHER"
         if answer is not None:
             self.log(Entry(says=reply(message, "KNOWN", replies=answer)))
         elif why and "true refusal" in self.rules:
@@ -147,7 +157,12 @@ class Shard(Log):
         replies, effects = evaluate(self.newest.data, caller(message.id), message.commands)
         reads, writes = touched(tuple(filter(self.claims, message.commands)))
         item = Item(message.shards, reads, writes, effects)
+        self.release(message.id)
         self.log(Entry(id=message.id, item=item, says=reply(message, "YES", replies=replies)))
+
+    def release(self, id_: str) -> None:
+        """Ends a reservation.  That is safe at any time, because PREPARE checks the values."""
+        self.reserved = tuple(other for other in self.reserved if other.id != id_)
 
     def claims(self, command: Command) -> bool:
         rule = {"GET": "reads are claimed", "FENCE": "fence is claimed", "REQUEST": "id is claimed"}
@@ -202,6 +217,8 @@ class Shard(Log):
             return
         if item.done and message.word == "PREPARED":  # it will ask for itself
             return
+        if self.waits_for_hub(item, message.word):
+            return
         if not item.done and message.word == "DONE":
             self.on_commit(message.id)
         elif not item.done and message.word == "NOTHING":
@@ -210,6 +227,10 @@ class Shard(Log):
             self.heard |= {(message.id, message.source)}
             if all((message.id, name) in self.heard for name in item.shards if name != self.name):
                 self.settle(message.id, item)
+
+    def waits_for_hub(self, item: Item, word: str) -> bool:
+        """Returns whether the hub is PREPARED, which says nothing about the remaining shards."""
+        return word == "PREPARED" and self.name not in item.shards and "hub decides" in self.rules
 
     def settle(self, id_: str, item: Item) -> None:
         if not item.done:
@@ -222,13 +243,15 @@ class Shard(Log):
         self.heard = frozenset(pair for pair in self.heard if pair[0] != id_)
 
     def hears(self, message: Message) -> None:
-        if message.kind in ("PREPARE", "COMMANDS"):
+        if message.kind in ("PREPARE", "RESERVE", "COMMANDS"):
             self.look_again(message)
             return
         if message.kind == "COMMIT":
             self.on_commit(message.id)
         elif message.kind == "ABORT":
             self.on_abort(message.id)
+        elif message.kind == "RELEASE":
+            self.release(message.id)
         else:
             self.on_told(message)
         self.look_again()

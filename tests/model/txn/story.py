@@ -23,7 +23,7 @@ from rules import Rules
 from world import World, Wrong
 
 ACTIONS: dict[str, Callable[..., bool]] = {
-    r"(\w+) (REQUEST )?((?:EXEC|GET|ADD) .*)": clients.call,
+    r"(\w+) (NEW )?(REQUEST )?((?:EXEC|GET|ADD) .*)": clients.call,
     r"(\w+) READ (.*)": clients.read,
     r"(\w+) reads (\w+)": clients.reads,
     r"(\w+) checks (\w+)": clients.checks,
@@ -42,6 +42,7 @@ ACTIONS: dict[str, Callable[..., bool]] = {
     r"(\w) asks the deposed leader of (\w) about (\w+)": events.asks_deposed,
     r"(\w) forgets (\w+)": events.forgets,
     r"(\w) lets (\w+) wait no longer": events.waits_no_longer,
+    r"(\w) drops the reservation of (\w+)": events.drops_reservation,
     r"(\w) closes": events.closes,
     r"(\w) is gone": events.is_gone,
     r"the backup holds (\w)": events.holds,
@@ -63,8 +64,10 @@ def parse(line: str) -> tuple[Callable[..., bool], tuple[Any, ...]]:
 def do(world: World, line: str) -> bool:
     heard = re.sub(" (never hears|hears a copy of) ", " hears ", line)
     if " hears " in heard and not heard.endswith(" nothing"):
+        world.calm &= heard == line
         return events.arrives(world, heard, line)
     action, words = parse(line)
+    world.calm &= action in (clients.call, events.commits)
     return action(world, *words)
 
 

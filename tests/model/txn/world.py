@@ -2,6 +2,7 @@
 """Clients, coordinators, shards, and the messages that are under way between them."""
 from typing import Any
 
+from command import expecting
 from coordinator import Coordinator, Parts
 from reader import Reader
 from rules import Rules
@@ -9,7 +10,8 @@ from shard import Shard
 from state import Command, Message, Part, Replies, State, caller
 
 TRIES = 3
-ANSWERS = {"": "OK", "CHANGED": "nil", "CLAIMED": "TXNABORT", "TERM": "TXNABORT"}
+ANSWERS = {"": "OK", "CHANGED": "nil", "CLAIMED": "TXNABORT", "TERM": "TXNABORT",
+           "OTHER": "TXNABORT"}
 LOCK = "alock"  # the one of all stories
 
 
@@ -23,6 +25,7 @@ class Call(Part):
     def __init__(self, name: str, commands: tuple[Command, ...], after: frozenset[str]) -> None:
         self.name, self.commands = name, commands
         self.after = after  # calls that were answered before this one began
+        self.new = False  # its coordinator works at feature level 4
         self.tries = 0
         self.repeated = False  # with the same id of CLIENT REQUEST
         self.answer = ""
@@ -63,6 +66,7 @@ class World:
         self.granted = 0, ""  # the highest token that a client has heard, and its owner
         self.plan: tuple[str, ...] = ()  # lines that clients have yet to say
         self.trouble = trouble  # how much may still go wrong
+        self.calm = True  # only calls, messages and commits have happened so far
         self.forgotten = False  # a shard has forgotten the answer to a request
 
     def copy(self) -> "World":
@@ -126,8 +130,10 @@ class World:
             self.deliver(Message("COMMANDS", call.id, call.id, parts[0][0], wait=True,
                                  commands=parts[0][1]))
             return
+        parts = tuple((name, expecting(commands, self.shards[name].committed.data))
+                      for name, commands in parts)
         terms = {name: self.shards[name].term for name in shards}
-        coordinator = Coordinator(call.id, call.name, parts, terms, first, self.rules)
+        coordinator = Coordinator(call.id, call.name, parts, terms, first, call.new, self.rules)
         self.coordinators[call.id] = coordinator
         self.flush(coordinator)
 
@@ -135,7 +141,9 @@ class World:
         """An answer to an older try is for a connection that is gone."""
         if message.id != call.id or call.answer:
             return
-        if message.word in ("CLAIMED", "TERM") and call.tries < TRIES:
+        if message.word in ("CLAIMED", "OTHER") and call.new and call.tries > 1 and self.calm:
+            raise Wrong(f"{call.name} is refused again, although nothing has failed")
+        if message.word in ("CLAIMED", "OTHER", "TERM") and call.tries < TRIES:
             self.begin(call)
             return
         call.answer = ANSWERS.get(message.word, message.word)

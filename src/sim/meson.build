@@ -36,6 +36,7 @@ sim_sources = files(
     'workloads/client_keys.c',
     'workloads/cluster_backup.c',
     'workloads/collections.c',
+    'workloads/contention.c',
     'workloads/counter_reader.c',
     'workloads/cross_shard.c',
     'workloads/databases.c',

@@ -1526,6 +1526,27 @@ const struct plan plans[] = {
                      "MODE primary ACK 1 SHARDS 4 READ lease"},
     },
     {
+        .name = "apart-upgrade",
+        .about = "cross-shard transactions while the feature level rises from 3 to 4",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .first_feature = META_FEATURE_TXN,
+        .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_UPGRADE, 3, 6, 200, 1000, 0, 0}, {FAULT_CUT, 0, 2, 200, 2000, 0, 0}},
+        .marks = {MARK_transactions, MARK_serial, MARK_upgrades, MARK_raised},
+        .n_marks = 4,
+        .policies = {"MODE raft SHARDS 4"},
+    },
+    {
+        .name = "contention",
+        .about = "cross-shard transactions compete for the same keys in any order, in a "
+                 "healthy cluster with round trips of up to 20 ms",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_contention,
+        .net_us_low = 5000, .net_us_high = 10000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_answered, MARK_transactions},
+        .n_marks = 2,
+        .policies = {"MODE raft SHARDS 4"},
+    },
+    {
         .name = "apart-steps",
         .about = "cross-shard transactions: coordinators are killed at any step, and "
                  "leaders just after election",

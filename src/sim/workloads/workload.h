@@ -97,6 +97,8 @@ extern const struct workload workload_key_lists;
 extern const struct workload workload_synced_writes;
 /* Tests transactions that the server splits into steps. See exec_steps.c. */
 extern const struct workload workload_exec_steps;
+/* Tests cross-shard transactions that compete for the same keys. See contention.c. */
+extern const struct workload workload_contention;
 /* Tests that PUBLISH does not overtake earlier writes. See publish_order.c. */
 extern const struct workload workload_publish_order;
 /* Tests TTL extensions that are concurrent with MODE multi writes. See

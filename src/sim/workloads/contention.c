@@ -1,0 +1,117 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) of cross-shard transactions that compete for a few keys, in any
+ * order. The plan must have no faults, and a keyspace of four shards.
+ *
+ *    CO1  No transaction fails, in particular not with TXNABORT.
+ *    CO2  No client starves: each transaction gets its reply within REPLY_MS.
+ *    CO3  The moves neither lose nor duplicate an element of the lists. */
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum { SHARDS = 4, ELEMENTS = 8, REPLY_MS = 2000 };
+
+struct contention {
+    uint32_t filled; /* The number of lists that have their elements. */
+    bool counts;     /* The final read of the lists has been sent. */
+    uint64_t sent_ns[WORKLOAD_CLIENTS];
+    uint32_t replies_left[WORKLOAD_CLIENTS];
+};
+
+/* Sends a transaction, and returns its number of replies. Each of the hash tags a, b, c
+ * and d is in another shard. */
+static uint32_t send_transaction(struct workload_client *m)
+{
+    /* Most transactions use the same two shards. */
+    const uint32_t n = prng_chance(&m->prng, 700) ? 2 : SHARDS;
+    const uint32_t from = (uint32_t)prng_below(&m->prng, n);
+    const uint32_t to = (from + 1 + (uint32_t)prng_below(&m->prng, n - 1)) % n;
+    const char x = (char)('a' + from), y = (char)('a' + to);
+    const unsigned member = (unsigned)prng_below(&m->prng, 3);
+
+    switch (prng_below(&m->prng, 12)) {
+    case 0: workload_send(m, "SMOVE own:{%c}s own:{%c}s %u", x, y, member); return 1;
+    case 1:
+        workload_send(m, "SUNIONSTORE own:{%c}u own:{a}s own:{b}s own:{c}s", y);
+        return 1;
+    case 2:
+        workload_send(m, "MSET own:{d}n 1 own:{%c}n 2 own:{c}n 3 own:{%c}n 4", x, y);
+        return 1;
+    case 3:
+        workload_send(m, "MULTI\r\nINCR own:{%c}n\r\nRENAME own:{%c}n own:{%c}n\r\nEXEC",
+                      x, x, y);
+        return 4;
+    case 4:
+        workload_send(m,
+                      "MULTI\r\nLMOVE own:{%c}l own:{%c}l LEFT LEFT\r\n"
+                      "BLMOVE own:{%c}l own:{d}l LEFT RIGHT 0\r\nEXEC",
+                      x, y, y);
+        return 4;
+    case 5: workload_send(m, "COPY own:{%c}l own:{%c}copy REPLACE", x, y); return 1;
+    default: workload_send(m, "RPOPLPUSH own:{%c}l own:{%c}l", x, y); return 1;
+    }
+}
+
+static void ask(struct workload_client *m)
+{
+    struct contention *c = m->run->state;
+    const char tag = (char)('a' + c->filled);
+    uint32_t *replies = &c->replies_left[m->number];
+
+    c->sent_ns[m->number] = m->run->world->time.now_ns;
+    if (c->filled < SHARDS) {
+        if (m->number != 0) return;
+        workload_send(m, "SADD own:{%c}s 0 1\r\nRPUSH own:{%c}l 1 2 3 4 5 6 7 8", tag,
+                      tag);
+        *replies = 2;
+    } else if (!m->run->ends) {
+        *replies = send_transaction(m);
+    } else if (!c->counts && !workload_waits(m->run)) {
+        c->counts = true;
+        workload_send(m, "MULTI\r\nLLEN own:{a}l\r\nLLEN own:{b}l\r\nLLEN own:{c}l\r\n"
+                         "LLEN own:{d}l\r\nEXEC");
+        *replies = 2 + SHARDS;
+    }
+}
+
+static void check_lengths(struct world *w, struct bytes reply)
+{
+    struct cursor in = cursor_of(reply);
+    int64_t n, sum = 0;
+
+    check(reply_read_head(&in, '*', &n) && n == SHARDS);
+    while (reply_read_head(&in, ':', &n))
+        sum += n;
+    if (sum != SHARDS * ELEMENTS)
+        world_fail(w, "the lists have %d elements, not %d (CO3)", (int)sum,
+                   SHARDS * ELEMENTS);
+}
+
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+{
+    struct contention *c = m->run->state;
+    struct world *w = m->run->world;
+    const uint64_t ms = (w->time.now_ns - c->sent_ns[m->number]) / MS_NS;
+
+    if (fate != FATE_DONE)
+        world_fail(w,
+                   "a transaction of client %u failed in a healthy cluster (CO1): %.*s",
+                   m->number, (int)reply.len, (const char *)reply.at);
+    if (ms > REPLY_MS)
+        world_fail(w, "client %u waited %u ms for a transaction (CO2)", m->number,
+                   (unsigned)ms);
+    m->waits = --c->replies_left[m->number] > 0;
+    if (m->waits) return;
+    w->report.marks[MARK_answered]++;
+    if (c->filled < SHARDS) c->filled++;
+    if (!c->counts) return;
+    check_lengths(w, reply);
+    m->run->done = true;
+}
+
+const struct workload workload_contention = {
+    .state_bytes = sizeof(struct contention),
+    .ask = ask,
+    .told = told,
+    .pause_ms = 1,
+    .stuck = "a transaction gets no reply in a healthy cluster",
+};

@@ -11,5 +11,6 @@ core_sources += files(
     'mem.c',
     'omap.c',
     'prng.c',
+    'sort.c',
     'text.c',
 )

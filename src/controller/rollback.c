@@ -28,6 +28,7 @@
 #include <stdio.h>
 
 #include "controller/controller.h"
+#include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/string/chunks.h"
 
@@ -80,6 +81,11 @@ static void put_field(struct buf *out, const struct effect *e)
         put_text(out, "value", e->value);
         return;
     }
+    if (e->field.at[0] == PART_MARKS) {
+        buf_putf(out, ",\"rank\":%llu", (unsigned long long)load_u64be(e->field.at + 1));
+        put_text(out, "marks", e->value);
+        return;
+    }
     if (e->kind == EFFECT_CUT) {
         put_text(out, "from", e->field);
         put_text(out, "to", e->value);
@@ -121,6 +127,26 @@ static void put_effect(struct buf *out, uint32_t shard, uint64_t term, uint64_t 
     buf_putf(out, "}\n");
 }
 
+/* Appends one line for an effect, or one line for each element of a batch. Appends nothing
+ * if `out` is NULL. Returns the number of lines. */
+static uint64_t put_lines(struct buf *out, uint32_t shard, uint64_t term, uint64_t index,
+                          const struct effect *e)
+{
+    struct cursor in = cursor_of(e->value);
+    struct effect one = {0};
+    uint64_t n = 0;
+
+    if ((e->flags & EFFECT_SYSTEM) != 0) return 0;
+    if (e->field.len == 0 || e->field.at[0] != PART_BATCH) {
+        if (out != NULL) put_effect(out, shard, term, index, e);
+        return 1;
+    }
+    /* Each member of a sorted set occurs twice, by score and by name. */
+    for (; batch_next(e, &in, &one) && one.field.at[0] != PART_SCORES; n++)
+        if (out != NULL) put_effect(out, shard, term, index, &one);
+    return n;
+}
+
 bool server_rollback_shard(struct cursor *in, uint32_t *shard)
 {
     return get_u32(in, shard);
@@ -138,7 +164,7 @@ bool server_rollback_lines(struct cursor *in, uint32_t shard, struct buf *out)
         return false;
     struct cursor effects = entry_effects(payload, NULL);
     while (effect_decode(&effects, &e) == EFFECT_OK)
-        if ((e.flags & EFFECT_SYSTEM) == 0) put_effect(out, shard, term, index, &e);
+        put_lines(out, shard, term, index, &e);
     return true;
 }
 
@@ -149,7 +175,7 @@ static uint64_t count_changes(struct bytes payload)
     uint64_t n = 0;
 
     while (effect_decode(&in, &e) == EFFECT_OK)
-        n += (e.flags & EFFECT_SYSTEM) == 0;
+        n += put_lines(NULL, 0, 0, 0, &e);
     return n;
 }
 

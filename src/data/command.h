@@ -225,6 +225,9 @@ struct command_call {
      * charged to the script's limit. The unit is bytes (see eval_spend()). NULL for a
      * client's call. */
     uint64_t *written;
+    /* If a script made this call, points to a counter of the elements that the command
+     * removes in large numbers, which raises the script's limit. Otherwise NULL. */
+    uint64_t *removed;
     /* A command sets *stopped to make the caller roll back the whole request, including a
      * surrounding EXEC. This happens, for example, when sennit aborts a script. */
     bool *stopped;

@@ -121,9 +121,6 @@ enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
 bool eval_room(const struct command_call *call, uint64_t bytes);
 
 enum {
-    /* Maximum number of elements that one command sorts, searches or picks at random.
-     * That many take a few tenths of a second. */
-    EVAL_ELEMENTS_MAX = 500000,
     /* The work that eval_spend() charges to a script's limit for handling one collection
      * element. The unit is bytes: handling an element takes as long as copying this
      * many. */

@@ -179,7 +179,7 @@ struct view_many {
 /* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).
  * All are false in a real server. */
 struct data_bugs {
-    bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered;
+    bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered, member_kept;
     bool script_stays, script_undone, script_halves;
 };
 
@@ -251,5 +251,6 @@ struct view {
      * streams and no strings in chunks. */
     bool in_paxos;
     bool orders_hashes; /* New hashes store the order of their fields (hash_order.h). */
+    bool batches;       /* Commands may emit batch effects (collection/batch.h). */
     struct data_bugs bugs;
 };

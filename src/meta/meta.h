@@ -63,7 +63,10 @@ enum {
     /* Feature level for relaying messages through a third server when the direct link
      * between two servers is broken. */
     META_FEATURE_RELAY = 4,
-    META_FEATURE_BUSY = 4,       /* Servers send busy notices (peer/busy.h). */
+    META_FEATURE_BUSY = 4, /* Servers send busy notices (peer/busy.h). */
+    /* Feature level for batch effects (data/collection/batch.h), and for commands with
+     * more than FORWARD_ARGS_LEVEL_3_MAX arguments. */
+    META_FEATURE_BATCHES = 4,
     META_FEATURE_HASH_ORDER = 4, /* New hashes store the order of their fields. */
     /* Feature level for a KEYS command inside MULTI/EXEC that the shard itself
      * evaluates. */

@@ -80,6 +80,12 @@ bool meter_count(struct meter *m, size_t steps)
     return m->steps_untimed < UNTIMED_STEPS_MAX || meter_has_time(m);
 }
 
+void meter_extend(struct meter *m, size_t steps, uint64_t ns)
+{
+    if (m->steps_left > 0 && steps <= SIZE_MAX - m->steps_left) m->steps_left += steps;
+    m->deadline_ns += ns;
+}
+
 bool meter_allocate(struct meter *m, size_t bytes)
 {
     if (bytes > m->largest_bytes) {

@@ -49,6 +49,8 @@ void meter_keep(struct meter *m);
 /* Subtracts `steps` (Lua instructions or equivalent work) from the script's budget.
  * Returns false if the script has reached its instruction or time limit. */
 bool meter_count(struct meter *m, size_t steps);
+/* Raises the script's limits by `steps` and by `ns` of run time. */
+void meter_extend(struct meter *m, size_t steps, uint64_t ns);
 /* Reads the clock, if the meter has a timer. Returns false if the script has exceeded its
  * time limit. */
 bool meter_has_time(struct meter *m);

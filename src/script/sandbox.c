@@ -147,6 +147,11 @@ void sandbox_count(lua_State *L, size_t steps)
     if (!meter_count(&sandbox_of(L)->meter, steps)) stop_at_limit(L);
 }
 
+void sandbox_extend(lua_State *L, size_t steps, uint64_t ns)
+{
+    meter_extend(&sandbox_of(L)->meter, steps, ns);
+}
+
 void sandbox_count_unless_legacy(lua_State *L, size_t steps)
 {
     if (steps > 0 && !sandbox_is_legacy(L)) sandbox_count(L, steps);

@@ -79,6 +79,8 @@ bool sandbox_was_stopped(const struct sandbox *b);
 /* Charges `steps` against the script's instruction limit, for work done by a C function
  * that the script called. Raises a Lua error if the run has reached a limit. */
 void sandbox_count(lua_State *L, size_t steps);
+/* Raises the limits of the running script by `steps` and by `ns` of run time. */
+void sandbox_extend(lua_State *L, size_t steps, uint64_t ns);
 /* Like sandbox_count(), but does nothing in a sandbox that imitates older sennit releases
  * (sandbox_new_legacy()). Use this for work that those releases do not count. */
 void sandbox_count_unless_legacy(lua_State *L, size_t steps);

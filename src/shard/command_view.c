@@ -265,6 +265,16 @@ static bool orders_hashes(const struct shard *s)
            (m == NULL || m->cluster.feature >= META_FEATURE_HASH_ORDER);
 }
 
+/* Returns whether commands may log batch effects. MODE multi and MODE paxos replicate
+ * single elements, and older servers cannot apply batch effects. */
+static bool has_batches(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return s->site == NULL && s->acceptor == NULL &&
+           (m == NULL || m->cluster.feature >= META_FEATURE_BATCHES);
+}
+
 static struct block *view_share(void *ctx, struct bytes key, const struct item *item)
 {
     const struct shard *s = ctx;
@@ -365,6 +375,7 @@ void evaluation_refresh_view(struct shard *s)
     s->view.page = has_collections(s) ? view_page : NULL;
     s->view.in_paxos = s->acceptor != NULL;
     s->view.orders_hashes = orders_hashes(s);
+    s->view.batches = has_batches(s);
 }
 
 struct log_index evaluation_change(struct shard *s, struct bytes key, struct wall now)

@@ -109,6 +109,7 @@ void workbench_run(struct workbench *w, const struct command *command,
         .chunk = view_page,
         .read_page = view_read_page,
         .touch = view_touch,
+        .batches = true,
     };
     struct prng prng = prng_seed((uint64_t)w->now.ms);
     bool stopped = false;

@@ -513,6 +513,31 @@ void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end)
     finish(&w);
 }
 
+void page_without(struct buf *out, const struct page *p, const bool *gone)
+{
+    struct writer w;
+
+    begin(&w, out, p, p->prefix, nothing);
+    for (uint32_t from = 0, to = 0; from < p->n; from = ++to) {
+        while (to < p->n && !gone[to])
+            to++;
+        if (from < to) copy(&w, p, from, to);
+    }
+    finish(&w);
+}
+
+void page_leaf(struct buf *out, struct bytes prefix, struct bytes elements)
+{
+    struct cursor in = cursor_of(elements);
+    struct bytes key, value;
+    struct writer w;
+
+    begin(&w, out, &(struct page){.size = (uint32_t)elements.len}, prefix, nothing);
+    while (get_blob(&in, &key) && get_blob(&in, &value))
+        put_entry(&w, behind(key, prefix.len), nothing, value, false);
+    finish(&w);
+}
+
 /* The keys are sorted, so the common prefix of the first and last key is common to
  * all. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to)

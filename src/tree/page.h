@@ -123,6 +123,11 @@ void page_set(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
               struct bytes value, bool apart);
 /* Builds a copy of `p` without the positions [at, end). */
 void page_cut(struct buf *out, const struct page *p, uint32_t at, uint32_t end);
+/* Builds a copy of `p` without the entries for whose positions `gone` is true. */
+void page_without(struct buf *out, const struct page *p, const bool *gone);
+/* Builds a leaf from `elements`, a sequence of blob key and blob value in key order. All
+ * keys must start with `prefix`. */
+void page_leaf(struct buf *out, struct bytes prefix, struct bytes elements);
 /* Builds a page from the positions [from, to) of `p`. */
 void page_part(struct buf *out, const struct page *p, uint32_t from, uint32_t to);
 /* Builds a page from the entries of `a` followed by those of `b`. The first entry of `b`

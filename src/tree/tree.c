@@ -307,6 +307,28 @@ static void put_border(const struct page *p, uint32_t at, struct buf *out)
     buf_put(out, e.suffix.at, p->level == 0 ? len + 1 : e.suffix.len);
 }
 
+/* Sets c->page to the parent `up` with the child at position `below` replaced by two
+ * children. `key` is the separator key of the second child. */
+static void put_children(struct change *c, const struct page *up, uint32_t below,
+                         const struct below children[2], struct bytes key)
+{
+    uint8_t room[BELOW_BYTES_MAX];
+
+    /* Searches ignore the key of the parent's first entry, but the page format requires
+     * sorted keys. So give that entry a key that sorts before the separator key of the
+     * second child. */
+    if (below == 0)
+        page_put(&c->next, up, 0, up->n > 0, (struct bytes){key.at, key.len - 1},
+                 page_below_value(up, children[0], room), false);
+    else
+        set_below(c, up, below, below + 1, children[0]);
+
+    const struct page above = page_open(buf_bytes(&c->next));
+    c->at = below + 1;
+    page_put(&c->page, &above, c->at, c->at, key, page_below_value(up, children[1], room),
+             false);
+}
+
 /* Splits c->page and stores both halves, the second under a new page number. Afterwards
  * c->page holds the updated parent. */
 static void split(struct change *c, uint64_t number, const struct page *up,
@@ -317,28 +339,13 @@ static void split(struct change *c, uint64_t number, const struct page *up,
     const struct below first = {number, page_count(&whole, at)};
     const struct below second = {++c->t->last, page_count(&whole, whole.n) - first.count};
     struct buf border = buf_new(c->page.mem);
-    uint8_t room[BELOW_BYTES_MAX];
 
     page_part(&c->part, &whole, 0, at);
     put_page(c, first.number, &c->part);
     page_part(&c->part, &whole, at, whole.n);
     put_page(c, second.number, &c->part);
-
     put_border(&whole, at, &border);
-    const struct bytes key = buf_bytes(&border);
-    /* Searches ignore the key of the parent's first entry, but the page format requires
-     * sorted keys. So give that entry a key that sorts before the separator key of the
-     * second half. */
-    if (below == 0)
-        page_put(&c->next, up, 0, up->n > 0, (struct bytes){key.at, key.len - 1},
-                 page_below_value(up, first, room), false);
-    else
-        set_below(c, up, below, below + 1, first);
-
-    const struct page above = page_open(buf_bytes(&c->next));
-    c->at = below + 1;
-    page_put(&c->page, &above, c->at, c->at, key, page_below_value(up, second, room),
-             false);
+    put_children(c, up, below, (struct below[]){first, second}, buf_bytes(&border));
     buf_free(&border);
 }
 
@@ -532,6 +539,99 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value)
     return tree_put_ranked(t, key, value, NULL);
 }
 
+/* Elements for a new leaf. */
+struct run {
+    struct bytes elements, first; /* `first` is the first element's key. */
+    size_t prefix_len;            /* Length of the common prefix of the keys. */
+    uint32_t n;
+};
+
+static size_t common_len(struct bytes a, struct bytes b)
+{
+    size_t len = 0;
+
+    while (len < a.len && len < b.len && a.at[len] == b.at[len])
+        len++;
+    return len;
+}
+
+/* Returns as many elements from the start of `in` as fit into a leaf, are in key order
+ * and have no large value. */
+static struct run run_read(struct cursor in)
+{
+    enum { PAGE_HEAD = 8, ENTRY_HEAD = 2 };
+    struct run run = {.elements = {in.at, 0}};
+    struct bytes key, value, before = {NULL, 0};
+
+    while (get_blob(&in, &key) && get_blob(&in, &value) && value.len < TREE_APART_MIN) {
+        if (run.n == 0) run = (struct run){run.elements, key, key.len, 0};
+        const size_t len = (size_t)(in.at - run.elements.at);
+        const size_t prefix_len = common_len((struct bytes){run.first.at, run.prefix_len},
+                                             key);
+        const size_t size = PAGE_HEAD + len + ENTRY_HEAD * run.n - prefix_len * run.n;
+
+        if (size > page_max(&(struct page){.n = run.n + 1})) break;
+        if (run.n > 0 && bytes_compare(before, key) >= 0) break;
+        run = (struct run){{run.elements.at, len}, run.first, prefix_len, run.n + 1};
+        before = key;
+    }
+    return run;
+}
+
+/* Returns whether the path ends after the last element of the tree, in a leaf that is not
+ * the root and is at least half full. */
+static bool ends_in_filled_leaf(const struct tree_walk *path)
+{
+    const struct page *leaf = &path->step[path->depth].page;
+
+    for (uint32_t i = 0; i < path->depth; i++)
+        if (path->step[i].below + 1 < path->step[i].page.n) return false;
+    return path->depth > 0 && path->at == leaf->n && leaf->size >= TREE_FINE_MAX / 2;
+}
+
+/* Moves elements from `in` to a new last leaf of the tree. Returns false, with nothing
+ * changed, if the next element has to be inserted alone. `first` is that element's
+ * key. */
+static bool append_leaf(struct tree *t, struct bytes first, struct cursor *in)
+{
+    struct change c;
+    const struct page *leaf = change_begin(&c, t, first);
+    struct entry last;
+
+    if (!ends_in_filled_leaf(&c.path)) return false;
+    const struct run run = run_read(*in);
+    if (run.n < 2) return false;
+
+    check(page_entry_before(leaf, leaf->n, &last));
+    page_put_key(leaf, &last, &c.part);
+    const struct bytes border = {first.at, common_len(buf_bytes(&c.part), first) + 1};
+    const struct below children[] = {{c.path.step[c.path.depth].number, leaf->n},
+                                     {++t->last, run.n}};
+    const struct tree_step *up = &c.path.step[--c.path.depth];
+
+    page_leaf(&c.part, (struct bytes){first.at, run.prefix_len}, run.elements);
+    put_page(&c, t->last, &c.part);
+    put_children(&c, &up->page, up->below, children, border);
+    c.more = run.n;
+    change_end(&c);
+    in->at += run.elements.len;
+    return true;
+}
+
+void tree_put_all(struct tree *t, struct bytes elements)
+{
+    struct bytes key, value;
+
+    for (struct cursor in = cursor_of(elements); cursor_left(&in) > 0;) {
+        struct cursor after = in;
+
+        check(get_blob(&after, &key) && get_blob(&after, &value));
+        if (append_leaf(t, key, &in)) continue;
+        tree_put(t, key, value);
+        in = after;
+    }
+}
+
 /* Removes at most `most` elements before the key `to` from this leaf, starting at c->at,
  * and returns their number. Sets *rest if the leaf has elements after the removed
  * range. */
@@ -602,6 +702,41 @@ uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t m
     }
     buf_free(&first);
     return gone;
+}
+
+/* Removes the marked elements of the leaf that holds the element at `rank`, whose bit in
+ * `marks` is *bit. Advances *bit past the leaf. */
+static void remove_marked_here(struct tree *t, uint64_t rank, struct bytes marks,
+                               uint64_t *bit)
+{
+    bool gone[PAGE_ENTRIES_MAX];
+    struct change c;
+    struct entry e;
+
+    c.t = t;
+    c.page = c.next = c.part = buf_new(t->own.mem);
+    c.more = 0;
+    tree_seek_rank(&c.path, t, rank);
+    c.at = c.path.at;
+    const struct page *leaf = &c.path.step[c.path.depth].page;
+    memset(gone, 0, leaf->n);
+    for (uint32_t at = c.at; at < leaf->n && *bit / 8 < marks.len; at++, ++*bit) {
+        gone[at] = (marks.at[*bit / 8] >> *bit % 8 & 1) != 0;
+        if (!gone[at]) continue;
+        check(page_entry(leaf, at, &e));
+        drop_apart(t, &e);
+        c.more--;
+    }
+    page_without(&c.page, leaf, gone);
+    change_end(&c);
+}
+
+void tree_remove_marked(struct tree *t, uint64_t rank, struct bytes marks)
+{
+    const uint64_t count = t->count, bits = rank < count ? count - rank : 0;
+
+    for (uint64_t bit = 0; tree_next_mark(marks, &bit) && bit < bits;)
+        remove_marked_here(t, rank + bit - (count - t->count), marks, &bit);
 }
 
 /* ---- iteration ---- */

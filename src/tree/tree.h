@@ -133,11 +133,30 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value);
  * order. */
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value,
                      uint64_t *rank);
+/* Inserts or replaces `elements`, a sequence of blob key and blob value. Elements in key
+ * order that come after all existing keys are stored at a cost per page. */
+void tree_put_all(struct tree *t, struct bytes elements);
 /* Removes an element. Returns true if the key existed. */
 bool tree_remove(struct tree *t, struct bytes key);
 /* Removes at most `most` elements with keys in [from, to), and returns how many were
  * removed. An empty `to` means the end of the tree. */
 uint64_t tree_cut(struct tree *t, struct bytes from, struct bytes to, uint64_t most);
+/* Removes the element at `rank` + i for each bit i that is set in the bitmap `marks`, at
+ * a cost per page. Ranks are counted before the call. Bits past the last element are
+ * ignored. */
+void tree_remove_marked(struct tree *t, uint64_t rank, struct bytes marks);
+/* Advances *bit to the first bit at or after *bit that is set in the bitmap `marks`.
+ * Returns false if there is none. */
+static inline bool tree_next_mark(struct bytes marks, uint64_t *bit)
+{
+    for (; *bit / 8 < marks.len; *bit = (*bit | 7) + 1) {
+        const unsigned rest = (unsigned)marks.at[*bit / 8] >> *bit % 8;
+        if (rest == 0) continue;
+        *bit += (uint64_t)__builtin_ctz(rest);
+        return true;
+    }
+    return false;
+}
 
 /* ---- iteration ---- */
 

@@ -256,7 +256,12 @@ struct forward_watch {
     struct log_index change;
 };
 
-enum { FORWARD_COMMANDS_MAX = 1 << 20, FORWARD_ARGS_MAX = 1 << 20 };
+enum {
+    FORWARD_COMMANDS_MAX = 1 << 20,
+    FORWARD_ARGS_MAX = 1 << 24,
+    /* Below feature level 4, servers accept only this many arguments of a command. */
+    FORWARD_ARGS_LEVEL_3_MAX = 1 << 20,
+};
 enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
 /* The high bits of a request id (forward.id) identify the client on the sending server,
  * normally by its CLIENT ID. This bit is set in the request id if those high bits are not

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from cluster import run, wait_until
+from cluster import wait_until
 from wire import Conn
 
 READS = [("HGETALL", "hash"), ("SMEMBERS", "set"), ("LRANGE", "list", 0, -1),
@@ -129,32 +129,6 @@ def test_sweeping_keeps_up_with_many_that_are_deleted(one):
     wait_until(lambda: swept(one[0]) == before + 3000, 60)
 
 
-def test_a_command_that_would_change_too_many_is_refused_whole(one):
-    most, long_key = 131072, "{m}" + "k" * 60000
-    with Conn(one[0].port, timeout=60) as c:
-        for start in range(0, most + 2048, 2048):
-            numbers = range(start, start + 2048)
-            c.pipeline([("SADD", "{m}s", *numbers), ("RPUSH", "{m}l", "other", *["x"] * 2048),
-                        ("ZADD", "{m}z", *(x for i in numbers for x in (i, i)))])
-        assert c("SET", "{m}to", "kept") == "OK"
-        state = [("SCARD", "{m}s"), ("LLEN", "{m}l"), ("ZCARD", "{m}z"), ("GET", "{m}to"),
-                 ("EXISTS", long_key)]
-        before = c.pipeline(state)
-        for command in ("COPY {m}s {m}to REPLACE", "SUNIONSTORE {m}to {m}s",
-                        "ZUNIONSTORE {m}to 2 {m}z {m}s", "ZRANGESTORE {m}to {m}z 0 -1",
-                        "SORT {m}s STORE {m}to", "SPOP {m}s 131073", "LREM {m}l 0 x",
-                        "ZREMRANGEBYRANK {m}z 0 131072", "ZPOPMIN {m}z 131073",
-                        "ZMPOP 1 {m}z MAX COUNT 131073"):
-            assert "at most 131072" in str(c(*command.split())), command
-        for command in (("SADD", long_key, *range(10000)),
-                        ("ZRANGESTORE", long_key, "{m}z", 0, 9999)):
-            assert "512 MB" in str(c(*command))
-        for verb, key in ("SADD", "{m}s"), ("SREM", "{m}s"), ("RPUSH", "{m}l"):
-            assert "at most 262144 after" in str(c(verb, key, *range(2 * most + 1)))
-        assert c.pipeline(state) == before
-        assert c("ZREMRANGEBYRANK", "{m}z", 1, most) == most
-
-
 def test_a_union_of_many_sets_looks_at_each_member_once(one):
     """Were each looked for in the other sets, that would be 300 million times."""
     keys = [f"{{u}}{i}" for i in range(1000)]
@@ -163,49 +137,6 @@ def test_a_union_of_many_sets_looks_at_each_member_once(one):
                     for i, key in enumerate(keys)])
         assert len(set(c("SUNION", *keys))) == 300001
         assert c("ZUNION", 1000, *keys, "WITHSCORES")[-4:] == [b"99999", b"1", b"all", b"1000"]
-
-
-def test_a_read_that_would_cost_the_leader_its_place_is_refused(one):
-    most = 3000000
-    with Conn(one[0].port, timeout=60) as c:
-        c("RPUSH", "{r}l", *range(100000))
-        piece = c("DUMP", "{r}l")
-        c("RESTORE", "{r}all", 0, piece)
-        for at in range(100000, most + 1, 100000):
-            for key in "{r}l", "{r}all":
-                assert c("RESTORE", key, 0, piece, "AT", at) == "OK"
-        c("SADD", "{r}s", *range(100000))
-        sets = ["{r}s"] * 31
-        for command in (("LRANGE", "{r}l", 0, most), ("LPOP", "{r}l", most + 1), ("DUMP", "{r}l"),
-                        ("LMPOP", 1, "{r}l", "LEFT", "COUNT", most + 1), ("SUNION", *sets),
-                        ("SINTER", *sets), ("SINTERSTORE", "{r}to", *sets),
-                        ("SINTERCARD", 31, *sets), ("ZUNION", 11, *sets[:11]),
-                        ("ZINTERSTORE", "{r}to", 11, *sets[:11]), ("ZINTERCARD", 11, *sets[:11]),
-                        ("LPOS", "{r}l", "none"), ("LPOS", "{r}l", 5, "COUNT", 0),
-                        ("LREM", "{r}l", 0, 5), ("LINSERT", "{r}l", "BEFORE", "none", "x")):
-            assert "a command can read at most" in str(c(*command)), command[0]
-        assert "a command can trim at most" in str(c("LTRIM", "{r}l", 1, 99999))
-        assert c.pipeline([("LTRIM", "{r}all", 1, 0), ("EXISTS", "{r}all")]) == ["OK", 0]
-        assert c("LPOS", "{r}l", "none", "MAXLEN", most) is None
-        assert c("LPOS", "{r}l", 5, "RANK", -1) == most + 5
-        assert c.pipeline([("LLEN", "{r}l"), ("EXISTS", "{r}to")]) == [most + 100000, 0]
-        assert c("SINTERCARD", 31, *sets, "LIMIT", 10) == 10
-        assert c("LTRIM", "{r}l", 0, 262144) == "OK"
-        assert "262144 elements" in c("RESTORE", "{r}to", 0, c("DUMP", "{r}l"))
-        assert c("DEL", "{r}l", "{r}s") == 2
-
-
-def test_a_long_stream_is_trimmed_in_steps(one):
-    most, port = 3000000, one[0].port
-    assert run("bench", "--server", f"127.0.0.1:{port}", "--pipeline", 256, "--clients", 8,
-               "--commands", "XADD long * f v", "--requests", most + 2, timeout=300).returncode == 0
-    with Conn(port, timeout=60) as c:
-        for command in ("XTRIM long MAXLEN 1", "XTRIM long MINID 99999999999999",
-                        "XTRIM long MAXLEN ~ 0 LIMIT 0", "XADD long MAXLEN 1 * f v"):
-            assert "a command can trim at most" in str(c(*command.split())), command
-        assert c("XLEN", "long") == most + 2
-        assert c("XTRIM", "long", "MAXLEN", "~", 1) == 10000
-        assert c("XTRIM", "long", "MAXLEN", 1) == most + 1 - 10000
 
 
 # ---- draws and walks, through several levels of pages ----

@@ -171,8 +171,8 @@ def test_endless_draws_are_refused(one, name, key):
         c("DEL", key)
         assert c(name, key, "-" + MAX) == []
         c(*KEYS[key][0].split())
-        for count in (-500001, "-" + MAX):
-            assert "at most 500000 random" in c(name, key, count)
+        for count in (-100000000, "-" + MAX):
+            assert "reply too large" in c(name, key, count)
 
 
 @pytest.mark.parametrize("story", [

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/collection/hash_order.h"
 #include "data/stream/stream_tree.h"
@@ -237,6 +238,11 @@ static bool is_field(struct bytes key)
 
 bool collection_takes(const struct effect *e)
 {
+    return UNLIKELY(batch_is(e)) ? batch_takes(e) : collection_takes_element(e);
+}
+
+bool collection_takes_element(const struct effect *e)
+{
     const bool is_typed = e->kind == EFFECT_PUT;
 
     if (e->type == ITEM_CHUNKS) return chunks_takes(e);
@@ -370,6 +376,15 @@ static void cut_members(struct collection *c, struct bytes from, struct bytes to
 }
 
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e)
+{
+    if (UNLIKELY(batch_is(e)))
+        batch_apply(c, type, e);
+    else
+        collection_apply_element(c, type, e);
+}
+
+void collection_apply_element(struct collection *c, enum item_type type,
+                              const struct effect *e)
 {
     const bool scored = type == ITEM_ZSET;
 

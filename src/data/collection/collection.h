@@ -33,7 +33,7 @@
  *    form 4  blob head, then struct timed
  *
  * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree
- * key. For a sorted set, PUT and REMOVE use the key in FIELDS. Only collection_apply()
+ * key. For a sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes many elements. Only collection_apply()
  * turns effects into changes, so all replicas store the same bytes.
  *
  *    collection_open(&c, value, &pages, mem);     an empty value: a new collection
@@ -57,6 +57,9 @@ enum part {
     PART_TIMES = 16,
     PART_DUE,
     PART_CHUNKS = 32,
+    /* Not parts of a tree: these bytes start the field of a batch effect (batch.h). */
+    PART_BATCH = 48,
+    PART_MARKS,
 };
 enum { PART_HASH_BYTES = 4, PART_NAME_AT = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 
@@ -104,6 +107,9 @@ bool collection_timed(struct bytes value, struct timed *out);
 /* Applies an effect that sets an element (PUT), removes one (REMOVE) or removes a range
  * (CUT). `type` is the collection's type, which REMOVE and CUT effects do not carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
+/* Works like collection_apply(), for an effect that is not a batch effect. */
+void collection_apply_element(struct collection *c, enum item_type type,
+                              const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
  * part_put_field(). Returns false if there is no such member. */
 bool collection_score(const struct collection *c, struct bytes field, double *score);
@@ -126,6 +132,8 @@ bool collection_page_is_of_queue(struct bytes page);
 /* Validates an effect on a collection element. Returns whether a command could have
  * produced the effect's `field` (the element's key in the tree) and `value`. */
 MUST_USE bool collection_takes(const struct effect *e);
+/* Works like collection_takes(), but rejects batch effects. */
+MUST_USE bool collection_takes_element(const struct effect *e);
 
 /* ---- Tree keys ---- */
 /* Appends the tree key under which a hash field or set member is found by name:

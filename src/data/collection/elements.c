@@ -6,10 +6,9 @@
 #include <math.h>
 
 #include "base/check.h"
-#include "base/hash.h"
 #include "base/text.h"
+#include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
-#include "data/stream/stream.h"
 
 /* The work that is charged to a script's limit for one write to a collection. The unit is
  * that of eval_spend(): the number of bytes that take as long to copy. */
@@ -61,6 +60,24 @@ static void remove_expired(struct elements *e)
     } while (e->past > 0 && hash_is_ordered(&e->c));
 }
 
+/* Returns the reason why the arguments after the key cannot be written as elements, or
+ * ERROR_NONE. */
+static NOT_INLINED enum error_code too_many(const struct command_call *call,
+                                            enum item_type type)
+{
+    enum { FIELD_BYTES = 16 }; /* Upper limit for what a tree key adds to a name. */
+    const bool adds = (call->command->flags & CF_DENYOOM) != 0;
+    const uint64_t words = call->n_args - 2;
+    struct bulk_size size = {.elements = words, .effects = words, .frees = !adds};
+
+    if (call->command->id == COMMAND_XADD) size.effects = 1;
+    if (adds && (type == ITEM_HASH || type == ITEM_ZSET)) size.effects /= 2;
+    for (uint32_t i = 2; i < call->n_args; i++)
+        size.bytes += call->args[i].len;
+    size.bytes += size.effects * FIELD_BYTES;
+    return bulk_refusal(call, call->args[1], size);
+}
+
 /* Checks the argument count and sizes of a write command, and returns an error code.
  * Field and member names are limited because they are part of the keys in the
  * collection's tree. Values are limited because each element must fit in a DUMP
@@ -68,12 +85,15 @@ static void remove_expired(struct elements *e)
 static enum error_code too_long(const struct command_call *call, struct bytes key,
                                 enum item_type type)
 {
+    enum { FEW_ARGS = 256 };
     const uint32_t writes = CF_WRITE | CF_DENYOOM;
 
-    if ((call->command->flags & CF_WRITE) && key.len * call->n_args > VALUE_MAX)
-        return ERROR_KEY_REPEATED;
-    if ((call->command->flags & CF_WRITE) && call->n_args > 2 + 2 * ELEMENTS_WRITE_MAX)
-        return ERROR_NAMES_MANY;
+    if (UNLIKELY(call->n_args > FEW_ARGS) && (call->command->flags & CF_WRITE) != 0) {
+        /* A command such as SUNIONSTORE opens each of its many arguments as a key. */
+        if (key.at != call->args[1].at) return ERROR_NONE;
+        const enum error_code o = too_many(call, type);
+        if (o != ERROR_NONE) return o;
+    }
     if ((call->command->flags & writes) != writes || type == ITEM_STREAM)
         return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
@@ -137,34 +157,16 @@ bool elements_is_past(const struct elements *e, struct bytes key)
 
 /* ---- Changes ---- */
 
-bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n)
-{
-    if (call->view->in_paxos && n > PAXOS_ELEMENTS_MAX)
-        return eval_refused(call, ERROR_PAXOS_LARGE);
-    if (n > ELEMENTS_WRITE_MAX) return eval_refused(call, ERROR_WRITES_MANY);
-    return key.len * n <= VALUE_MAX || eval_refused(call, ERROR_KEY_REPEATED);
-}
-
-bool elements_may_read(const struct command_call *call, uint64_t n)
-{
-    return n <= ELEMENTS_READ_MAX || eval_refused(call, ERROR_READS_MANY);
-}
-
-bool elements_may_trim(const struct command_call *call, uint64_t n)
-{
-    return n <= ELEMENTS_READ_MAX || eval_refused(call, ERROR_TRIMS_MANY);
-}
-
-static void emit_counted(const struct command_call *call, const struct effect *effect)
+void elements_emit_to(const struct command_call *call, const struct effect *effect)
 {
     eval_spend(call,
                CHANGE_COST + effect->key.len + effect->field.len + effect->value.len);
     call->view->emit(call->view->ctx, effect);
 }
 
-static void emit(struct elements *e, const struct effect *effect)
+void elements_emit(struct elements *e, const struct effect *effect)
 {
-    emit_counted(e->call, effect);
+    elements_emit_to(e->call, effect);
     if (!e->is_last) open_again(e);
 }
 
@@ -187,9 +189,7 @@ bool elements_score(struct elements *e, struct bytes name, double *score)
     return collection_score(&e->c, field_of(e, name), score);
 }
 
-/* Returns the flags (enum effect_flag) for the effect that stores the first element of a
- * new collection. */
-static uint8_t creation_flags(const struct command_call *call, enum item_type type)
+uint8_t elements_creation_flags(const struct command_call *call, enum item_type type)
 {
     const bool ordered = type == ITEM_HASH && call->view->orders_hashes;
 
@@ -198,14 +198,16 @@ static uint8_t creation_flags(const struct command_call *call, enum item_type ty
 
 void elements_put_key(struct elements *e, struct bytes key, struct bytes value)
 {
-    emit(e, &(struct effect){
-                .kind = EFFECT_PUT,
-                .flags = e->item.type == ITEM_NONE ? creation_flags(e->call, e->type) : 0,
-                .type = e->type,
-                .key = e->key,
-                .field = key,
-                .value = value,
-            });
+    elements_emit(e, &(struct effect){
+                         .kind = EFFECT_PUT,
+                         .flags = e->item.type == ITEM_NONE
+                                      ? elements_creation_flags(e->call, e->type)
+                                      : 0,
+                         .type = e->type,
+                         .key = e->key,
+                         .field = key,
+                         .value = value,
+                     });
 }
 
 void elements_put(struct elements *e, struct bytes name, struct bytes value)
@@ -223,19 +225,21 @@ void elements_add(struct elements *e, struct bytes name, struct bytes sum, int64
             elements_put_deadline(e, name, deadline_ms);
         return;
     }
-    emit(e, &(struct effect){.kind = EFFECT_ADD,
-                             .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
-                             .type = e->type,
-                             .key = e->key,
-                             .field = field_of(e, name),
-                             .value = sum,
-                             .delta = delta,
-                             .part = part});
+    elements_emit(
+        e, &(struct effect){.kind = EFFECT_ADD,
+                            .flags = e->item.type == ITEM_NONE ? EFFECT_CREATED : 0,
+                            .type = e->type,
+                            .key = e->key,
+                            .field = field_of(e, name),
+                            .value = sum,
+                            .delta = delta,
+                            .part = part});
 }
 
 void elements_remove_key(struct elements *e, struct bytes key)
 {
-    emit(e, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
+    elements_emit(e,
+                  &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = key});
 }
 
 int64_t elements_deadline_ms(struct elements *e, struct bytes name)
@@ -270,10 +274,10 @@ bool elements_check_fields(const struct command_call *call, uint32_t at,
 
 static void clear(struct elements *e)
 {
-    emit(e, &(struct effect){.kind = EFFECT_CLEAR,
-                             .flags = EFFECT_ELEMENTS,
-                             .key = e->key,
-                             .emptied = true});
+    elements_emit(e, &(struct effect){.kind = EFFECT_CLEAR,
+                                      .flags = EFFECT_ELEMENTS,
+                                      .key = e->key,
+                                      .emptied = true});
 }
 
 bool elements_remove(struct elements *e, struct bytes name)
@@ -287,27 +291,10 @@ bool elements_remove(struct elements *e, struct bytes name)
     if (elements_count(e) == 1)
         clear(e);
     else
-        emit(e, &(struct effect){
-                    .kind = EFFECT_REMOVE, .key = e->key, .field = buf_bytes(&e->field)});
+        elements_emit(e, &(struct effect){.kind = EFFECT_REMOVE,
+                                          .key = e->key,
+                                          .field = buf_bytes(&e->field)});
     return true;
-}
-
-/* Appends the tree key of the element at index `rank`. If `rank` is just past the last
- * element, appends a tree key that sorts after all elements. */
-static void put_key_at(const struct elements *e, uint64_t rank, struct buf *out)
-{
-    struct tree_walk w;
-    struct element element;
-
-    tree_seek_rank(&w, &e->c.tree, rank);
-    if (rank == elements_count(e)) {
-        check(tree_before(&w, &element));
-        buf_put_u8(out, element.key.at[0] + 1);
-    } else {
-        check(tree_next(&w, &element));
-        buf_put(out, element.key.at, element.key.len);
-    }
-    tree_walk_end(&w);
 }
 
 bool elements_may_cut(struct elements *e, uint64_t n)
@@ -318,22 +305,26 @@ bool elements_may_cut(struct elements *e, uint64_t n)
     return false;
 }
 
+bool elements_may_pop(const struct elements *e, uint64_t n)
+{
+    enum { WRITE_BYTES = 128 };
+    const struct bulk_size size = {
+        .elements = e->type == ITEM_ZSET && n < elements_count(e) ? n : 0,
+        .effects = n,
+        .bytes = n * WRITE_BYTES,
+        .frees = true};
+
+    if (LIKELY(!e->call->many_write)) return true;
+    const enum error_code o = bulk_refusal(e->call, e->key, size);
+    return o == ERROR_NONE || eval_refused(e->call, o);
+}
+
 void elements_cut(struct elements *e, uint64_t from, uint64_t to)
 {
-    struct buf first = scratch_new(e->call), end = scratch_new(e->call);
-
-    if (from < to && to - from == elements_count(e) && e->type != ITEM_STREAM) {
+    if (from < to && to - from == elements_count(e) && e->type != ITEM_STREAM)
         clear(e);
-    } else if (from < to) {
-        put_key_at(e, from, &first);
-        put_key_at(e, to, &end);
-        emit(e, &(struct effect){.kind = EFFECT_CUT,
-                                 .key = e->key,
-                                 .field = buf_bytes(&first),
-                                 .value = buf_bytes(&end)});
-    }
-    buf_free(&first);
-    buf_free(&end);
+    else if (from < to)
+        bulk_cut(e, from, to);
 }
 
 void elements_remove_all(const struct command_call *call, enum item_type type)
@@ -357,65 +348,6 @@ void elements_reply_count(const struct command_call *call, enum item_type type)
     if (!elements_open(&e, call, call->args[1], type)) return;
     reply_int(call->reply, (int64_t)elements_count(&e));
     elements_close(&e);
-}
-
-void elements_copy(const struct command_call *call, struct bytes from, struct bytes to,
-                   enum item_type type)
-{
-    struct elements source;
-    struct ordered_walk w;
-    struct element element;
-    struct buf all = scratch_new(call);
-
-    if (type == ITEM_STREAM) {
-        stream_copy(call, from, to);
-        return;
-    }
-    if (!elements_open(&source, call, from, type)) return;
-    ordered_walk_begin(&w, &source.c, call->view->bugs.copy_unordered ? ITEM_NONE : type,
-                       0);
-    /* Field TTLs follow the fields in the tree, and are copied too. Expired fields are
-     * copied with their TTLs. */
-    uint64_t n = collection_count(&source.c, type) + source.c.timed.count;
-    for (; n > 0 && ordered_walk_next(&w, &element); n--) {
-        struct buf *out = &source.field;
-        out->len = 0;
-        if (element.key.at[0] == PART_SCORES) {
-            part_put_field(out, part_member(element.key));
-            element.value = (struct bytes){element.key.at + 1, SCORE_BYTES};
-            /* Give the copied list elements new sort keys (positions). In MODE multi, a
-             * list element's sort key includes the id of the write that added the
-             * element, so the sort key must never be reused. */
-        } else if (type == ITEM_LIST) {
-            part_put_place(out, PART_MIDDLE - n);
-        } else {
-            buf_put(out, element.key.at, element.key.len);
-        }
-        buf_put_blob(&all, buf_bytes(out));
-        buf_put_varint(&all, element.value.len);
-        elements_read(&source, &element, &all);
-    }
-    ordered_walk_end(&w);
-    elements_close(&source);
-
-    elements_put_all(call, to, type, buf_bytes(&all));
-    buf_free(&all);
-}
-
-void elements_put_all(const struct command_call *call, struct bytes key,
-                      enum item_type type, struct bytes all)
-{
-    struct cursor in = cursor_of(all);
-    struct bytes field, value;
-
-    for (uint8_t flags = creation_flags(call, type);
-         get_blob(&in, &field) && get_blob(&in, &value); flags = 0)
-        emit_counted(call, &(struct effect){.kind = EFFECT_PUT,
-                                            .flags = flags,
-                                            .type = type,
-                                            .key = key,
-                                            .field = field,
-                                            .value = value});
 }
 
 /* ---- Values ---- */
@@ -448,26 +380,6 @@ bool elements_room(const struct elements *e, size_t start, uint64_t bytes)
     e->call->reply->out->len = start;
     eval_refuse(e->call, o);
     return false;
-}
-
-/* `index` maps the hash of a member to its offset in `all`. If a different member already
- * has that hash, the next unused hash value is taken (linear probing). */
-size_t elements_unite(const struct command_call *call, struct hmap *index,
-                      struct buf *all, struct bytes member, bool *known)
-{
-    uint64_t hash = hash64_seed(member, (uint64_t)call->now.ms);
-    struct bytes other;
-
-    *known = true;
-    for (uintptr_t at; (at = (uintptr_t)hmap_find(index, hash)) != 0; hash++) {
-        struct cursor in = {all->at + at - 1, all->at + all->len};
-        check(get_blob(&in, &other));
-        if (bytes_equal(other, member)) return (size_t)(in.at - all->at);
-    }
-    *known = false;
-    hmap_put(index, hash, (void *)(uintptr_t)(all->len + 1));
-    buf_put_blob(all, member);
-    return all->len;
 }
 
 /* ---- Scans ---- */

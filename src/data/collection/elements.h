@@ -14,7 +14,6 @@
  * found before. */
 #pragma once
 
-#include "base/hmap.h"
 #include "data/collection/collection.h"
 #include "data/collection/field_ttl.h"
 #include "data/collection/ordered_walk.h"
@@ -53,22 +52,13 @@ void elements_close(struct elements *e);
 /* Returns the number of elements, not counting expired hash fields. */
 uint64_t elements_count(const struct elements *e);
 
-/* Maximum number of elements that one command may change one by one without naming them,
- * as SPOP does. A longer command could block the leader for a second, which would cost
- * the leader its leadership and the client its write. */
-enum { ELEMENTS_WRITE_MAX = 1 << 17 };
-/* Returns whether a command may write `n` elements of `key`. If not, replies with an
- * error. */
-bool elements_may_write(const struct command_call *call, struct bytes key, uint64_t n);
-
-/* Maximum number of elements that one command may read or search. */
-enum { ELEMENTS_READ_MAX = 3000000 };
-/* Returns whether a command may read `n` elements. If not, replies with an error. */
-bool elements_may_read(const struct command_call *call, uint64_t n);
-/* Returns whether a command may trim `n` elements from a list or stream. If not, replies
- * with an error. The limit is higher than for other writes, because replicas remove a
- * range by dropping whole pages of the tree instead of single elements. */
-bool elements_may_trim(const struct command_call *call, uint64_t n);
+/* Emits an effect on the open collection. */
+void elements_emit(struct elements *e, const struct effect *effect);
+/* Emits an effect on a collection that is not open. */
+void elements_emit_to(const struct command_call *call, const struct effect *effect);
+/* Returns the flags (enum effect_flag) for the effect that stores the first element of a
+ * new collection. */
+uint8_t elements_creation_flags(const struct command_call *call, enum item_type type);
 
 /* ---- Access by name, for hashes, sets and sorted sets ---- */
 /* Finds a hash field or set member, and returns whether it exists. */
@@ -115,19 +105,13 @@ void elements_remove_key(struct elements *e, struct bytes key);
 /* Returns whether one command may remove `n` elements; only MODE multi limits this. If
  * not, replies with an error and closes `e`. */
 bool elements_may_cut(struct elements *e, uint64_t n);
+/* Returns whether one command may pop `n` elements from an end of a list or sorted set.
+ * If not, replies with an error. Only MODE multi limits this, because it logs one write
+ * per element. */
+bool elements_may_pop(const struct elements *e, uint64_t n);
 /* Removes the elements with ranks in [from, to). Removing all elements deletes the key,
  * unless it is a stream. */
 void elements_cut(struct elements *e, uint64_t from, uint64_t to);
-
-/* Creates a collection at the Redis key `key`, which must not exist. A collection is
- * stored as a B+tree. For each element, `all` holds two length-prefixed strings: the
- * element's encoded tree key (see collection.h), and the element's value. */
-void elements_put_all(const struct command_call *call, struct bytes key,
-                      enum item_type type, struct bytes all);
-/* Copies the collection at `from`, which has this type, to the key `to`, which must not
- * exist. */
-void elements_copy(const struct command_call *call, struct bytes from, struct bytes to,
-                   enum item_type type);
 
 /* Writes an element's value as a bulk string, loading the value first if needed. */
 void elements_reply(const struct elements *e, struct reply *reply,
@@ -139,13 +123,6 @@ void elements_read(const struct elements *e, const struct element *element,
 /* Returns whether the reply may grow by `bytes`. If not, replaces the reply from offset
  * `start` with an error. */
 bool elements_room(const struct elements *e, size_t start, uint64_t bytes);
-
-/* Adds a member to a set union that is being built. `all` holds the members so far, each
- * length-prefixed, and `index` is a hash table over `all`. Sets *known to whether the
- * member was already there, and appends the member if not. Returns the offset in `all`
- * just after the member. */
-size_t elements_unite(const struct command_call *call, struct hmap *index,
-                      struct buf *all, struct bytes member, bool *known);
 
 /* Writes an element to a reply, for example as a name and a value. */
 typedef void elements_give(struct elements *e, struct reply *reply,

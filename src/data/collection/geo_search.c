@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements GEOSEARCH, GEORADIUS and their variants. A search examines only the members
  * in a few geohash cells that cover the area (geohash.h). */
-#include <stdlib.h>
-
 #include "data/collection/geo.h"
 
 enum option {
@@ -43,6 +41,8 @@ struct search {
     uint32_t target;
     uint64_t looked, n;
     struct buf hits, names;
+    /* One item per hit, in the order of the result, or NULL if the hits are not sorted. */
+    struct sort_item *order;
 };
 
 struct hit {
@@ -205,17 +205,17 @@ static enum error_code look_at(struct search *s, struct bytes key)
     const struct bytes name = part_member(key);
     struct hit hit = {0, part_score(key), s->names.len, name.len};
 
-    if (++s->looked > EVAL_ELEMENTS_MAX) return ERROR_GEO_MANY;
+    s->looked++;
     if (!geohash_is_within(&s->area, geohash_point(hit.score), &hit.distance))
         return ERROR_NONE;
     hit.distance /= s->unit;
     buf_put(&s->hits, &hit, sizeof hit);
     buf_put(&s->names, name.at, name.len);
-    /* Sorting breaks ties by `name_at`, the offset of a name in this buffer. The extra
-     * byte keeps the offsets distinct even if a name is empty. */
-    buf_put_u8(&s->names, 0);
     s->n++;
-    return eval_reply_room(s->call, s->names.len + s->hits.len * (1 + details(s)));
+    /* The hits need as much memory again for sorting and for the result. */
+    const uint64_t bytes = s->names.len + s->hits.len;
+    return bytes <= REPLY_BYTES_FREE || mem_room(s->hits.mem, bytes) ? ERROR_NONE
+                                                                     : ERROR_REPLY_MEMORY;
 }
 
 static enum error_code look_through(struct search *s, struct score_range range)
@@ -235,19 +235,18 @@ static enum error_code look_through(struct search *s, struct score_range range)
     return o;
 }
 
-static int nearest_first(const void *a, const void *b)
+/* Sorts the hits by distance. Hits at the same distance keep their order. */
+static void sort_hits(struct search *s)
 {
-    const struct hit *x = a, *y = b;
+    const struct hit *hits = (const void *)s->hits.at;
+    uint8_t head[SCORE_BYTES];
 
-    if (x->distance != y->distance) return x->distance < y->distance ? -1 : 1;
-    return (x->name_at > y->name_at) - (x->name_at < y->name_at);
-}
-
-static int farthest_first(const void *a, const void *b)
-{
-    const struct hit *x = a, *y = b;
-
-    return x->distance != y->distance ? -nearest_first(a, b) : nearest_first(a, b);
+    s->order = mem_alloc(s->hits.mem, s->n * sizeof *s->order);
+    for (uint64_t i = 0; i < s->n; i++) {
+        score_store(head, s->said[DESC] ? -hits[i].distance : hits[i].distance);
+        s->order[i] = (struct sort_item){load_u64be(head), &hits[i]};
+    }
+    sort_items(s->order, s->n, NULL, s->hits.mem);
 }
 
 static bool find(struct search *s)
@@ -261,8 +260,7 @@ static bool find(struct search *s)
     eval_spend(s->call, s->looked * EVAL_ELEMENT_BYTES);
     if (o != ERROR_NONE) return eval_refused(s->call, o);
     if (s->n > 1 && (s->said[ASC] || s->said[DESC] || (s->said[COUNT] && !s->said[ANY])))
-        qsort(s->hits.at, s->n, sizeof(struct hit),
-              s->said[DESC] ? farthest_first : nearest_first);
+        sort_hits(s);
     if (s->said[COUNT] && s->n > (uint64_t)s->count) s->n = (uint64_t)s->count;
     return true;
 }
@@ -271,19 +269,26 @@ static bool find(struct search *s)
 
 static struct bytes hit_at(const struct search *s, uint64_t i, struct hit *out)
 {
-    memcpy(out, s->hits.at + i * sizeof *out, sizeof *out);
+    memcpy(out, s->order != NULL ? s->order[i].at : s->hits.at + i * sizeof *out,
+           sizeof *out);
+    if (out->name_len == 0) return BYTES_OF("");
     return (struct bytes){s->names.at + out->name_at, out->name_len};
 }
 
 static void answer(const struct search *s)
 {
+    enum { DETAIL_BYTES = 64 };
     struct reply *reply = s->call->reply;
+    const size_t start = reply->out->len;
     struct hit hit;
 
     reply_array(reply, s->n);
     for (uint64_t i = 0; i < s->n; i++) {
+        const struct bytes name = hit_at(s, i, &hit);
+
+        if (!elements_room(&s->e, start, name.len + DETAIL_BYTES * details(s))) return;
         if (details(s) > 0) reply_array(reply, 1 + details(s));
-        reply_bulk(reply, hit_at(s, i, &hit));
+        reply_bulk(reply, name);
         if (s->said[WITHDIST]) geo_reply_distance(reply, hit.distance);
         if (s->said[WITHHASH]) reply_int(reply, (int64_t)hit.score);
         if (s->said[WITHCOORD]) geo_reply_point(reply, geohash_point(hit.score));
@@ -292,19 +297,17 @@ static void answer(const struct search *s)
 
 static void store(const struct search *s)
 {
-    const struct bytes args[] = {s->call->args[0], s->call->args[s->target]};
-    struct command_call to_target = *s->call;
-    struct buf all = scratch_new(s->call);
+    struct gathered g = gathered_new(s->call);
+    struct buf key = scratch_new(s->call);
     struct hit hit;
 
-    for (uint64_t i = 0; i < s->n; i++) {
+    for (uint64_t i = 0; i < s->n && g.refusal == ERROR_NONE; i++) {
         const struct bytes name = hit_at(s, i, &hit);
-        zset_gather(&all, name, s->said[STOREDIST] ? hit.distance : hit.score);
+        zset_put_result(&g, &key, name, s->said[STOREDIST] ? hit.distance : hit.score);
     }
-    to_target.args = args;
-    to_target.n_args = 2;
-    zset_store(&to_target, buf_bytes(&all));
-    buf_free(&all);
+    bulk_store_and_reply(&g, s->call->args[s->target], ITEM_ZSET);
+    buf_free(&g.all);
+    buf_free(&key);
 }
 
 void eval_geosearch(const struct command_call *call)
@@ -325,6 +328,8 @@ void eval_geosearch(const struct command_call *call)
         store(&s);
     else if (good)
         answer(&s);
+    if (s.order != NULL)
+        mem_free(s.hits.mem, s.order, s.hits.len / sizeof(struct hit) * sizeof *s.order);
     buf_free(&s.hits);
     buf_free(&s.names);
 }

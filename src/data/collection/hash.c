@@ -91,10 +91,6 @@ void eval_hgetall(const struct command_call *call)
     struct ordered_walk w;
 
     if (!open_hash(&e, call)) return;
-    if (!elements_may_read(call, elements_count(&e) + e.past)) {
-        elements_close(&e);
-        return;
-    }
     if (id == COMMAND_HGETALL)
         reply_map(call->reply, elements_count(&e));
     else

@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/collection/bulk.h"
 
 enum {
     NUMBER_BYTES = 8,
@@ -215,7 +216,6 @@ static bool reply_range(struct elements *e, uint64_t from, uint64_t to, bool rev
     struct element element;
     bool room = true;
 
-    if (!elements_may_read(call, to - from)) return false;
     reply_array(call->reply, to - from);
     tree_seek_rank(&w, &e->c.tree, reverse ? to : from);
     for (uint64_t i = from; i < to && room; i++) {
@@ -248,11 +248,9 @@ void eval_ltrim(const struct command_call *call)
     if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
     range_bound(&e, first, last, &from, &to);
     if (!elements_may_cut(&e, elements_count(&e) - (to - from))) return;
-    if (from == to || elements_may_trim(call, elements_count(&e) - (to - from))) {
-        elements_cut(&e, to, elements_count(&e));
-        elements_cut(&e, 0, from);
-        reply_ok(call->reply);
-    }
+    elements_cut(&e, to, elements_count(&e));
+    elements_cut(&e, 0, from);
+    reply_ok(call->reply);
     elements_close(&e);
 }
 
@@ -264,7 +262,7 @@ bool list_pop(struct elements *e, bool left, uint64_t n)
 
     if (n > count) n = count;
     const uint64_t from = left ? 0 : count - n;
-    if (!reply_range(e, from, from + n, !left)) return false;
+    if (!elements_may_pop(e, n) || !reply_range(e, from, from + n, !left)) return false;
     elements_cut(e, from, from + n);
     return true;
 }
@@ -382,23 +380,34 @@ static bool is_value(const struct elements *e, const struct element *element,
 }
 
 /* Reads the next list element, or the previous one if `back` is set, and increments
- * *looked. Returns false at the end of the list or when *looked exceeds
- * ELEMENTS_READ_MAX. */
+ * *looked. Returns false at the end of the list. */
 static bool look_on(struct tree_walk *w, bool back, uint64_t *looked, struct element *out)
 {
-    return (back ? tree_before(w, out) : tree_next(w, out)) &&
-           ++*looked <= ELEMENTS_READ_MAX;
+    if (!(back ? tree_before(w, out) : tree_next(w, out))) return false;
+    ++*looked;
+    return true;
+}
+
+/* Converts marks that count from the end of the list to ranks. The marks lie within the
+ * last `looked` elements. */
+static void reverse_marks(const struct elements *e, struct marks *m, uint64_t looked)
+{
+    struct marks ranks = {elements_count(e) - looked, scratch_new(e->call), 0};
+
+    for (uint64_t offset = 0; marks_next(m, &offset); offset++)
+        marks_add(&ranks, looked - 1 - offset);
+    buf_free(&m->bits);
+    *m = ranks;
 }
 
 void eval_lrem(const struct command_call *call)
 {
-    struct buf keys = scratch_new(call);
+    struct marks m = {.bits = scratch_new(call)};
     struct elements e;
     struct element element;
     struct tree_walk w;
-    struct bytes key;
     int64_t most;
-    uint64_t n = 0, looked = 0;
+    uint64_t looked = 0, key_bytes = 0;
 
     if (!eval_arg_i64(call, 2, &most) || !list_open(&e, call, 1)) return;
     const bool back = most < 0;
@@ -406,23 +415,27 @@ void eval_lrem(const struct command_call *call)
                            : back    ? -(uint64_t)most
                                      : (uint64_t)most;
     tree_seek_rank(&w, &e.c.tree, back ? elements_count(&e) : 0);
-    while (n < limit && look_on(&w, back, &looked, &element)) {
+    while (m.n < limit && look_on(&w, back, &looked, &element)) {
         if (!is_value(&e, &element, call->args[3])) continue;
-        buf_put_blob(&keys, element.key);
-        n++;
+        marks_add(&m, looked - 1);
+        key_bytes += element.key.len;
     }
     tree_walk_end(&w);
-    const bool is_all = n == elements_count(&e);
-    const bool may = elements_may_read(call, looked) &&
-                     (is_all || elements_may_write(call, e.key, n));
-    if (is_all)
-        elements_cut(&e, 0, n);
-    else if (may)
-        for (struct cursor in = cursor_of(buf_bytes(&keys)); get_blob(&in, &key);)
-            elements_remove_key(&e, key);
+    if (back) reverse_marks(&e, &m, looked);
+    const bool is_all = m.n == elements_count(&e);
+    const enum error_code o = is_all ? ERROR_NONE
+                                     : bulk_removal_refusal(&e, m.n, key_bytes);
+    if (o != ERROR_NONE) {
+        eval_refuse(call, o);
+    } else {
+        if (is_all)
+            elements_cut(&e, 0, m.n);
+        else
+            bulk_remove(&e, &m);
+        reply_int(call->reply, (int64_t)m.n);
+    }
     elements_close(&e);
-    buf_free(&keys);
-    if (may) reply_int(call->reply, (int64_t)n);
+    buf_free(&m.bits);
 }
 
 /* Writes a sort key (place) that lies after the element at index `from` - 1 and before
@@ -532,10 +545,9 @@ void eval_linsert(const struct command_call *call)
         found = is_value(&e, &element, call->args[3]);
     tree_walk_end(&w);
     if (found) insert(&e, looked - !behind, call->args[4]);
-    if (elements_may_read(call, looked))
-        reply_int(call->reply, e.item.type == ITEM_NONE ? 0
-                               : found                  ? (int64_t)elements_count(&e)
-                                                        : -1);
+    reply_int(call->reply, e.item.type == ITEM_NONE ? 0
+                           : found                  ? (int64_t)elements_count(&e)
+                                                    : -1);
     elements_close(&e);
 }
 
@@ -581,7 +593,7 @@ void eval_lpos(const struct command_call *call)
     struct search s;
     uint64_t n_found = 0, looked = 0;
 
-    const enum error_code o = search_read(call, &s);
+    enum error_code o = search_read(call, &s);
     if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
@@ -592,7 +604,8 @@ void eval_lpos(const struct command_call *call)
     const uint64_t limit = s.count == 0 ? UINT64_MAX : (uint64_t)s.count;
     uint64_t skip = (uint64_t)(back ? -s.rank : s.rank) - 1;
     tree_seek_rank(&w, &e.c.tree, back ? count : 0);
-    while (n_found < limit && (s.most == 0 || looked < (uint64_t)s.most) &&
+    while (o == ERROR_NONE && n_found < limit &&
+           (s.most == 0 || looked < (uint64_t)s.most) &&
            look_on(&w, back, &looked, &element)) {
         if (!is_value(&e, &element, call->args[2])) continue;
         if (skip > 0) {
@@ -601,10 +614,13 @@ void eval_lpos(const struct command_call *call)
         }
         reply_int(&found, (int64_t)(back ? count - looked : looked - 1));
         n_found++;
+        o = eval_reply_room(call, found_buf.len);
     }
     tree_walk_end(&w);
     elements_close(&e);
-    if (elements_may_read(call, looked)) {
+    if (o != ERROR_NONE) {
+        eval_refuse(call, o);
+    } else {
         if (s.many)
             reply_array(call->reply, n_found);
         else if (n_found == 0)

@@ -29,11 +29,13 @@ static int compare_integers(const void *a, const void *b)
 bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEMBERS_MAX])
 {
     struct cursor in = cursor_of(blobs);
-    struct bytes member;
+    struct bytes key, value;
 
     if (n > INTSET_MEMBERS_MAX) return false;
     for (uint64_t i = 0; i < n; i++)
-        if (!get_blob(&in, &member) || !parse_i64(member, &out[i])) return false;
+        if (!get_blob(&in, &key) || !get_blob(&in, &value) ||
+            !parse_i64(part_member(key), &out[i]))
+            return false;
     qsort(out, n, sizeof *out, compare_integers);
     return true;
 }

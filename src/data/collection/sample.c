@@ -66,6 +66,21 @@ static uint64_t draws_of(const struct elements *e, int64_t n)
     return (uint64_t)n < count ? (uint64_t)n : count;
 }
 
+/* Returns the reason why even the shortest possible reply for the count argument `n`
+ * would be too large, or ERROR_NONE. */
+static enum error_code draws_refusal(const struct elements *e, int64_t n)
+{
+    enum { EMPTY_BULK_BYTES = 6, DRAWN_BYTES = 4 * sizeof(struct hmap_cell) };
+    const uint64_t draws = draws_of(e, n);
+
+    if (draws > REPLY_BYTES_MAX) return ERROR_REPLY_LONG;
+    /* Picking without repeats needs a hash table of the ranks that were drawn. */
+    if (n > 0 && draws < elements_count(e) && draws * DRAWN_BYTES > REPLY_BYTES_FREE &&
+        !mem_room(e->field.mem, draws * DRAWN_BYTES))
+        return ERROR_REPLY_MEMORY;
+    return eval_reply_room(e->call, draws * EMPTY_BULK_BYTES);
+}
+
 /* Returns whether picking random elements for the count argument `n` would take too long.
  * A pick that hits an expired but still stored hash field has to be repeated, and the
  * expected number of repeats is limited. */
@@ -175,6 +190,7 @@ void elements_random(const struct command_call *call, enum item_type type,
     if (o != ERROR_NONE) eval_refuse(call, o);
     if (o != ERROR_NONE || !elements_open(&e, call, call->args[1], type)) return;
     const uint64_t count = elements_count(&e);
+    const enum error_code too_large = draws_refusal(&e, n);
     if (call->n_args < 4) give = reply_name;
     if (call->n_args == 2 && count == 0)
         reply_null(call->reply);
@@ -182,8 +198,8 @@ void elements_random(const struct command_call *call, enum item_type type,
         eval_refuse(call, ERROR_FIELDS_PAST);
     else if (call->n_args == 2)
         reply_one(&e);
-    else if (draws_of(&e, n) > EVAL_ELEMENTS_MAX)
-        eval_refuse(call, ERROR_DRAWS_MANY);
+    else if (too_large != ERROR_NONE)
+        eval_refuse(call, too_large);
     else if (n > 0 && (uint64_t)n >= count)
         reply_all(&e, give);
     else

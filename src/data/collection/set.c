@@ -2,8 +2,7 @@
 /* Implements the set commands. */
 #include "base/check.h"
 #include "base/text.h"
-#include "data/collection/elements.h"
-#include "data/rdb/txdump.h"
+#include "data/collection/bulk.h"
 
 static const struct bytes no_value = {NULL, 0};
 
@@ -119,28 +118,86 @@ static void pop(struct elements *e, uint64_t n)
     buf_free(&name);
 }
 
+/* Appends a member to the reply. Returns false after replacing the reply from offset
+ * `start` with an error. */
+static bool reply_popped(struct elements *e, size_t start, const struct element *element)
+{
+    if (!elements_room(e, start, element->key.len)) return false;
+    reply_bulk(e->call->reply, part_member(element->key));
+    return true;
+}
+
+/* Returns whether `n` members, whose names are in the reply from offset `start`, may be
+ * removed one by one. If not, replaces that reply with an error. */
+static bool may_pop(struct elements *e, size_t start, uint64_t n)
+{
+    struct buf *out = e->call->reply->out;
+    const enum error_code o = bulk_removal_refusal(e, n, out->len - start);
+
+    if (o == ERROR_NONE) return true;
+    out->len = start;
+    return eval_refused(e->call, o);
+}
+
+/* Pops `n` members, but not all, and returns them in the order of the tree. The ranks are
+ * chosen with Floyd's algorithm [FLOYD], so every subset is equally likely. */
+static void pop_many(struct elements *e, size_t start, uint64_t n)
+{
+    enum { STEPS_PER_SEEK = 16 };
+    const uint64_t count = elements_count(e);
+    struct marks m = {.bits = scratch_new(e->call)};
+    struct tree_walk w;
+    struct element element;
+    bool fits = true;
+
+    for (uint64_t last = count - n; last < count; last++)
+        if (!marks_add(&m, prng_below(e->call->prng, last + 1))) marks_add(&m, last);
+    tree_seek_rank(&w, &e->c.tree, 0);
+    for (uint64_t rank = 0, at = 0; fits && marks_next(&m, &rank); rank++) {
+        if (rank - at > STEPS_PER_SEEK) {
+            tree_walk_end(&w);
+            tree_seek_rank(&w, &e->c.tree, at = rank);
+        }
+        do {
+            check(tree_next(&w, &element));
+        } while (at++ < rank);
+        fits = reply_popped(e, start, &element);
+    }
+    tree_walk_end(&w);
+    if (fits && may_pop(e, start, n)) bulk_remove(e, &m);
+    buf_free(&m.bits);
+}
+
 /* Pops all members. As in Redis, SPOP with a count that covers the whole set returns the
  * members in the set's iteration order instead of in random order. */
-static void pop_all(struct elements *e)
+static void pop_all(struct elements *e, size_t start)
 {
-    struct buf all = scratch_new(e->call);
+    const uint64_t count = elements_count(e);
+    struct marks m = {.bits = scratch_new(e->call)};
     struct ordered_walk w;
     struct element element;
-    struct bytes member;
+    bool fits = true;
 
     ordered_walk_begin(&w, &e->c, ITEM_SET, 0);
-    while (ordered_walk_next(&w, &element))
-        buf_put_blob(&all, part_member(element.key));
+    while (fits && ordered_walk_next(&w, &element))
+        fits = reply_popped(e, start, &element);
     ordered_walk_end(&w);
-    for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &member);) {
-        reply_bulk(e->call->reply, member);
-        elements_remove(e, member);
+    if (!fits) return;
+    /* MODE multi replicates the removal of each member, and not a delete of the key. */
+    if (e->call->many_write) {
+        if (!may_pop(e, start, count)) return;
+        for (uint64_t rank = 1; rank < count; rank++)
+            marks_add(&m, rank);
+        bulk_remove(e, &m);
+        buf_free(&m.bits);
     }
-    buf_free(&all);
+    elements_cut(e, 0, elements_count(e));
 }
 
 void eval_spop(const struct command_call *call)
 {
+    enum { ONE_BY_ONE_MAX = 1024 };
+    const size_t start = call->reply->out->len;
     struct elements e;
     int64_t n = 1;
 
@@ -155,16 +212,16 @@ void eval_spop(const struct command_call *call)
     if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
     const uint64_t count = elements_count(&e);
     if ((uint64_t)n > count) n = (int64_t)count;
-    if (elements_may_write(call, e.key, (uint64_t)n)) {
-        if (call->n_args == 3)
-            reply_set(call->reply, (uint64_t)n);
-        else if (count == 0)
-            reply_null(call->reply);
-        if (n > 1 && (uint64_t)n == count)
-            pop_all(&e);
-        else
-            pop(&e, (uint64_t)n);
-    }
+    if (call->n_args == 3)
+        reply_set(call->reply, (uint64_t)n);
+    else if (count == 0)
+        reply_null(call->reply);
+    if (n > 1 && (uint64_t)n == count)
+        pop_all(&e, start);
+    else if (n > ONE_BY_ONE_MAX)
+        pop_many(&e, start, (uint64_t)n);
+    else
+        pop(&e, (uint64_t)n);
     elements_close(&e);
 }
 
@@ -176,9 +233,6 @@ struct sets {
     const struct command_call *call;
     struct elements *at;
     uint32_t n, opened;
-    /* Number of member reads so far. The command fails if this exceeds
-     * ELEMENTS_READ_MAX. */
-    uint64_t looks;
 };
 
 static void sets_close(struct sets *s)
@@ -191,8 +245,7 @@ static void sets_close(struct sets *s)
 static bool sets_open(struct sets *s, const struct command_call *call, uint32_t first,
                       uint32_t n)
 {
-    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0,
-                       0};
+    *s = (struct sets){call, mem_alloc(call->reply->out->mem, n * sizeof *s->at), n, 0};
     while (s->opened < n && elements_open(&s->at[s->opened], call,
                                           call->args[first + s->opened], ITEM_SET))
         s->opened++;
@@ -210,126 +263,89 @@ static bool is_in_others(struct sets *s, uint32_t of, struct bytes key, bool all
 
     for (uint32_t i = 0; i < s->n; i++) {
         if (i == of) continue;
-        s->looks++;
         if (tree_find(&s->at[i].c.tree, key, &found) != all) return false;
     }
     return true;
 }
 
-static bool joins(struct sets *s, enum joining how, uint32_t of, struct bytes key,
-                  struct hmap *united, struct buf *out)
-{
-    bool known;
-
-    if (how == JOIN_UNION && s->n > 1) {
-        (void)elements_unite(s->call, united, out, part_member(key), &known);
-        return !known;
-    }
-    if (!is_in_others(s, of, key, how == JOIN_INTER)) return false;
-    if (out != NULL) buf_put_blob(out, part_member(key));
-    return true;
-}
-
-/* Computes the intersection, union or difference, stopping at `most` members. Appends the
- * members to `out` as blobs and sets *n to their number. Returns false after replying
- * with an error if the read limit is exceeded. */
-static bool sets_join(struct sets *s, enum joining how, uint64_t most, struct buf *out,
-                      uint64_t *n)
+/* Computes the intersection, union or difference, stopping at `most` members. Adds the
+ * members to `out`, unless `out` is NULL, and returns their number. */
+static uint64_t sets_join(struct sets *s, enum joining how, uint64_t most,
+                          struct gathered *out)
 {
     struct hmap united = hmap_new(s->call->reply->out->mem);
     uint32_t first = 0, end = how == JOIN_UNION ? s->n : 1;
-    uint64_t walked = 0;
+    uint64_t n = 0;
 
     for (uint32_t i = 0; how == JOIN_INTER && i < s->n; i++)
         if (elements_count(&s->at[i]) < elements_count(&s->at[first])) first = i;
     if (how == JOIN_INTER) end = first + 1;
-    for (uint32_t i = first; i < end; i++)
-        walked += elements_count(&s->at[i]);
-    if (most == UINT64_MAX && !elements_may_read(s->call, walked)) return false;
-    *n = 0;
     for (uint32_t i = first; i < end; i++) {
         struct tree_walk w;
         struct element element;
 
         tree_seek(&w, &s->at[i].c.tree, no_value);
-        while (*n < most && s->looks <= ELEMENTS_READ_MAX && tree_next(&w, &element)) {
-            s->looks++;
-            *n += joins(s, how, i, element.key, &united, out);
+        while (n < most && (out == NULL || out->refusal == ERROR_NONE) &&
+               tree_next(&w, &element)) {
+            if (how == JOIN_UNION && s->n > 1)
+                n += gathered_unite(out, &united, element.key, no_value) == NULL;
+            else if (is_in_others(s, i, element.key, how == JOIN_INTER))
+                n += out == NULL || gathered_put(out, element.key, no_value);
         }
         tree_walk_end(&w);
     }
     hmap_free(&united);
-    return elements_may_read(s->call, s->looks);
+    return n;
 }
 
 /* Replies with the members, in numeric order if Redis would hold them as an intset. */
-static void reply_members(const struct command_call *call, uint64_t n, struct bytes all)
+static void reply_members(const struct gathered *g)
 {
-    const size_t start = call->reply->out->len;
+    enum { BULK_HEAD_BYTES = 4 }; /* What a member's reply adds to its gathered form. */
+    const struct command_call *call = g->call;
+    struct cursor in = cursor_of(buf_bytes(&g->all));
     int64_t sorted[INTSET_MEMBERS_MAX];
-    struct bytes member;
+    struct bytes key, value;
+    enum error_code o = g->refusal;
 
-    const enum error_code o = eval_reply_room(call, all.len + n * I64_TEXT_MAX);
+    if (o == ERROR_NONE) o = eval_reply_room(call, g->all.len + g->n * BULK_HEAD_BYTES);
     if (o != ERROR_NONE) {
-        call->reply->out->len = start;
         eval_refuse(call, o);
         return;
     }
-    reply_set(call->reply, n);
-    if (sort_integer_members(all, n, sorted)) {
-        for (uint64_t i = 0; i < n; i++)
+    reply_set(call->reply, g->n);
+    if (sort_integer_members(buf_bytes(&g->all), g->n, sorted)) {
+        for (uint64_t i = 0; i < g->n; i++)
             reply_bulk_int(call->reply, sorted[i]);
         return;
     }
-    for (struct cursor in = cursor_of(all); get_blob(&in, &member);)
-        reply_bulk(call->reply, member);
-}
-
-static void store_members(const struct command_call *call, struct bytes all)
-{
-    struct elements e;
-    struct item old;
-    struct bytes member;
-    int64_t n = 0;
-
-    if (call->dumps_result) {
-        txresult_reply(call, ITEM_SET, all);
-        return;
-    }
-    if (eval_key_find(call, call->args[1], &old))
-        eval_key_clear(call, call->args[1], old.type);
-    if (!elements_open(&e, call, call->args[1], ITEM_SET)) return;
-    for (struct cursor in = cursor_of(all); get_blob(&in, &member); n++)
-        elements_put(&e, member, no_value);
-    elements_close(&e);
-    reply_int(call->reply, n);
+    while (get_blob(&in, &key) && get_blob(&in, &value))
+        reply_bulk(call->reply, part_member(key));
 }
 
 /* Implements SMEMBERS, SINTER, SUNION and SDIFF. */
 static void join_reply(const struct command_call *call, enum joining how)
 {
-    struct buf all = scratch_new(call);
+    struct gathered g = gathered_new(call);
     struct sets s;
 
     if (!sets_open(&s, call, 1, call->n_args - 1)) return;
-    uint64_t n;
-    if (sets_join(&s, how, UINT64_MAX, &all, &n)) reply_members(call, n, buf_bytes(&all));
+    sets_join(&s, how, UINT64_MAX, &g);
     sets_close(&s);
-    buf_free(&all);
+    reply_members(&g);
+    buf_free(&g.all);
 }
 
 static void join_store(const struct command_call *call, enum joining how)
 {
-    struct buf all = scratch_new(call);
+    struct gathered g = gathered_new(call);
     struct sets s;
 
     if (!sets_open(&s, call, 2, call->n_args - 2)) return;
-    uint64_t n;
-    const bool whole = sets_join(&s, how, ELEMENTS_WRITE_MAX + 1, &all, &n);
+    sets_join(&s, how, UINT64_MAX, &g);
     sets_close(&s);
-    if (whole && elements_may_write(call, call->args[1], n))
-        store_members(call, buf_bytes(&all));
-    buf_free(&all);
+    bulk_store_and_reply(&g, call->args[1], ITEM_SET);
+    buf_free(&g.all);
 }
 
 void eval_smembers(const struct command_call *call)
@@ -377,7 +393,6 @@ void eval_sintercard(const struct command_call *call)
     if (!eval_numkeys(call, 1, &n_keys)) return;
     if (!eval_limit(call, 2 + n_keys, &limit)) return;
     if (!sets_open(&s, call, 2, n_keys)) return;
-    uint64_t n;
-    if (sets_join(&s, JOIN_INTER, limit, NULL, &n)) reply_int(call->reply, (int64_t)n);
+    reply_int(call->reply, (int64_t)sets_join(&s, JOIN_INTER, limit, NULL));
     sets_close(&s);
 }

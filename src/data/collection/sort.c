@@ -5,13 +5,9 @@
  * key invalidates the data that the view returned before. A row is one element with its
  * sort weight. A function in this file that fails replies with the error before it
  * returns false. */
-#include <stdlib.h>
-
-#include "data/collection/list.h"
 #include "data/collection/zset.h"
 #include "data/multi/crdt_collection.h"
 #include "data/number.h"
-#include "data/rdb/txdump.h"
 
 enum option { ASC = 0, DESC, ALPHA, LIMIT, BY, GET, STORE, OPTIONS };
 
@@ -30,6 +26,8 @@ struct sort {
     uint32_t by, target;
     struct buf gets; /* Argument indexes of the GET patterns, as u32 values. */
     struct row *rows;
+    /* One item per row, in sorted order, or NULL if the rows are not sorted. */
+    struct sort_item *order;
     /* Number of entries in `rows` (one per element being sorted), and the range [from,
      * to) of those entries that LIMIT selects. */
     uint64_t n, from, to;
@@ -38,11 +36,10 @@ struct sort {
 };
 
 struct row {
-    /* The SORT command's state. Each element points to that state, because qsort() passes
-     * no context to the comparison function. */
+    /* The SORT command's state. Each element points to that state, because sort_items()
+     * passes no context to the comparison function. */
     const struct sort *sort;
     struct text element, weight;
-    double score;
 };
 
 /* ---- Arguments ---- */
@@ -211,16 +208,25 @@ static uint64_t pattern_cost(const struct sort *s, uint32_t at)
     return 1 + s->call->args[at].len / 256;
 }
 
+/* Returns whether there is memory for `rows` rows and their results, and charges their
+ * work to a script. If not, replies with an error. */
 static bool is_affordable(const struct sort *s, uint64_t rows)
 {
+    const uint64_t gets = s->gets.len / sizeof(uint32_t);
+    const uint64_t results = (s->to - s->from) * (gets > 0 ? gets : 1);
+    const uint64_t bytes = rows * (sizeof(struct row) + SORT_ITEM_BYTES) +
+                           results * sizeof(struct text);
     uint64_t cost = rows * (s->by != 0 && !s->unsorted ? 1 + pattern_cost(s, s->by) : 1);
     uint32_t at;
 
+    /* Even a missing value takes five bytes of the reply. */
+    if (results > REPLY_BYTES_MAX / 5) return eval_refused(s->call, ERROR_REPLY_LONG);
+    if (bytes > REPLY_BYTES_FREE && !mem_room(s->texts.mem, bytes))
+        return eval_refused(s->call, ERROR_REPLY_MEMORY);
     for (struct cursor in = cursor_of(buf_bytes(&s->gets)); get_u32(&in, &at);)
         cost += (s->to - s->from) * pattern_cost(s, at);
-    if (cost > EVAL_ELEMENTS_MAX) return eval_refused(s->call, ERROR_SORT_MANY);
     eval_spend(s->call, cost * EVAL_ELEMENT_BYTES);
-    return has_room(s, cost * sizeof(struct row));
+    return true;
 }
 
 /* Copies the elements of the collection to be sorted into the array s->rows. If no
@@ -248,7 +254,7 @@ static bool rows_read(struct sort *s, const struct elements *e)
         check(back ? tree_before(&w.tree, &element) : ordered_walk_next(&w, &element));
         if (e->type != ITEM_LIST)
             element = (struct element){.value = part_member(element.key)};
-        s->rows[i] = (struct row){.sort = s, .score = (double)i};
+        s->rows[i] = (struct row){.sort = s};
         good = text_of_element(s, e, &element, &s->rows[i].element);
     }
     ordered_walk_end(&w);
@@ -278,45 +284,82 @@ static bool source_read(struct sort *s)
     return good;
 }
 
-static int by_number(const void *a, const void *b)
+/* Compares two rows that have the same number as their weight. */
+static int by_element(const void *a, const void *b)
 {
-    const struct row *x = a, *y = b;
+    const struct sort_item *first = a, *second = b;
+    const struct row *x = first->at, *y = second->at;
     const struct sort *s = x->sort;
-    int order = (x->score > y->score) - (x->score < y->score);
+    const int order = bytes_compare(text_bytes(s, x->element), text_bytes(s, y->element));
 
-    if (order == 0)
-        order = bytes_compare(text_bytes(s, x->element), text_bytes(s, y->element));
     return s->descending ? -order : order;
 }
 
-/* Compares two elements (struct row) by their weights as text, for SORT ALPHA. Here
- * `score` holds the element's index in the source, so elements with equal weights keep
- * their order. */
+/* Compares two rows by their weights as text, for SORT ALPHA. Rows with equal weights
+ * keep their order. */
 static int by_text(const void *a, const void *b)
 {
-    const struct row *x = a, *y = b;
+    const struct sort_item *first = a, *second = b;
+    const struct row *x = first->at, *y = second->at;
     const struct sort *s = x->sort;
     int order = x->weight.found - y->weight.found;
 
     if (order == 0)
         order = bytes_compare(text_bytes(s, x->weight), text_bytes(s, y->weight));
-    if (order == 0) return (x->score > y->score) - (x->score < y->score);
+    if (order == 0) return (x > y) - (x < y);
     return s->descending ? -order : order;
+}
+
+/* Returns the length of the prefix that all weights share. SORT ALPHA sorts by the bytes
+ * after that prefix first. */
+static size_t common_prefix_len(const struct sort *s)
+{
+    const struct bytes first = text_bytes(s, s->rows->weight);
+    size_t len = first.len;
+
+    for (const struct row *r = s->rows; r < s->rows + s->n && len > 0; r++) {
+        const struct bytes weight = text_bytes(s, r->weight);
+        if (weight.len < len) len = weight.len;
+        while (memcmp(weight.at, first.at, len) != 0)
+            len = len > 16 ? len / 2 : len - 1;
+    }
+    return len;
 }
 
 static bool rows_sort(struct sort *s)
 {
+    uint8_t head[SCORE_BYTES];
+    double score;
+
     if (s->unsorted || s->n == 0) return true;
     for (struct row *r = s->rows; r < s->rows + s->n; r++) {
         r->weight = r->element;
         if (s->by != 0 && !look_up(s, s->call->args[s->by], r->element, &r->weight))
             return false;
-        if (!s->alpha &&
-            !zset_score_read(number_loose(text_bytes(s, r->weight)), &r->score))
-            return eval_refused(s->call, ERROR_SORT_NUMBER);
     }
-    qsort(s->rows, s->n, sizeof *s->rows, s->alpha ? by_text : by_number);
+    const size_t skip = s->alpha ? common_prefix_len(s) : 0;
+    s->order = mem_alloc(s->texts.mem, s->n * sizeof *s->order);
+    for (uint64_t i = 0; i < s->n; i++) {
+        const struct bytes weight = text_bytes(s, s->rows[i].weight);
+
+        if (s->alpha)
+            store_u64be(
+                head, sort_head_of((struct bytes){weight.at + skip, weight.len - skip}));
+        else if (zset_score_read(number_loose(weight), &score))
+            score_store(head, score);
+        else
+            return eval_refused(s->call, ERROR_SORT_NUMBER);
+        s->order[i] = (struct sort_item){
+            s->descending ? ~load_u64be(head) : load_u64be(head), &s->rows[i]};
+    }
+    sort_items(s->order, s->n, s->alpha ? by_text : by_element, s->texts.mem);
     return true;
+}
+
+static void rows_free(struct sort *s)
+{
+    if (s->order != NULL) mem_free(s->texts.mem, s->order, s->n * sizeof *s->order);
+    if (s->rows != NULL) mem_free(s->texts.mem, s->rows, s->n * sizeof *s->rows);
 }
 
 /* ---- Results ---- */
@@ -327,20 +370,21 @@ static bool results_read(struct sort *s)
 
     for (uint64_t i = s->from; i < s->to; i++) {
         struct cursor in = cursor_of(buf_bytes(&s->gets));
-        struct text result = s->rows[i].element;
+        const struct row *row = s->order != NULL ? s->order[i].at : &s->rows[i];
+        struct text result = row->element;
         uint32_t at;
 
         do {
             if (get_u32(&in, &at) &&
-                !look_up(s, s->call->args[at], s->rows[i].element, &result))
+                !look_up(s, s->call->args[at], row->element, &result))
                 return false;
+            if (s->target != 0 && result.len > ELEMENT_MAX)
+                return eval_refused(s->call, ERROR_STRING_LONG);
             buf_put(&s->results, &result, sizeof result);
             bytes += result.len + sizeof result;
         } while (cursor_left(&in) > 0);
     }
-    if (s->target != 0 && bytes > ELEMENT_MAX)
-        return eval_refused(s->call, ERROR_STRING_LONG);
-    return has_room(s, bytes);
+    return s->target != 0 || has_room(s, bytes);
 }
 
 static void answer(const struct sort *s, const struct text *results, size_t n)
@@ -368,37 +412,21 @@ static bool suits_many(const struct command_call *call, const struct text *resul
     return true;
 }
 
-static void dump_results(const struct sort *s, const struct text *results, size_t n)
-{
-    struct buf all = scratch_new(s->call);
-
-    for (size_t i = 0; i < n; i++)
-        buf_put_blob(&all, text_bytes(s, results[i]));
-    txresult_reply(s->call, ITEM_LIST, buf_bytes(&all));
-    buf_free(&all);
-}
-
 static void store(const struct sort *s, const struct text *results, size_t n)
 {
     const struct command_call *call = s->call;
-    const struct bytes key = call->args[s->target];
-    struct elements e;
-    struct item old;
+    struct gathered g = gathered_new(call);
+    struct buf key = scratch_new(call);
 
     if (call->many_write && !suits_many(call, results, n)) return;
-    if (!elements_may_write(call, key, n)) return;
-    if (call->dumps_result) {
-        dump_results(s, results, n);
-        return;
+    for (size_t i = 0; i < n && g.refusal == ERROR_NONE; i++) {
+        key.len = 0;
+        part_put_place(&key, PART_MIDDLE + i);
+        gathered_put(&g, buf_bytes(&key), text_bytes(s, results[i]));
     }
-    if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
-    if (n > 0) {
-        if (!list_open(&e, call, s->target)) return;
-        for (size_t i = 0; i < n; i++)
-            list_push(&e, false, text_bytes(s, results[i]));
-        elements_close(&e);
-    }
-    reply_int(call->reply, (int64_t)n);
+    bulk_store_and_reply(&g, call->args[s->target], ITEM_LIST);
+    buf_free(&g.all);
+    buf_free(&key);
 }
 
 void eval_sort(const struct command_call *call)
@@ -411,11 +439,13 @@ void eval_sort(const struct command_call *call)
                      .key = empty,
                      .results = empty};
 
-    if (options_read(&s) && source_read(&s) && rows_sort(&s) && results_read(&s))
+    const bool good = options_read(&s) && source_read(&s) && rows_sort(&s) &&
+                      results_read(&s);
+    rows_free(&s);
+    if (good)
         (s.target != 0 ? store : answer)(&s, (const void *)s.results.at,
                                          s.results.len / sizeof(struct text));
     eval_spend(call, s.texts.len);
-    mem_free(empty.mem, s.rows, s.n * sizeof *s.rows);
     buf_free(&s.gets);
     buf_free(&s.texts);
     buf_free(&s.key);

@@ -391,9 +391,8 @@ static bool selection_open(struct selection *s, const struct command_call *call,
         zset_add_span(&s->spans, span_by_rank(&s->set, first, last, reverse));
     } else if (by == BY_SCORE) {
         zset_add_span(&s->spans, span_by_score(&s->set, low, high));
-    } else if (!zset_lex_spans(&s->set, low, high, &s->spans)) {
-        selection_close(s);
-        return false;
+    } else {
+        zset_lex_spans(&s->set, low, high, &s->spans);
     }
     return true;
 }
@@ -409,12 +408,56 @@ void eval_zcount(const struct command_call *call)
     selection_close(&s);
 }
 
-/* Returns whether one command may remove `n` members, and replies with an error if not.
- * Removing a range is slow, because each member must be removed separately from the index
- * by name (FIELDS). Deleting the whole set is always allowed. */
-static bool may_cut(const struct elements *e, uint64_t n)
+static bool is_in_lex_range(const void *ctx, struct bytes member, const uint8_t *score)
 {
-    return n >= elements_count(e) || elements_may_write(e->call, e->key, n);
+    const struct command_call *call = ctx;
+
+    (void)score;
+    return zset_lex_contains(call->args[2], call->args[3], member);
+}
+
+/* Removes the members that ZREMRANGEBYLEX has selected in several spans. */
+static void remove_by_scan(struct elements *e, struct spans spans)
+{
+    struct marks m = {.bits = scratch_new(e->call)};
+
+    for (size_t i = 0; i < spans.n; i++)
+        for (uint64_t rank = spans.at[i].from; rank < spans.at[i].to; rank++)
+            marks_add(&m, rank);
+    bulk_remove_members(e, &m, is_in_lex_range, e->call);
+    buf_free(&m.bits);
+}
+
+static size_t key_len_at(const struct elements *e, uint64_t rank)
+{
+    struct tree_walk w;
+    struct element element;
+
+    tree_seek_rank(&w, &e->c.tree, rank);
+    const size_t len = tree_next(&w, &element) ? element.key.len : 0;
+    tree_walk_end(&w);
+    return len;
+}
+
+/* Removes the `n` members in `spans`. Returns an error, with nothing removed, if the log
+ * entry would be too large. */
+static enum error_code remove_spans(struct elements *e, struct spans spans, uint64_t n)
+{
+    if (spans.n > 1 && bulk_scans_members(e, n)) {
+        remove_by_scan(e, spans);
+        return ERROR_NONE;
+    }
+    struct bulk_size size = {.effects = spans.n, .frees = true};
+    /* The effect for a span holds the tree keys at both ends of the span. */
+    for (size_t i = 0; spans.n > 1 && i < spans.n; i++)
+        size.bytes += key_len_at(e, spans.at[i].from) + key_len_at(e, spans.at[i].to);
+    const enum error_code o = spans.n > 1 ? bulk_refusal(e->call, e->key, size)
+                                          : ERROR_NONE;
+    /* Remove the spans from last to first, so that the ranks of the spans still to be
+     * removed do not shift. */
+    for (size_t i = spans.n; o == ERROR_NONE && i-- > 0;)
+        elements_cut(e, spans.at[i].from, spans.at[i].to);
+    return o;
 }
 
 /* Implements ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX. */
@@ -435,13 +478,11 @@ void eval_zremrange(const struct command_call *call)
         buf_free(&s.spans);
         return;
     }
-    if (may_cut(&s.set, n)) {
-        /* Remove the rank ranges from last to first, so that the ranks of the ranges
-         * still to be removed do not shift. */
-        for (size_t i = spans.n; i-- > 0;)
-            elements_cut(&s.set, spans.at[i].from, spans.at[i].to);
+    const enum error_code o = remove_spans(&s.set, spans, n);
+    if (o != ERROR_NONE)
+        eval_refuse(call, o);
+    else
         reply_int(call->reply, (int64_t)n);
-    }
     selection_close(&s);
 }
 
@@ -515,7 +556,6 @@ static void reply_spans(struct elements *e, struct spans spans, bool reverse, bo
     struct element element;
     bool fits = true;
 
-    if (!elements_may_read(call, n)) return;
     reply_array(call->reply, scores && !pairs ? 2 * n : n);
     for (size_t i = 0; i < spans.n && fits; i++) {
         const struct span span = spans.at[reverse ? spans.n - 1 - i : i];
@@ -541,24 +581,26 @@ static void reply_spans(struct elements *e, struct spans spans, bool reverse, bo
 static void store_spans(const struct elements *e, struct spans spans)
 {
     const struct command_call *call = e->call;
-    struct buf all = scratch_new(call);
+    struct gathered g = gathered_new(call);
+    struct buf key = scratch_new(call);
     struct tree_walk w;
     struct element element;
 
-    if (!elements_may_write(call, call->args[1], count_members(spans))) return;
     for (size_t i = 0; i < spans.n; i++) {
         const struct span span = spans.at[i];
 
         if (span.from == span.to) continue;
         tree_seek_rank(&w, &e->c.tree, span.from);
-        for (uint64_t rank = span.from; rank < span.to; rank++) {
+        for (uint64_t rank = span.from; rank < span.to && g.refusal == ERROR_NONE;
+             rank++) {
             check(tree_next(&w, &element));
-            zset_gather(&all, part_member(element.key), part_score(element.key));
+            zset_put_result(&g, &key, part_member(element.key), part_score(element.key));
         }
         tree_walk_end(&w);
     }
-    zset_store(call, buf_bytes(&all));
-    buf_free(&all);
+    bulk_store_and_reply(&g, call->args[1], ITEM_ZSET);
+    buf_free(&g.all);
+    buf_free(&key);
 }
 
 /* Implements ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZREVRANGEBYSCORE, ZRANGEBYLEX,
@@ -624,7 +666,7 @@ bool zset_pop(struct elements *e, bool most, uint64_t n, bool pairs)
     const uint64_t count = elements_count(e);
 
     if (n > count) n = count;
-    if (!may_cut(e, n)) return false;
+    if (!elements_may_pop(e, n)) return false;
     struct span span = most ? (struct span){count - n, count} : (struct span){0, n};
     reply_spans(e, (struct spans){&span, 1}, most, true, pairs);
     if (out->at[start] == '-') return false;
@@ -647,12 +689,15 @@ void eval_zmpop(const struct command_call *call)
     for (uint32_t i = 2; i < 2 + m.n_keys; i++) {
         if (!elements_open(&e, call, call->args[i], ITEM_ZSET)) return;
         const bool any = elements_count(&e) > 0;
-        if (any && may_cut(&e, m.count)) {
+        if (any) {
             reply_array(call->reply, 2);
             reply_bulk(call->reply, call->args[i]);
+            struct buf *out = call->reply->out;
+            const size_t at = out->len;
+            /* An error from zset_pop() must be the whole reply. */
             if (!zset_pop(&e, !m.low, m.count, true)) {
-                call->reply->out->len = start;
-                eval_refuse(call, ERROR_REPLY_LONG);
+                memmove(out->at + start, out->at + at, out->len - at);
+                out->len -= at - start;
             }
         }
         elements_close(&e);

@@ -3,7 +3,7 @@
  * index in score order. Private to src/data. */
 #pragma once
 
-#include "data/collection/elements.h"
+#include "data/collection/bulk.h"
 
 struct span { /* A range of ranks; `to` is exclusive. */
     uint64_t from, to;
@@ -29,13 +29,15 @@ void zset_add_span(struct buf *spans, struct span span);
 /* Returns whether the text is a valid bound of a BYLEX range. */
 bool zset_lex_is_bound(struct bytes text);
 /* Finds the members between two valid BYLEX bounds, and appends the ranges of their ranks
- * to `spans`, an array of struct span. Returns false after replying with an error if the
- * search exceeds the limit on members read per command. */
-MUST_USE bool zset_lex_spans(const struct elements *set, struct bytes low,
-                             struct bytes high, struct buf *spans);
+ * to `spans`, an array of struct span. */
+void zset_lex_spans(const struct elements *set, struct bytes low, struct bytes high,
+                    struct buf *spans);
+/* Returns whether `member` lies between two valid BYLEX bounds. */
+bool zset_lex_contains(struct bytes low, struct bytes high, struct bytes member);
 
-/* Appends a member and its score to a result buffer for zset_store(). */
+/* Adds a member and its score to a command's result. `key` is a scratch buffer. Returns
+ * false if the result has exceeded a limit. */
+bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member,
+                     double score);
+/* Appends a member and its score to `all`, in the format of txresult_reply(). */
 void zset_gather(struct buf *all, struct bytes member, double score);
-/* Replaces the key in args[1] with a sorted set of the members and scores that
- * zset_gather() has appended to `all`. Replies with the number of members. */
-void zset_store(const struct command_call *call, struct bytes all);

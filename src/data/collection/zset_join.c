@@ -2,17 +2,10 @@
 /* Implements ZUNION, ZINTER, ZDIFF, their STORE forms and ZINTERCARD. An input may be a
  * plain set, whose members have the score 1. */
 #include <math.h>
-#include <stdlib.h>
 
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/zset.h"
-#include "data/rdb/txdump.h"
-
-/* Maximum number of member reads per command. The limit is lower than ELEMENTS_READ_MAX
- * because the look-ups are in random order. Each member of a reply also counts as a read,
- * because the reply has to be sorted. */
-enum { LOOKS_MAX = ELEMENTS_READ_MAX / 3 };
 
 enum aggregate { TAKE_SUM = 0, TAKE_MIN, TAKE_MAX };
 enum joining { JOIN_UNION, JOIN_INTER, JOIN_DIFF };
@@ -21,10 +14,10 @@ struct join {
     const struct command_call *call;
     enum joining how;
     enum aggregate aggregate;
-    bool scores;
+    bool scores, stores;
     uint32_t n, opened;
-    uint64_t looks;
     struct hmap united;
+    struct buf key; /* Scratch buffer for the tree key of a member. */
     struct source {
         struct elements e;
         double weight;
@@ -39,75 +32,58 @@ void zset_gather(struct buf *all, struct bytes member, double score)
     buf_put(all, &score, sizeof score);
 }
 
-static bool next_gathered(struct cursor *in, struct bytes *member, double *score)
+bool zset_put_result(struct gathered *g, struct buf *key, struct bytes member,
+                     double score)
 {
-    struct bytes bytes;
+    uint8_t value[SCORE_BYTES];
 
-    if (!get_blob(in, member) || !get_bytes(in, sizeof *score, &bytes)) return false;
-    memcpy(score, bytes.at, sizeof *score);
-    return true;
+    key->len = 0;
+    part_put_field(key, member);
+    score_store(value, score);
+    return gathered_put(g, buf_bytes(key), (struct bytes){value, sizeof value});
 }
 
-void zset_store(const struct command_call *call, struct bytes all)
+/* A stored score has no negative zero, but Redis returns one if a weight produces it. So
+ * a result that is not stored has one more byte after each score: the sign. */
+static struct bytes encode_score(const struct join *j, uint8_t room[SCORE_BYTES + 1],
+                                 double score)
 {
-    struct elements e;
-    struct item old;
-    struct bytes member;
-    double score;
-    uint64_t n = 0;
-
-    for (struct cursor in = cursor_of(all); next_gathered(&in, &member, &score);)
-        n++;
-    if (!elements_may_write(call, call->args[1], n)) return;
-    if (call->dumps_result) {
-        txresult_reply(call, ITEM_ZSET, all);
-        return;
-    }
-    if (eval_key_find(call, call->args[1], &old))
-        eval_key_clear(call, call->args[1], old.type);
-    if (!zset_open(&e, call)) return;
-    for (struct cursor in = cursor_of(all); next_gathered(&in, &member, &score);)
-        zset_put(&e, member, score);
-    elements_close(&e);
-    reply_int(call->reply, (int64_t)n);
+    score_store(room, score);
+    room[SCORE_BYTES] = signbit(score) != 0;
+    return (struct bytes){room, j->stores ? SCORE_BYTES : SCORE_BYTES + 1};
 }
 
-struct scored {
-    struct bytes member;
-    double score;
-};
-
-static int by_score(const void *a, const void *b)
+static double decode_score(const struct join *j, const uint8_t *at)
 {
-    const struct scored *x = a, *y = b;
+    const double score = score_load(at);
 
-    if (x->score != y->score) return x->score < y->score ? -1 : 1;
-    return bytes_compare(x->member, y->member);
+    return score == 0 && !j->stores && at[SCORE_BYTES] != 0 ? -score : score;
 }
 
-/* Sorts the `n` members in `all` by score and name, and replies with them. */
-static void reply_gathered(const struct join *j, uint64_t n, struct bytes all)
+/* Sorts the gathered members by score and name, and replies with them. */
+static void reply_gathered(const struct join *j, const struct gathered *g)
 {
+    enum { AHEAD = 16, SCORE_TEXT_BYTES = 24 };
     const struct command_call *call = j->call;
     const bool pairs = j->scores && call->reply->version > 2;
-    const enum error_code o = eval_reply_room(call, all.len + n * 2 * I64_TEXT_MAX);
-    struct cursor in = cursor_of(all);
+    enum error_code o = g->refusal;
+    struct bytes value;
 
+    if (o == ERROR_NONE)
+        o = eval_reply_room(call, g->all.len + (j->scores ? g->n * SCORE_TEXT_BYTES : 0));
     if (o != ERROR_NONE) {
         eval_refuse(call, o);
         return;
     }
-    struct scored *found = mem_alloc(call->reply->out->mem, n * sizeof *found);
-    for (uint64_t i = 0; i < n; i++)
-        check(next_gathered(&in, &found[i].member, &found[i].score));
-    if (n > 0) qsort(found, n, sizeof *found, by_score);
-    reply_array(call->reply, j->scores && !pairs ? 2 * n : n);
-    for (uint64_t i = 0; i < n; i++) {
+    struct sort_item *items = gathered_sort(g, true);
+    reply_array(call->reply, j->scores && !pairs ? 2 * g->n : g->n);
+    for (uint64_t i = 0; i < g->n; i++) {
+        if (i + AHEAD < g->n) mem_prefetch(items[i + AHEAD].at);
         if (pairs) reply_array(call->reply, 2);
-        reply_bulk(call->reply, found[i].member);
-        if (j->scores) reply_double(call->reply, found[i].score);
+        reply_bulk(call->reply, part_member(gathered_at(items[i].at, &value)));
+        if (j->scores) reply_double(call->reply, decode_score(j, value.at));
     }
-    mem_free(call->reply->out->mem, found, n * sizeof *found);
+    mem_free(g->all.mem, items, g->n * sizeof *items);
 }
 
 /* ---- Combining the inputs ---- */
@@ -162,42 +138,43 @@ static double aggregate(const struct join *j, double a, double b)
     return isnan(a + b) ? 0 : a + b; /* inf + -inf gives 0. */
 }
 
-/* Adds a member of input number `of` to the union in `out`, aggregating its score if the
- * member is already there. Returns whether the member is new. */
-static bool unite(struct join *j, uint32_t of, struct bytes member, double score,
-                  struct buf *out)
+static struct bytes key_of(struct join *j, struct bytes member)
 {
-    double v = weighted(&j->at[of], score), before;
-    bool known;
-    const size_t at = elements_unite(j->call, &j->united, out, member, &known);
+    j->key.len = 0;
+    part_put_field(&j->key, member);
+    return buf_bytes(&j->key);
+}
 
-    if (known) {
-        memcpy(&before, out->at + at, sizeof before);
-        v = aggregate(j, before, v);
-    } else {
-        (void)buf_extend(out, sizeof v);
-    }
-    memcpy(out->at + at, &v, sizeof v);
-    return !known;
+/* Adds a member to the union in `out`, aggregating its score if the member is already
+ * there. Returns whether the member is new. */
+static bool unite(struct join *j, struct bytes member, double score, struct gathered *out)
+{
+    uint8_t room[SCORE_BYTES + 1];
+    const struct bytes value = encode_score(j, room, score);
+    uint8_t *known = gathered_unite(out, &j->united, key_of(j, member), value);
+
+    if (known == NULL) return true;
+    encode_score(j, room, aggregate(j, decode_score(j, known), score));
+    memcpy(known, room, value.len);
+    return false;
 }
 
 /* Handles one member of the input set with index `of`. Adds the member to `out` if the
  * member belongs to the union, intersection or difference being computed. Returns whether
  * the result gained a new member. */
 static bool joins(struct join *j, uint32_t of, struct bytes member, double score,
-                  struct buf *out)
+                  struct gathered *out)
 {
     double v = weighted(&j->at[of], score), other;
+    uint8_t room[SCORE_BYTES + 1];
 
-    if (j->how == JOIN_UNION) return unite(j, of, member, score, out);
+    if (j->how == JOIN_UNION && j->n > 1) return unite(j, member, v, out);
     for (uint32_t i = 0; i < j->n; i++) {
         if (i == of) continue;
-        j->looks++;
         if (score_in(&j->at[i], member, &other) != (j->how == JOIN_INTER)) return false;
         if (j->how == JOIN_INTER) v = aggregate(j, v, weighted(&j->at[i], other));
     }
-    if (out != NULL) zset_gather(out, member, v);
-    return true;
+    return out == NULL || gathered_put(out, key_of(j, member), encode_score(j, room, v));
 }
 
 /* Returns the index of the smallest input. An intersection only needs to iterate over
@@ -211,31 +188,39 @@ static uint32_t smallest(const struct join *j)
     return best;
 }
 
-static uint64_t join_run(struct join *j, uint64_t most, struct buf *out)
+static double score_of(const struct elements *e, const struct element *element)
+{
+    if (e->type == ITEM_SET) return 1;
+    return e->c.both ? score_load(element->value.at) : part_score(element->key);
+}
+
+/* Adds at most `most` members of the result to `out`, unless `out` is NULL, and returns
+ * their number. A large sorted set is read through its index by name, so that the
+ * look-ups in the other inputs go through their pages in order. */
+static uint64_t join_run(struct join *j, uint64_t most, struct gathered *out)
 {
     const uint32_t first = j->how == JOIN_INTER ? smallest(j) : 0;
     const uint32_t end = j->how == JOIN_UNION ? j->n : first + 1;
     uint64_t n = 0;
 
     j->united = hmap_new(j->call->reply->out->mem);
+    j->key = scratch_new(j->call);
     for (uint32_t i = first; i < end; i++) {
         struct elements *e = &j->at[i].e;
         uint64_t left = elements_count(e);
         struct tree_walk w;
         struct element element;
 
-        tree_seek(&w, &e->c.tree, (struct bytes){NULL, 0});
-        for (; left > 0 && n < most && j->looks <= LOOKS_MAX; left--) {
+        tree_seek_rank(&w, &e->c.tree, e->c.both ? left : 0);
+        for (; left > 0 && n < most && (out == NULL || out->refusal == ERROR_NONE);
+             left--) {
             check(tree_next(&w, &element));
-            const struct bytes member = part_member(element.key);
-            const double score = e->type == ITEM_SET ? 1 : part_score(element.key);
-            const bool is_new = joins(j, i, member, score, out);
-            n += is_new;
-            j->looks += 1U + (is_new && most == UINT64_MAX && out != NULL);
+            n += joins(j, i, part_member(element.key), score_of(e, &element), out);
         }
         tree_walk_end(&w);
     }
     hmap_free(&j->united);
+    buf_free(&j->key);
     return n;
 }
 
@@ -288,22 +273,21 @@ static bool keys_open(struct join *j, uint32_t at)
 
 static void run(const struct command_call *call, enum joining how, bool stores)
 {
-    struct join j = {.call = call, .how = how};
+    struct join j = {.call = call, .how = how, .stores = stores};
     const uint32_t at = stores ? 2 : 1;
-    struct buf all = scratch_new(call);
+    struct gathered g = gathered_new(call);
 
     if (!keys_open(&j, at)) return;
     const enum error_code o = options_read(&j, at + 1 + j.n, stores);
-    const uint64_t most = stores ? ELEMENTS_WRITE_MAX + 1 : UINT64_MAX;
-    const uint64_t n = o == ERROR_NONE ? join_run(&j, most, &all) : 0;
+    if (o == ERROR_NONE) join_run(&j, UINT64_MAX, &g);
     join_close(&j);
-    if (o != ERROR_NONE || j.looks > LOOKS_MAX)
-        eval_refuse(call, o != ERROR_NONE ? o : ERROR_READS_MANY);
+    if (o != ERROR_NONE)
+        eval_refuse(call, o);
     else if (stores)
-        zset_store(call, buf_bytes(&all));
+        bulk_store_and_reply(&g, call->args[1], ITEM_ZSET);
     else
-        reply_gathered(&j, n, buf_bytes(&all));
-    buf_free(&all);
+        reply_gathered(&j, &g);
+    buf_free(&g.all);
 }
 
 void eval_zunion(const struct command_call *call)
@@ -327,12 +311,7 @@ void eval_zintercard(const struct command_call *call)
     uint64_t limit;
 
     if (!keys_open(&j, 1)) return;
-    if (eval_limit(call, 2 + j.n, &limit)) {
-        const uint64_t n = join_run(&j, limit, NULL);
-        if (j.looks > LOOKS_MAX)
-            eval_refuse(call, ERROR_READS_MANY);
-        else
-            reply_int(call->reply, (int64_t)n);
-    }
+    if (eval_limit(call, 2 + j.n, &limit))
+        reply_int(call->reply, (int64_t)join_run(&j, limit, NULL));
     join_close(&j);
 }

@@ -89,17 +89,16 @@ static void search_run(struct lex_search *s, uint64_t score, struct span run)
 }
 
 /* Finds the members within the BYLEX range when the scores differ. Compares the members
- * one by one, but uses a tree search where many members share a score. Returns false
- * after replying with an error if the read limit is exceeded. */
-static bool search_mixed_scores(struct lex_search *s)
+ * one by one, but uses a tree search where many members share a score. */
+static void search_mixed_scores(struct lex_search *s)
 {
     const uint64_t count = elements_count(s->set);
-    uint64_t rank = 0, looks = 0, score = 0, run = 0;
+    uint64_t rank = 0, score = 0, run = 0;
     struct tree_walk w;
     struct element element;
 
     tree_seek_rank(&w, &s->set->c.tree, 0);
-    while (rank < count && ++looks <= ELEMENTS_READ_MAX) {
+    while (rank < count) {
         check(tree_next(&w, &element));
         run = score_bits(&element) == score ? run + 1 : 1;
         score = score_bits(&element);
@@ -117,27 +116,31 @@ static bool search_mixed_scores(struct lex_search *s)
         rank++;
     }
     tree_walk_end(&w);
-    return elements_may_read(s->set->call, looks);
 }
 
-bool zset_lex_spans(const struct elements *set, struct bytes low, struct bytes high,
+void zset_lex_spans(const struct elements *set, struct bytes low, struct bytes high,
                     struct buf *spans)
 {
     struct lex_search s = {set, parse_bound(low, false), parse_bound(high, true),
                            scratch_new(set->call), spans};
     const uint64_t count = elements_count(set);
-    bool found = true;
 
-    if (count == 0 || s.low.infinite > 0 || s.high.infinite < 0) return true;
+    if (count == 0 || s.low.infinite > 0 || s.high.infinite < 0) return;
     if (s.low.infinite < 0 && s.high.infinite > 0) {
         zset_add_span(spans, (struct span){0, count});
-        return true;
+        return;
     }
     const uint64_t score = score_at(set, 0);
     if (LIKELY(score == score_at(set, count - 1)))
         search_run(&s, score, (struct span){0, count});
     else
-        found = search_mixed_scores(&s);
+        search_mixed_scores(&s);
     buf_free(&s.key);
-    return found;
+}
+
+bool zset_lex_contains(struct bytes low, struct bytes high, struct bytes member)
+{
+    const struct bound from = parse_bound(low, false), to = parse_bound(high, true);
+
+    return !is_before(member, &from) && is_before(member, &to);
 }

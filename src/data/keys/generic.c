@@ -3,7 +3,7 @@
  * commands, RENAME, COPY, DBSIZE and the flushes. */
 #include "base/check.h"
 #include "base/text.h"
-#include "data/collection/elements.h"
+#include "data/collection/bulk.h"
 #include "data/keys/database.h"
 
 /* Implements DEL and UNLINK. */
@@ -187,8 +187,8 @@ void eval_persist(const struct command_call *call)
 
 /* Copies the collection in args[1] to `key`, or renames it if `clear_source` is set. A
  * rename is normally logged as a single effect. A copy, and a rename in MODE multi, write
- * the elements one by one. */
-static void put_elements_under(const struct command_call *call, struct bytes key,
+ * the elements one by one. Returns false after replying with an error. */
+static bool put_elements_under(const struct command_call *call, struct bytes key,
                                const struct item *item, bool clear_source)
 {
     const struct view *view = call->view;
@@ -196,28 +196,27 @@ static void put_elements_under(const struct command_call *call, struct bytes key
     const enum item_type type = item->type;
     struct item old;
 
-    if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
     if (clear_source && !call->many_write) {
+        if (eval_key_find(call, key, &old)) eval_key_clear(call, key, old.type);
         view->emit(
             view->ctx,
             &(struct effect){.kind = EFFECT_RENAME, .key = call->args[1], .value = key});
-        return;
+        return true;
     }
-    elements_copy(call, call->args[1], key, type);
+    if (!bulk_copy(call, call->args[1], key, type)) return false;
     if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
     if (clear_source) eval_key_clear(call, call->args[1], type);
+    return true;
 }
 
 /* Copies the value of args[1] to `key`, and deletes the source if `clear_source` is set.
  * A string is first copied into a buffer, because the first write to the shard
- * invalidates the bytes that `item` points to. */
-static void put_under(const struct command_call *call, struct bytes key,
+ * invalidates the bytes that `item` points to. Returns false after replying with an error. */
+static bool put_under(const struct command_call *call, struct bytes key,
                       const struct item *item, bool clear_source)
 {
-    if (item->type != ITEM_STRING) {
-        put_elements_under(call, key, item, clear_source);
-        return;
-    }
+    if (item->type != ITEM_STRING)
+        return put_elements_under(call, key, item, clear_source);
     size_t begin;
     struct buf value = eval_value_new(call, key, item->value.len, &begin);
     const int64_t deadline_ms = item->deadline_ms;
@@ -227,6 +226,7 @@ static void put_under(const struct command_call *call, struct bytes key,
     if (clear_source) eval_key_clear(call, call->args[1], ITEM_STRING);
     eval_key_find(call, key, &old);
     eval_key_give(call, key, &old, &value, begin, deadline_ms);
+    return true;
 }
 
 /* Implements RENAME and RENAMENX. */
@@ -248,25 +248,11 @@ void eval_rename(const struct command_call *call)
         reply_int(call->reply, 0);
         return;
     }
-    if (!bytes_equal(source, target)) put_under(call, target, &item, true);
+    if (!bytes_equal(source, target) && !put_under(call, target, &item, true)) return;
     if (only_new)
         reply_int(call->reply, 1);
     else
         reply_ok(call->reply);
-}
-
-/* Returns whether the source is small enough to copy, and replies with an error if not.
- * Counting the elements invalidates *item, so the source is looked up again. */
-static bool may_copy(const struct command_call *call, struct item *item)
-{
-    struct elements e;
-
-    if (item->type == ITEM_STRING) return true;
-    if (!elements_open(&e, call, call->args[1], item->type)) return false;
-    const uint64_t n = elements_count(&e);
-    elements_close(&e);
-    eval_key_find(call, call->args[1], item);
-    return elements_may_write(call, call->args[2], n);
 }
 
 void eval_copy(const struct command_call *call)
@@ -281,9 +267,8 @@ void eval_copy(const struct command_call *call)
         reply_int(call->reply, 0);
         return;
     }
-    if (!eval_room(call, eval_value_len(call, &item)) || !may_copy(call, &item)) return;
-    put_under(call, target, &item, false);
-    reply_int(call->reply, 1);
+    if (!eval_room(call, eval_value_len(call, &item))) return;
+    if (put_under(call, target, &item, false)) reply_int(call->reply, 1);
 }
 
 /* ---- DBSIZE and flushes ---- */

@@ -23,9 +23,6 @@
 enum {
     DUMP_VERSION_MAX = 12,
     DUMP_TAIL = 2 + 8,
-    /* Maximum number of elements in a RESTORE payload. All the elements go into one log
-     * entry, and the event loop is blocked while that entry is processed. */
-    UNDUMP_ELEMENTS_MAX = 1 << 18,
 };
 
 /* The first byte of a payload. The numbers are Redis' RDB types. */

@@ -3,6 +3,7 @@
  * large collection in parts. */
 #include "base/check.h"
 #include "base/text.h"
+#include "data/collection/bulk.h"
 #include "data/collection/list.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/dump.h"
@@ -55,10 +56,6 @@ static bool put_collection(const struct command_call *call, enum item_type type,
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], type)) return false;
-    if (!elements_may_read(call, elements_count(&e))) {
-        elements_close(&e);
-        return false;
-    }
     const bool whole = type == ITEM_STREAM ? put_stream(&e, most, out)
                                            : put_elements(&e, most, out);
     elements_close(&e);
@@ -153,22 +150,25 @@ static enum error_code deadline_read(const struct command_call *call, bool absol
     return ERROR_NONE;
 }
 
-static void put(const struct command_call *call, enum item_type type, struct bytes value,
-                int64_t deadline_ms)
+/* Replaces the key with the decoded value. Returns an error if the value is too large. */
+static enum error_code put(const struct command_call *call, const struct undumped *u,
+                           int64_t deadline_ms)
 {
     const bool past = deadline_ms != 0 && deadline_ms < call->now.ms;
     const struct bytes key = call->args[1];
+    struct gathered g = gathered_new(call);
     struct item old;
 
-    const bool found = eval_key_find(call, key, &old);
-    if (type == ITEM_STRING && !past) {
-        eval_key_put(call, key, &old, value, deadline_ms);
-        return;
+    if (u->type == ITEM_STRING && !past) {
+        eval_key_find(call, key, &old);
+        eval_key_put(call, key, &old, buf_bytes(&u->value), deadline_ms);
+        return ERROR_NONE;
     }
-    if (found) eval_key_clear(call, key, old.type);
-    if (past || value.len == 0) return;
-    elements_put_all(call, key, type, value);
-    if (deadline_ms != 0) eval_key_deadline(call, key, deadline_ms);
+    if (!past) g = (struct gathered){.call = call, .all = u->value, .n = u->elements};
+    const enum error_code o = bulk_store(&g, key, u->type);
+    if (o == ERROR_NONE && g.n > 0 && deadline_ms != 0)
+        eval_key_deadline(call, key, deadline_ms);
+    return o;
 }
 
 static bool has_element(struct elements *e, uint64_t rank, struct bytes field,
@@ -263,10 +263,7 @@ static enum error_code payload_read(const struct command_call *call, struct undu
     if (call->many_write && u->type > ITEM_LIST) return ERROR_MANY_STREAM;
     if (call->many_write && u->timed) return ERROR_MANY_FIELD_TTL;
     if (call->many_write && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
-
-    const uint64_t logged = u->value.len + u->elements * call->args[1].len;
-    if (logged > VALUE_MAX) return ERROR_DUMP_LARGE;
-    return mem_room(u->value.mem, logged) ? ERROR_NONE : ERROR_FULL_MEMORY;
+    return ERROR_NONE;
 }
 
 /* Executes RESTORE. Returns ERROR_NONE after replying, or else the error that the caller
@@ -288,12 +285,15 @@ static enum error_code restore(const struct command_call *call, struct undumped 
     if (options.is_part && u->type == ITEM_STRING) return ERROR_DUMP_DATA;
     if (options.is_part && (found || (options.at > 0 && !u->timed))) {
         if (old.type != u->type || old.deadline_ms != deadline_ms) return ERROR_BUSYKEY;
-        put_part(call, u, (uint64_t)options.at);
-        return ERROR_NONE;
+        o = bulk_refusal(
+            call, call->args[1],
+            (struct bulk_size){u->elements, u->elements, u->value.len, false});
+        if (o == ERROR_NONE) put_part(call, u, (uint64_t)options.at);
+        return o;
     }
-    put(call, u->type, buf_bytes(&u->value), deadline_ms);
-    reply_ok(call->reply);
-    return ERROR_NONE;
+    o = put(call, u, deadline_ms);
+    if (o == ERROR_NONE) reply_ok(call->reply);
+    return o;
 }
 
 void eval_restore(const struct command_call *call)

@@ -174,8 +174,7 @@ static bool note_pending(struct reader *s)
     void **slot = omap_slot(s->unowned, hash64(raw));
     if (*slot != NULL) return false;
     *slot = (void *)(uintptr_t)raw.at;
-    return undump_fits(s->r, omap_count(s->unowned), UNDUMP_ELEMENTS_MAX,
-                       ERROR_DUMP_LARGE);
+    return undump_fits(s->r, sizeof *slot, mem_left(s->r->mem), ERROR_WRITE_MEMORY);
 }
 
 static bool take_owned(struct reader *s, struct stream_key key)

@@ -6,7 +6,7 @@
 #include <math.h>
 
 #include "base/hash.h"
-#include "data/collection/elements.h"
+#include "data/collection/bulk.h"
 #include "data/number.h"
 #include "data/rdb/listpack.h"
 
@@ -21,30 +21,55 @@ bool undump_fits(struct reading *r, uint64_t size, uint64_t most,
  * expand to a very large value. */
 static bool may_grow(struct reading *r, uint64_t so_far, uint64_t more)
 {
-    return undump_fits(r, so_far + more, VALUE_MAX, ERROR_DUMP_LARGE) &&
-           undump_fits(r, more, mem_left(r->mem), ERROR_FULL_MEMORY);
+    enum { SMALL_BYTES = 8 << 20 };
+    /* Storing the value needs at least as much memory again. A large value that cannot be
+     * stored therefore fails here, long before memory is full. */
+    const uint64_t need = so_far > SMALL_BYTES ? so_far + more : more;
+
+    return undump_fits(r, so_far + more, BULK_ENTRY_MAX, ERROR_WRITE_LARGE) &&
+           undump_fits(r, need, mem_left(r->mem), ERROR_WRITE_MEMORY);
 }
 
 /* ---- Elements ---- */
 
-/* Returns false if the DUMP payload has already had an element with the key r->key (a key
- * in the collection's tree). Only 64-bit hashes of the keys are compared, so about one in
- * 30 million payloads of the maximum size is wrongly rejected as having a duplicate. */
-static bool is_new(struct reading *r)
+/* Returns whether an element with this tree key could occur twice in a payload. The
+ * positions of a list and the IDs of a stream's entries always ascend. */
+static bool may_repeat(struct bytes key)
 {
-    if (r->key.at[0] == PART_LIST || r->key.at[0] == PART_ENTRIES) return true;
-    void **slot = omap_slot(r->seen, hash64(buf_bytes(&r->key)));
-    if (*slot != NULL) return false;
-    *slot = r;
-    return true;
+    return key.at[0] != PART_LIST && key.at[0] != PART_ENTRIES;
+}
+
+/* Returns whether the decoded elements have distinct tree keys. */
+static bool are_distinct(struct reading *r)
+{
+    struct cursor in = cursor_of(buf_bytes(r->out));
+    struct bytes key, value;
+    bool distinct = true;
+    size_t n = 0;
+
+    if (r->type == ITEM_STRING || r->n_unordered < 2) return true;
+    if (!undump_fits(r, r->n_unordered * SORT_ITEM_BYTES, mem_left(r->mem),
+                     ERROR_WRITE_MEMORY))
+        return false;
+    struct sort_item *items = mem_alloc(r->mem, r->n_unordered * sizeof *items);
+    for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value);
+         at = in.at)
+        if (may_repeat(key)) items[n++] = (struct sort_item){hash64(key) >> 32, at};
+    sort_items(items, n, gathered_compare, r->mem);
+    for (size_t i = 1; i < n && distinct; i++)
+        distinct = items[i - 1].head != items[i].head ||
+                   gathered_compare(&items[i - 1], &items[i]) != 0;
+    mem_free(r->mem, items, n * sizeof *items);
+    return distinct;
 }
 
 bool undump_put(struct reading *r, struct bytes value)
 {
-    if (!undump_fits(r, ++r->n, UNDUMP_ELEMENTS_MAX, ERROR_DUMP_LARGE) ||
-        !undump_fits(r, value.len, ELEMENT_MAX, ERROR_STRING_LONG) ||
-        !may_grow(r, r->out->len, r->key.len + value.len) || !is_new(r))
+    if (!undump_fits(r, value.len, ELEMENT_MAX, ERROR_STRING_LONG) ||
+        !may_grow(r, r->out->len, r->key.len + value.len))
         return false;
+    r->n++;
+    r->n_unordered += may_repeat(buf_bytes(&r->key));
     buf_put_blob(r->out, buf_bytes(&r->key));
     buf_put_blob(r->out, value);
     return true;
@@ -63,9 +88,6 @@ static bool put_scored(struct reading *r, double score)
     uint8_t bytes[SCORE_BYTES];
 
     if (isnan(score)) return false;
-    /* A sorted set stores each member twice, by score and by name, so a member counts
-     * twice against the limit on elements. */
-    r->n++;
     score_store(bytes, score);
     return put_named(r, (struct bytes){bytes, sizeof bytes});
 }
@@ -460,7 +482,6 @@ enum error_code undump(struct bytes payload, struct undumped *out)
                         .mem = mem,
                         .out = &out->value,
                         .now = out->now,
-                        .seen = omap_new(mem),
                         .refusal = ERROR_DUMP_DATA,
                         .name = buf_new(mem),
                         .key = buf_new(mem)};
@@ -472,11 +493,10 @@ enum error_code undump(struct bytes payload, struct undumped *out)
     r.type = out->type = type_of((enum dump_kind)kind);
     good = good && r.type != ITEM_NONE && read(&r, (enum dump_kind)kind, &room) &&
            cursor_left(&r.in) == 0 && !r.named &&
-           (r.type == ITEM_STRING || r.n > 0 || r.any_expired);
+           (r.type == ITEM_STRING || r.n > 0 || r.any_expired) && are_distinct(&r);
     buf_free(&room);
     buf_free(&r.name);
     buf_free(&r.key);
-    omap_free(r.seen);
     out->elements = r.n;
     out->timed = kind == KIND_HASH_TIMED || kind == KIND_HASH_TIMED_PACK;
     return good ? ERROR_NONE : r.refusal;

@@ -19,10 +19,9 @@ struct reading {
     struct buf name; /* A field name or member that is waiting for its value or score. */
     bool named;
     struct buf key;
-    /* Hashes of the keys of the elements decoded so far, to detect duplicate elements. */
-    struct omap *seen;
     /* Number of elements so far, and bytes produced by LZF decompression. */
     uint64_t n, expanded;
+    uint64_t n_unordered; /* Number of elements that could be duplicates. */
     enum error_code refusal;
 };
 
@@ -32,7 +31,7 @@ MUST_USE bool undump_count(struct cursor *in, uint64_t *n);
  * `room`. */
 MUST_USE bool undump_next(struct reading *r, struct buf *room, struct bytes *out);
 /* Appends an element with the tree key r->key and this value to the result. Returns false
- * if the element is a duplicate or exceeds a limit. */
+ * if the element exceeds a limit. */
 MUST_USE bool undump_put(struct reading *r, struct bytes value);
 /* Returns whether `size` is at most `most`. If not, sets r->refusal to `otherwise`. */
 MUST_USE bool undump_fits(struct reading *r, uint64_t size, uint64_t most,

@@ -20,6 +20,8 @@ enum {
      * number to text. */
     FRACTION_STEPS = 100,
     KEYS_PER_STEP = 4,
+    /* Each element of a large removal raises the script's limit by this many steps. */
+    REMOVAL_STEPS = 100,
     REPLICATE_ALL = 3,
     WARNING = 3,
 };
@@ -153,7 +155,7 @@ static size_t run(lua_State *L, struct script_run *r, const struct command *c,
 {
     struct reply reply = {&r->heard, r->resp};
     struct command_call call = *r->call;
-    uint64_t written = 0;
+    uint64_t written = 0, removed = 0;
 
     call.command = c;
     call.args = args;
@@ -162,6 +164,7 @@ static size_t run(lua_State *L, struct script_run *r, const struct command *c,
     call.far = NULL;
     if (call.outbox != NULL && call.outbox->said == NULL) call.outbox = NULL;
     call.written = &written;
+    call.removed = &removed;
     /* Lower the reply limit from REPLY_BYTES_MAX to SCRIPT_BYTES_MAX, because the script
      * could not hold a longer reply. The reply's size is measured from `reply_from`, so a
      * negative (wrapped) start uses up the difference. */
@@ -170,6 +173,11 @@ static size_t run(lua_State *L, struct script_run *r, const struct command *c,
         script_list_keys(L, r, &call);
     else
         command_run(&call);
+    /* A script that trims a collection must succeed at any size, or the collection could
+     * only grow. Each element can be removed only once, so the extra time is limited. */
+    if (UNLIKELY(removed > 0))
+        sandbox_extend(L, removed * REMOVAL_STEPS,
+                       removed * REMOVAL_STEPS * SCRIPT_NS_PER_STEP);
     return ARG_STEPS * n_args + (r->heard.len + written) / SCRIPT_BYTES_PER_STEP +
            (c->id == COMMAND_RANDOMKEY ? call.steps_max : 0);
 }

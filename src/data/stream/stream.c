@@ -3,6 +3,8 @@
  * XREVRANGE and XSETID. */
 #include "data/stream/stream.h"
 
+#include "data/collection/bulk.h"
+
 bool stream_open(struct stream *s, const struct command_call *call, struct bytes key)
 {
     if (!elements_open(&s->e, call, key, ITEM_STREAM)) return false;
@@ -11,7 +13,6 @@ bool stream_open(struct stream *s, const struct command_call *call, struct bytes
     s->head = stream_head_decode(s->e.c.head);
     s->value = scratch_new(call);
     s->refusal = ERROR_NONE;
-    s->given = 0;
     return true;
 }
 
@@ -101,27 +102,24 @@ bool stream_has(struct elements *e, struct bytes field, struct bytes value)
     return has;
 }
 
-void stream_copy(const struct command_call *call, struct bytes from, struct bytes to)
+bool stream_gather(struct gathered *g, struct bytes key)
 {
-    struct buf all = scratch_new(call);
+    static const uint8_t head[] = {PART_HEAD};
     struct element element;
     struct tree_walk w;
     struct stream s;
 
-    if (!stream_open(&s, call, from)) return;
-    for (tree_seek_rank(&w, s.tree, 0); tree_next(&w, &element);) {
+    if (!stream_open(&s, g->call, key)) return false;
+    tree_seek_rank(&w, s.tree, 0);
+    while (g->refusal == ERROR_NONE && tree_next(&w, &element)) {
         const enum part part = element.key.at[0];
-        if (part == PART_OWNED) continue;
-        buf_put_blob(&all, element.key);
-        buf_put_blob(&all, effect_value(&s.e, part, &element, &s.value));
+        if (part != PART_OWNED)
+            gathered_put(g, element.key, effect_value(&s.e, part, &element, &s.value));
     }
     tree_walk_end(&w);
-    buf_put_blob(&all,
-                 stream_key_encode(&s.value, &(struct stream_key){.part = PART_HEAD}));
-    buf_put_blob(&all, head_value(&s));
+    gathered_put(g, (struct bytes){head, sizeof head}, head_value(&s));
     stream_close(&s);
-    elements_put_all(call, to, ITEM_STREAM, buf_bytes(&all));
-    buf_free(&all);
+    return true;
 }
 
 /* ---- Trimming ---- */
@@ -208,14 +206,6 @@ static uint64_t trimmed(struct stream *s, const struct trim *t)
     return t->approximate ? whole_nodes(s, t, excess(s, t)) : excess(s, t);
 }
 
-/* Returns whether one command may remove as many stream entries as the trimming options
- * `t` select. If not, replies with an error. */
-static bool may_trim(struct stream *s, const struct trim *t)
-{
-    return t->by == TRIM_NONE || s->head.length <= ELEMENTS_READ_MAX ||
-           elements_may_trim(s->call, trimmed(s, t));
-}
-
 static uint64_t trim(struct stream *s, const struct trim *t)
 {
     const uint64_t first = s->tree->count - s->head.length;
@@ -238,7 +228,7 @@ void eval_xtrim(const struct command_call *call)
         return;
     }
     if (!trim_is_sound(call, &t) || !stream_open(&s, call, call->args[1])) return;
-    if (may_trim(&s, &t)) reply_int(call->reply, (int64_t)trim(&s, &t));
+    reply_int(call->reply, (int64_t)trim(&s, &t));
     stream_close(&s);
 }
 
@@ -333,7 +323,7 @@ void eval_xadd(const struct command_call *call)
     if (!add_read(call, &a) || !stream_open(&s, call, call->args[1])) return;
     if (a.must_exist && !stream_exists(&s)) {
         reply_null(call->reply);
-    } else if (id_choose(&s, &a) && may_trim(&s, &a.trim)) {
+    } else if (id_choose(&s, &a)) {
         s.e.is_last = a.trim.by == TRIM_NONE;
         stream_put(&s, &(struct stream_key){.part = PART_ENTRIES, .id = a.id},
                    fields_of_args(&s, a.fields_at));

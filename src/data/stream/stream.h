@@ -31,10 +31,7 @@ struct stream {
     struct stream_head head;
     struct bytes group_name; /* Name of the current consumer group. */
     struct stream_group group;
-    struct buf value; /* Scratch buffer for encoding a value. */
-    /* Number of elements in the reply so far. One command may return only a limited
-     * number. */
-    uint64_t given;
+    struct buf value;        /* Scratch buffer for encoding a value. */
     enum error_code refusal; /* The error, if the reply has reached a limit. */
 };
 
@@ -60,9 +57,10 @@ void stream_remove_all(struct stream *s, struct stream_key scope, uint32_t at);
  * `field` and `value` encode, in the format of a PUT effect. RESTORE uses this to
  * recognize a part of a stream that is sent twice. */
 bool stream_has(struct elements *e, struct bytes field, struct bytes value);
-/* Copies the stream at `from`, with its consumer groups, to the key `to`, which must not
- * exist. */
-void stream_copy(const struct command_call *call, struct bytes from, struct bytes to);
+struct gathered;
+/* Adds the stream at `key`, with its consumer groups, to `g` in the form that
+ * bulk_store() takes. Returns false after replying with an error. */
+bool stream_gather(struct gathered *g, struct bytes key);
 
 /* ---- Blocking reads ---- */
 /* Implements blocking_read() for XREAD and XREADGROUP. */

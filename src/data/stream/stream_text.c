@@ -121,7 +121,6 @@ void stream_reply_id(struct reply *r, struct stream_id id)
 
 bool stream_reply_room(struct stream *s, uint64_t bytes)
 {
-    if (++s->given > ELEMENTS_READ_MAX) s->refusal = ERROR_READS_MANY;
     if (s->refusal == ERROR_NONE) s->refusal = eval_reply_room(s->call, bytes);
     return s->refusal == ERROR_NONE;
 }

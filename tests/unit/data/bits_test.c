@@ -125,10 +125,6 @@ static void work_is_bounded(void **state)
     expect_refusal(n, "APPEND wide x", ERROR_STRING_LONG);
     expect_refusal(n, "LCS wide none", ERROR_LCS_LONG);
     expect_refusal(n, "LCS k k", ERROR_LCS_CELLS);
-    run_repeated(n, "RPUSH l", " 1", 900);
-    run_repeated(n, "RPUSH l", " 1", 900);
-    run_repeated(n, "SORT l", " GET #", 300);
-    assert_string_equal(n->reply + 1, error_row(ERROR_SORT_MANY)->text);
 }
 
 static void sort_asks_before_it_reads_another_key(void **state)

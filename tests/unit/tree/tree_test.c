@@ -380,6 +380,93 @@ static void test_as_a_sorted_array(void **state)
 
 /* Appending at one end must fill the pages, and removing from the other end must free
  * them. */
+/* Passes the model's elements to tree_put_all(), in batches of random
+ * length. */
+static void put_batches(struct pack *p)
+{
+    struct buf all = buf_new(&p->mem);
+
+    for (uint32_t i = 0; i < p->model->count; i++) {
+        const struct pair *pair = &p->model->pairs[i];
+
+        buf_put_blob(&all, key_of(pair));
+        buf_put_varint(&all, pair->value_len);
+        memset(buf_extend(&all, pair->value_len), pair->fill, pair->value_len);
+        if (i + 1 < p->model->count && prng_below(&p->prng, 150) > 0) continue;
+        struct tree t = tree_of(p);
+        tree_put_all(&t, buf_bytes(&all));
+        store(p, &t);
+        all.len = 0;
+    }
+    buf_free(&all);
+}
+
+/* Marks each element from a random rank on with the probability `percent`, and removes the
+ * marked elements. The bitmap may extend past the last element. */
+static void remove_marked(struct pack *p, uint64_t percent)
+{
+    struct model *m = p->model;
+    const uint32_t rank = (uint32_t)prng_below(&p->prng, m->count + 1);
+    uint8_t marks[100] = {0};
+    uint32_t kept = rank;
+    struct tree t = tree_of(p);
+
+    for (uint32_t bit = 0; bit < 8 * sizeof marks; bit++)
+        if (prng_below(&p->prng, 100) < percent)
+            marks[bit / 8] |= (uint8_t)(1 << bit % 8);
+    tree_remove_marked(&t, rank, (struct bytes){marks, sizeof marks});
+    store(p, &t);
+    for (uint32_t bit = 0; rank + bit < m->count; bit++)
+        if (bit >= 8 * sizeof marks || (marks[bit / 8] >> bit % 8 & 1) == 0)
+            m->pairs[kept++] = m->pairs[rank + bit];
+    m->count = kept;
+}
+
+static void test_batches_match_a_sorted_array(void **state)
+{
+    static const uint64_t percents[] = {2, 50, 97, 100};
+
+    (void)state;
+    for (uint32_t seed = 0; seed < 8; seed++) {
+        struct pack *p = pack_new(seed);
+
+        for (uint32_t round = 0; round < 3; round++) {
+            /* After the first round, most new keys lie between existing keys. */
+            for (uint32_t i = 0; i < 1500; i++) {
+                const struct pair pair = draw(p, seed % 4, 5000 * (round + 1));
+                model_put(p->model, &pair);
+            }
+            put_batches(p);
+            assert_same(p);
+            for (uint32_t i = 0; i < 4; i++) {
+                remove_marked(p, percents[i]);
+                assert_same(p);
+            }
+            for (uint32_t i = 0; i < p->model->count; i++)
+                assert_finds(p, key_of(&p->model->pairs[i]));
+        }
+        pack_free(p);
+    }
+}
+
+static void test_a_sorted_batch_is_written_per_page(void **state)
+{
+    enum { N = 15000 };
+    struct pack *p = pack_new(2);
+
+    (void)state;
+    for (uint32_t i = 0; i < N; i++) {
+        struct pair pair = {.key_len = 8, .value_len = 8};
+        store_u64be(pair.key, i);
+        model_put(p->model, &pair);
+    }
+    put_batches(p);
+    assert_same(p);
+    /* Inserting one element at a time writes about 500 bytes per element. */
+    assert_true(p->shelf->written < 120 * N);
+    pack_free(p);
+}
+
 static void test_a_queue_fills_its_pages(void **state)
 {
     (void)state;
@@ -446,6 +533,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_as_a_sorted_array),
+        cmocka_unit_test(test_batches_match_a_sorted_array),
+        cmocka_unit_test(test_a_sorted_batch_is_written_per_page),
         cmocka_unit_test(test_a_queue_fills_its_pages),
         cmocka_unit_test(test_long_keys_in_order),
         cmocka_unit_test(test_damage_is_refused),

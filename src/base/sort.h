@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sorts large arrays. qsort() alone follows a pointer in every comparison, and with
+ * millions of items almost every such access misses the CPU cache. Here each item carries
+ * a number that decides most of the order. A radix sort orders the items by that number,
+ * and only items with equal numbers are compared. */
+#pragma once
+
+#include "base/buf.h"
+
+struct sort_item {
+    uint64_t head; /* An item with a lower head sorts first. */
+    const void *at;
+};
+
+/* Bytes of memory per item during a sort, including the caller's array. */
+enum { SORT_ITEM_BYTES = 2 * sizeof(struct sort_item) };
+
+/* Sorts `n` items by their heads. `compare` orders items with equal heads, and receives
+ * pointers to two struct sort_item. If `compare` is NULL, such items keep their order. */
+void sort_items(struct sort_item *items, size_t n,
+                int (*compare)(const void *a, const void *b), struct mem *mem);
+
+/* Returns a head that sorts like the first eight bytes of `text`. */
+uint64_t sort_head_of(struct bytes text);

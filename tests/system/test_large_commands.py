@@ -152,12 +152,12 @@ def test_field_ttls_survive_copy_and_restore(one):
 
 def test_a_script_trims_a_window_of_any_size(make_cluster):
     """The removal usually takes longer than a script may otherwise run."""
-    n, server = 140000, make_cluster(1)[0]
+    n, server = 200000, make_cluster(1)[0]
     with server.conn(timeout=120) as c:
         assert c("SADD", "{w}s", *range(n)) == n
         assert c("ZUNIONSTORE", "{w}", 1, "{w}s") == n
         assert c("ZADD", "{w}", 2, "recent") == 1
-        assert c("CONFIG", "SET", "busy-reply-threshold", 5) == "OK"
+        assert c("CONFIG", "SET", "busy-reply-threshold", 10) == "OK"
         script = "return redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', 1)"
         assert c("EVAL", script, 1, "{w}") == n
         assert c("ZRANGE", "{w}", 0, -1) == [b"recent"]

@@ -55,18 +55,13 @@ An operator can still run administrative commands on a server that has
 REASONS = f"""
 ## Limits of one command
 
-The event loop that executes commands also sends the server's heartbeats. A leader that sends no
-heartbeat for a second is replaced. Commands that could run that long therefore have
-[limits](limits.md) that keep them well below one second. A command that exceeds its limit fails
-and changes nothing.
+A server executes one command at a time, and logs the command's writes as one entry. The
+[limits](limits.md#work-of-one-command) restrict the size of that entry and the work of a few
+commands. A command that exceeds its limit fails and changes nothing.
 
 Stored data has size limits too. A key has at most {size("data/effect.h", "KEY_MAX")}. A field or
 member is stored as an internal key with a prefix, which leaves
 {size("data/collection/elements.h", "NAME_MAX")} for its name.
-
-The write-ahead log repeats the key for each element that a command writes, and these copies can
-total at most {size("data/effect.h", "VALUE_MAX")}. A key longer than 2 KB can therefore lower the
-number of arguments and elements that one command accepts.
 
 ## Keys in several shards
 

@@ -2,6 +2,7 @@
 """Prints docs/reference/limits.md. Every limit is read from the source that enforces it."""
 from page import constant, count, print_page, size, table
 
+BULK = "data/collection/bulk.h"
 DEFAULTS = "context/config.c"
 ELEMENTS = "data/collection/elements.h"
 FUNCTIONS = "script/functions.h"
@@ -40,29 +41,27 @@ DATA = "## Keys and values\n\n" + limits(
 COMMAND = """
 ## Work of one command
 
-As in Redis, a server executes one command at a time. A leader that is busy for a second sends no
-heartbeats and is replaced, and the write in progress fails with UNCERTAIN. These limits keep each
-command well below one second. A command that exceeds a limit fails and changes nothing.
+As in Redis, a server executes one command at a time, so a command on millions of elements delays
+other clients for seconds. In MODE raft and primary, the number of elements that a command reads,
+stores or removes is not limited. A command that exceeds a limit below fails and changes nothing.
 
-Read a larger collection with HSCAN, SSCAN or ZSCAN, and write it in batches of a few thousand
-elements. DEL and RENAME within one shard accept a collection of any size, except in MODE multi.
-The [command reference](commands.md) gives the limits of each command.
+A write needs about four times the size of its log entry in memory. The entry has the names and
+values of the elements, and about 8 to 12 bytes more for each. A stored sorted set has each member
+twice. A write that names its elements as arguments also repeats the key and 30 bytes for each.
+A large write that does not fit within `--memory` fails with FULL. Removals are not refused.
+
+RESTORE accepts the output of DUMP unless the payload exceeds `proto-max-bulk-len` or the elements
+exceed one log entry. Use `sennit backup` for such a key. A script has
+[its own limits](#scripts-and-functions), but the time for removing a large range is added to its
+run time limit.
 
 """ + limits(
-    ("Arguments after the key in a write to a collection",
-     f"{2 * constant(ELEMENTS, 'ELEMENTS_WRITE_MAX'):,}"),
-    ("Elements that COPY, SPOP, LREM, or a ZPOP, ZREMRANGE or STORE command changes",
-     count(ELEMENTS, "ELEMENTS_WRITE_MAX")),
-    ("Elements that a command such as HGETALL, LRANGE, LPOS, SINTER or DUMP reads",
-     count(ELEMENTS, "ELEMENTS_READ_MAX")),
-    ("Elements that XTRIM removes, or that LTRIM removes without emptying the list",
-     count(ELEMENTS, "ELEMENTS_READ_MAX")),
-    ("Members that ZUNION, ZINTER or ZDIFF reads",
-     count("data/collection/zset_join.c", "LOOKS_MAX")),
-    ("Elements that SORT or GEOSEARCH examines, or that a command picks at random",
-     count("data/eval.h", "EVAL_ELEMENTS_MAX")),
-    ("Elements in one RESTORE (half as many for a sorted set)",
-     count("data/rdb/dump.h", "UNDUMP_ELEMENTS_MAX")),
+    ("Arguments of a command", count("wire/frame.h", "FORWARD_ARGS_MAX")),
+    ("Arguments of a command below feature level 4",
+     count("wire/frame.h", "FORWARD_ARGS_LEVEL_3_MAX")),
+    ("Size of the log entry of a command or EXEC that writes to collections",
+     size(BULK, "BULK_ENTRY_MAX")),
+    ("Elements that one write names, stores or pops in MODE multi", count(BULK, "BULK_MANY_MAX")),
     ("Elements that one command removes, replaces or copies in MODE multi",
      count("data/item.h", "MANY_REMOVED_MAX")),
     ("Total length of the key names that KEYS returns", size("route/fanout.c", "KEYS_BYTES_MAX")),

@@ -34,6 +34,7 @@ struct server_limits server_limits_default(void)
         .drift_ns = 200 * MS_NS,
         .log_cache_bytes = 64 << 20,
         .uncommitted_bytes_max = 64 << 20,
+        .apply_work_max = 8192,
         .wal_segment_bytes = 64 << 20,
         .wal_keep_bytes = 128 << 20,
         .replace_after_ns = 600 * SEC_NS,

@@ -71,6 +71,9 @@ struct server_limits {
     uint64_t drift_ns;
     uint64_t log_cache_bytes; /* Bytes of Raft log entries cached in memory per group. */
     uint64_t uncommitted_bytes_max;
+    /* The budget for applying committed entries in one event loop iteration, in units of
+     * about one small effect (shard/apply.c). */
+    uint64_t apply_work_max;
     uint64_t wal_segment_bytes, wal_keep_bytes;
     uint64_t replace_after_ns;
     /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */

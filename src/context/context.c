@@ -230,6 +230,7 @@ void context_begin(struct server *s, const struct server_config *config,
     /* A nonzero `keys_at` keeps the server from executing commands on keys. serves_keys()
      * clears the field when the server is ready. */
     s->keys_at.ns = 1;
+    s->work.apply_max = s->work.apply_left = s->config.limits.apply_work_max;
     s->slots = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);

@@ -200,6 +200,7 @@ struct server {
     struct shard_rate transfer_rate;
     struct site_budget site_budget;
     struct shard_counts counts;
+    struct shard_work work;
     struct notifications notifications;
     struct scripts *scripts; /* The script cache (script/cache.h). */
 

@@ -129,6 +129,9 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_snapshot_drops_config] = &c->raft.bug_snapshot_drops_config,
         [MUTANT_vote_shorter_log] = &c->raft.bug_vote_shorter_log,
         [MUTANT_doubtful_counts] = &c->raft.bug_doubtful_counts,
+        [MUTANT_apply_unlimited] = &c->bug_apply_unlimited,
+        [MUTANT_partial_read] = &c->bug_partial_read,
+        [MUTANT_partial_checkpoint] = &c->bug_partial_checkpoint,
         [MUTANT_ack_before_durable] = &c->raft.bug_ack_before_durable,
         [MUTANT_joint_one_majority] = &c->raft.bug_joint_one_majority,
         [MUTANT_no_truncate] = &c->raft.bug_no_truncate,
@@ -229,6 +232,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
     struct shard_config c = {
         .rate = &s->transfer_rate,
         .counts = &s->counts,
+        .work = &s->work,
         .budget = &s->site_budget,
         .notifications = meta ? NULL : &s->notifications,
         .scripts = s->scripts,

@@ -85,6 +85,7 @@ void server_was_busy(struct server *s, uint64_t ns)
     void *value;
 
     if (ns > s->config.limits.busy_timeout_ns) return;
+    if (s->config.mutant == MUTANT_busy_blames_peers) return;
     while (hmap_next(&s->peer->all, &at, &key, &value))
         excuse_connections(s, value, ns);
     excuse_groups(s, s->identity.server, ns, ns);
@@ -156,7 +157,9 @@ bool busy_on_notice(struct server *s, const struct peer_conn *c, struct bytes bo
 
     if (p->busy_since.ns == 0) p->busy_since = s->now;
     const uint64_t total_ns = s->now.ns - p->busy_since.ns;
-    if (total_ns >= s->config.limits.busy_timeout_ns) return true;
+    const bool is_too_long = total_ns >= s->config.limits.busy_timeout_ns &&
+                             s->config.mutant != MUTANT_busy_forever;
+    if (is_too_long || s->config.mutant == MUTANT_busy_ignored) return true;
     excuse_peer(s, p, total_ns);
     if (is_direct) cover_tunnels(s, p->id, total_ns);
     return true;

@@ -7,6 +7,9 @@
 enum {
     PEER_OUT_MAX = 64 << 20,
     BATCH_FRAME_BYTES = 512 * 1024,
+    /* Pieces of large messages are added to a connection's output only below this size,
+     * because a heartbeat waits for all output before it. */
+    PIECES_AHEAD_BYTES = 2 * PIECE_BYTES,
     MESSAGE_HEAD = 9, /* Message header size: u32 length, u32 group, u8 kind. */
 };
 
@@ -118,7 +121,7 @@ static struct bytes bulk_next(const struct bulk *b)
 
 static void flush_bulk(struct server *s, struct peer_conn *c)
 {
-    while (c->bulk != NULL && c->out.len < PEER_OUT_PAUSE_BYTES) {
+    while (c->bulk != NULL && c->out.len < PIECES_AHEAD_BYTES) {
         struct bulk *b = c->bulk;
         const uint64_t total = b->bytes.len - b->skip + b->far.len;
         struct bytes run = bulk_next(b);
@@ -145,6 +148,7 @@ static void conn_flush(struct server *s, struct peer_conn *c)
     struct server_action *a = server_act(s, SERVER_SEND);
     a->conn = c->conn;
     a->bytes = buf_bytes(&c->out);
+    a->more = c->bulk != NULL && bulk_next(c->bulk).len > 0;
     c->send_busy = true;
 }
 

@@ -555,6 +555,9 @@ static void group_state_step(struct server *s, struct group_state *gs)
     const bool time_known = !clock_waits(clocks_own(s), s->now);
     const struct wall wall = time_known ? s->wall : (struct wall){0};
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
+    /* Requests that wait for a large entry do not time out while it is being applied. */
+    if (shard_is_applying(gs->shard) && gs->patient_until.ns < s->now.ns + SEC_NS)
+        gs->patient_until.ns = s->now.ns + SEC_NS;
     if (out.accused.v != 0)
         server_log(s, LOG_ERROR,
                    "lost log entries: server %s lacks entries of shard %u that it had "
@@ -840,6 +843,7 @@ static void scripts_resume(struct server *s)
 void server_end_iteration(struct server *s, struct server_actions *out)
 {
     s->stats.turns++;
+    s->work.apply_left = s->work.apply_max;
     scripts_resume(s);
     bool more = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
@@ -917,6 +921,11 @@ struct shard *server_shard(const struct server *s, uint32_t *at)
         if (shard != NULL) return shard;
     }
     return NULL;
+}
+
+const struct shard_work *server_work(const struct server *s)
+{
+    return &s->work;
 }
 
 bool server_unsettled(const struct server *s)

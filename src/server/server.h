@@ -79,6 +79,7 @@ void server_end_iteration(struct server *s, struct server_actions *out);
 
 /* ---- inspection, for the simulator's checkers and for tests ---- */
 struct shard;
+struct shard_work;
 /* Returns the id of the server's cluster. */
 struct cluster_id server_cluster(const struct server *s);
 /* Returns the server's own id. */
@@ -88,6 +89,8 @@ uint32_t server_feature(const struct server *s);
 /* Returns the next local replica, or NULL after the last one. Set `*at` to 0 before the
  * first call. */
 struct shard *server_shard(const struct server *s, uint32_t *at);
+/* Returns the counters of the work that the server's replicas have done. */
+const struct shard_work *server_work(const struct server *s);
 /* Returns whether this server knows of a keyspace that is still being created or
  * dropped. */
 bool server_unsettled(const struct server *s);

@@ -160,6 +160,7 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0) return;
+    if (shard_is_applying(s) && !s->config.bug_partial_checkpoint) return;
     /* If a backup waits for this shard, freeze the memtable immediately, which fixes the
      * contents of the next checkpoint. The backup keeps cross-shard transactions paused
      * until the memtable is frozen, and freezing is possible even while a storage job

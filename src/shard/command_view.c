@@ -174,6 +174,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
 
 void shard_emit(struct shard *s, const struct effect *e)
 {
+    if (s->config.work != NULL) s->config.work->emitted++;
     if (s->acceptor != NULL)
         acceptor_emit(s, e);
     else if (s->site == NULL)

@@ -1,4 +1,5 @@
 core_sources += files(
+    'apply.c',
     'checkpoint.c',
     'close.c',
     'command_view.c',

@@ -10,7 +10,7 @@
  *
  * Membership, checkpoints, transaction locks, closed prefixes and locks use only
  * committed state. Staging therefore stops at an entry that changes a system item, until
- * that entry is applied. */
+ * that entry is applied. It also stops at a large entry, which is applied in steps. */
 #include "shard/shard_internal.h"
 
 /* Maximum number of uncommitted entries that a follower makes visible to reads, both in
@@ -57,6 +57,7 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
     enum effect_result got;
 
     if (entry->kind != RAFT_COMMAND) return true;
+    if (apply_is_large(s, entry)) return false;
     while ((got = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);

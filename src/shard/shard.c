@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life cycle of a shard replica: creation, recovery, event handling and applying
- * entries. shard_end_iteration() produces all of the replica's output. */
+/* The life cycle of a shard replica: creation, recovery and event handling.
+ * shard_end_iteration() produces all of the replica's output. */
 #include "shard/multi/site.h"
 
-/* Maximum entries applied per event loop iteration, so that a replica that is catching up
- * does not block the loop. The next iteration follows immediately. */
-enum { APPLY_PER_ITERATION = 2000 };
 /* Applying entries sends an event to the Raft core, which then needs another event loop
  * iteration. If that iteration is not urgent, it is scheduled with this delay. Under load
  * an iteration comes sooner anyway. */
@@ -202,8 +199,6 @@ bool shard_lacks_log(const struct shard *s)
 
     return term.v != term_of_epoch(term_epoch(term)).v && !s->state_found;
 }
-
-static void apply_committed(struct shard *s, struct log_index commit);
 
 /* Completes a multi-part checkpoint that a crash interrupted. Such a checkpoint has some
  * keys that are newer than the others. The entries that wrote those keys are committed
@@ -403,126 +398,7 @@ void shard_decree(struct shard *s, uint32_t epoch, const struct raft_config *con
     raft_step(s->raft, &ev);
 }
 
-/* ---- applying entries ---- */
-
-/* Prefetches into the CPU cache the data that the next effects will change. Returns the
- * end of the prefetched effects. */
-static const uint8_t *expect_effects(struct shard *s, struct cursor in)
-{
-    struct effect e;
-
-    for (uint32_t i = 0; i < STORE_EXPECTED && effect_decode(&in, &e) == EFFECT_OK; i++)
-        store_prefetch_effect(s->store, &e);
-    store_expected(s->store);
-    return in.at;
-}
-
-static void apply_payload(struct shard *s, const struct raft_entry *entry, bool staged)
-{
-    if (s->site != NULL) {
-        if (!staged) site_replay(s, entry);
-        return;
-    }
-    if (s->acceptor != NULL) {
-        if (!staged) acceptor_replay(s, entry);
-        return;
-    }
-    struct cursor in = entry_effects(entry->payload, NULL);
-    struct effect e;
-    enum effect_result got;
-    /* Changes of collection elements are first collected in the store's overlay (staged)
-     * and then committed together, so that each B+tree page is copied only once. */
-    bool stages = false;
-    const uint8_t *ahead = in.at;
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK) {
-        if (in.at >= ahead && cursor_left(&in) > 0) ahead = expect_effects(s, in);
-        e.block = entry->block;
-        if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
-            e.deadline_ms < s->wall.ms)
-            continue;
-        stages |= !staged && e.field.len > 0;
-        if (!staged)
-            (stages ? store_stage_final : store_apply)(s->store, entry->index, &e);
-        if (!staged) close_note(s, &e);
-        if (!staged) txn_note(s, entry->index, &e, true);
-        if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
-            s->config.on_effect(s->config.ctx, &e);
-    }
-    /* The entry has passed the checksum and term checks. An entry that still does not
-     * decode comes from an incompatible version. Abort, because guessing would make the
-     * replicas diverge. */
-    check(got == EFFECT_END);
-    if (stages) store_commit(s->store, entry->index);
-}
-
-/* Prefetches the data for the first effect of each of the next entries. */
-static void expect_entries(struct shard *s, uint64_t from)
-{
-    struct raft_entry entry;
-    struct effect e;
-
-    for (uint64_t i = from; i < from + STORE_EXPECTED; i++) {
-        if (!raft_entry_at(s->raft, (struct log_index){i}, &entry)) break;
-        if (entry.kind != RAFT_COMMAND) continue;
-        struct cursor in = entry_effects(entry.payload, NULL);
-        if (effect_decode(&in, &e) == EFFECT_OK) store_prefetch_effect(s->store, &e);
-    }
-    store_expected(s->store);
-}
-
-static void apply_committed(struct shard *s, struct log_index commit)
-{
-    /* Entries whose changes are already in the store's overlay (staged) are moved to the
-     * memtable in one batch, which is cheaper. This is the last such entry so far. */
-    struct log_index staged_upto = {0};
-    uint32_t n = 0;
-
-    for (uint64_t work = 0; s->applied.v < commit.v && work < APPLY_PER_ITERATION; n++) {
-        struct raft_entry e;
-        const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1},
-                                         &e);
-        check(there);
-        /* An entry that this leader proposed in its current term is already in the
-         * store's overlay of uncommitted changes. So is an entry that this follower has
-         * shown to readers. */
-        const bool staged = (s->lead_term.v != 0 && e.term.v == s->lead_term.v) ||
-                            received_is_staged(s, &e);
-        if (e.kind == RAFT_COMMAND) {
-            if (!staged || s->config.on_effect != NULL) {
-                store_commit(s->store, staged_upto);
-                if (!staged && n % STORE_EXPECTED == 0) expect_entries(s, e.index.v);
-                apply_payload(s, &e, staged);
-            }
-            s->logged += e.payload.len;
-            s->entry_bytes_mean += (e.payload.len + 64) / 16;
-            s->entry_bytes_mean -= s->entry_bytes_mean / 16;
-        }
-        work += entry_weight(e.payload);
-        if (staged) staged_upto = e.index;
-        s->applied = e.index;
-        s->applied_term = e.term;
-    }
-    store_commit(s->store, staged_upto);
-    if (n == 0) return;
-    struct raft_event ev = event_of(s, RAFT_APPLIED);
-    ev.index = s->applied;
-    raft_step(s->raft, &ev);
-}
-
-void shard_replay(struct shard *s)
-{
-    struct raft_entry entry;
-    struct raft_info info;
-
-    raft_info(s->raft, &info);
-    for (uint64_t i = s->applied.v + 1; i <= info.last.v; i++) {
-        const bool there = raft_entry_at(s->raft, (struct log_index){i}, &entry);
-        check(there);
-        if (entry.kind == RAFT_COMMAND) apply_payload(s, &entry, false);
-    }
-    s->applied = info.last;
-    if (s->site != NULL) site_log_ends(s);
-}
+/* ---- role changes ---- */
 
 /* Updates the shard after a Raft role change. When this replica stops leading, all its
  * uncommitted changes are dropped from the store. */
@@ -532,6 +408,8 @@ static void follow_role(struct shard *s)
     raft_info(s->raft, &info);
     const bool leads = info.role == RAFT_LEADER;
     if (s->lead_term.v != 0 && (!leads || info.term.v != s->lead_term.v)) {
+        /* The rest of a partly applied entry must not be dropped. */
+        apply_finish(s);
         const bool had_staged = store_has_staged(s->store);
         store_drop_staged(s->store);
         if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;

@@ -150,6 +150,15 @@ struct shard_counts {
     struct paxos_counts paxos;
 };
 
+/* The work of all replicas of a server, in units of about one small effect (apply.c). */
+struct shard_work {
+    /* The budget for applying committed entries in one event loop iteration, and what is
+     * left of it. The server refills `apply_left` in each iteration. */
+    uint64_t apply_max, apply_left;
+    /* The totals that commands have produced, and that replicas have applied. */
+    uint64_t emitted, applied;
+};
+
 /* Deliberate lock bugs that the simulator enables to test its checkers. All are false in
  * production. */
 struct lock_bugs {
@@ -261,6 +270,7 @@ static inline uint64_t checkpoint_bound(uint64_t least, uint64_t data_part)
 struct shard_config {
     struct shard_rate *rate;     /* Snapshot rate limit; NULL if unlimited. */
     struct shard_counts *counts; /* Counters to update; may be NULL. */
+    struct shard_work *work;     /* NULL if applying has no budget. */
     struct site_budget *budget;  /* Shared by the server's MODE multi replicas. */
     /* Receives keyspace events and changed keys; may be NULL. */
     struct notifications *notifications;
@@ -299,6 +309,9 @@ struct shard_config {
     bool bug_expires_alone;
     /* Bug: a follower keeps showing uncommitted entries of a deposed leader. */
     bool bug_received_kept;
+    bool bug_apply_unlimited; /* Bug: applying entries ignores the budget. */
+    /* Bugs: a read, or a checkpoint, sees a part of a large entry. */
+    bool bug_partial_read, bug_partial_checkpoint;
     /* Called for each committed effect on a key, in log order; may be NULL. The meta
      * shard uses this to update the cluster metadata. */
     void (*on_effect)(void *ctx, const struct effect *e);
@@ -769,6 +782,9 @@ bool shard_peer_lost(struct shard *s, struct server_id peer, struct instant now)
 bool shard_peer_up(struct shard *s, struct server_id peer, struct instant now);
 bool shard_peer_silent(struct shard *s, struct server_id peer, struct instant now);
 bool shard_wake(struct shard *s, struct server_id leader, struct instant now);
+/* Returns whether the replica has applied only a part of a large entry. A follower cannot
+ * serve reads then. */
+bool shard_is_applying(const struct shard *s);
 /* Moves the timeouts that wait for server `busy` by `ns`. See raft_excuse(). */
 void shard_excuse(struct shard *s, struct server_id busy, uint64_t ns,
                   struct instant now);

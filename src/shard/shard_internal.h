@@ -446,6 +446,14 @@ void received_follow(struct shard *s);
  * entry is about to be applied. */
 bool received_is_staged(struct shard *s, const struct raft_entry *entry);
 
+/* ---- apply.c ---- */
+/* Applies entries up to `commit`, as far as the budget of this iteration allows. */
+void apply_committed(struct shard *s, struct log_index commit);
+/* Applies the rest of a partly applied entry, regardless of the budget. */
+void apply_finish(struct shard *s);
+/* Returns whether the entry may need more work than one iteration allows. */
+bool apply_is_large(const struct shard *s, const struct raft_entry *entry);
+
 /* ---- shard.c ---- */
 /* Queues a Raft message. The message is sent once the log writes that it depends on
  * (m->after) are durable. */

@@ -88,6 +88,13 @@ struct shard_received {
     uint64_t bytes; /* Total payload size of the uncommitted entries shown. */
 };
 
+/* The large entry that is being applied in steps (apply.c). */
+struct shard_partial {
+    struct log_index index; /* If not above shard.applied, there is no such entry. */
+    size_t offset; /* The offset of the next effect in the payload, unless `staged`. */
+    bool staged;   /* The entry's remaining changes are in the overlay. */
+};
+
 /* Samples of the applied index over time. txn/dedup.c uses them to find the age of a
  * request id. */
 enum { SHARD_AGES_MAX = 18 };
@@ -179,7 +186,9 @@ struct shard {
     struct log_index applied;
     struct term applied_term; /* Term of the entry at `applied`. */
     struct shard_received received;
-    bool state_found; /* Recovery found a term and vote in the WAL. */
+    struct shard_partial partial;
+    uint64_t staged_left; /* Number of staged changes after the last apply_committed(). */
+    bool state_found;     /* Recovery found a term and vote in the WAL. */
     /* The first checkpoint of a new group is not yet durable, so the replica sends
      * nothing. */
     bool founding;

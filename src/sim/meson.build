@@ -18,6 +18,7 @@ sim_sources = files(
     'checkers/sites_merges.c',
     'checkers/sites_replies.c',
     'checkers/sites_requests.c',
+    'checkers/stalls.c',
     'checkers/streams_check.c',
     'checkers/trees.c',
     'faults/disaster.c',
@@ -42,6 +43,7 @@ sim_sources = files(
     'workloads/databases.c',
     'workloads/expiry.c',
     'workloads/functions.c',
+    'workloads/heavy.c',
     'workloads/job_queues.c',
     'workloads/key_lister.c',
     'workloads/exec_steps.c',
@@ -68,5 +70,6 @@ sim_sources = files(
     'world/process.c',
     'world/timeline.c',
     'world/wal_io.c',
+    'world/work.c',
     'world/world.c',
 )

@@ -115,6 +115,9 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(overlapped, "replies that arrived while later requests were open")              \
     MARK(consumed, "stream entries delivered to a consumer group")                       \
     MARK(unheard, "entries delivered by a read of unknown outcome")                      \
+    MARK(busy_notices, "busy notices sent")                                              \
+    MARK(apply_steps, "iterations that ended within a large entry")                      \
+    MARK(hung, "iterations after a hung server had to be replaced")                      \
     MARK(relayed, "requests served while a link was broken")                             \
     MARK(steered, "Sentinel clients turned away by an isolated server")                  \
     MARK(listed, "key listings checked")                                                 \

@@ -633,14 +633,24 @@ static const struct node *expect_commit(const struct node *n)
     return node_links(n)->later;
 }
 
+static bool has_staged_upto(const struct store *s, struct log_index upto)
+{
+    return s->first_staged != NULL && node_change(s->first_staged).v <= upto.v;
+}
+
 void store_commit(struct store *s, struct log_index upto)
+{
+    (void)store_commit_some(s, upto, UINT64_MAX);
+}
+
+bool store_commit_some(struct store *s, struct log_index upto, uint64_t most)
 {
     const struct node *ahead = s->first_staged;
     uint32_t taken = 0;
 
     for (uint32_t i = 0; i < COMMIT_AHEAD; i++)
         ahead = expect_commit(ahead);
-    while (s->first_staged != NULL && node_change(s->first_staged).v <= upto.v) {
+    for (; most > 0 && has_staged_upto(s, upto); most--) {
         struct node *n = s->first_staged;
 
         ahead = expect_commit(ahead);
@@ -648,7 +658,7 @@ void store_commit(struct store *s, struct log_index upto)
         if (s->first_staged == NULL) s->last_staged = NULL;
         s->draft.whole = false;
         const uint64_t hidden = node_links(n)->hidden.v;
-        /* This call also commits a newer version of the key, so skip this version. */
+        /* A newer version of the key is committed too, so skip this version. */
         if (hidden != 0 && hidden <= upto.v) {
             s->committed++;
             counts_add(&s->count, n);
@@ -676,6 +686,7 @@ void store_commit(struct store *s, struct log_index upto)
         arena_release(&s->staging, s->committed);
     }
     grave_on_iteration(s);
+    return !has_staged_upto(s, upto);
 }
 
 /* Truncates the list of uncommitted (staged) changes after `last`, or empties the list if

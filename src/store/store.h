@@ -223,6 +223,10 @@ void store_stage_final(struct store *s, struct log_index index, const struct eff
 /* Commits the changes that store_stage() recorded for log entries with index <= `upto`,
  * by moving them into the memtable. */
 void store_commit(struct store *s, struct log_index upto);
+/* Like store_commit(), but moves at most `most` changes. Returns false if some remain.
+ * Lookups are not affected, but the memtable must not be frozen and the remaining changes
+ * must not be discarded until a call has returned true. */
+bool store_commit_some(struct store *s, struct log_index upto, uint64_t most);
 /* Discards all uncommitted (staged) changes. */
 void store_drop_staged(struct store *s);
 /* Discards the uncommitted changes of the log entries with index >= `from`. The cost is

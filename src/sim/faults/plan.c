@@ -422,6 +422,42 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "heavy",
+        .about = "commands keep the servers of a healthy cluster busy for seconds",
+        .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_heavy,
+        .work_us = 4000, .traits = PLAN_ANY_POLICY,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .marks = {MARK_busy_notices, MARK_apply_steps},
+        .n_marks = 2,
+        .policies = {"MODE raft", "MODE raft READ lease", "MODE raft READ any",
+                     "MODE primary ACK async READ any", "MODE primary ACK all READ any"},
+    },
+    {
+        .name = "heavy-hangs",
+        .about = "busy servers are paused, or stay busy beyond busy-timeout",
+        .machines = 3, .shards = 1, .faults_ms = 30000, .workload = &workload_heavy,
+        .work_us = 4000, .endless_commands = true, .traits = PLAN_LEASE,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {{FAULT_PAUSE, 0, 2, 3000, 7000, 1, 1}},
+        .marks = {MARK_busy_notices, MARK_hung},
+        .n_marks = 2,
+        .policies = {"MODE raft READ any"},
+    },
+    {
+        .name = "heavy-crashes",
+        .about = "servers are killed and partitioned while they apply large entries",
+        .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_heavy,
+        .work_us = 4000, .traits = PLAN_LEASE | PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .faults = {
+            {FAULT_KILL, 2, 5, 50, 1500, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 500, 4000, 0, 0},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_busy_notices, MARK_apply_steps, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE raft READ any"},
+    },
+    {
         .name = "open-raft",
         .about = "open-loop clients of a healthy MODE raft keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,
@@ -1708,7 +1744,8 @@ const uint32_t n_plans = sizeof plans / sizeof plans[0];
 bool plan_reserves_keyspace(const struct plan *plan)
 {
     return plan->collection_clients ||
-           (plan->workload != NULL && plan->workload->open_loop);
+           (plan->workload != NULL &&
+            (plan->workload->open_loop || plan->workload->owns_keyspace));
 }
 
 const struct plan *plan_named(const char *name)

@@ -276,6 +276,11 @@ struct plan {
     /* The clients of collections.h use only small hashes, and check the order of the
      * fields. */
     bool small_hashes;
+    /* The time that a server takes to produce or apply one effect (sim/world/work.h). If
+     * 0, work takes no time. */
+    uint32_t work_us;
+    /* Some commands of the workload in heavy.c take longer than busy-timeout. */
+    bool endless_commands;
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
@@ -284,7 +289,7 @@ extern const uint32_t n_plans;
 /* Returns the plan with this name, or NULL. */
 const struct plan *plan_named(const char *name);
 /* Returns whether the keyspace under test ("own") is reserved for the collection clients
- * or for an open-loop workload, so that the basic clients (client.h) must not use that
+ * or for a workload, so that the basic clients (client.h) must not use that
  * keyspace. */
 bool plan_reserves_keyspace(const struct plan *plan);
 

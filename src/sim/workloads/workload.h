@@ -58,7 +58,8 @@ struct workload {
      * so the callback `told` must set that flag again while more replies are
      * outstanding. */
     bool open_loop;
-    const char *stuck; /* The failure message if the workload does not finish. */
+    bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
+    const char *stuck;  /* The failure message if the workload does not finish. */
 };
 
 /* Sends a command in RESP inline form, and adds the line ending. To pipeline commands,
@@ -85,6 +86,8 @@ extern const struct workload workload_functions;
 extern const struct workload workload_links;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
+/* Tests commands that keep a server busy. See heavy.c. */
+extern const struct workload workload_heavy;
 /* Tests clients that do not wait for replies. See open_loop.c. */
 extern const struct workload workload_open_loop;
 /* Tests MODE multi counters on servers without a replica. See counter_reader.c. */

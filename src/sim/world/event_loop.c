@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
+#include "sim/checkers/stalls.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
 #include "sim/workloads/cluster_backup.h"
@@ -24,6 +25,7 @@
 #include "sim/workloads/sessions.h"
 #include "sim/workloads/shard_backup.h"
 #include "sim/workloads/workload.h"
+#include "sim/world/work.h"
 
 enum { READ_BYTES_MAX = 64 * 1024 };
 
@@ -188,14 +190,13 @@ static void hand_in(struct machine *m, const struct input *in)
 
 static void perform_all(struct machine *m, const struct server_actions *out);
 
-static void run_iteration(struct machine *m)
+static void hand_in_all(struct machine *m)
 {
     struct world *w = m->world;
     struct process *l = m->process;
     const uint32_t n = l->n_inputs;
     uint32_t done = m->one_input_at_once && n > 1 ? 1 : n;
 
-    server_time(l->server, world_instant(m), world_wall(m));
     /* Inputs that are added during this loop wait for the next iteration. */
     for (uint32_t i = 0; i < done; i++) {
         const struct input in = l->inputs[i];
@@ -205,8 +206,28 @@ static void run_iteration(struct machine *m)
     l->n_inputs -= done;
     if (l->n_inputs > 0)
         memmove(l->inputs, l->inputs + done, l->n_inputs * sizeof *l->inputs);
-    struct server_actions out = {0};
-    server_end_iteration(l->server, &out);
+}
+
+/* Runs or continues an iteration. The iteration is interrupted when the process becomes
+ * busy. */
+static void run_iteration(struct machine *m)
+{
+    struct world *w = m->world;
+    struct process *l = m->process;
+
+    if (l->next_part != ITERATION_ACTIONS) work_pass_time(m);
+    if (l->next_part == ITERATION_INPUTS) {
+        hand_in_all(m);
+        l->next_part = ITERATION_END;
+        if (work_charge(m)) return;
+    }
+    if (l->next_part == ITERATION_END) {
+        server_end_iteration(l->server, &l->actions);
+        l->next_part = ITERATION_ACTIONS;
+        if (work_charge(m)) return;
+    }
+    l->next_part = ITERATION_INPUTS;
+    const struct server_actions out = l->actions;
     const struct instant wake = out.wake;
     const uint64_t number = l->number;
     perform_all(m, &out);
@@ -220,6 +241,7 @@ static void run_iteration(struct machine *m)
         timeline_at(&w->time, machine_to_world_ns(m, wake.ns), on_wake, w,
                     machine_event_key(m), l->wake_number);
     checks_after_iteration(w, m->index);
+    stalls_after_iteration(m);
 }
 
 static void on_iteration(void *ctx, uint64_t index, uint64_t number)
@@ -229,8 +251,8 @@ static void on_iteration(void *ctx, uint64_t index, uint64_t number)
 
     if (m->process == NULL || m->process->number != number) return;
     m->process->iteration_planned = false;
-    /* The process is paused. Another iteration is scheduled when the pause ends. */
-    if (m->paused > 0) return;
+    /* The process is paused or busy. Another iteration is scheduled when that ends. */
+    if (m->paused > 0 || work_is_busy(m)) return;
     run_iteration(m);
 }
 
@@ -256,8 +278,8 @@ static void dial(struct machine *m, struct conn_id conn, const char *address)
     world_log(w, "     %s dials %s, stream %" PRIu64, m->name, address, s->id);
 }
 
-static int side_of(const struct machine *m, const struct net_stream *s,
-                   struct conn_id conn)
+int machine_side_of(const struct machine *m, const struct net_stream *s,
+                    struct conn_id conn)
 {
     const struct net_end *e = &s->ends[0];
 
@@ -274,7 +296,9 @@ static void perform_send(struct machine *m, const struct server_action *a)
     /* The other end closed the connection earlier in this event loop iteration, so drop
      * the bytes that the server wants to send. */
     if (s == NULL) return;
-    const size_t taken = net_send(&m->world->net, s, side_of(m, s, a->conn), a->bytes);
+    const size_t taken = net_send(&m->world->net, s, machine_side_of(m, s, a->conn),
+                                  a->bytes);
+    work_sent(m, a->conn, taken == a->bytes.len);
     const bool soon = server_sent(l->server, a->conn, taken);
     if (soon || (taken > 0 && a->more)) world_wake(m);
 }
@@ -285,7 +309,7 @@ static void perform_close(struct machine *m, struct conn_id conn)
     struct net_stream *s = hmap_find(&l->streams, conn.v);
 
     if (s == NULL) return;
-    const int side = side_of(m, s, conn);
+    const int side = machine_side_of(m, s, conn);
     (void)hmap_remove(&l->streams, conn.v);
     (void)hmap_remove(&l->paused, conn.v);
     net_close(&m->world->net, s, side);
@@ -309,7 +333,7 @@ static void perform(struct machine *m, const struct server_action *a, const char
         if (s != NULL)
             machine_add_input(m, &(struct input){.kind = INPUT_READ,
                                                  .stream = s,
-                                                 .side = side_of(m, s, a->conn)});
+                                                 .side = machine_side_of(m, s, a->conn)});
         break;
     }
     case SERVER_DIAL:
@@ -321,9 +345,10 @@ static void perform(struct machine *m, const struct server_action *a, const char
     case SERVER_LOG:
         world_log(w, "%s: %s", m->name, text);
         checks_log_line(w, m->index, text);
+        stalls_log_line(m, text);
         break;
     case SERVER_EXIT: machine_handle_exit(m, a->code, text); break;
-    case SERVER_BUSY_NOTICE: break;
+    case SERVER_BUSY_NOTICE: work_add_notice(m, a->conn, a->bytes); break;
     case SERVER_READY:
         l->ready = true;
         world_log(w, "%s is ready", m->name);

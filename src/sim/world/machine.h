@@ -21,6 +21,9 @@ uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns);
 
 /* Queues an input for the machine's process, and schedules an event loop iteration. */
 void machine_add_input(struct machine *m, const struct input *input);
+/* Returns which end of the stream is the machine's connection `conn`. */
+int machine_side_of(const struct machine *m, const struct net_stream *s,
+                    struct conn_id conn);
 /* Returns the callbacks that route network events to servers and clients. */
 struct net_user world_net_user(struct world *w);
 

@@ -11,6 +11,7 @@
 #include "sim/faults/disaster.h"
 #include "sim/faults/restored_disk.h"
 #include "sim/workloads/workload.h"
+#include "sim/world/work.h"
 
 enum { FILES_MAX = DISK_FILES_MAX };
 
@@ -42,6 +43,7 @@ static struct process *process_new(struct machine *m)
     l->next_conn = 1;
     l->streams = hmap_new(&w->mem);
     l->paused = hmap_new(&w->mem);
+    l->notices = hmap_new(&w->mem);
     m->process = l;
     m->incarnations++;
     return l;
@@ -122,6 +124,7 @@ static void process_free(struct world *w, struct process *l)
     mem_free(&w->mem, l->jobs, l->jobs_cap * sizeof(struct kv_job *));
     hmap_free(&l->streams);
     hmap_free(&l->paused);
+    work_free(w, l);
     mem_free(&w->mem, l, sizeof *l);
 }
 

@@ -156,6 +156,11 @@ static void draw_limits(struct world *w, struct machine *m)
         l->wal_keep_bytes = 0;
     }
     if (prng_chance(&p, 300)) l->client_output_pause_bytes = 4096;
+    if (w->plan->work_us != 0) {
+        /* The budget for applying is worth 200 ms. */
+        l->apply_work_max = 200000 / w->plan->work_us;
+        if (w->plan->endless_commands) l->busy_timeout_ns = 8 * SEC_NS;
+    }
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {
         /* Use a generator that does not depend on the machine, so that every machine gets

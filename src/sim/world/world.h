@@ -104,6 +104,9 @@ struct input {
     const char *why;
 };
 
+/* The parts of an event loop iteration. The process may be busy after the first two. */
+enum iteration_part { ITERATION_INPUTS = 0, ITERATION_END, ITERATION_ACTIONS };
+
 /* One incarnation of a server: a process from start to exit. */
 struct process {
     /* Identifies the process. Unique across all machines, and never reused. */
@@ -120,6 +123,14 @@ struct process {
     struct input *inputs;
     uint32_t n_inputs, inputs_cap;
     bool iteration_planned;
+    enum iteration_part next_part;
+    struct server_actions actions; /* The actions that ITERATION_ACTIONS performs. */
+    /* The next fields belong to work.c. The process was last busy between these times. */
+    uint64_t busy_since_ns, busy_until_ns;
+    uint64_t busy_ns;          /* The time that server_was_busy() has yet to report. */
+    uint64_t charged;          /* The units of work that have been charged. */
+    struct hmap notices;       /* Maps connection ids to busy notices. */
+    struct shard_work checked; /* The work that checkers/stalls.c has checked. */
     /* Identifies the newest wake-up timer. Older timers are ignored. */
     uint64_t wake_number;
     uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */
@@ -210,6 +221,9 @@ struct world {
     uint64_t incarnations;
     uint64_t faults_began_ns; /* When the fault phase began. */
     bool calm;
+    /* The machine that checkers/stalls.c has found hung since this time, or NULL. */
+    const struct machine *hung;
+    uint64_t hung_since_ns;
     /* Kill faults with the parameter n = 1 must not overlap. Such a FAULT_KILL is skipped
      * before this time, at which the previously killed server has restarted and
      * reconnected. */

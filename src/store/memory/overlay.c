@@ -9,7 +9,8 @@ enum {
     UNWALKED_MIN = 1024,
     CELLS_KEPT = 4096,
     /* A hash map with more than CELLS_KEPT slots is shrunk when fewer than 1/SPARSE of
-     * its slots are used, because lookups in a sparse map miss the CPU cache. */
+     * its slots are used, because lookups in a sparse map miss the CPU cache. Shrinking
+     * waits until at most CELLS_KEPT keys remain, so that it takes little time. */
     SPARSE = 16,
 };
 
@@ -99,7 +100,8 @@ void overlay_remove(struct overlay *o, const struct node *n)
             break;
         }
     if (first != NULL) chain_begins(o, first);
-    if (UNLIKELY(o->chains.cap > CELLS_KEPT && o->chains.count < o->chains.cap / SPARSE))
+    if (UNLIKELY(o->chains.cap > CELLS_KEPT && o->chains.count <= CELLS_KEPT &&
+                 o->chains.count < o->chains.cap / SPARSE))
         hash_anew(o, false);
 }
 

@@ -94,6 +94,18 @@ static void merge(struct runs *r)
     r->run[--r->n - 1] = out;
 }
 
+/* Returns whether the last two runs should be merged. A merge holds up the event loop, so
+ * its size is limited. The limit grows with the number of runs, which slow down walks. */
+static bool should_merge(const struct runs *r)
+{
+    enum { MERGED_ITEMS = 256 * 1024, RUNS_PER_DOUBLING = 8 };
+
+    if (r->n < 2) return false;
+    const uint32_t a = r->run[r->n - 2].n, b = r->run[r->n - 1].n;
+    const uint32_t most = (uint32_t)MERGED_ITEMS << r->n / RUNS_PER_DOUBLING;
+    return r->n == RUNS_MAX || (a / 2 <= b && a + b <= most);
+}
+
 void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
 {
     if (n == 0) return;
@@ -105,7 +117,7 @@ void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
     sort(r, items, n);
     memcpy(run->at, items, n * sizeof *items);
     r->bytes += n * sizeof *items;
-    while (r->n > 1 && (r->n == RUNS_MAX || r->run[r->n - 2].n / 2 <= r->run[r->n - 1].n))
+    while (should_merge(r))
         merge(r);
 }
 

@@ -21,8 +21,9 @@ struct runs_item {
 };
 
 /* Maximum number of runs (sorted arrays). Normally each run is more than twice as long as
- * the next. At this limit, runs are merged whatever their lengths. */
-enum { RUNS_MAX = 12 };
+ * the next, except that long runs are not merged further. At this limit, runs are merged
+ * whatever their lengths. */
+enum { RUNS_MAX = 40 };
 
 struct runs {
     struct mem *mem;

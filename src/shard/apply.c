@@ -1,0 +1,296 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies committed entries to the store, a limited amount per event loop iteration.
+ *
+ * All replicas of a server share one budget (struct shard_work). Its unit is about the
+ * work of one small effect. A replica takes half of what is left, so a long backlog in
+ * one shard leaves some budget for the others. Every replica makes some progress in each
+ * iteration, and the next iteration follows immediately if entries remain.
+ *
+ * A large entry is applied in several steps. Between them the memtable holds a part of
+ * the entry, and s->applied is still the previous entry. That part must not be seen:
+ *
+ *  A1  A follower serves no read between two steps. A leader does, because the rest of
+ *      the entry is in its overlay.
+ *  A2  No memtable is frozen between two steps.
+ *  A3  The last step ends the replica's work for that iteration, so that reads and
+ *      checkpoints are possible even if more large entries follow. */
+#include "shard/multi/site.h"
+
+enum {
+    /* Maximum total entry_weight() that one replica applies per iteration. */
+    WEIGHT_MAX = 2000,
+    /* An entry is large if it has more than this many bytes per unit of the budget. */
+    LARGE_BYTES_PER_UNIT = 8,
+    VALUE_BYTES_PER_UNIT = 256,
+    SWEEP_UNITS = 256, /* An EFFECT_SWEEP removes many pages. */
+    /* A replica may use this part of the whole budget even if nothing is left. */
+    LEAST_PART = 64,
+};
+
+bool shard_is_applying(const struct shard *s)
+{
+    return s->partial.index.v > s->applied.v;
+}
+
+bool apply_is_large(const struct shard *s, const struct raft_entry *entry)
+{
+    return s->config.work != NULL &&
+           entry->payload.len > s->config.work->apply_max * LARGE_BYTES_PER_UNIT;
+}
+
+/* ---- effects ---- */
+
+/* Prefetches into the CPU cache the data that the next effects will change. Returns the
+ * end of the prefetched effects. */
+static const uint8_t *expect_effects(struct shard *s, struct cursor in)
+{
+    struct effect e;
+
+    for (uint32_t i = 0; i < STORE_EXPECTED && effect_decode(&in, &e) == EFFECT_OK; i++)
+        store_prefetch_effect(s->store, &e);
+    store_expected(s->store);
+    return in.at;
+}
+
+static uint64_t units_of(const struct effect *e)
+{
+    if (e->kind == EFFECT_SWEEP) return SWEEP_UNITS;
+    /* A value of BLOCK_BYTES_MIN or more is not copied. */
+    return 1 + (e->value.len < BLOCK_BYTES_MIN ? e->value.len / VALUE_BYTES_PER_UNIT : 0);
+}
+
+/* Applies the entry's effects from `*in` on, until they end or `most` units of work are
+ * done. Returns the work done. If `staged` is set, the store already has the effects, and
+ * they are only reported to on_effect(). */
+static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
+                              struct cursor *in, bool staged, uint64_t most)
+{
+    struct effect e;
+    /* Changes of collection elements are first collected in the store's overlay (staged)
+     * and then committed together, so that each B+tree page is copied only once. */
+    bool stages = false;
+    const uint8_t *ahead = in->at;
+    uint64_t work = 0, nodes = 0;
+
+    while (cursor_left(in) > 0 && work + nodes < most) {
+        /* The entry has passed the checksum and term checks. An entry that still does not
+         * decode comes from an incompatible version. Abort, because guessing would make
+         * the replicas diverge. */
+        const enum effect_result got = effect_decode(in, &e);
+        check(got == EFFECT_OK);
+        if (in->at >= ahead && cursor_left(in) > 0) ahead = expect_effects(s, *in);
+        e.block = entry->block;
+        work += units_of(&e);
+        if (s->config.bug_expires_alone && !staged && e.deadline_ms != 0 &&
+            e.deadline_ms < s->wall.ms)
+            continue;
+        stages |= !staged && e.field.len > 0;
+        if (!staged)
+            (stages ? store_stage_final : store_apply)(s->store, entry->index, &e);
+        if (stages) nodes = store_count_staged(s->store);
+        if (!staged) close_note(s, &e);
+        if (!staged) txn_note(s, entry->index, &e, true);
+        if (s->config.on_effect != NULL && (e.flags & EFFECT_SYSTEM) == 0)
+            s->config.on_effect(s->config.ctx, &e);
+    }
+    if (stages) store_commit(s->store, entry->index);
+    return work + nodes;
+}
+
+/* Applies a whole entry, and returns the work done. */
+static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry,
+                              bool staged)
+{
+    if (s->site == NULL && s->acceptor == NULL) {
+        struct cursor in = entry_effects(entry->payload, NULL);
+        return apply_effects(s, entry, &in, staged, UINT64_MAX);
+    }
+    if (!staged) (s->site != NULL ? site_replay : acceptor_replay)(s, entry);
+    return entry_weight(entry->payload);
+}
+
+/* ---- entries ---- */
+
+static struct raft_entry next_entry(const struct shard *s)
+{
+    struct raft_entry e;
+    const bool there = raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e);
+
+    check(there);
+    return e;
+}
+
+/* Prefetches the data for the first effect of each of the next entries. */
+static void expect_entries(struct shard *s, uint64_t from)
+{
+    struct raft_entry entry;
+    struct effect e;
+
+    for (uint64_t i = from; i < from + STORE_EXPECTED; i++) {
+        if (!raft_entry_at(s->raft, (struct log_index){i}, &entry)) break;
+        if (entry.kind != RAFT_COMMAND) continue;
+        struct cursor in = entry_effects(entry.payload, NULL);
+        if (effect_decode(&in, &e) == EFFECT_OK) store_prefetch_effect(s->store, &e);
+    }
+    store_expected(s->store);
+}
+
+static void note_applied(struct shard *s, const struct raft_entry *e)
+{
+    if (e->kind == RAFT_COMMAND) {
+        s->logged += e->payload.len;
+        s->entry_bytes_mean += (e->payload.len + 64) / 16;
+        s->entry_bytes_mean -= s->entry_bytes_mean / 16;
+    }
+    s->applied = e->index;
+    s->applied_term = e->term;
+}
+
+static void report_applied(struct shard *s)
+{
+    /* The event may append to the log, so first propose the entry that the requests of
+     * this iteration share. */
+    evaluation_close(s);
+    raft_step(s->raft, &(struct raft_event){
+                           .kind = RAFT_APPLIED, .now = s->now, .index = s->applied});
+}
+
+/* Moves the staged changes of the entries up to `upto` to the memtable, and returns the
+ * work done. */
+static uint64_t commit_staged(struct shard *s, struct log_index upto)
+{
+    const uint64_t before = store_count_staged(s->store);
+
+    store_commit(s->store, upto);
+    return before - store_count_staged(s->store);
+}
+
+/* Returns whether the entry may be applied in steps. The meta shard reports its effects
+ * to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. */
+static bool has_steps(const struct shard *s, const struct raft_entry *e, bool staged)
+{
+    return apply_is_large(s, e) && e->kind == RAFT_COMMAND &&
+           s->config.on_effect == NULL &&
+           (staged || (s->site == NULL && s->acceptor == NULL));
+}
+
+static void begin_steps(struct shard *s, const struct raft_entry *e, bool staged)
+{
+    s->partial = (struct shard_partial){.index = e->index, .staged = staged};
+    if (!staged)
+        s->partial.offset = (size_t)(entry_effects(e->payload, NULL).at - e->payload.at);
+}
+
+/* Continues the large entry in s->partial with about `most` units of work, and returns
+ * the work done. */
+static uint64_t apply_step(struct shard *s, uint64_t most)
+{
+    const struct raft_entry e = next_entry(s);
+    uint64_t work;
+    bool is_done;
+
+    if (s->partial.staged) {
+        const uint64_t before = store_count_staged(s->store);
+        is_done = store_commit_some(s->store, e.index, most);
+        work = before - store_count_staged(s->store);
+    } else {
+        struct cursor in = cursor_of((struct bytes){e.payload.at + s->partial.offset,
+                                                    e.payload.len - s->partial.offset});
+        work = apply_effects(s, &e, &in, false, most);
+        s->partial.offset = e.payload.len - cursor_left(&in);
+        is_done = cursor_left(&in) == 0;
+    }
+    if (is_done) note_applied(s, &e);
+    return work;
+}
+
+/* Applies entries up to `commit` until `most` units of work are done, and returns the
+ * work done. */
+static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t most)
+{
+    /* Entries whose changes are already in the store's overlay (staged) are moved to the
+     * memtable in one batch, which is cheaper, if all staged changes fit into the budget.
+     * This is the last such entry so far. */
+    struct log_index staged_upto = {0};
+    const bool fits = store_count_staged(s->store) <= most;
+    uint64_t work = 0, weight = 0;
+
+    for (uint32_t n = 0; s->applied.v < commit.v && work < most && weight < WEIGHT_MAX;
+         n++) {
+        const struct raft_entry e = next_entry(s);
+        /* An entry that this leader proposed in its current term is already in the
+         * store's overlay of uncommitted changes. So is an entry that this follower has
+         * shown to readers. */
+        const bool staged = (s->lead_term.v != 0 && e.term.v == s->lead_term.v) ||
+                            received_is_staged(s, &e);
+        weight += entry_weight(e.payload);
+        if (UNLIKELY(has_steps(s, &e, staged))) {
+            work += commit_staged(s, staged_upto);
+            begin_steps(s, &e, staged);
+            work += apply_step(s, work < most ? most - work : 0);
+            if (shard_is_applying(s)) return work;
+            continue;
+        }
+        if (e.kind == RAFT_COMMAND && (!staged || s->config.on_effect != NULL)) {
+            work += commit_staged(s, staged_upto);
+            if (!staged && n % STORE_EXPECTED == 0) expect_entries(s, e.index.v);
+            work += apply_payload(s, &e, staged);
+        }
+        if (staged) staged_upto = e.index;
+        if (staged && !fits) work += commit_staged(s, staged_upto);
+        note_applied(s, &e);
+    }
+    return work + commit_staged(s, staged_upto);
+}
+
+/* ---- the budget ---- */
+
+/* Returns how much work this replica may do now. A leader may also commit as many changes
+ * as it has just staged. Under ACK async nothing else would keep its clients from staging
+ * changes faster than they are applied. */
+static uint64_t allowance(const struct shard *s)
+{
+    const struct shard_work *work = s->config.work;
+    const uint64_t staged = store_count_staged(s->store);
+
+    if (work == NULL || s->config.bug_apply_unlimited) return UINT64_MAX;
+    const uint64_t least = 1 + work->apply_max / LEAST_PART;
+    return (work->apply_left / 2 > least ? work->apply_left / 2 : least) +
+           (staged > s->staged_left ? staged - s->staged_left : 0);
+}
+
+void apply_committed(struct shard *s, struct log_index commit)
+{
+    struct shard_work *work = s->config.work;
+    const struct log_index before = s->applied;
+
+    if (s->applied.v < commit.v) {
+        const uint64_t done = shard_is_applying(s)
+                                  ? apply_step(s, allowance(s))
+                                  : apply_entries(s, commit, allowance(s));
+        if (work != NULL) {
+            work->applied += done;
+            work->apply_left -= done < work->apply_left ? done : work->apply_left;
+        }
+    }
+    s->staged_left = store_count_staged(s->store);
+    if (s->applied.v != before.v) report_applied(s);
+}
+
+void apply_finish(struct shard *s)
+{
+    if (!shard_is_applying(s)) return;
+    (void)apply_step(s, UINT64_MAX);
+    report_applied(s);
+}
+
+void shard_replay(struct shard *s)
+{
+    const struct log_index last = raft_last(s->raft);
+
+    for (; s->applied.v < last.v; s->applied.v++) {
+        const struct raft_entry entry = next_entry(s);
+        if (entry.kind == RAFT_COMMAND) (void)apply_payload(s, &entry, false);
+    }
+    if (s->site != NULL) site_log_ends(s);
+}

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the rules of stalls.h. */
+#include "sim/checkers/stalls.h"
+
+#include <inttypes.h>
+
+#include "sim/world/work.h"
+
+enum { REPLACED_WITHIN_MS = 4000 };
+
+bool stalls_plan_is_healthy(const struct plan *plan)
+{
+    return plan->work_us != 0 && plan->faults[0].kind == 0 && !plan->endless_commands;
+}
+
+static bool is_healthy_now(const struct world *w)
+{
+    return stalls_plan_is_healthy(w->plan) && w->workload_run != NULL;
+}
+
+void stalls_charged(struct machine *m)
+{
+    struct process *l = m->process;
+    const struct shard_work *work = server_work(l->server);
+    const uint64_t applied = work->applied - l->checked.applied;
+    const uint64_t emitted = work->emitted - l->checked.emitted;
+
+    if (applied == 0) return;
+    l->checked = *work;
+    /* A server that starts may first have to complete an interrupted checkpoint. */
+    if (l->ready && applied > 2 * (work->apply_max + emitted))
+        world_fail(m->world,
+                   "%s applied %" PRIu64 " units of work in one iteration, with a budget "
+                   "of %" PRIu64 " (ST2)",
+                   m->name, applied, work->apply_max);
+}
+
+void stalls_log_line(struct machine *m, const char *text)
+{
+    if (is_healthy_now(m->world) &&
+        (strstr(text, "unreachable") != NULL ||
+         strstr(text, "lost the connection") != NULL ||
+         strstr(text, "broken link") != NULL || strstr(text, "clock") != NULL))
+        world_fail(m->world, "%s logs in a healthy cluster: %s (ST1)", m->name, text);
+}
+
+/* Returns whether the machine is paused, or busy for longer than busy-timeout. */
+static bool is_hung(const struct machine *m)
+{
+    return m->paused > 0 ||
+           (work_is_busy(m) && m->world->time.now_ns >
+                                   m->process->busy_since_ns + m->limits.busy_timeout_ns);
+}
+
+static bool is_idle(const struct machine *m)
+{
+    return m->process != NULL && m->process->ready && m->paused == 0 &&
+           m->process->busy_until_ns - m->process->busy_since_ns < BUSY_NOTICE_MS * MS_NS;
+}
+
+/* Returns the only machine that is hung while all others are idle, or NULL. */
+static const struct machine *hung_alone(const struct world *w)
+{
+    const struct machine *hung = NULL;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        if (is_idle(m)) continue;
+        if (hung != NULL || m->process == NULL || !is_hung(m)) return NULL;
+        hung = m;
+    }
+    return hung;
+}
+
+void stalls_after_iteration(struct machine *m)
+{
+    struct world *w = m->world;
+
+    if (w->plan->work_us == 0) return;
+    const struct machine *hung = hung_alone(w);
+    if (hung == NULL || hung != w->hung) w->hung_since_ns = w->time.now_ns;
+    w->hung = hung;
+    const bool is_overdue = w->time.now_ns >
+                            w->hung_since_ns + REPLACED_WITHIN_MS * MS_NS;
+    w->report.marks[MARK_hung] += is_overdue;
+    uint32_t at = 0;
+    for (const struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {
+        const struct raft_info info = shard_status(s);
+        w->report.marks[MARK_apply_steps] += shard_is_applying(s);
+        if (is_healthy_now(w) && info.role == RAFT_PRECANDIDATE)
+            world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)",
+                       m->name, shard_group(s).v);
+        if (is_overdue && info.leader.v == server_self(hung->process->server).v)
+            world_fail(w, "%s still follows the hung server %s in shard %u (ST3)",
+                       m->name, hung->name, shard_group(s).v);
+    }
+}

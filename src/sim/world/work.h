@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Charges virtual time for the work of a server, in plans that set `work_us`. In other
+ * plans an event loop iteration takes no time.
+ *
+ * The simulator runs a part of an iteration instantly, and then counts the effects that
+ * the server has produced or applied. The process is "busy" for their cost: it reads no
+ * input, and its output waits. Meanwhile this file does the job of the host's busy thread
+ * (host/net/busy_thread.h). */
+#pragma once
+
+#include "sim/world/world.h"
+
+/* Makes the machine's process busy for the work that it has done since the last call.
+ * Returns whether there was such work. An iteration is scheduled when the time is up. */
+bool work_charge(struct machine *m);
+/* Returns whether the machine's process is busy. */
+bool work_is_busy(const struct machine *m);
+/* Passes the time to the server, and how long the server was busy before. */
+void work_pass_time(struct machine *m);
+
+/* Performs a SERVER_BUSY_NOTICE action. */
+void work_add_notice(struct machine *m, struct conn_id conn, struct bytes notice);
+/* Records whether the last send on the connection ended with a whole frame. */
+void work_sent(struct machine *m, struct conn_id conn, bool is_whole);
+/* Frees the notices of a process that has ended. */
+void work_free(struct world *w, struct process *l);

@@ -19,7 +19,7 @@
 
 /* Statistics of the client connections, which the client module supplies for INFO. */
 struct clients_figures {
-    uint32_t n, blocked;
+    uint32_t n, blocked, awaiting_space;
     /* Largest unprocessed input and largest unsent output of any one client, in bytes. */
     uint64_t in_most, out_most;
     /* Commands that CLIENT PAUSE postpones: "none", "write" or "all". */

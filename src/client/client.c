@@ -140,6 +140,8 @@ static void client_remove(struct server *s, struct client *c)
     pubsub_leave(s, &c->client_ctx);
     backup_end(s, &c->client_ctx);
     request_queues_client_gone(&c->client_ctx);
+    buffers_leave(s, c);
+    pacing_leave(s, c);
     resp_parser_free(&c->parser);
     buf_free(&c->in);
     buf_free(&c->queue);
@@ -183,6 +185,7 @@ void clients_prepare(struct server *s)
 {
     s->client = mem_zero(s->mem, sizeof *s->client);
     s->client->by_conn = hmap_new(s->mem);
+    client_memory_configure(s, 0);
 }
 
 void clients_add_up(const struct server *s, struct clients_figures *out)
@@ -197,6 +200,7 @@ void clients_add_up(const struct server *s, struct clients_figures *out)
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         out->blocked += c->client_ctx.held || c->client_ctx.draining || c->postponed;
+        out->awaiting_space += c->client_ctx.awaits_space;
         if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
         if (c->client_ctx.owed_bytes > out->out_most)
             out->out_most = c->client_ctx.owed_bytes;
@@ -245,8 +249,9 @@ static void drop(struct server *s, struct client *c, enum server_log_level level
     c->why = why;
     blocked_end(s, &c->client_ctx, UNBLOCK_GONE);
     notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, why), level,
-                 "disconnected client %llu at %s: %s",
-                 (unsigned long long)c->client_ctx.number, c->client_ctx.address, why);
+                 "disconnected client %llu at %s: %s (name '%s', %llu bytes buffered)",
+                 (unsigned long long)c->client_ctx.number, c->client_ctx.address, why,
+                 c->client_ctx.name, (unsigned long long)client_buffer_bytes(c));
     client_ctx_touch(s, &c->client_ctx);
 }
 
@@ -403,6 +408,11 @@ static bool may_parse(const struct client *c)
              c->steps != NULL);
 }
 
+bool client_awaits_input(const struct client *c)
+{
+    return may_parse(c) && !c->paused && !c->client_ctx.going_on;
+}
+
 /* Returns how many bytes to reserve for the next read. For a large value, the reservation
  * grows only as fast as data arrives, because a client can announce any length without
  * sending the data. */
@@ -550,8 +560,10 @@ static inline bool must_wait(struct server *s, struct client *c,
  * Returns the number of bytes consumed. */
 static size_t commands_run(struct server *s, struct client *c, struct bytes run)
 {
+    struct client_memory *memory = &s->route->memory;
     size_t at = 0, ahead = 0;
 
+    memory->pushed_bytes = 0;
     c->want = 0;
     for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
         if (n == ITERATION_COMMANDS_MAX || at >= ITERATION_BYTES_MAX ||
@@ -585,7 +597,10 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         c->lookup = LOOKUP_NONE;
         calls_note(s, &c->client_ctx, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
-        if (UNLIKELY(exceeds_limits(s, c, 2))) c->client_ctx.choked = true;
+        if (UNLIKELY(memory->pushed_bytes > 0)) pacing_published(s, c);
+        if (UNLIKELY(exceeds_limits(s, c, 2)) ||
+            (UNLIKELY(memory->bytes > memory->limit / 2) && buffers_pause_parsing(s, c)))
+            c->client_ctx.choked = true;
     }
     return at;
 }
@@ -688,16 +703,31 @@ static bool is_to_hang_up(const struct client *c)
     return c->client_ctx.answers != NULL && c->client_ctx.answers->hangs_up;
 }
 
+/* Copies the part of a short reply that is sent by reference into the reply's own buffer,
+ * unless the reply can be sent in one piece as it is. */
+static void flatten(struct server *s, struct pending_reply *a)
+{
+    struct buf whole = buf_new(s->mem);
+
+    if (answer_len(a) > SEND_JOIN_BYTES || (a->bytes.len == 0 && !is_ready(a->next)))
+        return;
+    pending_reply_copy(a, &whole);
+    far_drop(&a->far);
+    buf_free(&a->bytes);
+    a->bytes = whole;
+}
+
 /* Appends the client's next ready replies to its oldest reply, so that one send carries
  * them all. The result has at most SEND_JOIN_BYTES. */
 static void join(struct server *s, struct client *c)
 {
     struct pending_reply *first = c->client_ctx.answers;
 
+    if (UNLIKELY(first->far.block != NULL)) flatten(s, first);
     while (is_ready(first->next)) {
         struct pending_reply *a = first->next;
-        if (answer_len(first) + answer_len(a) > SEND_JOIN_BYTES) return;
-        buf_put(&first->bytes, a->bytes.at, a->bytes.len);
+        if (answer_len(first) + answer_len(a) > SEND_JOIN_BYTES) break;
+        pending_reply_copy(a, &first->bytes);
         first->counted += a->counted;
         first->replies += a->replies;
         first->next = a->next;
@@ -705,6 +735,7 @@ static void join(struct server *s, struct client *c)
         a->client_ctx = NULL;
         pending_reply_free(s, a);
     }
+    if (client_memory_is_stale(first)) client_memory_charge(s, first);
 }
 
 /* Returns the next contiguous bytes of a reply that are available for sending. */
@@ -732,7 +763,8 @@ void client_flush(struct server *s, struct client *c)
          * suppressed. */
         pending_reply_free(s, first_take(c));
     struct pending_reply *a = c->client_ctx.answers;
-    if (!is_ready(a)) return;
+    const bool is_paced = c->client_ctx.listeners != NULL;
+    if (!is_ready(a) || (UNLIKELY(is_paced) && !pacing_may_send(s, c))) return;
 
     if (!a->in_flight) join(s, c);
     const struct bytes run = answer_run(a);
@@ -745,6 +777,7 @@ void client_flush(struct server *s, struct client *c)
     send->conn = c->client_ctx.conn;
     send->bytes = run;
     send->more = a->given < answer_len(a) || is_ready(a->next);
+    if (UNLIKELY(is_paced)) pacing_sent(s, run.len, send->more);
     /* Only a client's oldest reply is ever being sent (invariant C3 in client.h). */
     a->in_flight = true;
     c->send_busy = true;
@@ -760,7 +793,9 @@ static void sent(struct server *s, struct client *c, size_t taken)
     c->active = s->now;
     /* The socket accepted only part of the bytes. The rest is sent when the socket is
      * writable again. */
-    if (a->sent < a->given) return;
+    c->client_ctx.send_blocked = a->sent < a->given;
+    c->buffers.stalled_checks = 0;
+    if (c->client_ctx.send_blocked) return;
 
     c->send_busy = false;
     if (a->sent < answer_len(a)) {
@@ -769,7 +804,7 @@ static void sent(struct server *s, struct client *c, size_t taken)
     }
     pending_reply_free(s, first_take(c));
     if (c->client_ctx.choked || c->closing || is_ready(c->client_ctx.answers) ||
-        is_to_hang_up(c))
+        is_to_hang_up(c) || s->route->memory.bytes < s->route->memory.retry_below)
         client_ctx_touch(s, &c->client_ctx);
 }
 
@@ -795,19 +830,28 @@ bool client_writable(struct server *s, struct conn_id conn)
 
     if (c == NULL) return false;
     if (c->client_ctx.gone || !c->send_busy) return true;
-    c->send_busy = false;
+    c->send_busy = c->client_ctx.send_blocked = false;
     client_ctx_touch(s, &c->client_ctx);
     return true;
 }
 
+void server_client_reads(struct server *s, struct conn_id conn)
+{
+    struct client *c = client_find(s, conn);
+
+    if (c != NULL) c->buffers.stalled_checks = 0;
+}
+
 /* ---- the end of an event loop iteration ---- */
 
-static void client_close(struct server *s, struct client *c, const char *why)
+void client_disconnect(struct server *s, struct client *c, const char *why)
 {
     struct server_action *close = server_act(s, SERVER_CLOSE);
 
     close->conn = c->client_ctx.conn;
     close->text = why;
+    /* The host has finished with a blocked send, and will not report on it again. */
+    if (c->client_ctx.send_blocked) c->send_busy = false;
     client_remove(s, c);
 }
 
@@ -816,7 +860,8 @@ static void client_close(struct server *s, struct client *c, const char *why)
 static bool may_keep(struct server *s, const struct client *c)
 {
     if (unread(c) >= s->config.limits.client_input_bytes_max / 2) return false;
-    if (unread(c) < RECEIVE_BYTES || mem_room(s->mem, 2 * unread(c))) return true;
+    if (unread(c) < RECEIVE_BYTES) return true;
+    if (mem_room(s->mem, 2 * unread(c)) && buffers_admit_input(s, c)) return true;
     s->client->want_memory = true;
     return false;
 }
@@ -827,7 +872,8 @@ static bool may_keep(struct server *s, const struct client *c)
 static void reading_adjust(struct server *s, struct client *c)
 {
     const bool waits = !may_parse(c) || c->client_ctx.going_on;
-    const bool reads = c->client_ctx.choked && has_many_unsent(s, c, 1);
+    const bool reads = c->client_ctx.choked &&
+                       (c->client_ctx.send_blocked || has_many_unsent(s, c, 1));
     const bool full = reads ? !may_keep(s, c) : waits && unread(c) >= RECEIVE_BYTES;
     const bool pause = c->closing || full;
 
@@ -843,6 +889,7 @@ void clients_sweep(struct server *s)
     extra_sweep(s);
     cut_off_sweep(s);
     calls_sweep(s);
+    buffers_sweep(s);
     if (!s->client->want_memory) return;
     s->client->want_memory = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next)
@@ -851,8 +898,6 @@ void clients_sweep(struct server *s)
 
 static void client_end_iteration(struct server *s, struct client *c)
 {
-    const struct server_limits *limits = &s->config.limits;
-
     if (UNLIKELY(c->client_ctx.deferred.len > 0)) publish_deferred(s, &c->client_ctx);
     /* An EXEC that runs in several steps (exec_steps.c) must run to its end, so the
      * connection is not closed here. */
@@ -863,25 +908,20 @@ static void client_end_iteration(struct server *s, struct client *c)
         reading_adjust(s, c);
         return;
     }
-    if (c->client_ctx.overrun)
-        client_drop(s, c,
-                    "its unsent messages exceed 32 MB or the free memory; "
-                    "the client must read them faster");
-    if (c->client_ctx.owed_bytes > limits->client_output_bytes_max)
-        client_drop(s, c,
-                    "its unsent replies exceed client-output-bytes-max; "
-                    "the client must read them faster");
+    buffers_check(s, c);
     if (c->dropped) {
-        client_close(s, c, c->why);
+        client_disconnect(s, c, c->why);
         return;
     }
     client_flush(s, c);
     if (is_to_hang_up(c) ||
         (c->closing && c->client_ctx.answers == NULL && !c->send_busy)) {
-        client_close(s, c, "closed on request or after an error");
+        client_disconnect(s, c, "closed on request or after an error");
         return;
     }
-    if (c->client_ctx.choked && !exceeds_limits(s, c, 1)) {
+    if (UNLIKELY(c->client_ctx.awaits_space)) reply_flow_retry_client(s, &c->client_ctx);
+    if (c->client_ctx.choked && !exceeds_limits(s, c, 1) && !pacing_pauses(c) &&
+        !buffers_pause_parsing(s, c)) {
         c->client_ctx.choked = false;
         client_ctx_resume(s, &c->client_ctx);
     }
@@ -938,6 +978,7 @@ bool clients_end_iteration(struct server *s)
 {
     const uint32_t n_dirty = s->n_dirty;
 
+    client_memory_configure(s, s->client->n);
     clients_early(s);
     clients_go_on(s);
     reports_on_iteration(s);
@@ -946,6 +987,7 @@ bool clients_end_iteration(struct server *s)
     backups_on_iteration(s);
     calls_end_iteration(s);
     tracking_end_iteration(s);
+    pacing_begin_sends(s);
     while (s->route->dirty != NULL) {
         struct client *c = client_of(s->route->dirty);
         s->route->dirty = c->client_ctx.dirty_next;
@@ -955,6 +997,7 @@ bool clients_end_iteration(struct server *s)
         else
             client_end_iteration(s, c);
     }
-    return s->route->going_on != NULL || s->route->tasks.due.first != NULL ||
-           s->n_dirty > n_dirty;
+    reply_flow_end_iteration(s);
+    return pacing_end_sends(s) || s->route->going_on != NULL ||
+           s->route->tasks.due.first != NULL || s->n_dirty > n_dirty;
 }

@@ -18,6 +18,8 @@
 #pragma once
 
 #include "admin/admin.h"
+#include "client/buffers.h"
+#include "client/fanout_pacing.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
 #include "txn/move.h"
@@ -44,7 +46,7 @@ struct client {
     const char *why;
     size_t want; /* The parser needs at least this many unparsed bytes to continue. */
     bool reply_skip_next;
-    bool no_evict, no_touch;
+    bool no_touch;
     struct instant born, active;
     /* Number of commands that this client had sent when the last CLIENT PAUSE began. The
      * reply to CLIENT PAUSE waits for those commands. */
@@ -93,6 +95,8 @@ struct client {
     /* A send is in progress: the I/O layer has not yet written all of its bytes to the
      * socket. */
     bool send_busy;
+    struct client_buffers buffers;
+    struct client_pacing pacing;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 
@@ -100,6 +104,12 @@ struct client {
 static inline struct client *client_of(struct client_ctx *a)
 {
     return (struct client *)(void *)a;
+}
+
+/* Returns the size of the client's input and output buffers. */
+static inline uint64_t client_buffer_bytes(const struct client *c)
+{
+    return c->buffers.input_bytes + c->client_ctx.owed_bytes;
 }
 
 /* The modes are ordered from lenient to strict. */
@@ -140,6 +150,8 @@ struct clients {
     /* The client whose input is being read into the shared buffer `receive`, or was read
      * into it last. */
     struct client *receiving;
+    struct buffers buffers;
+    struct pacing pacing;
     enum pause_mode pause;
     struct instant pause_until;
     enum stop_cause stop; /* Why the server is stopping. See shutdown.c. */
@@ -149,6 +161,10 @@ struct clients {
 /* Logs the reason and closes the connection at the end of this event loop iteration,
  * without sending the pending replies. `why` must be a string literal. */
 void client_drop(struct server *s, struct client *c, const char *why);
+/* Closes the connection and removes the client. `why` must be a string literal. */
+void client_disconnect(struct server *s, struct client *c, const char *why);
+/* Returns whether the server is ready to receive and execute the client's next command. */
+bool client_awaits_input(const struct client *c);
 /* Starts sending the client's replies that are ready, unless a send is in progress. */
 void client_flush(struct server *s, struct client *c);
 /* Continues parsing for the clients that were resumed with client_ctx_resume(). */

@@ -24,5 +24,7 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs,
 uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room);
 /* Processes `len` bytes that were received into the buffer of server_client_space(). */
 void server_client_data(struct server *s, struct conn_id conn, size_t len);
+/* Reports that a client whose socket accepts no more output has read some of it. */
+void server_client_reads(struct server *s, struct conn_id conn);
 /* Reports that the client or the host has closed the connection. */
 void server_client_closed(struct server *s, struct conn_id conn);

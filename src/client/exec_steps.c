@@ -305,13 +305,8 @@ static void command_collect(struct server *s, struct exec_steps *x, struct bytes
 static void answer_extract(struct server *s, struct client *c, struct buf *out)
 {
     struct pending_reply *before = c->steps->answer, *a = before->next;
-    const size_t far_at = a->far.block != NULL ? a->far.at : a->bytes.len;
 
-    buf_put(out, a->bytes.at, far_at);
-    if (a->far.block != NULL) {
-        buf_put(out, a->far.block->bytes.at + a->far.from, a->far.len);
-        buf_put(out, a->bytes.at + far_at, a->bytes.len - far_at);
-    }
+    pending_reply_copy(a, out);
     c->steps->hangs_up |= a->hangs_up;
     before->next = a->next;
     if (a->next == NULL) c->client_ctx.last_answer = before;
@@ -484,6 +479,7 @@ void exec_steps_free(struct server *s, struct client *c)
     c->steps = NULL;
     c->client_ctx.held_pushes = NULL;
     c->client_ctx.owed_bytes -= x->pushes.counted;
+    client_memory_release(s, &x->pushes);
     buf_free(&x->pushes.bytes);
     buf_free(&x->queue);
     buf_free(&x->args);

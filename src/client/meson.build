@@ -1,9 +1,11 @@
 core_sources += files(
+    'buffers.c',
     'client.c',
     'cut_off.c',
     'database.c',
     'exec_order.c',
     'exec_steps.c',
+    'fanout_pacing.c',
     'multi.c',
     'observe.c',
     'pause.c',

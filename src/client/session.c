@@ -150,7 +150,7 @@ void session_reset(struct server *s, struct client *c)
     c->client_ctx.database = 0;
     c->client_ctx.authenticated = s->config.password.len == 0;
     c->client_ctx.reply_off = c->reply_skip_next = false;
-    c->no_evict = c->no_touch = false;
+    c->client_ctx.no_evict = c->no_touch = false;
     c->client_ctx.shown = SHOWN_NOTHING;
     c->client_ctx.session = false;
     c->client_ctx.n_positions = 0;

@@ -416,7 +416,9 @@ void session_client_command(struct server *s, struct client *c,
         client_ctx_simple(s, &c->client_ctx, "OK");
         return;
     case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
-    case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->no_evict, args[2]); return;
+    case COMMAND_CLIENT_NO_EVICT:
+        set_flag(s, c, &c->client_ctx.no_evict, args[2]);
+        return;
     case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->no_touch, args[2]); return;
     case COMMAND_CLIENT_TRACKING:
     case COMMAND_CLIENT_CACHING:

@@ -5,6 +5,8 @@
 #include "data/effect.h"
 #include "script/cache.h"
 
+enum { CLIENT_MEMORY_PERCENT = 25 };
+
 struct server_limits server_limits_default(void)
 {
     return (struct server_limits){
@@ -13,7 +15,7 @@ struct server_limits server_limits_default(void)
         .client_output_pause_bytes = 1 << 20,
         .client_output_limits.of = {[CLIENT_CLASS_REPLICA] = {256 << 20, 64 << 20, 60},
                                     [CLIENT_CLASS_PUBSUB] = {.hard_bytes = 32 << 20}},
-        .client_memory = SERVER_PERCENT | 25,
+        .client_memory = SERVER_PERCENT | CLIENT_MEMORY_PERCENT,
         .client_input_bytes_max = UINT64_C(1) << 30,
         .value_bytes_max = VALUE_MAX,
         .table_bytes_max = 64 << 20,

@@ -144,6 +144,9 @@ struct server_stats {
     uint64_t transactions, transaction_conflicts;
     uint64_t bytes_in, bytes_out, turns, syncs;
     uint64_t turns_took[ITERATION_SPANS];
+    /* Clients that were disconnected by maxmemory-clients and by their own output limits,
+     * and forwarded requests that this leader has deferred (route/reply_flow.h). */
+    uint64_t evicted_clients, output_limit_disconnections, replies_deferred;
     uint64_t peer_refused;
     uint64_t vouches_differ, vouches_lost;
     uint64_t discarded_entries;

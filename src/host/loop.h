@@ -31,6 +31,9 @@ enum {
      * --maxclients, so that an operator can still connect. */
     FDS_OPERATORS = 128,
     SEND_COPY_MAX = 256 << 10,
+    /* The same limit for a client. It is small because clients are many, and the core
+     * cannot count or share the copies. */
+    CLIENT_SEND_COPY_MAX = 512,
     DIAL_TIMEOUT_MS = 2000,
     /* How long a closing connection may take to write its remaining output. */
     LINGER_TIMEOUT_MS = 1000,

@@ -52,6 +52,9 @@ struct host_conn {
     /* The bytes of this iteration's SERVER_SEND that the socket did not accept and that
      * the host did not copy. They point into the core's buffer. */
     struct bytes unsent;
+    /* While a client's socket accepts no output: the bytes in its send queue at the last
+     * check, or 0 before the first check. */
+    int queued_bytes;
 
     uv_getaddrinfo_t resolve;
     uv_connect_t connect;
@@ -62,8 +65,9 @@ struct host_conn {
     bool again;
     int error; /* libuv error code of the last failed connect or write. */
 
-    /* Time at which connecting, or writing the last output before a close, times out.
-     * Valid while the connection is in loop->timed. */
+    /* Time at which connecting, or writing the last output before a close, times out,
+     * or at which a blocked client is checked. Valid while the connection is in
+     * loop->timed. */
     uint64_t deadline_ns;
     /* Links of loop->timed, the list of connections that have a timeout. `timed_link` is
      * NULL if the connection is not in that list. */

@@ -1,6 +1,7 @@
 core_sources += files(
     'changed_keys.c',
     'commands.c',
+    'deliver.c',
     'monitor.c',
     'notify.c',
     'peer_messages.c',

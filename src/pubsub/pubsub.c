@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file manages the subscribers on this server and delivers messages to them. */
+/* This file manages the subscribers on this server, and publishes messages. */
 #include "pubsub/pubsub.h"
-
-#include "base/text.h"
 
 /* ---- listeners ---- */
 
@@ -58,56 +56,6 @@ void pubsub_leave(struct server *s, struct client_ctx *c)
 }
 
 /* ---- messages ---- */
-
-struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len)
-{
-    if (c->owed_bytes <= LISTENER_OWED_MAX && (len == 0 || mem_room(s->mem, len)))
-        return c->held_pushes != NULL ? c->held_pushes : pending_reply_push(c);
-    c->overrun = true;
-    client_ctx_touch(s, c);
-    return NULL;
-}
-
-static void push(struct server *s, struct client_ctx *c, const struct channel *channel,
-                 struct bytes name, struct bytes message)
-{
-    static const char *const kinds[] = {"message", "pmessage", "smessage"};
-    struct pending_reply *a = channel_push(s, c, message.len);
-
-    if (a == NULL) return;
-    struct reply r = {&a->bytes, c->resp};
-
-    reply_push(&r, channel->kind == CHANNEL_PATTERN ? 4 : 3);
-    reply_bulk_str(&r, kinds[channel->kind]);
-    if (channel->kind == CHANNEL_PATTERN) reply_bulk(&r, channel_name(channel));
-    reply_bulk(&r, name);
-    reply_bulk(&r, message);
-    pending_reply_pushed(s, a);
-}
-
-static void push_all(struct server *s, const struct channel *channel, struct bytes name,
-                     struct bytes message)
-{
-    uint64_t at = 0, key;
-    void *value;
-
-    while (hmap_next(&channel->here, &at, &key, &value)) {
-        const struct listener *l = value;
-        if (l->confirmed) push(s, l->client_ctx, channel, name, message);
-    }
-}
-
-void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,
-                     struct bytes message)
-{
-    const struct subscriptions *own = &s->channel->own;
-    const struct channel *c = subscriptions_find(own, kind, name);
-
-    if (c != NULL) push_all(s, c, name, message);
-    if (kind != CHANNEL_NAME) return;
-    for (c = own->patterns; c != NULL; c = c->next_pattern)
-        if (c->n > 0 && glob_match(channel_name(c), name)) push_all(s, c, name, message);
-}
 
 static void publish(struct server *s, struct bytes said)
 {
@@ -168,6 +116,8 @@ void pubsub_free(struct server *s)
     hmap_free(&all->monitors);
     hmap_free(&all->new_monitors);
     buf_free(&all->script_lines);
+    block_unref(all->frames[0]);
+    block_unref(all->frames[1]);
     tracking_free(s);
     notifications_free(&s->notifications);
     mem_free(s->mem, all, sizeof *all);

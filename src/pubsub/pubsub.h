@@ -25,9 +25,6 @@
 #include "pubsub/subscriptions.h"
 #include "pubsub/tracking.h"
 
-/* A subscriber with more unsent bytes than this is disconnected, as in Redis. */
-enum { LISTENER_OWED_MAX = 32 << 20 };
-
 /* One subscription of one client. */
 struct listener {
     struct client_ctx *client_ctx;
@@ -102,6 +99,8 @@ struct channels {
      * requests (`interests`). Such changes are numbered in one sequence with the
      * subscription changes. */
     uint64_t interests_change;
+    /* The current frame blocks for RESP2 and RESP3 (deliver.c), or NULL. */
+    struct block *frames[2];
     struct tracking tracking;
     /* Maps a connection id to the client_ctx of a MONITOR client. */
     struct hmap monitors;
@@ -172,8 +171,11 @@ struct listener *listener_find(const struct server *s, const struct client_ctx *
                                enum channel_kind kind, struct bytes name);
 /* Ends a subscription. */
 void listener_free(struct server *s, struct listener *l);
+
+/* ---- deliver.c ---- */
 /* Returns a pending reply for a push message of `len` bytes. Returns NULL and marks the
- * client for disconnection if the client has too many unsent bytes or memory is full. */
+ * client for disconnection if the message would exceed the pubsub hard limit of
+ * client-output-buffer-limit, or maxmemory-clients. */
 struct pending_reply *channel_push(struct server *s, struct client_ctx *c, size_t len);
 /* Delivers a message to the subscribers on this server. */
 void channel_deliver(struct server *s, enum channel_kind kind, struct bytes name,

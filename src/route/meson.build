@@ -1,6 +1,7 @@
 core_sources += files(
     'client_ctx.c',
     'client_ctx_reply.c',
+    'client_memory.c',
     'fanout.c',
     'leader_transfer.c',
     'outage.c',
@@ -8,6 +9,7 @@ core_sources += files(
     'prefetch.c',
     'publish.c',
     'replica_count.c',
+    'reply_flow.c',
     'request.c',
     'request_client.c',
     'request_peer.c',

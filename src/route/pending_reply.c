@@ -42,6 +42,7 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     check(a->condition_next == NULL);
 
     calls_forget(s, a);
+    client_memory_release(s, a);
     far_drop(&a->far);
     if (a->said.cap > 0) buf_free(&a->said);
     if (a->bytes.cap > FREE_ANSWER_BYTES_MAX) buf_free(&a->bytes);
@@ -105,6 +106,37 @@ struct pending_reply *pending_reply_for_request(struct server *s, struct request
 
 /* ---- filling ---- */
 
+void pending_reply_copy(const struct pending_reply *a, struct buf *out)
+{
+    const size_t far_at = a->far.block != NULL ? a->far.at : a->bytes.len;
+
+    buf_put(out, a->bytes.at, far_at);
+    if (a->far.block == NULL) return;
+    buf_put(out, a->far.block->bytes.at + a->far.from, a->far.len);
+    if (far_at < a->bytes.len) buf_put(out, a->bytes.at + far_at, a->bytes.len - far_at);
+}
+
+void pending_reply_trim(struct pending_reply *a)
+{
+    struct buf *b = &a->bytes;
+
+    if (b->cap - b->len <= FREE_ANSWER_BYTES_MAX) return;
+    b->at = mem_resize(b->mem, b->at, b->cap, b->len);
+    b->cap = b->len;
+}
+
+/* Counts a reply whose buffers have changed in the total of all client buffers. A buffer
+ * can be twice as large as its content, which matters once memory gets short. */
+static void charge(struct pending_reply *a)
+{
+    struct server *s = a->client_ctx->server;
+
+    if (UNLIKELY(a->bytes.len >= ANSWER_EXTEND_BYTES_MAX) &&
+        s->route->memory.bytes + a->bytes.cap > s->route->memory.limit / 4)
+        pending_reply_trim(a);
+    client_memory_charge(s, a);
+}
+
 static void count(struct pending_reply *a)
 {
     if (a->client_ctx == NULL) return;
@@ -115,6 +147,7 @@ static void count(struct pending_reply *a)
     a->client_ctx->owed_bytes += answer_len(a);
     a->client_ctx->owed_bytes -= a->counted;
     a->counted = answer_len(a);
+    if (client_memory_is_stale(a)) charge(a);
 }
 
 /* Called when `a` gets its content. Removes `a` from the client's counters of unanswered
@@ -263,8 +296,14 @@ struct pending_reply *pending_reply_push(struct client_ctx *c)
     if (before != NULL && !before->in_flight && !before->mute &&
         answer_len(before) < ANSWER_EXTEND_BYTES_MAX)
         return before;
-    struct pending_reply *a = answer_take(c->server);
+    return pending_reply_push_new(c);
+}
+
+struct pending_reply *pending_reply_push_new(struct client_ctx *c)
+{
+    struct pending_reply *before = last_ready(c), *a = answer_take(c->server);
     struct pending_reply **at = before != NULL ? &before->next : &c->answers;
+
     a->state = PENDING_REPLY_READY;
     a->client_ctx = c;
     a->next = *at;
@@ -314,7 +353,7 @@ static struct pending_reply *split(struct pending_reply *a)
     check(a->mark <= a->bytes.len);
     buf_put(&next->bytes, a->bytes.at + a->mark, a->bytes.len - a->mark);
     next->mute = a->mute;
-    if (a->far.block != NULL && a->far.at >= a->mark) {
+    if (a->far.block != NULL && a->far.at > a->mark) {
         next->far = a->far;
         next->far.at -= a->mark;
         a->far = (struct far){0};

@@ -63,6 +63,10 @@ struct pending_reply {
     /* Number of bytes that this reply has added to client_ctx.owed_bytes, the total size
      * of the client's unsent replies. */
     uint64_t counted;
+    /* The memory and the block with which this reply is counted in the total of all client
+     * buffers (client_memory.h). */
+    uint64_t charged_bytes;
+    const struct block *charged_block;
     /* Size in bytes of the command that this reply belongs to. The size counts toward
      * client_ctx.asked_bytes until the reply has content. */
     uint64_t asked;
@@ -175,6 +179,13 @@ struct client_ctx {
     /* Total size of the commands whose replies have no content yet. */
     uint64_t asked_bytes;
     uint64_t owed_bytes; /* Total size of all pending replies. */
+    /* The space that is reserved for the replies to forwarded requests, and the size that
+     * the next such reply is expected to have (reply_flow.h). */
+    uint64_t reserved_bytes, recent_reply_bytes;
+    bool awaits_space; /* A request waits until its reply fits (reply_flow.h). */
+    bool has_input;    /* Further commands have arrived and await parsing. */
+    bool send_blocked; /* The socket accepts no more bytes until the client reads. */
+    bool no_evict;     /* CLIENT NO-EVICT is on. */
 
     /* The next fields track the client's unfinished requests, and the log positions that
      * the client has observed. */
@@ -232,9 +243,9 @@ struct client_ctx {
      * pub/sub messages are collected here and sent after the reply to EXEC. NULL at other
      * times. */
     struct pending_reply *held_pushes;
-    /* A push message did not fit into the output limit, so the client will be
-     * disconnected. */
-    bool overrun;
+    /* A push message did not fit under the client's own output limit or under the limit
+     * for all clients, so the client will be disconnected. */
+    enum { OVERRUN_NONE = 0, OVERRUN_OWN_LIMIT, OVERRUN_TOTAL } overrun;
 
     bool dirty; /* The client is in the route.dirty list. */
     /* The client is in the route.going_on list, to be parsed in the next event loop
@@ -265,6 +276,8 @@ void pending_reply_now_done(struct server *s, struct client_ctx *c);
 /* Returns the pending reply to which a push message is appended. The message is placed
  * before the client's first reply that is not ready. */
 struct pending_reply *pending_reply_push(struct client_ctx *c);
+/* Acts like pending_reply_push(), but always returns a new pending reply. */
+struct pending_reply *pending_reply_push_new(struct client_ctx *c);
 /* Completes the push message that was written after pending_reply_push(). */
 void pending_reply_pushed(struct server *s, struct pending_reply *a);
 /* Returns the number of the client's first command whose reply is not ready, or
@@ -296,6 +309,16 @@ void pending_reply_free(struct server *s, struct pending_reply *a);
 static inline uint64_t answer_len(const struct pending_reply *a)
 {
     return a->bytes.len + a->far.len;
+}
+
+/* Appends the whole reply to `out`, including the part that is sent by reference. */
+void pending_reply_copy(const struct pending_reply *a, struct buf *out);
+/* Frees the unused capacity of the reply's buffer, if there is much. */
+void pending_reply_trim(struct pending_reply *a);
+/* Returns how many bytes of the client's pending replies are not sent yet. */
+static inline uint64_t client_unsent_bytes(const struct client_ctx *c)
+{
+    return c->owed_bytes - (c->answers != NULL ? c->answers->sent : 0);
 }
 
 /* Frees the pending replies that were kept for reuse. */

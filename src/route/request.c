@@ -177,6 +177,7 @@ static void park(struct server *s, const struct group_state *gs, struct request 
     const struct shard_parking parking = shard_parking(gs->shard);
 
     r->parked = parking.what;
+    r->flow.follows = false; /* The request keeps its place even if its run ends. */
     r->deadline = parking.until;
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
 }
@@ -192,6 +193,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
                       struct forward f, enum shard_refusal *refusal)
 {
     *refusal = SHARD_CLOSED;
+    if (reply_flow_defer_ended_run(s, r)) return true;
     if (request_is_swapped(s, r)) return false;
     if (r->kind == FORWARD_WAIT || r->kind == FORWARD_LEAD) {
         *refusal = r->kind == FORWARD_WAIT ? run_wait(s, gs, r, f)
@@ -239,6 +241,11 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
             return false;
         }
         return is_refused(s, r, *refusal);
+    }
+    switch (reply_flow_evaluated(s, gs, r, a, &condition)) {
+    case REPLY_STAYS: break;
+    case REPLY_WITHHELD: *refusal = SHARD_BUSY; return false;
+    case REPLY_DEFERRED: return true;
     }
     if (r->origin == FROM_PEER && s->config.mutant != MUTANT_site_reply_uncovered)
         shard_cover_reply(gs->shard, &r->position, s->wal_full != 0, &condition);
@@ -350,6 +357,7 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
     buf_put(out, r->body.at, large ? FORWARD_ADDRESS_BYTES : r->body.len);
     const struct forward_position position = position_out(position_of(r));
     forward_address(out->at + at, r->id, r->term, r->database, &position);
+    forward_set_flow(out->at + at, r->flow);
     if (!large) {
         peer_said(s, r->target, start);
         return;
@@ -402,7 +410,9 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!outage_may_ask(s, target)) return false;
     const struct way way = {target, term, peer_way(s, target)};
-    if (!request_queue_may_go(request_queue_of_request(r), r, way)) return false;
+    const struct request_queue *queue = request_queue_of_request(r);
+    if (!request_queue_may_go(queue, r, way) || !reply_flow_may_forward(s, r, queue))
+        return false;
 
     const struct client_ctx *c = request_client_ctx(r);
     const uint64_t count = ++s->route->next_request &
@@ -480,7 +490,6 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
         struct shard_request q = shard_request_of(s, &d, r);
         if (r->origin == FROM_CLIENT) q.far = &far;
         open = shard_read_here(gs->shard, &q, &reply);
-        if (open) route_publish(s);
         /* The read may need a large value from disk, so schedule the shard to do its
          * pending work at the end of this event loop iteration. */
         group_state_touch(s, gs);
@@ -495,7 +504,10 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_out(saw),
                                        .far = far};
-    if (open) request_finish(s, r, &done, ERROR_NONE);
+    if (open && !reply_flow_withhold_read(s, r, &done)) {
+        route_publish(s);
+        request_finish(s, r, &done, ERROR_NONE);
+    }
     far_drop(&far);
     buf_free(&bytes);
     return open;
@@ -727,6 +739,11 @@ static bool fail_if_term_ended(struct server *s, struct group_state *gs,
 bool request_go(struct server *s, struct group_state *gs, struct request *r)
 {
     if (fail_if_term_ended(s, gs, r, SHARD_TAKEN)) return true;
+    if (reply_flow_is_unwanted(r)) {
+        request_finish(s, r, &(struct forward_reply){.status = FORWARD_DONE}, ERROR_NONE);
+        return true;
+    }
+    if (reply_flow_must_wait(s, r)) return false;
     if (must_delay_reroute(s, r)) return false;
     if (request_reroute(s, r)) return true;
     if (r->routed != s->meta.version && r->origin != FROM_PEER &&

@@ -84,6 +84,9 @@ struct call_here {
     const struct command *command;
     const struct bytes *args;
     uint32_t n_args;
+    /* Receives the size of the reply if it is withheld (reply_flow.h). NULL if the reply
+     * must not be withheld. */
+    uint64_t *withheld_bytes;
 };
 
 static bool may_run_here(struct server *s, struct client_ctx *c,
@@ -127,6 +130,11 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
     const enum shard_refusal refusal = shard_run(gs->shard, &q, &reply, &condition);
 
     if (refusal != SHARD_TAKEN) return refusal;
+    if (UNLIKELY(answer_len(a) > a->mark + CLIENT_SHARE_MIN) &&
+        call->withheld_bytes != NULL) {
+        *call->withheld_bytes = reply_flow_withhold_new(s, gs, a, &condition);
+        if (*call->withheld_bytes > 0) return SHARD_BUSY;
+    }
     s->route->served = gs->group;
     group_state_touch(s, gs);
     pending_reply_hold(s, a, gs, &condition);
@@ -137,8 +145,8 @@ bool request_pop(struct server *s, struct pending_reply *a, struct group_state *
                  const struct blocking *pop)
 {
     const struct call_here call = {
-        a->client_ctx, gs,        policy_of_group(s, gs->group),
-        pop->command,  pop->args, pop->n_args};
+        a->client_ctx, gs,  policy_of_group(s, gs->group), pop->command, pop->args,
+        pop->n_args,   NULL};
 
     if (!may_run_here(s, a->client_ctx, gs) || !waiters_may_pass(s, gs, pop))
         return false;
@@ -163,9 +171,11 @@ bool request_command(struct server *s, struct client_ctx *c,
     }
     c->routed = s->meta.version;
     struct pending_reply *a = NULL;
+    uint64_t withheld_bytes = 0;
     const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
     if (!asks && may_run_here(s, c, gs)) {
-        const struct call_here call = {c, gs, &keyspace->policy, command, args, n_args};
+        const struct call_here call = {c,    gs,     &keyspace->policy, command,
+                                       args, n_args, &withheld_bytes};
         a = pending_reply_for_condition(c, gs);
         const enum shard_refusal refusal = run_here(s, &call, a);
         if (refusal == SHARD_TAKEN) return true;
@@ -177,6 +187,7 @@ bool request_command(struct server *s, struct client_ctx *c,
         }
     }
     struct request *r = request_of_command(s, c, gs->group, command, args, n_args);
+    r->reply_bytes = withheld_bytes;
     r->read = keyspace->policy.read;
     r->maxlag_ms = keyspace->policy.maxlag_ms;
     r->answer = a == NULL ? pending_reply_open(c) : a;

@@ -2,6 +2,7 @@
 /* Handles requests that other servers forward to this server, and the replies to requests
  * that this server has forwarded. See request.h. */
 #include "route/outage.h"
+#include "route/reply_flow.h"
 #include "route/request_internal.h"
 
 static void take_forwarded(struct server *s, struct server_id from, struct group_id group,
@@ -18,6 +19,8 @@ static void take_forwarded(struct server *s, struct server_id from, struct group
     if (f->kind == FORWARD_PREPARE) r->only = f->term;
     r->position = position_in(&f->position);
     r->writes = true;
+    r->flow = f->flow;
+    reply_flow_arrived(s, r);
     if (!group_state_leads(gs)) {
         const struct term term = request_leader_term_here(gs);
         if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
@@ -105,6 +108,10 @@ static void take_reply(struct server *s, struct server_id from,
         request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
     }
+    if (reply->status == FORWARD_DEFERRED) {
+        reply_flow_deferred(s, r, reply);
+        return;
+    }
     if (reply->status == FORWARD_CLOSED) {
         on_closed(s, gs, r);
         return;
@@ -142,6 +149,7 @@ static void take_reply(struct server *s, struct server_id from,
         request_enter(s, r, REQUEST_APPLY);
         return;
     }
+    reply_flow_replied(r, reply);
     finish_with(s, r, reply, block);
 }
 

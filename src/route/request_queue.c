@@ -19,9 +19,7 @@ struct request_queue *request_queue_find(const struct client_ctx *c,
     return queue;
 }
 
-/* Returns the hash key for the queue of another server's client. A collision makes two
- * clients share a queue, which can only delay their requests. */
-static uint64_t key_of(const struct request *r)
+uint64_t request_queue_peer_key(const struct request *r)
 {
     uint8_t who[16];
 
@@ -41,7 +39,7 @@ static struct request_queue *request_queue_new(struct server *s, struct request 
         queue->sibling = queue->client_ctx->request_queues;
         queue->client_ctx->request_queues = queue;
     } else if (r->origin == FROM_PEER) {
-        queue->key = key_of(r);
+        queue->key = request_queue_peer_key(r);
         hmap_put(&s->route->peer_request_queues, queue->key, queue);
     }
     return queue;
@@ -53,7 +51,7 @@ static struct request_queue *request_queue_of(struct server *s, struct request *
     struct request_queue *queue = c != NULL ? request_queue_find(c, r->group)
                                   : r->origin == FROM_PEER
                                       ? hmap_find(&s->route->peer_request_queues,
-                                                  key_of(r))
+                                                  request_queue_peer_key(r))
                                       : NULL;
 
     return queue != NULL ? queue : request_queue_new(s, r);
@@ -271,7 +269,7 @@ bool request_queue_is_first(const struct request *r)
 bool request_queue_waits(const struct server *s, const struct request *r)
 {
     const struct request_queue *queue = hmap_find(&s->route->peer_request_queues,
-                                                  key_of(r));
+                                                  request_queue_peer_key(r));
 
     if (queue == NULL || s->config.mutant == MUTANT_passes_at_leader) return false;
     return queue->next != NULL || (queue->n_out > 0 && queue->way.conn.v == WAY_ASKS);

@@ -76,6 +76,10 @@ struct request_queue {
      * been executed. Earlier requests must not be retried, because they could see the
      * effects of that request (rule L3 at the top of this file). */
     uint64_t answered;
+    /* Flow control (reply_flow.h): when a request of the queue last awaited space, and
+     * whether the leader has deferred a request of the current run. */
+    struct instant awaited_space_at;
+    bool deferred;
     /* The same client's next request queue. A client has one queue per Raft group. */
     struct request_queue *sibling;
     /* Links of the list that contains this queue. That is either the Raft group's list of
@@ -91,6 +95,9 @@ struct request_queue {
  * for that group. */
 struct request_queue *request_queue_find(const struct client_ctx *c,
                                          struct group_id group);
+/* Returns the nonzero hash key for the queue of another server's client. A collision makes
+ * two clients share a queue, which can only delay their requests. */
+uint64_t request_queue_peer_key(const struct request *r);
 /* Returns whether `r` may be sent now without overtaking an earlier request in `queue`.
  * Requests may be in flight together only if they use the same `way`: the same leader,
  * term and connection (rules L1 and L2 at the top of this file). `r` is NULL for a new

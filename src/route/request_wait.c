@@ -127,6 +127,7 @@ void request_leave(struct server *s, struct request *r)
     const enum request_state state = r->state;
 
     r->state = 0;
+    reply_flow_unreserve(s, r);
     switch (state) {
     case REQUEST_WAITING:
     case REQUEST_AWAITING:
@@ -199,6 +200,8 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     r->state = state;
     group_state_watch(s, gs);
     set_timer(s, r);
+    if (state == REQUEST_SENT || state == REQUEST_ASKS || state == REQUEST_AWAITING)
+        reply_flow_reserve(s, r);
     switch (state) {
     case REQUEST_WAITING:
         outage_look(s, gs);
@@ -320,6 +323,7 @@ void request_finish(struct server *s, struct request *r,
     if (r->state == REQUEST_SENT && o == ERROR_NONE) request_queue_answered(r);
     if (r->state != 0) request_leave(s, r);
     request_queue_leave(s, r);
+    reply_flow_unreserve(s, r);
     if (delay_noquorum(s, r, reply, o)) return;
     if (o == ERROR_UNCERTAIN || o == ERROR_UNCERTAIN_LATE) s->stats.uncertain++;
     if (is_uncertain(reply, o)) note_uncertain(r);
@@ -375,8 +379,14 @@ void request_refuse(struct server *s, struct group_state *gs, struct request *r,
         out.term = shard_term(gs->shard);
         out.leader = shard_leader(gs->shard);
     }
+    request_return(s, r, &out);
+}
+
+void request_return(struct server *s, struct request *r,
+                    const struct forward_reply *reply)
+{
     if (r->state != 0) request_leave(s, r);
-    reply_to_peer(s, r, &out);
+    reply_to_peer(s, r, reply);
     request_free(s, r);
 }
 
@@ -620,6 +630,10 @@ static bool waits_for_busy_server(struct server *s, const struct group_state *gs
 void request_timeout(struct server *s, struct request *r)
 {
     struct group_state *gs = server_group_state(s, r->group);
+    if (r->state == REQUEST_WAITING && reply_flow_extend_deadline(s, r)) {
+        set_timer(s, r);
+        return;
+    }
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
     if (waits_for_busy_server(s, gs, r)) return;

@@ -58,6 +58,10 @@ void request_count_reply(struct server *s, struct request *r, uint32_t n);
  * another server. Frees the request. */
 void request_refuse(struct server *s, struct group_state *gs, struct request *r,
                     enum forward_status status);
+/* Sends `reply`, which says that nothing was applied, to the server that forwarded `r`.
+ * Frees `r`. */
+void request_return(struct server *s, struct request *r,
+                    const struct forward_reply *reply);
 /* Frees the request without delivering a result. */
 void request_free(struct server *s, struct request *r);
 /* Returns whether another server's request waits here because this MODE multi replica

@@ -16,6 +16,7 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
     r->next_request = prng_next(&s->prng);
     r->sent = hmap_new(s->mem);
     r->polls = hmap_new(s->mem);
+    r->memory.blocks = hmap_new(s->mem);
     r->peer_request_queues = hmap_new(s->mem);
     r->timers = heap_new(s->mem);
     r->dirty_end = &r->dirty;
@@ -62,6 +63,7 @@ void route_free(struct server *s)
     heap_free(&s->route->timers);
     hmap_free(&s->route->sent);
     hmap_free(&s->route->polls);
+    hmap_free(&s->route->memory.blocks);
     hmap_free(&s->route->peer_request_queues);
     hmap_free(&s->route->told);
     buf_free(&s->route->said);

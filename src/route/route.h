@@ -14,6 +14,8 @@
 #pragma once
 
 #include "route/blocking/blocked.h"
+#include "route/client_memory.h"
+#include "route/reply_flow.h"
 #include "route/request_queue.h"
 #include "route/stats/calls.h"
 #include "route/task.h"
@@ -101,6 +103,10 @@ struct route {
     /* List of unused pending replies that are kept for reuse. */
     struct pending_reply *free_answers;
     uint32_t n_free_answers;
+    struct client_memory memory;
+    /* The open runs of other servers' clients (reply_flow.h), as the keys of their request
+     * queues. */
+    uint64_t reply_runs[REPLY_RUNS];
     struct tasks tasks;
     struct blocked_room blocked;
     struct waiters waiters;

@@ -126,6 +126,9 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "fencing tokens rejected")                                              \
     MARK(invalidated, "cached keys invalidated")                                         \
+    MARK(awaited_space, "checks that found a client waiting for reply memory")           \
+    MARK(replies_deferred, "checks after a leader had deferred a request")               \
+    MARK(clients_evicted, "checks after a server had evicted a client")                  \
     MARK(heard, "pub/sub messages received")                                             \
     MARK(copies, "backups completed")                                                    \
     MARK(copies_ended, "backups interrupted")                                            \

@@ -2,7 +2,8 @@
 /* Encodes and decodes the requests that a server forwards to a shard's leader, and their
  * replies. The body of a MESSAGE_FORWARD is:
  *
- *    u64 id, u8 kind, u64 term, u8 (resp + 16 * database), position, blob dedup,
+ *    u64 id, u8 (kind + 16 * reply limit), u64 term,
+ *    u8 (resp + 4 * follows + 16 * database), position, blob dedup,
  *    varint n_watches, varint n_commands,
  *    n_watches times:   blob key, u64 change
  *    n_commands times:  varint n_args (at least 1), then n_args blobs
@@ -14,12 +15,29 @@
 #include "wire/frame.h"
 
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
+enum { KIND_BITS = 4, KIND_MASK = (1 << KIND_BITS) - 1, FOLLOWS_BIT = 4 };
+static_assert(FORWARD_KIND_END <= KIND_MASK + 1, "every kind must fit beside the limit");
+
+uint64_t forward_limit_bytes(uint8_t limit)
+{
+    return limit == 0 || limit == FORWARD_UNLIMITED ? UINT64_MAX : UINT64_C(512) << limit;
+}
+
+uint8_t forward_limit_of(uint64_t bytes)
+{
+    uint8_t limit = 1;
+
+    while (forward_limit_bytes(limit) < bytes)
+        limit++;
+    return limit;
+}
 
 /* Returns whether the header fields describe a request that a leader can execute. Both
  * the encoder and the decoder check this. */
 static bool is_valid(const struct forward *f)
 {
     if (f->kind < FORWARD_COMMANDS || f->kind >= FORWARD_KIND_END) return false;
+    if (f->flow.follows && f->flow.limit == 0) return false;
     if (f->n_watches > FORWARD_COMMANDS_MAX) return false;
     if (f->n_commands > FORWARD_COMMANDS_MAX) return false;
     if (f->dedup.len > FORWARD_DEDUP_MAX) return false;
@@ -60,9 +78,10 @@ void forward_encode(struct buf *out, const struct forward *f)
     check(is_valid(f));
 
     buf_put_u64(out, f->id);
-    buf_put_u8(out, (uint8_t)f->kind);
+    buf_put_u8(out, (uint8_t)(f->kind | (unsigned)f->flow.limit << KIND_BITS));
     buf_put_u64(out, f->term.v);
-    buf_put_u8(out, (uint8_t)(f->resp | f->database << RESP_BITS));
+    buf_put_u8(out, (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT |
+                              f->database << RESP_BITS));
     put_position(out, &f->position);
     buf_put_blob(out, f->dedup);
     buf_put_varint(out, f->n_watches);
@@ -102,6 +121,12 @@ void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t datab
     body[34] = position->settled;
 }
 
+void forward_set_flow(uint8_t *body, struct forward_flow flow)
+{
+    body[8] = (uint8_t)((body[8] & KIND_MASK) | flow.limit << KIND_BITS);
+    body[17] = (uint8_t)((body[17] & ~FOLLOWS_BIT) | flow.follows * FOLLOWS_BIT);
+}
+
 static bool get_count(struct cursor *in, uint32_t most, uint32_t *out)
 {
     uint64_t v;
@@ -139,8 +164,9 @@ static bool get_head(struct cursor *in, struct forward *f)
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_watches)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_commands)) return false;
     f->database = f->resp >> RESP_BITS;
-    f->resp &= RESP_MASK;
-    f->kind = (enum forward_kind)kind;
+    f->flow = (struct forward_flow){kind >> KIND_BITS, (f->resp & FOLLOWS_BIT) != 0};
+    f->resp &= RESP_MASK & ~FOLLOWS_BIT;
+    f->kind = (enum forward_kind)(kind & KIND_MASK);
     return is_valid(f);
 }
 

@@ -277,6 +277,20 @@ struct forward_position {
     bool settled;
 };
 
+/* Flow control for the reply to a forwarded request (route/reply_flow.h). Zeroed below
+ * feature level 4, and for a request that belongs to no client. */
+struct forward_flow {
+    /* The reply limit: 0 for none, 1 to 14 for 1 KiB to 8 MiB, or FORWARD_UNLIMITED. */
+    uint8_t limit;
+    bool
+        follows; /* An earlier request of the client was in flight at the time of sending. */
+};
+enum { FORWARD_UNLIMITED = 15 };
+/* Returns the size that a reply limit stands for. */
+uint64_t forward_limit_bytes(uint8_t limit);
+/* Returns the lowest reply limit that allows a reply of `bytes`. */
+uint8_t forward_limit_of(uint64_t bytes);
+
 struct forward {
     /* The request id, which the sending server chooses and the reply echoes. The bits
      * above the low FORWARD_COUNT_BITS identify a client of the sending server. The
@@ -287,6 +301,7 @@ struct forward {
      * term. */
     struct term term;
     uint8_t resp; /* The RESP version for the reply. */
+    struct forward_flow flow;
     /* The Redis database number (0 to 15) to which the sender believes the target shard
      * belongs. */
     uint8_t database;
@@ -315,6 +330,8 @@ enum { FORWARD_ADDRESS_BYTES = 8 + 1 + 8 + 1 + 17 };
 /* Overwrites the fields of the encoded request `body` that differ between retries. */
 void forward_address(uint8_t *body, uint64_t id, struct term term, uint8_t database,
                      const struct forward_position *position);
+/* Overwrites the flow control fields of the encoded request `body`. */
+void forward_set_flow(uint8_t *body, struct forward_flow flow);
 /* Decodes a forwarded request. Returns false if the request is malformed. Validates the
  * whole body, so the forward_next_*() functions cannot fail. */
 MUST_USE bool forward_decode(struct bytes in, struct forward *out);
@@ -332,6 +349,10 @@ enum forward_status {
     /* A key of the request now belongs to another shard, or will soon, so this shard
      * refuses the request. Nothing was applied. */
     FORWARD_CLOSED,
+    /* The reply exceeds the request's reply limit, or an earlier reply of the client did.
+     * Nothing was applied. `bytes` holds the reply's size as a u64, which is 0 if the
+     * request was not evaluated. Since feature level 4. */
+    FORWARD_DEFERRED,
     FORWARD_STATUS_END,
 };
 struct forward_reply {

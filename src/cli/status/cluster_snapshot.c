@@ -276,6 +276,28 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
              discarded);
 }
 
+/* Adds a problem if client buffers take much of the server's memory. Deleting keys would
+ * then not help, so this also replaces the advice for a full memory. */
+static void note_client_buffers(struct cluster_snapshot *snap,
+                                const struct snapshot_server *s)
+{
+    static const char advice[] =
+        "CLIENT LIST shows the clients with much unread output (omem) or "
+        "input (qbuf, multi-mem); fix those programs, or use CLIENT KILL";
+    const unsigned long long used = snapshot_info_number(s, "mem_clients_normal"),
+                             limit = snapshot_info_number(s, "maxmemory_clients"),
+                             memory = snapshot_info_number(s, "maxmemory");
+    const bool is_at_limit = limit > 0 && used > limit / 2;
+    const bool fills_memory = memory > 0 && used > memory / 2;
+
+    if (!is_at_limit && !fills_memory) return;
+    note(snap, TONE_WARN,
+         "%.*s uses %llu MB for client buffers (see maxmemory-clients): %s",
+         (int)s->name.len, (const char *)s->name.at, used >> 20, advice);
+    if (fills_memory && strstr(snap->help, "--memory") != NULL)
+        snprintf(snap->help, sizeof snap->help, "%s", advice);
+}
+
 /* Adds a problem to the status output for each broken link of server `s`. Both ends
  * report a broken link, so the problem is added only for the server that is listed
  * first. */
@@ -591,6 +613,8 @@ bool snapshot_take(struct cluster_snapshot *snap, struct link *link)
         note_server(snap, &snap->servers[i]);
     for (uint32_t i = 0; i < snap->n_servers; i++)
         note_links(snap, &snap->servers[i]);
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        note_client_buffers(snap, &snap->servers[i]);
     note_shards(snap);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         note_tombstones(snap, row_text(snap->infos[i].reply, "name"));

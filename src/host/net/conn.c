@@ -2,10 +2,12 @@
 /* Manages the TCP connections of clients and peers: accepting, reading, writing and
  * closing. The functions are declared in host/loop_state.h. */
 #include <errno.h>
+#include <linux/sockios.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/ioctl.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
@@ -55,8 +57,21 @@ void conn_clear_deadline(struct host_conn *c)
     if (c->loop->timed == NULL) uv_timer_stop(&c->loop->sweep);
 }
 
-/* A linear scan is enough, because few connections have a timeout: only those that are
- * connecting or are writing their last output before they close. */
+/* Reports to the core if a client whose socket is full has read some of its output. The
+ * socket becomes writable only after the client has read a third of the send queue, which
+ * may hold megabytes. Until then, a slow client would look like one that does not read. */
+static void check_blocked_client(struct host_conn *c)
+{
+    int queued = 0;
+
+    if (ioctl(c->fd, SIOCOUTQ, &queued) != 0) return;
+    if (queued < c->queued_bytes && loop_event(c->loop, "client reads", c->id.v, 0))
+        server_client_reads(c->loop->server, c->id);
+    c->queued_bytes = queued;
+}
+
+/* A linear scan is enough, because few connections are in the list: those that are
+ * connecting, are writing their last output before they close, or are blocked clients. */
 void conn_on_sweep(uv_timer_t *timer)
 {
     struct loop *loop = timer->data;
@@ -67,6 +82,8 @@ void conn_on_sweep(uv_timer_t *timer)
         if (c->deadline_ns > now_ns) continue;
         if (c->state == CONN_DIALING)
             dial_timeout(c);
+        else if (c->state == CONN_OPEN)
+            check_blocked_client(c);
         else
             conn_close(c);
     }
@@ -326,6 +343,7 @@ static void on_written(uv_write_t *req, int status)
         if (!c->has_tail) conn_close(c);
         return;
     }
+    conn_clear_deadline(c);
     if (!c->owes_writable) return;
     c->owes_writable = false;
     if (loop_event(c->loop, "writable", c->id.v, 0))
@@ -361,8 +379,8 @@ static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
 }
 
 /* Handles the result of sending `bytes`, where `done` is the number of bytes sent or
- * -errno. Of the bytes that the socket did not accept, up to SEND_COPY_MAX are copied and
- * queued in libuv. */
+ * -errno. Of the bytes that the socket did not accept, the first few are copied and
+ * queued in libuv, which then reports when the socket is writable. */
 static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
 {
     size_t taken = done > 0 ? (size_t)done : 0;
@@ -371,8 +389,11 @@ static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
         conn_fail_later(c, (int)done);
     } else if (c->out == NULL && taken < bytes.len) {
         const size_t left = bytes.len - taken;
-        const size_t copied = left < SEND_COPY_MAX ? left : SEND_COPY_MAX;
+        const size_t most = c->is_client ? CLIENT_SEND_COPY_MAX : SEND_COPY_MAX;
+        const size_t copied = left < most ? left : most;
         write_copy(c, (struct bytes){bytes.at + taken, copied});
+        c->queued_bytes = 0;
+        if (c->is_client && c->state == CONN_OPEN) conn_set_deadline(c, 0);
         taken += copied;
     }
     /* If the connection is broken, count all its output as sent, which discards the

@@ -281,6 +281,7 @@ struct plan {
     uint32_t work_us;
     /* Some commands of the workload in heavy.c take longer than busy-timeout. */
     bool endless_commands;
+    uint32_t client_memory_bytes;    /* maxmemory-clients, or 0 for the default. */
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 

@@ -20,7 +20,7 @@ void caller_give_up(struct caller *c)
     c->in.len = 0;
     if (c->stream != NULL && c->up) net_close(&c->world->net, c->stream, 0);
     c->stream = NULL;
-    c->up = false;
+    c->up = c->stalls = false;
 }
 
 void caller_next(struct caller *c)
@@ -57,6 +57,12 @@ static void take_bytes(struct caller *c)
     }
 }
 
+void caller_resume(struct caller *c)
+{
+    c->stalls = false;
+    take_bytes(c);
+}
+
 void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
 {
     /* The event is for an old connection, which the client abandoned while connecting. */
@@ -66,7 +72,9 @@ void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
     }
     switch (kind) {
     case INPUT_OPEN: c->up = true; break;
-    case INPUT_READ: take_bytes(c); break;
+    case INPUT_READ:
+        if (!c->stalls) take_bytes(c);
+        break;
     case INPUT_CLOSED:
         take_bytes(c);
         caller_give_up(c);

@@ -13,6 +13,7 @@ struct caller {
     uint32_t node;
     struct net_stream *stream; /* NULL if not connected. */
     bool up;
+    bool stalls; /* The client reads nothing until caller_resume(). */
     uint32_t target, conns;
     struct buf in;
     uint64_t asked_ns;
@@ -35,6 +36,8 @@ void caller_stream(struct caller *c, struct net_stream *s, enum input_kind kind)
 bool caller_tick(struct caller *c, bool waits);
 /* Sends `text`, which holds one or more complete commands. */
 void caller_ask(struct caller *c, const char *text);
+/* Ends a stall, and reads what has arrived meanwhile. */
+void caller_resume(struct caller *c);
 /* Closes the connection and calls the `gone` callback. */
 void caller_give_up(struct caller *c);
 /* Makes the next connection go to the next server. */

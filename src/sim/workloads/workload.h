@@ -104,6 +104,8 @@ extern const struct workload workload_exec_steps;
 extern const struct workload workload_contention;
 /* Tests that PUBLISH does not overtake earlier writes. See publish_order.c. */
 extern const struct workload workload_publish_order;
+/* Tests the limit on client buffers. See slow_readers.c. */
+extern const struct workload workload_slow_readers;
 /* Tests TTL extensions that are concurrent with MODE multi writes. See
  * ttl_extension.c. */
 extern const struct workload workload_ttl_extension;

@@ -161,6 +161,7 @@ static void draw_limits(struct world *w, struct machine *m)
         l->apply_work_max = 200000 / w->plan->work_us;
         if (w->plan->endless_commands) l->busy_timeout_ns = 8 * SEC_NS;
     }
+    if (w->plan->client_memory_bytes > 0) l->client_memory = w->plan->client_memory_bytes;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {
         /* Use a generator that does not depend on the machine, so that every machine gets

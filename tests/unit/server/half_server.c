@@ -171,6 +171,19 @@ void request_condition_result(struct server *s, struct request *r,
     half->result = o;
 }
 
+/* These tests have no requests that wait for space for their replies. */
+void reply_flow_retry_client(struct server *s, const struct client_ctx *c)
+{
+    (void)s;
+    (void)c;
+    abort();
+}
+
+void reply_flow_end_iteration(struct server *s)
+{
+    (void)s;
+}
+
 void lines_end(struct server *s, struct group_state *gs)
 {
     (void)s;

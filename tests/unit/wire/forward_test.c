@@ -58,6 +58,13 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(again.position.term.v, 6);
     assert_false(again.position.settled);
     assert_true(bytes_equal(again.dedup, f.dedup));
+    forward_set_flow(b.at, (struct forward_flow){forward_limit_of(5000), true});
+    assert_true(forward_decode(buf_bytes(&b), &again));
+    assert_int_equal(forward_limit_bytes(again.flow.limit), 8192);
+    assert_true(again.flow.follows);
+    assert_int_equal(again.kind, FORWARD_EXEC);
+    assert_int_equal(again.resp, f.resp);
+    assert_int_equal(again.database, 15);
 
     forward_next_watch(&f, &w);
     assert_true(bytes_equal(w.key, BYTES_OF("w1")));

@@ -1,0 +1,246 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Pauses and evicts clients whose buffers use too much memory. See buffers.h. */
+#include "client/client.h"
+
+enum {
+    /* A client is evicted after it was stalled in this many periodic checks, which are
+     * 100 ms apart. The number depends on the harm that the client does: the usage is
+     * twice the limit, other clients wait for memory, or the total is above the limit. */
+    CHECKS_OVERFULL = 2,
+    CHECKS_NEEDED = 10,
+    CHECKS_UNNEEDED = 50,
+    UNNEEDED_IDLE_MS = 5000,
+};
+
+static const char evicted[] = "client buffers are at their limit (maxmemory-clients), "
+                              "and this client does not read "
+                              "its replies or finish its command";
+static const char evicted_subscriber[] =
+    "client buffers are at their limit (maxmemory-clients); the client must read its "
+    "messages faster";
+static const char above_hard_limit[] =
+    "its unsent output reached the hard limit of client-output-buffer-limit; the client "
+    "must read faster";
+static const char above_soft_limit[] =
+    "its unsent output stayed above the soft limit of client-output-buffer-limit; the "
+    "client must read faster";
+static const char above_bytes_max[] =
+    "its unsent replies exceed client-output-bytes-max; the client must read them faster";
+
+/* ---- counting ---- */
+
+/* Returns the memory of the client's unfinished requests, apart from their commands. */
+static uint64_t request_bytes(const struct client *c)
+{
+    return c->client_ctx.n_filling *
+           (sizeof(struct request) + sizeof(struct pending_reply));
+}
+
+static void input_set(struct client_memory *m, struct client *c, uint64_t bytes)
+{
+    m->input += bytes - c->buffers.input_bytes;
+    m->bytes += bytes - c->buffers.input_bytes;
+    c->buffers.input_bytes = bytes;
+}
+
+static void input_count(struct server *s, struct client *c)
+{
+    input_set(&s->route->memory, c,
+              c->in.cap + c->queue.cap + c->watches.cap + c->client_ctx.deferred.cap +
+                  c->client_ctx.asked_bytes + request_bytes(c));
+    c->client_ctx.has_input = c->in.len > c->in_at;
+}
+
+void buffers_leave(struct server *s, struct client *c)
+{
+    struct client_memory *m = &s->route->memory;
+
+    input_set(m, c, 0);
+    if (m->largest == &c->client_ctx) m->largest = NULL;
+    if (s->client->buffers.multi_turn == c) s->client->buffers.multi_turn = NULL;
+}
+
+/* ---- the limits of one client ---- */
+
+/* Returns the reason why the client's unsent output is too large, or NULL. */
+static const char *output_excess(const struct server *s, struct client *c)
+{
+    const struct server_limits *limits = &s->config.limits;
+    const struct output_limit *limit =
+        &limits->client_output_limits
+             .of[c->client_ctx.listeners != NULL ? CLIENT_CLASS_PUBSUB
+                                                 : CLIENT_CLASS_NORMAL];
+    struct instant *since = &c->buffers.above_soft_since;
+
+    if (c->client_ctx.overrun == OVERRUN_OWN_LIMIT) return above_hard_limit;
+    if (c->client_ctx.owed_bytes > limits->client_output_bytes_max)
+        return above_bytes_max;
+    if (limit->hard_bytes != 0 &&
+        client_unsent_bytes(&c->client_ctx) >= limit->hard_bytes)
+        return above_hard_limit;
+    if (limit->soft_bytes == 0 ||
+        client_unsent_bytes(&c->client_ctx) < limit->soft_bytes) {
+        since->ns = 0;
+        return NULL;
+    }
+    if (since->ns == 0) *since = s->now;
+    /* As in Redis, the whole seconds that have passed must exceed the setting. */
+    return (s->now.ns - since->ns) / SEC_NS > limit->soft_seconds ? above_soft_limit
+                                                                  : NULL;
+}
+
+void buffers_check(struct server *s, struct client *c)
+{
+    input_count(s, c);
+    if (c->dropped) return;
+    if (UNLIKELY(c->client_ctx.overrun == OVERRUN_TOTAL)) {
+        s->stats.evicted_clients++;
+        client_drop(s, c, evicted_subscriber);
+        return;
+    }
+    const char *why = output_excess(s, c);
+    if (LIKELY(why == NULL)) return;
+    s->stats.output_limit_disconnections++;
+    client_drop(s, c, why);
+}
+
+/* ---- pausing ---- */
+
+static bool has_large_multi(const struct client_memory *m, const struct client *c)
+{
+    return c->multi && c->queue.len > m->share;
+}
+
+/* Returns whether a client must stop queueing commands. A paused MULTI releases no
+ * memory, so one client at a time continues. */
+static bool multi_must_wait(struct server *s, struct client *c)
+{
+    const struct client_memory *m = &s->route->memory;
+    struct buffers *all = &s->client->buffers;
+
+    if (m->input <= m->limit / 2 || !has_large_multi(m, c)) return false;
+    if (all->multi_turn == NULL || !has_large_multi(m, all->multi_turn))
+        all->multi_turn = c;
+    all->multi_waits |= all->multi_turn != c;
+    return all->multi_turn != c;
+}
+
+bool buffers_pause_parsing(struct server *s, struct client *c)
+{
+    const struct client_memory *m = &s->route->memory;
+    struct client_ctx *ctx = &c->client_ctx;
+
+    if (ctx->n_filling == 0) ctx->awaits_space = false;
+    if (ctx->awaits_space || multi_must_wait(s, c)) return true;
+    return client_output_bytes(ctx) + request_bytes(c) > m->share &&
+           client_memory_usage(m) > m->limit / 2;
+}
+
+bool buffers_admit_input(const struct server *s, const struct client *c)
+{
+    const struct client_memory *m = &s->route->memory;
+
+    return m->input - c->buffers.input_bytes <= m->limit / 2 || m->input <= m->limit;
+}
+
+/* ---- eviction ---- */
+
+/* Returns whether only the client can end the wait: it is its turn to read or to send. */
+static bool is_stalled(const struct server *s, const struct client *c)
+{
+    return c->client_ctx.send_blocked ||
+           (c->client_ctx.answers == NULL && client_awaits_input(c) &&
+            c->active.ns < s->client->buffers.checked_at.ns);
+}
+
+/* Checks one client's limits and progress, and frees its empty buffers. */
+static void inspect(struct server *s, struct client *c)
+{
+    const struct client_memory *m = &s->route->memory;
+
+    if (m->bytes > m->limit / 4) {
+        if (c->in.len == 0) buf_free(&c->in);
+        if (c->queue.len == 0) buf_free(&c->queue);
+        if (c->watches.len == 0) buf_free(&c->watches);
+    }
+    if (c->steps == NULL) buffers_check(s, c);
+    c->buffers.stalled_checks = is_stalled(s, c) ? c->buffers.stalled_checks + 1 : 0;
+    client_memory_rank(&s->route->memory, &c->client_ctx);
+    if (c->client_ctx.choked) client_ctx_touch(s, &c->client_ctx);
+}
+
+/* The kinds of memory that clients are waiting for. */
+struct need {
+    bool output, input;
+};
+
+/* Returns whether evicting the client is justified now. */
+static bool is_evictable(const struct server *s, const struct client *c, struct need need)
+{
+    const struct client_memory *m = &s->route->memory;
+    const uint32_t checks = c->buffers.stalled_checks;
+
+    if (checks < CHECKS_OVERFULL || c->client_ctx.no_evict || c->dropped ||
+        c->steps != NULL)
+        return false;
+    const uint64_t usage = client_memory_usage(m);
+    if (c->client_ctx.send_blocked) {
+        if (usage > 2 * m->limit) return true;
+        if (checks >= CHECKS_NEEDED &&
+            (usage > m->limit || (need.output && m->bytes > m->limit / 4)))
+            return true;
+    }
+    if (checks >= CHECKS_NEEDED && need.input && m->input > m->limit / 2 &&
+        c->buffers.input_bytes > m->share)
+        return true;
+    /* A client that is still sending may read its replies afterwards. */
+    return checks >= CHECKS_UNNEEDED && m->bytes > m->limit &&
+           s->now.ns >= c->active.ns + UNNEEDED_IDLE_MS * MS_NS;
+}
+
+/* Evicts clients in order of size, where sizes within a factor of two count as equal.
+ * Each client is closed immediately, because only that shows how much of its memory other
+ * clients share. `most` is the size of the largest stalled client. */
+static void evict(struct server *s, struct need need, uint64_t most)
+{
+    const uint64_t share = s->route->memory.share;
+
+    while (most > share) {
+        most = most / 2 > share ? most / 2 : share;
+        for (struct client *c = s->client->first, *next; c != NULL; c = next) {
+            next = c->next;
+            if (client_buffer_bytes(c) <= most || !is_evictable(s, c, need)) continue;
+            s->stats.evicted_clients++;
+            client_drop(s, c, evicted);
+            client_disconnect(s, c, evicted);
+        }
+    }
+}
+
+static bool has_soft_limit(const struct server *s)
+{
+    const struct output_limit *of = s->config.limits.client_output_limits.of;
+
+    return of[CLIENT_CLASS_NORMAL].soft_bytes != 0 ||
+           of[CLIENT_CLASS_PUBSUB].soft_bytes != 0;
+}
+
+void buffers_sweep(struct server *s)
+{
+    struct client_memory *m = &s->route->memory;
+    struct buffers *all = &s->client->buffers;
+    const struct need need = {.output = m->refused,
+                              .input = all->multi_waits || m->refused ||
+                                       !mem_room(s->mem, m->limit / 4)};
+    uint64_t most = 0;
+
+    if (m->bytes <= m->limit / 4 && !all->multi_waits && !has_soft_limit(s)) return;
+    m->refused = all->multi_waits = false;
+    for (struct client *c = s->client->first; c != NULL; c = c->next) {
+        inspect(s, c);
+        if (c->buffers.stalled_checks >= CHECKS_OVERFULL && client_buffer_bytes(c) > most)
+            most = client_buffer_bytes(c);
+    }
+    all->checked_at = s->now;
+    evict(s, need, most);
+}

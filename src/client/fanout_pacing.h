@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Spreads the delivery of messages to many subscribers over event loop iterations.
+ *
+ * A message is stored once, but the kernel copies it for each subscriber. So the sends to
+ * subscribers have a budget in each iteration, and the remaining subscribers wait in a
+ * queue. The server could then accept messages faster than it sends them, and would
+ * disconnect subscribers that do read. So a client that has published a budget's worth of
+ * deliveries is paused until the server has sent all that the subscribers accept. A
+ * subscriber that does not read delays no publisher. */
+#pragma once
+
+#include "base/chain.h"
+#include "base/ids.h"
+
+struct client;
+struct server;
+
+/* The state of one client. */
+struct client_pacing {
+    struct chain_link queued; /* Link in pacing.subscribers. */
+    struct chain_link paused; /* Link in pacing.publishers. */
+    /* The size of the push messages that the client has caused since its last pause. */
+    uint64_t pushed_bytes;
+};
+
+/* The state of the server. */
+struct pacing {
+    struct chain subscribers; /* The subscribers that wait for their turn to send. */
+    struct chain publishers;  /* The paused publishers. */
+    struct instant paused_at; /* When the first of these publishers was paused. */
+    uint64_t spent_bytes;     /* The part of this iteration's budget that is used. */
+    bool has_more; /* A send of this iteration leaves a subscriber with more output. */
+};
+
+/* Adds the push messages that the client's last command has produced to its account. */
+void pacing_published(struct server *s, struct client *c);
+/* Returns whether the client's next command must wait for the delivery of its messages. */
+bool pacing_pauses(const struct client *c);
+/* Returns whether a subscriber may send now. If not, queues the subscriber. */
+bool pacing_may_send(struct server *s, struct client *c);
+/* Charges a send of `bytes` to the budget. `more` says whether more output is ready. */
+void pacing_sent(struct server *s, size_t bytes, bool more);
+/* Renews the budget and sends to queued subscribers. Called before the other sends. */
+void pacing_begin_sends(struct server *s);
+/* Resumes the publishers if the delivery is complete. Called after all sends of an
+ * iteration. Returns whether the event loop must run again without sleeping. */
+bool pacing_end_sends(struct server *s);
+/* Removes a disconnected client from the queues. */
+void pacing_leave(struct server *s, struct client *c);

@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Counts the memory that the buffers of all clients use, and decides whether another
+ * reply fits under the limit (maxmemory-clients). reply_flow.h makes commands wait for
+ * that decision, and client/buffers.h disconnects the clients that do not read.
+ *
+ * The total has three parts:
+ *
+ *    replies    pending replies. A block that several replies share is counted once.
+ *    reserved   space for the replies to requests that were forwarded to other servers.
+ *    input      unparsed input, queued MULTI commands and unfinished requests.
+ *
+ * A client's "output" is the size of its pending replies plus its reserved space. The
+ * "usage" is the total without the output of the one client that has the most, so a reply
+ * of any size can be sent without stopping the other clients. Input adds at most a
+ * quarter of the limit to the usage, so that writers cannot stop readers.
+ *
+ * As the usage grows, the clients that ask for the most have to wait first:
+ *
+ *    above 4/8 of the limit   a reply waits if its client has further commands pending
+ *    above 5/8                ... even after waiting for as long as request-timeout
+ *    above 7/8                the reply to a client's only command waits too
+ *
+ * The last eighth is divided among all clients. A client whose output stays within that
+ * "share" never waits. */
+#pragma once
+
+#include "route/pending_reply.h"
+
+/* The range of a client's share. */
+enum { CLIENT_SHARE_MIN = 4 << 10, CLIENT_SHARE_MAX = 256 << 10 };
+
+struct client_memory {
+    uint64_t bytes;           /* The total. */
+    uint64_t reserved, input; /* Two of the total's three parts. */
+    /* The limit in bytes, and each client's share. */
+    uint64_t limit, share;
+    /* The client with the most output, or NULL. After that client's output has shrunk,
+     * the field may be out of date until the next periodic check. */
+    struct client_ctx *largest;
+    /* Maps the address of a block that pending replies refer to to a struct block_use. */
+    struct hmap blocks;
+    /* A reply has not fit since the last periodic check of the clients. */
+    bool refused;
+    /* Retry the waiting requests once `bytes` is below this value. 0 if none waits. */
+    uint64_t retry_below;
+    /* The size of the push messages that the current command has produced, summed over
+     * their receivers. */
+    uint64_t pushed_bytes;
+};
+
+static inline uint64_t client_output_bytes(const struct client_ctx *c)
+{
+    return c->owed_bytes + c->reserved_bytes;
+}
+
+/* Computes the limit from the settings, and the share for `n_clients` clients. */
+void client_memory_configure(struct server *s, uint32_t n_clients);
+/* Returns the usage, as defined at the top of this file. */
+uint64_t client_memory_usage(const struct client_memory *m);
+/* Returns whether the client may get `bytes` more output now, for the reply `a` to a
+ * command that arrived at the time `since`. */
+bool client_memory_admits(struct server *s, const struct client_ctx *c,
+                          const struct pending_reply *a, struct instant since,
+                          uint64_t bytes);
+/* Asks for a retry of the waiting requests once `bytes` have been released. */
+void client_memory_await(struct client_memory *m, uint64_t bytes);
+/* Returns how much memory the part `far` of a new reply would add to the total. */
+uint64_t client_memory_far_bytes(const struct client_memory *m, const struct far *far);
+/* Makes `c` the largest client if it has more output than the current one. */
+void client_memory_rank(struct client_memory *m, struct client_ctx *c);
+
+/* Counts the current buffers of a client's pending reply in the total. */
+void client_memory_charge(struct server *s, struct pending_reply *a);
+/* Removes a pending reply from the total. Does nothing if the reply was not counted. */
+void client_memory_release(struct server *s, struct pending_reply *a);
+/* Returns whether the buffers of `a` differ from those that were last counted. */
+static inline bool client_memory_is_stale(const struct pending_reply *a)
+{
+    return a->charged_bytes != sizeof *a + a->bytes.cap ||
+           a->charged_block != a->far.block;
+}

@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Measures the client buffers of a server. See client_buffers.h. */
+#include "sim/checkers/client_buffers.h"
+
+#include "client/client.h"
+
+struct client_buffers_figures client_buffers_measure(const struct server *s)
+{
+    struct client_buffers_figures f = {.counted_bytes = s->route->memory.bytes -
+                                                        s->route->memory.input};
+    uint64_t largest = 0;
+
+    for (const struct client *c = s->client->first; c != NULL; c = c->next) {
+        uint64_t bytes = 0;
+        for (const struct pending_reply *a = c->client_ctx.answers; a != NULL;
+             a = a->next)
+            bytes += answer_len(a);
+        f.others_bytes += bytes;
+        if (bytes > largest) largest = bytes;
+        f.n_waiting += c->client_ctx.awaits_space;
+    }
+    f.others_bytes -= largest;
+    return f;
+}

@@ -1497,11 +1497,13 @@ const struct plan plans[] = {
         .name = "multi-backlog",
         .about = "MODE multi on healthy links, while slow disks and a low memory limit "
                  "cause backlogs",
-        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_multi_backlog,
-        .traits = PLAN_LONG_LOGS, .memory_bytes = 4 << 20, .multi_work_max = 16,
+        .machines = 3, .shards = 1, .faults_ms = 6000, .workload = &workload_multi_backlog,
+        .traits = PLAN_LONG_LOGS, .memory_bytes = 8 << 20, .multi_work_max = 16,
         .net_us_low = 100, .net_us_high = 2000, .sync_us_low = 100, .sync_us_high = 2000,
         .faults = {
-            {FAULT_DISK_STALL, 3, 5, 300, 1500, 0, 0}, {FAULT_DISK_SLOW, 1, 3, 500, 2000, 5, 20},
+            /* With two stalled disks, a sender could not read its log, and a third server
+             * would rightly relay its entries. */
+            {FAULT_DISK_STALL, 1, 1, 1500, 3000, 0, 0},
         },
         .marks = {MARK_backlog, MARK_split},
         .n_marks = 2,

@@ -27,7 +27,7 @@ enum {
     ENTRY_BYTES_MAX = 32 << 10,
     /* The clients start this long after KEYSPACE CREATE. Messages to a replica that does
      * not exist yet are lost. */
-    START_MS = 3000,
+    START_MS = 1000,
 };
 
 enum request { REQUEST_ADD = 1, REQUEST_STRING, REQUEST_COUNT, REQUEST_FINAL_COUNT };

@@ -122,6 +122,9 @@ struct causal_peer {
     /* The window that the peer has announced, and the window that was last announced to
      * the peer. Each is 0 if there was no announcement. */
     uint64_t window, window_said;
+    /* Until this time, the peer counts as delivering its own entries, so that another
+     * peer need not be asked again to relay them. */
+    struct instant delivers_until;
     uint64_t aside_bytes;   /* The cost of the peer's entries that await delivery. */
     struct instant lost_at; /* When to assume that the entries in flight were lost. */
     /* Until this time the peer also gets entries written by other replicas, because the

@@ -162,13 +162,25 @@ void causal_arrived(const struct causal *c, struct vector *out)
 
 /* Records that the peer that we asked for missing entries (ASK) is relaying other
  * replicas' entries to us. The peer relays for only a few seconds per request, so this
- * function schedules the next request before that period ends. */
-static void on_help(struct causal *c)
+ * function schedules the next request before that period ends. `writer` is the server that
+ * wrote the relayed entry. */
+static void on_help(struct causal *c, struct server_id writer)
 {
     const uint64_t again = c->now.ns + c->config.resend_ns;
+    const struct causal_peer *direct = causal_peer_find(c, writer);
 
+    if (direct != NULL && c->now.ns < direct->delivers_until.ns) return;
     c->helps = true;
     if (c->ask_at.ns > again) c->ask_at.ns = again;
+}
+
+/* Handles an entry that was received before. If peer `p` wrote the entry, then the direct
+ * link works, and relaying only doubles the traffic. */
+static void on_repeat(struct causal *c, struct causal_peer *p, struct dot dot)
+{
+    c->repeated++;
+    if (p != NULL && dot.writer >> 32 == p->id.v)
+        p->delivers_until.ns = c->now.ns + c->config.resend_ns;
 }
 
 static void on_entry(struct causal *c, struct causal_peer *p,
@@ -185,11 +197,11 @@ static void on_entry(struct causal *c, struct causal_peer *p,
          * have missed the first acknowledgement. */
         vector_raise(&c->untold,
                      (struct dot){dot.writer, vector_of(&c->on_disk, dot.writer)});
-        c->repeated++;
+        on_repeat(c, p, dot);
         return;
     }
     if (find_aside(c, dot) != NULL) {
-        c->repeated++;
+        on_repeat(c, p, dot);
         return;
     }
     /* Only this process writes under the id c->writer, and has logged all of its own
@@ -202,7 +214,8 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     }
     const bool taken = take(c, e);
     if (p == NULL) return;
-    if (p == &c->peers[c->asked] && server != p->id.v) on_help(c);
+    if (p == &c->peers[c->asked] && server != p->id.v)
+        on_help(c, (struct server_id){server});
     if (taken) return;
     put_aside(c, p, e);
     /* The sender also has the entry's dependencies, and can be asked for them. */

@@ -132,6 +132,31 @@ static void a_restart_discards_only_the_entries_of_that_peer(void **state)
     rig_free(r);
 }
 
+static void relaying_ends_when_the_direct_link_works(void **state)
+{
+    struct rig *r = rig_new();
+    uint64_t relayed = 0;
+
+    (void)state;
+    r->deaf[1][3] = true;
+    for (uint32_t i = 0; i < 80; i++) {
+        if (i == 60) relayed = bytes_sent(r, 2, 3);
+        rig_write(r, 1, 10);
+        rig_turn(r, 1);
+        /* Site 3 gets each entry from site 2 first. */
+        const bool is_direct = !r->deaf[1][3];
+        const struct rig_packet late = is_direct ? r->wire[--r->n_wire] : r->wire[0];
+        rig_carry(r);
+        if (is_direct) r->wire[r->n_wire++] = late;
+        rig_pass(r, 100 * MS_NS);
+        if (i == 10) r->deaf[1][3] = false;
+    }
+    assert_true(relayed > 0);
+    assert_int_equal(bytes_sent(r, 2, 3), relayed);
+    assert_int_equal(r->sites[3].taken, 80);
+    rig_free(r);
+}
+
 static void writers_take_turns(void **state)
 {
     struct rig *r = rig_new();
@@ -193,6 +218,7 @@ int main(void)
         cmocka_unit_test(entries_beyond_an_unannounced_window_come_again),
         cmocka_unit_test(a_buffered_entry_gives_way_to_its_dependency),
         cmocka_unit_test(a_restart_discards_only_the_entries_of_that_peer),
+        cmocka_unit_test(relaying_ends_when_the_direct_link_works),
         cmocka_unit_test(writers_take_turns),
         cmocka_unit_test(an_entry_that_is_refused_is_tried_again),
         cmocka_unit_test(a_write_from_the_future_is_not_taken_and_told),

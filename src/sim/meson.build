@@ -12,6 +12,7 @@ sim_sources = files(
     'checkers/cross_shard_check.c',
     'checkers/linear.c',
     'checkers/oracle.c',
+    'checkers/paxos_members.c',
     'checkers/recycled_wal.c',
     'checkers/serial.c',
     'checkers/sites.c',

@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "sim/checkers/checks.h"
+#include "sim/checkers/paxos_members.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/workloads/client.h"
@@ -119,6 +120,7 @@ static void run_fault_phase(struct world *w)
     shard_backup_client_begin(w);
     crdt_clients_begin(w);
     collection_clients_begin(w);
+    paxos_members_check_begin(w);
     cluster_backup_client_begin(w);
     outage_probes_begin(w);
     expiry_client_begin(w);

@@ -222,6 +222,9 @@ def test_collections_answer_as_those_of_redis(three, databases, redis_port, kind
     for _ in range(2500 if names > 100 else 1200):
         k = draw.r.choice(KEYS)
         commands.append(others(draw, k) if draw.r.random() < 0.06 else kind(draw, k))
+    if mode == "paxos":  # A wrong count can turn an option into a key of another hash slot.
+        commands = [cmd for cmd in commands if cmd[:2] != ["SINTERCARD", "2"] or
+                    set(cmd[2:4]) <= set(KEYS)]
     resp = 2 + seed % 2
     with Conn(redis_port, resp, timeout=60, exact=True) as theirs, \
             three[seed % 3].conn(resp, exact=True) as ours:

@@ -251,6 +251,45 @@ static void a_second_large_slot_waits_for_the_next_iteration(void **state)
     shards_free(w);
 }
 
+/* Starts a change to the member list of `epoch`, which has the same three servers. */
+static void begin_change(struct shards *w, uint64_t epoch)
+{
+    static const struct server_id ids[] = {{1}, {2}, {3}};
+
+    for (uint32_t id = 1; id <= 3; id++)
+        shard_members(w->at[id].shard, epoch, ids, 3, ids, 3);
+}
+
+static enum paxos_outcome census(struct shards *w, uint8_t *occupied)
+{
+    struct paxos *core = w->at[1].shard->acceptor->core;
+    const uint64_t ticket = paxos_census(core, 0, PAXOS_BUCKETS - 1, occupied, w->now);
+
+    shards_run(w, 3000);
+    const enum paxos_outcome outcome = paxos_outcome(core, ticket);
+    paxos_drop(core, ticket);
+    return outcome;
+}
+
+static void a_census_counts_only_members_that_have_logged_the_epoch(void **state)
+{
+    const struct paxos_stamp promise = {.kind = PAXOS_PROMISE, .epoch = 2};
+    const uint32_t bucket = key_slot(BYTES_OF("a"));
+    struct shards *w = three();
+    uint8_t occupied[PAXOS_BUCKETS / 8];
+    (void)state;
+
+    expect(w, 2, "SET a 1", "+OK\r\n");
+    begin_change(w, 2);
+    assert_int_equal(acceptor_log.promise(w->at[1].shard, &promise), PAXOS_TOOK);
+    assert_int_equal(census(w, occupied), PAXOS_LOST);
+    assert_int_equal(acceptor_log.promise(w->at[3].shard, &promise), PAXOS_TOOK);
+    assert_int_equal(census(w, occupied), PAXOS_AGREED);
+    for (uint32_t i = 0; i < PAXOS_BUCKETS; i++)
+        assert_int_equal(occupied[i / 8] >> i % 8 & 1, i == bucket);
+    shards_free(w);
+}
+
 static void a_write_of_other_keys_is_refused_whole(void **state)
 {
     struct shards *w = three();
@@ -288,6 +327,7 @@ int main(void)
         cmocka_unit_test(a_damaged_state_is_taken_whole_or_not_at_all),
         cmocka_unit_test(a_state_without_what_is_missing_here_is_not_taken),
         cmocka_unit_test(a_second_large_slot_waits_for_the_next_iteration),
+        cmocka_unit_test(a_census_counts_only_members_that_have_logged_the_epoch),
         cmocka_unit_test(a_write_of_other_keys_is_refused_whole),
     };
 

@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the check of paxos_members.h. */
+#include "sim/checkers/paxos_members.h"
+
+#include "shard/paxos/acceptor.h"
+
+enum { LOOK_MS = 20, SLOTS_MAX = 64 };
+
+struct members_check {
+    struct world *world;
+    /* For the first hash slots in which keys were seen: the highest ballot that a
+     * majority has had. */
+    struct watched_slot {
+        uint32_t number;
+        struct ballot held;
+    } slots[SLOTS_MAX];
+    uint32_t n_slots;
+    uint64_t epoch; /* The version of the newest member list that was checked. */
+};
+
+/* Returns the machine's MODE paxos replica, or NULL. The plans have only one such shard. */
+static struct shard *acceptor_of(const struct machine *m)
+{
+    struct shard *s = NULL;
+
+    for (uint32_t at = 0; m->process != NULL && m->process->ready &&
+                          (s = server_shard(m->process->server, &at)) != NULL;)
+        if (shard_is_acceptor(s)) break;
+    return s;
+}
+
+/* Returns the replica of server `id`, or NULL if the replica cannot be inspected now. */
+static const struct paxos *member(const struct world *w, struct server_id id)
+{
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines;
+         m++) {
+        const struct shard *s = acceptor_of(m);
+        if (s != NULL && s->ready && server_self(m->process->server).v == id.v)
+            return s->acceptor->core;
+    }
+    return NULL;
+}
+
+static void watch_new_slots(struct members_check *c, struct shard *s)
+{
+    struct key_place at = {0};
+    struct bytes key;
+    struct item item;
+
+    while (c->n_slots < SLOTS_MAX && acceptor_bucket_at(at) < PAXOS_BUCKETS &&
+           store_walk(shard_store(s), at, 0, &at, &key, &item)) {
+        const uint32_t number = acceptor_bucket_at(at);
+        uint32_t i = 0;
+        while (i < c->n_slots && c->slots[i].number != number)
+            i++;
+        if (i == c->n_slots) c->slots[c->n_slots++].number = number;
+        at = acceptor_place(number + 1);
+    }
+}
+
+/* Returns how many of the `n` members are known to have (or else known to lack) `ballot`. */
+static uint32_t count(const struct paxos *const *members, uint32_t n, uint32_t slot,
+                      struct ballot ballot, bool have)
+{
+    uint32_t found = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        found += members[i] != NULL &&
+                 (ballot_compare(paxos_on_disk(members[i], slot), ballot) >= 0) == have;
+    return found;
+}
+
+static void check_slot(struct world *w, struct watched_slot *slot,
+                       const struct paxos *const *members, uint32_t n)
+{
+    if (2 * (n - count(members, n, slot->number, slot->held, false)) <= n)
+        world_fail(w, "no majority of the new members has the write to hash slot %u (M1)",
+                   slot->number);
+    for (uint32_t i = 0; i < n; i++) {
+        if (members[i] == NULL) continue;
+        const struct ballot ballot = paxos_on_disk(members[i], slot->number);
+        if (ballot_compare(ballot, slot->held) > 0 &&
+            2 * count(members, n, slot->number, ballot, true) > n)
+            slot->held = ballot;
+    }
+}
+
+static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct members_check *c = ctx;
+    struct world *w = c->world;
+    const struct paxos *members[PAXOS_MEMBERS_MAX];
+    struct server_id ids[PAXOS_MEMBERS_MAX];
+    struct shard *newest = NULL;
+
+    (void)unused;
+    (void)unused_too;
+    timeline_at(&w->time, w->time.now_ns + LOOK_MS * MS_NS, on_look, c, 0, 0);
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        struct shard *s = acceptor_of(&w->machines[i]);
+        if (s != NULL && (newest == NULL || paxos_epoch(s->acceptor->core) >
+                                                paxos_epoch(newest->acceptor->core)))
+            newest = s;
+    }
+    const uint32_t n = newest == NULL ? 0 : shard_members_now(newest, ids);
+    /* The running servers may all know only an outdated member list. */
+    if (n == 0 || paxos_epoch(newest->acceptor->core) < c->epoch) return;
+    c->epoch = paxos_epoch(newest->acceptor->core);
+    watch_new_slots(c, newest);
+    for (uint32_t i = 0; i < n; i++)
+        members[i] = member(w, ids[i]);
+    for (uint32_t i = 0; i < c->n_slots; i++)
+        check_slot(w, &c->slots[i], members, n);
+}
+
+void paxos_members_check_begin(struct world *w)
+{
+    const char *policy = w->plan->policies[0];
+
+    if (policy == NULL || strcmp(policy, "MODE paxos") != 0) return;
+    struct members_check *c = mem_zero(&w->mem, sizeof *c);
+    c->world = w;
+    on_look(c, 0, 0);
+}

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks membership changes in MODE paxos by looking at the replicas' ballots.
+ *
+ *   M1  If a majority of the members once had a ballot of a hash slot on disk, then a
+ *       majority of each later member list has that ballot or a higher one.
+ *
+ * Clients notice a violation only if a server also fails before the next write to the
+ * slot, which is too rare to find. */
+#pragma once
+
+#include "sim/world/world.h"
+
+/* Starts the periodic check, if the plan's keyspace is in MODE paxos. */
+void paxos_members_check_begin(struct world *w);

@@ -6,14 +6,14 @@
 #include "base/text.h"
 #include "route/route.h"
 #include "shard/txn/backup_hold.h"
+#include "shard/txn/reservation.h"
 
 void txn_encode(struct buf *out, const struct txn *txn)
 {
     buf_put_u32(out, txn->id.server.v);
     buf_put_u64(out, txn->id.incarnation.v);
     buf_put_u64(out, txn->id.number);
-    for (uint32_t i = 0; i < txn->n_groups; i++)
-        buf_put_u32(out, txn->groups[i].v);
+    buf_put(out, txn->groups.at, txn->groups.len);
 }
 
 bool txn_decode(struct bytes in, struct txn *out)
@@ -24,9 +24,29 @@ bool txn_decode(struct bytes in, struct txn *out)
     if (!get_u32(&at, &out->id.server.v) || !get_u64(&at, &out->id.incarnation.v) ||
         !get_u64(&at, &out->id.number))
         return false;
-    while (out->n_groups < TXN_GROUPS_MAX && get_u32(&at, &out->groups[out->n_groups].v))
-        out->n_groups++;
-    return cursor_left(&at) == 0;
+    out->groups = (struct bytes){at.at, cursor_left(&at)};
+    return out->groups.len % sizeof(uint32_t) == 0;
+}
+
+void prepare_head_encode(struct buf *out, const struct prepare_head *h)
+{
+    char wait[I64_TEXT_MAX];
+    uint8_t asked[2 * sizeof(uint64_t)];
+    struct buf txn = buf_new(out->mem);
+
+    txn_encode(&txn, &h->txn);
+    store_u64le(asked, h->asked);
+    store_u64le(asked + sizeof(uint64_t), (uint64_t)h->time_ms);
+    const struct bytes head[TXN_HEAD_ARGS] = {
+        buf_bytes(&txn),
+        {(const uint8_t *)wait, format_i64(wait, (int64_t)h->wait_ms)},
+        {asked, sizeof asked},
+        h->expects,
+        h->origins,
+        h->reservation,
+    };
+    forward_put_command(out, head, TXN_HEAD_ARGS - (h->reservation.len == 0));
+    buf_free(&txn);
 }
 
 /* Removes the first command from `f` and stores its arguments in `args`. Returns false
@@ -39,6 +59,27 @@ static bool take_head(struct forward *f, struct bytes *args, uint32_t n)
     return true;
 }
 
+/* Removes the header from a PREPARE. A missing sixth argument is returned as empty. */
+static bool take_prepare_head(struct forward *f, struct bytes head[TXN_HEAD_ARGS])
+{
+    head[5] = BYTES_OF("");
+    if (!take_head(f, head, TXN_HEAD_ARGS - 1) && !take_head(f, head, TXN_HEAD_ARGS))
+        return false;
+    return head[2].len == 2 * sizeof(uint64_t) && head[5].len % sizeof(uint64_t) == 0;
+}
+
+/* Decodes the sixth argument of a PREPARE into `out` and returns `out`, or returns NULL if
+ * the argument is empty. */
+static const struct reservation_request *reservation_decode(
+    struct bytes in, struct txn_id id, struct reservation_request *out)
+{
+    struct cursor at = cursor_of(in);
+
+    if (!get_u64(&at, &id.number)) return NULL;
+    *out = (struct reservation_request){id, {at.at, cursor_left(&at)}};
+    return out;
+}
+
 enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
                                struct request *r, struct forward f,
                                struct shard_position position, struct pending_reply *a,
@@ -46,12 +87,13 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
 {
     struct bytes head[TXN_HEAD_ARGS];
     struct txn txn;
+    struct reservation_request reservation;
     struct decoded d;
     int64_t wait_ms;
     enum txn_vote vote = TXN_YES;
 
-    if (!take_head(&f, head, TXN_HEAD_ARGS) || !txn_decode(head[0], &txn) ||
-        !parse_i64(head[1], &wait_ms) || head[2].len != 2 * sizeof(uint64_t))
+    if (!take_prepare_head(&f, head) || !txn_decode(head[0], &txn) ||
+        !parse_i64(head[1], &wait_ms))
         return SHARD_NOT_LEADER;
     /* The transaction's coordinator sets how long this PREPARE may wait for keys that
      * other transactions have locked. */
@@ -66,6 +108,7 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
         q.asked = load_u64le(head[2].at);
         q.expects = head[3];
         q.origins = head[4];
+        q.reservation = reservation_decode(head[5], txn.id, &reservation);
         const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
         if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
         /* The shard stores the prepared changes until the transaction ends, so they must
@@ -84,6 +127,8 @@ enum shard_refusal run_prepare(struct server *s, struct group_state *gs,
             a->bytes.len = 0;
     }
     decoded_free(s, &d);
+    /* The periodic check ends a reservation whose coordinator has failed. */
+    if (vote == TXN_RESERVED) group_state_watch(s, gs);
     if (refusal != SHARD_CLAIMED) return refusal;
     if (wait_ms > 0 && !shard_holds(gs->shard)) return refusal;
     buf_put_u8(&a->bytes, TXN_CLAIMED);

@@ -13,6 +13,9 @@
  *                   (shard_request.origins)
  *              Watched keys and commands follow, as for EXEC. The reply is a vote,
  *              followed by the replies of the commands.
+ *
+ *              From feature level 4, a sixth argument may name a reservation: its u64
+ *              number, and the claims to reserve, if any (struct reservation_request).
  *     LOOK     Reads keys without locking them. Carries the keys, encoded as watched
  *              keys, and the commands that read them. The reply is TXN_YES, u64 minimum
  *              ns since any of the keys changed, u64 log index of each key's last
@@ -33,11 +36,21 @@
 /* Size of the fixed start of the reply to LOOK, a transaction's read without locks: a u8
  * vote and a u64 time. The log index of each key follows. */
 enum { TXN_LOOK_HEAD = 1 + 8 };
-enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 5 };
+enum { TXN_ID_BYTES = 4 + 8 + 8, TXN_ASK_BYTES = TXN_ID_BYTES + 1, TXN_HEAD_ARGS = 6 };
 
+struct prepare_head { /* The header of a PREPARE, as described above. */
+    struct txn txn;
+    uint64_t wait_ms, asked;
+    int64_t time_ms;
+    struct bytes expects, origins;
+    struct bytes reservation; /* The sixth argument, which is left out if empty. */
+};
+
+/* Appends the header of a PREPARE to a request's body, as one command. */
+void prepare_head_encode(struct buf *out, const struct prepare_head *h);
 /* Appends the transaction's id and the ids of its participating Raft groups to `out`. */
 void txn_encode(struct buf *out, const struct txn *txn);
-/* Decodes the output of txn_encode(). Returns false if `in` is malformed. */
+/* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is malformed. */
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
 /* Evaluates PREPARE, the first phase of two-phase commit. Each run_ function in this file

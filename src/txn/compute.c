@@ -3,12 +3,11 @@
  * several shards. */
 #include "txn/compute.h"
 
+#include "base/text.h"
+#include "data/rdb/txdump.h"
+#include "data/rdb/undump.h"
 #include "store/workbench.h"
 #include "txn/move.h"
-
-enum { ELEMENTS_MAX = 100000 };
-#define DUMP_ARGS(key)                                                                   \
-    PLAN_ARGS(BYTES_OF("TXDUMP"), key, BYTES_OF(MOVE_BYTES_MAX), BYTES_OF("100000"))
 
 /* Returns whether the command's destination is also a source and keeps its TTL. */
 static bool merges(const struct command *c)
@@ -22,59 +21,196 @@ bool compute_is(const struct command *c)
     return (c->flags & (CF_KEY_RO | CF_KEY_OW)) != 0 && !command_is_script(c);
 }
 
-static uint32_t next_key(const struct plan_call *call, uint32_t after)
+/* ---- fetching the sources ---- */
+
+struct sources { /* The keys that a command reads, in the order of its arguments. */
+    struct mem *mem;
+    uint32_t n, cap;
+    struct source {
+        struct bytes key;
+        int64_t size_class; /* From TXSIZE. */
+        struct bytes dump;  /* The reply that holds the fetched value. */
+    } * at;
+};
+
+static struct sources sources_of(const struct plan *p, const struct plan_call *call)
 {
-    return command_next_key(call->command, after, call->args, call->n_args);
+    const struct command *c = call->command;
+    const bool stores = (c->flags & CF_WRITE) != 0 && !merges(c);
+    const uint32_t to = stores ? txresult_destination(c, call->args, call->n_args) : 0;
+    struct sources s = {p->server->mem, .cap = call->n_args};
+
+    s.at = mem_zero(s.mem, s.cap * sizeof *s.at);
+    for (uint32_t at = 0; (at = command_next_key(c, at, call->args, call->n_args)) != 0;)
+        if (at != to) s.at[s.n++].key = call->args[at];
+    return s;
 }
 
-/* Returns the argument index of the destination key. That is the first key, or the second
- * if the first is only read, as in SORT. */
-static uint32_t destination_of(const struct plan_call *call)
+static void sources_free(const struct sources *s)
 {
-    const uint32_t first = next_key(call, 0);
-
-    return (call->command->flags & CF_KEY_RO) != 0 ? next_key(call, first) : first;
+    mem_free(s->mem, s->at, s->cap * sizeof *s->at);
 }
 
-/* Restores one TXDUMP reply as `key` in the temporary store `w`. On failure, writes the
- * error to `out` and returns false. */
-static bool copy_in(struct workbench *w, struct bytes key, struct bytes dump,
-                    uint64_t *bytes, struct reply *out)
+enum base { BASE_NONE = 0, BASE_SMALLEST, BASE_FIRST };
+
+/* Returns which source contains all members of the command's result. */
+static enum base base_of(const struct command *c)
+{
+    switch ((int)c->id) {
+    case COMMAND_SINTER:
+    case COMMAND_SINTERCARD:
+    case COMMAND_SINTERSTORE:
+    case COMMAND_ZINTER:
+    case COMMAND_ZINTERCARD:
+    case COMMAND_ZINTERSTORE: return BASE_SMALLEST;
+    case COMMAND_SDIFF:
+    case COMMAND_SDIFFSTORE:
+    case COMMAND_ZDIFF:
+    case COMMAND_ZDIFFSTORE: return BASE_FIRST;
+    }
+    return BASE_NONE;
+}
+
+/* Fetches the size class of each source, and returns the index of the base. Sets `filters`
+ * if some source is larger than the base. */
+static uint32_t choose_base(struct plan *p, struct sources *s, enum base how,
+                            bool *filters)
+{
+    uint32_t base = 0;
+
+    p->selects = true;
+    for (uint32_t i = 0; i < s->n; i++) {
+        struct source *one = &s->at[i];
+        const struct bytes reply = plan_ask(p, ":0\r\n",
+                                            PLAN_ARGS(BYTES_OF("TXSIZE"), one->key));
+        if (!reply_read_int(reply, &one->size_class)) one->size_class = 0;
+        if (how == BASE_SMALLEST && one->size_class < s->at[base].size_class) base = i;
+    }
+    for (uint32_t i = 0; i < s->n; i++)
+        *filters |= s->at[i].size_class > s->at[base].size_class;
+    return base;
+}
+
+/* Fetches those members of `one` that are also in the payload `members`. */
+static void fetch_part(struct plan *p, struct source *one, struct bytes members,
+                       bool asks)
+{
+    if (asks)
+        one->dump = plan_ask(p, "", PLAN_ARGS(BYTES_OF("TXFILTER"), one->key, members));
+    else
+        plan_put(p, PLAN_ARGS(BYTES_OF("TXFILTER"), one->key, members));
+}
+
+/* Fetches a source whose size class is known or guessed. The limit keeps a wrong guess
+ * from moving a large value. A value of the wrong type need not move at all. */
+static void fetch_whole(struct plan *p, struct source *one, bool asks)
+{
+    if (one->size_class == TXSIZE_OTHER)
+        fetch_part(p, one, BYTES_OF(""), asks);
+    else
+        one->dump = plan_dump(
+            p, one->key, one->size_class == 0 ? TXSIZE_SMALL : p->limits->combined, asks);
+}
+
+/* Adds one command per source that fetches it. If `asks`, the plan depends on the replies,
+ * which are stored in `s`. The command for the base comes first, and the others follow in
+ * order. Returns the index of the base. */
+static uint32_t fetch(struct plan *p, const struct command *c, struct sources *s,
+                      bool asks)
+{
+    struct bytes members = BYTES_OF("");
+    bool filters = false;
+
+    if (!p->level_4 || base_of(c) == BASE_NONE) {
+        for (uint32_t i = 0; i < s->n; i++)
+            s->at[i].dump = plan_dump(p, s->at[i].key, p->limits->combined, asks);
+        return 0;
+    }
+    const uint32_t base = choose_base(p, s, base_of(c), &filters);
+    fetch_whole(p, &s->at[base], asks || filters);
+    if (filters && s->at[base].dump.len == 0) return base;
+    struct cursor in = cursor_of(s->at[base].dump);
+    if (!reply_read_bulk(&in, &members)) members = BYTES_OF("");
+    for (uint32_t i = 0; i < s->n; i++) {
+        if (s->at[i].size_class > s->at[base].size_class)
+            fetch_part(p, &s->at[i], members, asks);
+        else if (i != base)
+            fetch_whole(p, &s->at[i], asks);
+    }
+    return base;
+}
+
+/* ---- running the command on the copies ---- */
+
+/* Returns the number of elements in the payload of a list, set or sorted set, or 0. */
+static uint64_t elements_in(struct bytes payload)
+{
+    struct cursor in = cursor_of(payload);
+    uint64_t n;
+    uint8_t kind;
+
+    if (!get_u8(&in, &kind)) return 0;
+    if (kind != KIND_LIST && kind != KIND_SET && kind != KIND_ZSET) return 0;
+    return undump_count(&in, &n) ? n : 0;
+}
+
+/* Returns whether the sources were fetched, and together are within the limits. If not,
+ * writes the error to `out`. */
+static bool may_copy(const struct plan *p, const struct sources *s, struct reply *out)
+{
+    /* Estimated memory per element of the temporary store, besides the element's bytes. */
+    enum { ELEMENT_BYTES = 32 };
+    uint64_t bytes = 0, elements = 0;
+    enum error_code o = ERROR_NONE;
+
+    for (uint32_t i = 0; i < s->n; i++) {
+        struct cursor in = cursor_of(s->at[i].dump);
+        struct bytes value;
+        if (plan_tells_error(out, s->at[i].dump)) return false;
+        if (!reply_read_bulk(&in, &value)) continue;
+        bytes += value.len;
+        elements += elements_in(value);
+    }
+    const uint64_t memory = 2 * bytes + elements * ELEMENT_BYTES;
+    if (bytes > p->limits->bytes || elements > p->limits->combined)
+        o = p->limits->moves_much;
+    else if (memory > TXN_LEVEL_3_BYTES && !mem_room(s->mem, memory))
+        o = ERROR_FULL_MEMORY;
+    if (o != ERROR_NONE) reply_error(out, error_row(o)->text);
+    return o == ERROR_NONE;
+}
+
+/* Restores a source in the temporary store `w`. On failure, writes the error to `out` and
+ * returns false. */
+static bool copy_in(struct workbench *w, const struct source *one, struct reply *out)
 {
     const size_t start = out->out->len;
-    struct cursor in = cursor_of(dump);
+    struct cursor in = cursor_of(one->dump);
     struct bytes value;
 
-    if (plan_tells_error(out, dump)) return false;
     if (!reply_read_bulk(&in, &value)) return true;
-    *bytes += value.len;
-    if (*bytes <= TXN_BYTES_MAX) {
-        workbench_run(w, command_row(COMMAND_RESTORE),
-                      PLAN_ARGS(BYTES_OF("RESTORE"), key, BYTES_OF("0"), value,
-                                BYTES_OF("REPLACE")),
-                      out);
-        if (out->out->at[start] == '-') return false;
-        out->out->len = start;
-        if (workbench_effects(w) <= ELEMENTS_MAX) return true;
-    }
-    reply_error(out, error_row(ERROR_TXN_LARGE)->text);
-    return false;
+    workbench_run(w, command_row(COMMAND_RESTORE),
+                  PLAN_ARGS(BYTES_OF("RESTORE"), one->key, BYTES_OF("0"), value,
+                            BYTES_OF("REPLACE")),
+                  out);
+    if (out->out->at[start] == '-') return false;
+    out->out->len = start;
+    return true;
 }
 
 /* Runs the command in a new temporary store (workbench) and returns that store, which the
- * caller must free. `dumps` has one TXDUMP reply per key; an empty one leaves the key
- * absent. */
+ * caller must free. */
 static struct workbench *run_on_copies(const struct plan *p, const struct plan_call *call,
-                                       const struct bytes *dumps, struct reply *out)
+                                       const struct sources *s, struct reply *out)
 {
     /* The leaders that sent the source values have already left out expired data. Give
      * the temporary store the earliest possible current time (1 ms), so that no further
      * hash field expires here. */
     struct workbench *w = workbench_new(p->server->mem, (struct wall){1});
-    uint64_t bytes = 0;
 
-    for (uint32_t at = 0; (at = next_key(call, at)) != 0; dumps++)
-        if (!copy_in(w, call->args[at], *dumps, &bytes, out)) return w;
+    if (!may_copy(p, s, out)) return w;
+    for (uint32_t i = 0; i < s->n; i++)
+        if (!copy_in(w, &s->at[i], out)) return w;
     workbench_run(w, call->command, call->args, call->n_args, out);
     return w;
 }
@@ -83,58 +219,117 @@ static struct workbench *run_on_copies(const struct plan *p, const struct plan_c
 
 void compute_plan_read(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    (void)told;
-    for (uint32_t at = 0; (at = next_key(call, at)) != 0;)
-        plan_put(p, DUMP_ARGS(call->args[at]));
+    struct sources s = sources_of(p, call);
+
+    buf_put_u32(told->out, fetch(p, call->command, &s, false));
+    sources_free(&s);
 }
 
-void compute_reply(const struct plan *p, const struct plan_call *call,
-                   const struct bytes *dumps, struct reply *out)
+void compute_reply(const struct plan *p, const struct plan_call *call, struct bytes note,
+                   const struct bytes *replies, uint32_t n, struct reply *out)
 {
-    workbench_free(run_on_copies(p, call, dumps, out));
+    const struct sources s = sources_of(p, call);
+    const uint32_t base = load_u32le(note.at);
+
+    check(n >= s.n);
+    const struct bytes *dumps = replies + (n - s.n);
+    for (uint32_t i = 0; i < s.n; i++)
+        s.at[i].dump = dumps[i == base ? 0 : i + (i < base)];
+    workbench_free(run_on_copies(p, call, &s, out));
+    sources_free(&s);
 }
 
 /* ---- commands that store their result ---- */
 
-static void copy_out(struct plan *p, struct workbench *w, struct bytes key,
-                     struct bytes until)
+/* Writes the value in a DUMP reply to `key`, or deletes the key if the reply is null.
+ * Returns the value. */
+static struct bytes put_result(struct plan *p, struct bytes key, struct bytes dump,
+                               struct bytes until)
 {
-    struct buf dump = buf_new(p->server->mem);
+    struct cursor in = cursor_of(dump);
     struct bytes value;
 
-    workbench_run(w, command_row(COMMAND_DUMP), PLAN_ARGS(BYTES_OF("DUMP"), key),
-                  &(struct reply){&dump, 2});
-    struct cursor in = cursor_of(buf_bytes(&dump));
-    if (dump.at[0] == '-')
-        p->failure = ERROR_FULL_MEMORY;
-    else if (reply_read_bulk(&in, &value))
-        move_put(p, key, value, until);
-    else
+    if (!reply_read_bulk(&in, &value)) {
         plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
+        return BYTES_OF("");
+    }
+    if (value.len > p->limits->bytes || elements_in(value) > p->limits->moved)
+        p->failure = p->limits->writes_much;
+    move_put(p, key, value, until);
+    return value;
+}
+
+static void store_from_copies(struct plan *p, const struct plan_call *call,
+                              struct sources *s, struct bytes to, struct reply *told)
+{
+    struct buf dump = buf_new(p->server->mem);
+    struct bytes until = BYTES_OF(":-1\r\n");
+
+    (void)fetch(p, call->command, s, true);
+    if (merges(call->command))
+        until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
+    if (p->unknown || p->failure != ERROR_NONE) return;
+    struct workbench *w = run_on_copies(p, call, s, told);
+    if (told->out->at[0] != '-')
+        workbench_run(w, command_row(COMMAND_DUMP), PLAN_ARGS(BYTES_OF("DUMP"), to),
+                      &(struct reply){&dump, 2});
+    workbench_free(w);
+    if (dump.len > 0 && dump.at[0] == '-')
+        p->failure = ERROR_FULL_MEMORY;
+    else if (dump.len > 0)
+        (void)put_result(p, to, buf_bytes(&dump), until);
     buf_free(&dump);
+}
+
+static bool are_in_one_shard(const struct plan *p, const struct sources *s)
+{
+    const struct meta *m = &p->server->meta;
+
+    for (uint32_t i = 1; i < s->n; i++)
+        if (meta_route(m, p->database, s->at[i].key) !=
+            meta_route(m, p->database, s->at[0].key))
+            return false;
+    return true;
+}
+
+/* Lets the shard of the sources compute the result. */
+static void store_from_shard(struct plan *p, const struct plan_call *call,
+                             const struct sources *s, struct bytes to, struct reply *told)
+{
+    const uint32_t n = 2 + s->n + call->n_args;
+    struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
+    char count[I64_TEXT_MAX];
+
+    p->selects = true;
+    args[0] = BYTES_OF("TXRESULT");
+    args[1] = (struct bytes){(const uint8_t *)count, format_i64(count, s->n)};
+    for (uint32_t i = 0; i < s->n; i++)
+        args[2 + i] = s->at[i].key;
+    memcpy(args + 2 + s->n, call->args, call->n_args * sizeof *args);
+    const struct bytes dump = plan_ask(p, "", args, n);
+    mem_free(s->mem, args, n * sizeof *args);
+    if (dump.len == 0 || plan_tells_error(told, dump)) return;
+    reply_int(told, (int64_t)elements_in(put_result(p, to, dump, BYTES_OF(":-1\r\n"))));
 }
 
 void compute_plan_store(struct plan *p, const struct plan_call *call, struct reply *told)
 {
-    const uint32_t to = destination_of(call);
-    struct bytes *dumps = mem_zero(p->server->mem, call->n_args * sizeof *dumps);
-    struct bytes until = BYTES_OF(":-1\r\n");
+    const struct command *c = call->command;
+    const struct bytes to = call->args[txresult_destination(c, call->args, call->n_args)];
+    struct sources s = sources_of(p, call);
 
-    for (uint32_t at = 0, i = 0; (at = next_key(call, at)) != 0; i++)
-        dumps[i] = at == to && !merges(call->command)
-                       ? BYTES_OF("")
-                       : plan_ask(p, "", DUMP_ARGS(call->args[at]));
-    if (merges(call->command))
-        until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), call->args[to]));
-    if (!p->unknown) {
-        struct workbench *w = run_on_copies(p, call, dumps, told);
-        if (told->out->at[0] != '-') copy_out(p, w, call->args[to], until);
-        /* The values are too large to combine across shards. Fail the whole transaction,
-         * not just this command: Redis would have stored the result, and later commands
-         * of the EXEC may rely on that. */
-        if (error_is_reply(ERROR_TXN_LARGE, buf_bytes(told->out)))
-            p->failure = ERROR_TXN_LARGE;
-        workbench_free(w);
-    }
-    mem_free(p->server->mem, dumps, call->n_args * sizeof *dumps);
+    plan_claim(p, to, true);
+    if (p->level_4 && txresult_runs(c) && are_in_one_shard(p, &s) &&
+        2 + s.n + call->n_args <= FORWARD_ARGS_MAX)
+        store_from_shard(p, call, &s, to, told);
+    else
+        store_from_copies(p, call, &s, to, told);
+    sources_free(&s);
+    /* If the values are too large to combine across shards, fail the whole transaction,
+     * not just this command: Redis would have stored the result, and later commands of
+     * the EXEC may rely on that. */
+    if (error_is_reply(p->limits->moves_much, buf_bytes(told->out)))
+        p->failure = p->limits->moves_much;
+    if (error_is_reply(ERROR_FULL_MEMORY, buf_bytes(told->out)))
+        p->failure = ERROR_FULL_MEMORY;
 }

@@ -1,12 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Plans commands that compute one result from whole values in several shards, such as
- * SINTER, ZUNIONSTORE, BITOP and PFCOUNT. The coordinator fetches the values with TXDUMP
+/* Plans commands that compute one result from values in several shards, such as SINTER,
+ * ZUNIONSTORE, BITOP and PFCOUNT. The coordinator fetches the sources (data/rdb/txdump.h)
  * and runs the ordinary command on those copies (store/workbench.h). A result that must
  * be stored is written with RESTORE, and the plan then depends on the fetched values
  * (plan.h).
  *
- * The sources may total at most TXN_BYTES_MAX and 100,000 elements, because they are
- * copied within one event loop iteration. */
+ * From feature level 4, only the data that the result needs is fetched:
+ *
+ * - If all sources of a STORE command are in one shard, that shard computes the result.
+ * - Each member of an intersection is in the smallest source, and each member of a
+ *   difference is in the first. That source is the "base". The plan fetches the sizes of
+ *   the sources, then the base, and then only the base's members from larger sources. The
+ *   first attempt guesses that all sources are small, and fetches them all.
+ *
+ * The fetched data may total at most plan.limits. */
 #pragma once
 
 #include "txn/plan.h"
@@ -16,9 +23,10 @@
 bool compute_is(const struct command *command);
 /* Adds to the plan a command that stores its result, such as SINTERSTORE. */
 plan_fn compute_plan_store;
-/* Adds to the plan a read-only command such as SINTER, as one TXDUMP per key. This
- * function writes no reply; compute_reply() does that. */
+/* Adds to the plan a read-only command such as SINTER. Instead of a reply, the function
+ * writes a note for compute_reply() to `told`. */
 plan_fn compute_plan_read;
-/* Runs a read-only command on the TXDUMP replies and writes its reply. */
-void compute_reply(const struct plan *p, const struct plan_call *call,
-                   const struct bytes *dumps, struct reply *out);
+/* Runs a read-only command on the fetched values and writes its reply. `replies` are the
+ * `n` replies to the commands that compute_plan_read() has added. */
+void compute_reply(const struct plan *p, const struct plan_call *call, struct bytes note,
+                   const struct bytes *replies, uint32_t n, struct reply *out);

@@ -7,16 +7,26 @@
  *                    has no record, because that shard will never prepare.
  *    DONE here       Remove the record once no shard is PREPARED any more.
  *
+ * If the transaction has a hub (shard/txn/txn.h), the other shards ask only the hub, and
+ * keep waiting while the hub is PREPARED.
+ *
  * Each shard does this for itself, and only after its own record is committed. A deposed
  * leader may have a record that will never commit, and must not make other shards commit
- * theirs. Each sweep sends at most one request per shard. */
+ * theirs. Each sweep sends at most one request per shard.
+ *
+ * The sweep also ends the reservations of failed coordinators. */
+#include <stdlib.h>
+
 #include "route/request_wait.h"
 #include "route/route.h"
+#include "shard/txn/reservation.h"
 #include "txn/transact.h"
 
 enum {
     /* Maximum number of transactions in one status request to another shard. */
     ASKS_MAX = 4096,
+    /* A sweep takes no further transaction once it has this many questions. */
+    QUESTIONS_MAX = 1 << 16,
     /* Delay before asking the other shards again for the state of the same
      * transaction. */
     AGAIN_MS = 500,
@@ -46,28 +56,41 @@ static bool is_orphan(const struct server *s, const struct txn_id *id)
            p->incarnation.v != id->incarnation.v;
 }
 
-static bool is_due(const struct server *s, const struct txn_open *o)
+/* Returns whether the coordinator of `id`, whose last request arrived at `since`, is
+ * unlikely to send another. `ctx` is the server. */
+static bool is_abandoned(const void *ctx, const struct txn_id *id, struct instant since)
 {
+    const struct server *s = ctx;
     const uint64_t late_ns = s->config.limits.request_timeout_ns + LATE_MS * MS_NS;
 
+    return s->now.ns >= since.ns + late_ns || is_orphan(s, id);
+}
+
+static bool is_due(const struct server *s, const struct txn_open *o)
+{
     if (o->asked.ns != 0 && s->now.ns < o->asked.ns + AGAIN_MS * MS_NS) return false;
     if (o->state == TXN_DONE) return s->now.ns >= o->since.ns + FORGET_MS * MS_NS;
-    return o->left || s->now.ns >= o->since.ns + late_ns || is_orphan(s, &o->txn.id);
+    return o->left || is_abandoned(s, &o->txn.id, o->since);
 }
 
-static uint64_t bit_of(const struct txn *txn, struct group_id group)
+/* Returns the index of `group` in the record's list of shards, or the length of that list
+ * if the group is not listed. */
+static uint32_t index_of(const struct txn *txn, struct group_id group)
 {
-    uint32_t i = 0;
+    uint32_t from = 0, to = txn_n_groups(txn);
 
-    while (i < txn->n_groups && txn->groups[i].v != group.v)
-        i++;
-    return i < txn->n_groups ? UINT64_C(1) << i : 0;
+    while (to - from > TXN_LEVEL_3_GROUPS) {
+        const uint32_t middle = from + (to - from) / 2;
+        *(txn_group(txn, middle).v <= group.v ? &from : &to) = middle;
+    }
+    while (from < to && txn_group(txn, from).v != group.v)
+        from++;
+    return from < to ? from : txn_n_groups(txn);
 }
 
-static uint64_t all_bits(const struct txn *txn)
+static bool has_heard_all(const struct txn_open *o)
 {
-    return txn->n_groups == TXN_GROUPS_MAX ? UINT64_MAX
-                                           : (UINT64_C(1) << txn->n_groups) - 1;
+    return o->n_heard == txn_n_groups(&o->txn);
 }
 
 /* ---- handling replies ---- */
@@ -95,9 +118,15 @@ static void heard(struct server *s, struct group_state *gs, const struct txn_id 
         txn_settle(s, from, id, TXN_COMMITS);
         return;
     }
-    o->heard |= bit_of(&o->txn, from);
-    if (o->state == TXN_PREPARED && o->heard == all_bits(&o->txn))
-        settle_here(s, gs, id, TXN_COMMITS);
+    const uint32_t n = txn_n_groups(&o->txn), i = index_of(&o->txn, from);
+    /* A hub that is PREPARED says nothing about the remaining shards (C4 in txn.h). */
+    const bool waits_for_hub = o->state == TXN_PREPARED &&
+                               index_of(&o->txn, gs->group) == n &&
+                               s->config.mutant != MUTANT_txn_trusts_hub;
+    if (i == n || waits_for_hub) return;
+    o->n_heard += !o->heard[i];
+    o->heard[i] = true;
+    if (o->state == TXN_PREPARED && has_heard_all(o)) settle_here(s, gs, id, TXN_COMMITS);
 }
 
 static void forget(struct server *s, struct group_state *gs)
@@ -108,7 +137,7 @@ static void forget(struct server *s, struct group_state *gs)
     uint32_t n = 0;
 
     while (n < ASKS_MAX && (o = shard_open_next(gs->shard, &at)) != NULL)
-        if (o->state == TXN_DONE && o->heard == all_bits(&o->txn)) ids[n++] = o->txn.id;
+        if (o->state == TXN_DONE && has_heard_all(o)) ids[n++] = o->txn.id;
     if (n > 0 && shard_forget(gs->shard, ids, n) == SHARD_TAKEN) group_state_touch(s, gs);
     mem_free(s->mem, ids, ASKS_MAX * sizeof *ids);
 }
@@ -138,23 +167,25 @@ static void asks_done(struct server *s, struct request *r,
 
 /* ---- sending requests ---- */
 
-static void ask(struct server *s, struct group_state *gs, struct group_id to,
-                const struct txn_id *ids, uint32_t n)
+struct question { /* A shard that has not reported its state of a transaction. */
+    struct group_id to;
+    uint32_t txn; /* Index into the sweep's array of transaction ids. */
+};
+
+static void ask(struct server *s, struct group_state *gs, struct asks *asks)
 {
-    struct asks *asks = mem_alloc(s->mem, sizeof *asks + n * sizeof *asks->ids);
+    const uint32_t n = asks->n;
     struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
     struct buf text = buf_new(s->mem);
-    struct request *r = request_new(s, FORWARD_TELL, to, 2);
+    struct request *r = request_new(s, FORWARD_TELL, asks->to, 2);
     const struct forward f = {.kind = FORWARD_TELL, .resp = 2, .n_commands = 1};
 
-    *asks = (struct asks){.from = gs->group, .to = to, .n = n};
     buf_reserve(&text, (size_t)n * TXN_ASK_BYTES);
     for (uint32_t i = 0; i < n; i++) {
-        struct txn_open *o = shard_open(gs->shard, &ids[i]);
+        struct txn_open *o = shard_open(gs->shard, &asks->ids[i]);
         args[i] = (struct bytes){text.at + text.len, TXN_ASK_BYTES};
-        txn_encode(&text, &(struct txn){.id = ids[i]});
+        txn_encode(&text, &(struct txn){.id = asks->ids[i]});
         buf_put_u8(&text, o->state == TXN_PREPARED);
-        asks->ids[i] = ids[i];
         o->asked = s->now;
     }
     forward_encode(&r->body, &f);
@@ -176,36 +207,55 @@ static bool is_gone(const struct server *s, struct group_id group)
     return group.v < s->meta.cluster.next_group && meta_shard(&s->meta, group) == NULL;
 }
 
-static bool is_missing(const struct txn_open *o, struct group_id group)
+static int by_shard(const void *a, const void *b)
 {
-    return (bit_of(&o->txn, group) & ~o->heard) != 0;
+    const struct question *x = a, *y = b;
+
+    if (x->to.v != y->to.v) return x->to.v < y->to.v ? -1 : 1;
+    return (x->txn > y->txn) - (x->txn < y->txn);
 }
 
-/* Moves to the front of `ids` the transactions in which the shard `group` takes part but
- * has not yet reported its state. Returns their number. */
-static uint32_t pick(const struct group_state *gs, struct group_id group,
-                     struct txn_id *ids, uint32_t n)
+/* Sends one status request for `n` questions to the same shard. Leaves out transactions
+ * that an immediate reply to an earlier request has finished. */
+static void ask_shard(struct server *s, struct group_state *gs, const struct txn_id *ids,
+                      const struct question *questions, size_t n)
 {
-    uint32_t picked = 0;
+    uint32_t open = 0;
 
-    for (uint32_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < n; i++)
+        open += shard_open(gs->shard, &ids[questions[i].txn]) != NULL;
+    if (open == 0 || meta_shard(&s->meta, questions->to) == NULL) return;
+    struct asks *asks = mem_alloc(s->mem, sizeof *asks + open * sizeof *asks->ids);
+    *asks = (struct asks){.from = gs->group, .to = questions->to};
+    for (size_t i = 0; i < n; i++)
+        if (shard_open(gs->shard, &ids[questions[i].txn]) != NULL)
+            asks->ids[asks->n++] = ids[questions[i].txn];
+    ask(s, gs, asks);
+}
+
+static void ask_about(struct server *s, struct group_state *gs, const struct txn_id *ids,
+                      uint32_t n_ids)
+{
+    struct buf all = buf_new(s->mem);
+    size_t n = 0;
+
+    for (uint32_t i = 0; i < n_ids && n < QUESTIONS_MAX; i++) {
         const struct txn_open *o = shard_open(gs->shard, &ids[i]);
-        if (o == NULL || !is_missing(o, group)) continue;
-        const struct txn_id id = ids[i];
-        ids[i] = ids[picked];
-        ids[picked++] = id;
+        for (uint32_t k = 0; o != NULL && k < txn_n_groups(&o->txn); k++) {
+            const struct question question = {txn_group(&o->txn, k), i};
+            if (o->heard[k]) continue;
+            buf_put(&all, &question, sizeof question);
+            n++;
+        }
     }
-    return picked;
-}
-
-static void ask_about(struct server *s, struct group_state *gs, struct txn_id *ids,
-                      uint32_t n)
-{
-    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
-        const struct group_id group = s->meta.shards[i]->group;
-        const uint32_t picked = pick(gs, group, ids, n);
-        if (picked > 0) ask(s, gs, group, ids, picked);
+    struct question *questions = (void *)all.at;
+    if (n > 0) qsort(questions, n, sizeof *questions, by_shard);
+    for (size_t from = 0, to = 0; from < n; from = to) {
+        while (to < n && questions[to].to.v == questions[from].to.v)
+            to++;
+        ask_shard(s, gs, ids, questions + from, to - from);
     }
+    buf_free(&all);
 }
 
 /* Records the states of a transaction that are known without asking: its state in this
@@ -213,13 +263,17 @@ static void ask_about(struct server *s, struct group_state *gs, struct txn_id *i
 static void hear_known(struct server *s, struct group_state *gs, const struct txn_id *id)
 {
     const struct txn_open *o = shard_open(gs->shard, id);
-    const struct txn txn = o->txn;
 
     /* Count this shard's own state like a report from another shard. If no other shard
      * takes part, that already decides the outcome. */
     heard(s, gs, id, gs->group, o->state);
-    for (uint32_t i = 0; i < txn.n_groups; i++)
-        if (is_gone(s, txn.groups[i])) heard(s, gs, id, txn.groups[i], TXN_NOTHING);
+    o = shard_open(gs->shard, id);
+    for (uint32_t i = 0; o != NULL && i < txn_n_groups(&o->txn); i++) {
+        const struct group_id group = txn_group(&o->txn, i);
+        if (!is_gone(s, group)) continue;
+        heard(s, gs, id, group, TXN_NOTHING);
+        o = shard_open(gs->shard, id);
+    }
 }
 
 void doubt_sweep(struct server *s, struct group_state *gs)
@@ -228,7 +282,12 @@ void doubt_sweep(struct server *s, struct group_state *gs)
     uint64_t at = 0;
     const struct txn_open *o;
 
-    if (!group_state_leads(gs) || shard_n_open(gs->shard, &prepared) == 0) return;
+    if (!group_state_leads(gs)) return;
+    if (shard_end_reservations(gs->shard, is_abandoned, s)) {
+        group_state_touch(s, gs);
+        group_state_watch(s, gs);
+    }
+    if (shard_n_open(gs->shard, &prepared) == 0) return;
     const struct log_index committed = shard_status(gs->shard).commit;
     struct txn_id *ids = mem_alloc(s->mem, ASKS_MAX * sizeof *ids);
     while (n < ASKS_MAX && (o = shard_open_next(gs->shard, &at)) != NULL)
@@ -255,9 +314,9 @@ static void note_group(struct doubts *d, struct group_id group)
 static void note_late(struct doubts *d, const struct txn_open *o, struct group_id own)
 {
     d->late++;
-    for (uint32_t i = 0; i < o->txn.n_groups; i++)
-        if (o->txn.groups[i].v != own.v && (o->heard >> i & 1) == 0)
-            note_group(d, o->txn.groups[i]);
+    for (uint32_t i = 0; i < txn_n_groups(&o->txn); i++)
+        if (txn_group(&o->txn, i).v != own.v && !o->heard[i])
+            note_group(d, txn_group(&o->txn, i));
 }
 
 struct doubts doubts_look(const struct server *s)

@@ -81,29 +81,41 @@ void move_put(struct plan *p, struct bytes key, struct bytes value, struct bytes
                               BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));
 }
 
+/* Handles a value that is too large to move between shards. Fails the whole transaction,
+ * not just this command: Redis would have moved the value, and later commands of the EXEC
+ * may rely on that. But nothing has to move if the destination must be absent and exists.
+ * A guess is not enough to decide that. */
+static void refuse_large(struct plan *p, const struct destination *to, struct reply *told)
+{
+    const struct bytes absent = BYTES_OF("+none\r\n");
+
+    if (to->replace ||
+        bytes_equal(plan_ask(p, "", PLAN_ARGS(BYTES_OF("TYPE"), to->key)), absent))
+        p->failure = p->limits->moves_much;
+    reply_int(told, 0);
+}
+
 static void move(struct plan *p, enum command_id id, struct bytes key,
                  const struct destination *to, struct reply *told)
 {
-    const struct bytes most = BYTES_OF(MOVE_BYTES_MAX);
-    const struct bytes dump = plan_ask(p, "",
-                                       PLAN_ARGS(BYTES_OF("TXDUMP"), key, most, most));
+    const struct bytes dump = plan_dump(p, key, p->limits->moved, true);
     const struct bytes until = plan_ask(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), key));
     const uint8_t from = p->database;
     struct cursor in = cursor_of(dump);
     struct bytes value;
     const bool found = reply_read_bulk(&in, &value);
+    const bool large = error_is_reply(p->limits->moves_much, dump);
 
+    plan_claim(p, key, id != COMMAND_COPY);
     p->database = to->database;
+    plan_claim(p, to->key, true);
     const bool moves = (to->replace || !is_taken(p, to->key)) && found;
     if (moves) move_put(p, to->key, value, until);
+    if (large) refuse_large(p, to, told);
     p->database = from;
     if (moves && id != COMMAND_COPY) plan_put(p, PLAN_ARGS(BYTES_OF("DEL"), key));
 
-    /* The value is too large to move between shards. Fail the whole transaction, not just
-     * this command: Redis would have moved the value, and later commands of the EXEC may
-     * rely on that. */
-    if (error_is_reply(ERROR_TXN_LARGE, dump)) p->failure = ERROR_TXN_LARGE;
-    if (plan_tells_error(told, dump)) return;
+    if (large || plan_tells_error(told, dump)) return;
     if (!found && (id == COMMAND_RENAME || id == COMMAND_RENAMENX))
         reply_error(told, error_row(ERROR_NO_SUCH_KEY)->text);
     else if (id == COMMAND_RENAME)
@@ -118,6 +130,7 @@ void move_plan(struct plan *p, const struct plan_call *call, struct reply *told)
     struct destination to = {p->database, call->args[2], id == COMMAND_RENAME};
     enum error_code wrong = ERROR_NONE;
 
+    if (id == COMMAND_MSETNX) plan_claim_all(p, call);
     if (id == COMMAND_COPY || id == COMMAND_MOVE)
         wrong = destination_read(call->command, call->args, call->n_args, p->database,
                                  &to);

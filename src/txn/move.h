@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Plans RENAME, RENAMENX, COPY, MOVE and MSETNX when their keys are in different shards.
  * They are translated into TXDUMP, EXISTS, DEL, RESTORE and MSET. The writes depend on
- * the replies of the reads (plan.h). A moved value may have at most TXN_BYTES_MAX
- * bytes. */
+ * the replies of the reads (plan.h). A moved value must be within plan.limits. */
 #pragma once
 
 #include "txn/plan.h"
-
-#define MOVE_BYTES_MAX "16777216" /* TXN_BYTES_MAX as a TXDUMP argument. */
-static_assert(TXN_BYTES_MAX == 16777216, "MOVE_BYTES_MAX must equal TXN_BYTES_MAX");
 
 /* Returns whether the command is RENAME, RENAMENX, COPY, MOVE or MSETNX. */
 bool move_is(const struct command *command);

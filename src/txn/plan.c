@@ -4,16 +4,40 @@
 #include "txn/plan.h"
 
 #include "base/hash.h"
+#include "base/text.h"
 #include "data/keys/database.h"
+#include "data/rdb/txdump.h"
 #include "route/route.h"
 #include "txn/compute.h"
 #include "txn/move.h"
 #include "txn/streams.h"
 #include "txn/take.h"
 
-/* Flag in the first byte of an expected reply in plan.rests. plan_require() sets the flag
- * for a command that must reply OK. */
-enum { REST_REQUIRED = 0x80 };
+struct expected {     /* A reply that the plan expects from a shard. */
+    uint32_t call;    /* The index of the client command that depends on the reply. */
+    uint32_t number;  /* The index of the command in the shard's part. */
+    uint32_t next;    /* The shard's next entry, as an index plus 1; or 0. */
+    uint64_t hash;    /* Hash of the encoded command. */
+    bool required;    /* The command must reply OK (plan_require()). */
+    struct buf reply; /* Empty if the reply has not been fetched yet. */
+};
+
+static const struct plan_limits limits_3 = {
+    .shards = TXN_LEVEL_3_GROUPS,
+    .bytes = TXDUMP_LEVEL_3_BYTES,
+    .moved = TXDUMP_LEVEL_3_BYTES,
+    .combined = 100000,
+    .moves_much = ERROR_TXN_LARGE,
+    .writes_much = ERROR_TXN_LONG,
+};
+static const struct plan_limits limits_4 = {
+    .shards = UINT32_MAX,
+    .bytes = TXN_BYTES_MAX,
+    .moved = PLAN_ELEMENTS_MAX,
+    .combined = PLAN_ELEMENTS_MAX,
+    .moves_much = ERROR_TXN_SIZE,
+    .writes_much = ERROR_TXN_SIZE,
+};
 
 /* How the shards' replies are joined into the reply to one client command. */
 enum joining {
@@ -39,6 +63,8 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     const struct bytes dedup = client_ctx_dedup(c);
 
     p->server = s;
+    p->level_4 = s->meta.cluster.feature >= META_FEATURE_RESERVE;
+    p->limits = p->level_4 ? &limits_4 : &limits_3;
     p->resp = c->resp;
     p->exec = exec;
     p->database = c->database;
@@ -47,9 +73,24 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     p->commands = buf_new(s->mem);
     p->dedup = buf_new(s->mem);
     p->joins = buf_new(s->mem);
-    p->rests = buf_new(s->mem);
+    p->claims = buf_new(s->mem);
+    p->expected = buf_new(s->mem);
+    p->by_group = hmap_new(s->mem);
     buf_put(&p->dedup, dedup.at, dedup.len);
     return p;
+}
+
+static struct expected *expected_at(const struct buf *all, size_t i)
+{
+    return i < all->len / sizeof(struct expected) ? (struct expected *)(void *)all->at + i
+                                                  : NULL;
+}
+
+static void expected_free(struct buf *all)
+{
+    for (size_t i = 0; expected_at(all, i) != NULL; i++)
+        buf_free(&expected_at(all, i)->reply);
+    buf_free(all);
 }
 
 static void unmake(struct plan *p)
@@ -61,9 +102,11 @@ static void unmake(struct plan *p)
         buf_free(&p->parts[i].origins);
     }
     buf_free(&p->joins);
-    buf_free(&p->rests);
+    buf_free(&p->claims);
+    expected_free(&p->expected);
+    hmap_free(&p->by_group);
     p->n_parts = 0;
-    p->writes = p->locks = p->unknown = false;
+    p->stale = p->selects = p->writes = p->locks = p->unknown = false;
 }
 
 void plan_free(struct plan *p)
@@ -73,30 +116,67 @@ void plan_free(struct plan *p)
     buf_free(&p->watched_in);
     buf_free(&p->commands);
     buf_free(&p->dedup);
+    mem_free(p->server->mem, p->parts, p->parts_cap * sizeof *p->parts);
     mem_free(p->server->mem, p, sizeof *p);
 }
 
 /* ---- routing ---- */
+
+struct plan_part *plan_part_of(const struct plan *p, struct group_id group)
+{
+    const uintptr_t nth = (uintptr_t)hmap_find(&p->by_group, group.v);
+
+    return nth == 0 ? NULL : &p->parts[nth - 1];
+}
+
+void plan_claim(struct plan *p, struct bytes key, bool writes)
+{
+    const struct meta *m = &p->server->meta;
+    const struct meta_shard *shard = p->lists_claims ? meta_route(m, p->database, key)
+                                                     : NULL;
+
+    if (shard == NULL || meta_has_sites(m, shard)) return;
+    const struct plan_claim claim = {shard->group, txn_claim(key, writes)};
+    buf_put(&p->claims, &claim, sizeof claim);
+}
+
+static void claim_keys(struct plan *p, const struct plan_call *call, bool writes)
+{
+    uint32_t at = 0;
+
+    while (p->lists_claims &&
+           (at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
+        plan_claim(p, call->args[at], writes);
+}
+
+void plan_claim_all(struct plan *p, const struct plan_call *call)
+{
+    claim_keys(p, call, true);
+}
 
 /* Returns the plan's list of commands for the key's shard (struct plan_part), and adds it
  * if necessary. Returns NULL if the plan has failed. */
 static struct plan_part *part_of(struct plan *p, struct bytes key)
 {
     const struct meta_shard *shard = meta_route(&p->server->meta, p->database, key);
-    uint32_t i = 0;
 
     /* No shard is found for the key if this server has not received the cluster metadata
      * yet. */
     if (shard == NULL) p->failure = ERROR_NOLEADER;
     if (key.len > KEY_MAX) p->failure = ERROR_KEY_LONG;
     if (p->failure != ERROR_NONE) return NULL;
-    while (i < p->n_parts && p->parts[i].group.v != shard->group.v)
-        i++;
-    if (i < p->n_parts) return &p->parts[i];
-    if (i == TXN_GROUPS_MAX) {
+    struct plan_part *known = plan_part_of(p, shard->group);
+    if (known != NULL) return known;
+    if (p->n_parts == p->limits->shards) {
         p->failure = ERROR_TXN_SHARDS;
         return NULL;
     }
+    if (p->n_parts == p->parts_cap) {
+        p->parts_cap = 2 * p->n_parts + 2;
+        p->parts = mem_resize(p->server->mem, p->parts, p->n_parts * sizeof *p->parts,
+                              p->parts_cap * sizeof *p->parts);
+    }
+    hmap_put(&p->by_group, shard->group.v, (void *)((uintptr_t)p->n_parts + 1));
     p->parts[p->n_parts++] = (struct plan_part){
         .group = shard->group,
         .database = p->database,
@@ -105,7 +185,7 @@ static struct plan_part *part_of(struct plan *p, struct bytes key)
         .keys = buf_new(p->server->mem),
         .origins = buf_new(p->server->mem),
     };
-    return &p->parts[i];
+    return &p->parts[p->n_parts - 1];
 }
 
 /* ---- commands ---- */
@@ -119,7 +199,8 @@ static void put_command(struct plan *p, struct plan_part *part, const struct com
     forward_put_command(&part->commands, args, n_args);
     part->n_commands++;
     buf_put_blob(&part->origins, bytes_of_str(c != p->origin ? p->origin->name : ""));
-    buf_put_u8(&p->joins, (uint8_t)(part - p->parts));
+    buf_put_u32(&p->joins, (uint32_t)(part - p->parts));
+    claim_keys(p, &(struct plan_call){c, args, n_args}, (c->flags & CF_WRITE) != 0);
     /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
      * The script may access undeclared keys, and only a PREPARE detects and refuses
      * that. */
@@ -163,18 +244,22 @@ static struct plan_part *put_args(struct plan *p, const struct bytes *args,
     return part;
 }
 
-/* Records that the last command added to `part` must return `reply`. If the shard returns
- * anything else, the plan must be made again. An empty `reply` means that it is not known
- * yet. */
-static void put_rest(struct plan *p, struct plan_part *part, uint8_t flags,
-                     struct bytes reply)
+/* Records that the last command added to `part` must return e.reply, which the plan now
+ * owns. If the shard returns anything else, the plan must be made again. */
+static void put_expected(struct plan *p, struct plan_part *part, struct expected e)
 {
-    if (part == NULL) return;
-    buf_put_u8(&p->rests, (uint8_t)(part - p->parts) | flags);
-    buf_put_u32(&p->rests, part->n_commands - 1);
-    buf_put_blob(&p->rests, reply);
-    part->unknown |= reply.len == 0;
-    p->unknown |= reply.len == 0;
+    e.call = p->call;
+    e.number = part->n_commands - 1;
+    buf_put(&p->expected, &e, sizeof e);
+    const uint32_t nth = (uint32_t)(p->expected.len / sizeof e);
+    if (part->last_expected == 0)
+        part->first_expected = nth;
+    else
+        expected_at(&p->expected, part->last_expected - 1)->next = nth;
+    part->last_expected = nth;
+    part->expected_bytes += e.reply.len;
+    part->unknown |= e.reply.len == 0;
+    p->unknown |= e.reply.len == 0;
 }
 
 void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args)
@@ -184,28 +269,62 @@ void plan_put(struct plan *p, const struct bytes *args, uint32_t n_args)
 
 void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args)
 {
-    put_rest(p, put_args(p, args, n_args), REST_REQUIRED, BYTES_OF("+OK\r\n"));
+    struct plan_part *part = put_args(p, args, n_args);
+    struct expected e = {.required = true, .reply = buf_new(p->server->mem)};
+
+    if (part == NULL) return;
+    reply_ok(&(struct reply){&e.reply, 2});
+    put_expected(p, part, e);
 }
 
-static struct bytes next_learned(struct plan *p, const char *first)
+/* Returns the previous plan's entry for the current client command's next plan_ask(), or
+ * NULL. */
+static struct expected *next_learned(struct plan *p)
 {
-    struct bytes reply;
-    uint8_t whose;
-    uint32_t number;
+    struct expected *e;
 
-    while (get_u8(&p->learned, &whose) && get_u32(&p->learned, &number) &&
-           get_blob(&p->learned, &reply))
-        if ((whose & REST_REQUIRED) == 0) return reply;
-    return bytes_of_str(first);
+    while ((e = expected_at(&p->learned, p->next_learned)) != NULL &&
+           e->call <= p->call) {
+        p->next_learned++;
+        if (e->call == p->call && !e->required) return e;
+    }
+    return NULL;
 }
 
 struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
                       uint32_t n_args)
 {
-    const struct bytes reply = next_learned(p, first);
+    struct plan_part *part = put_args(p, args, n_args);
+    struct expected *learned = next_learned(p), e = {.reply = buf_new(p->server->mem)};
 
-    put_rest(p, put_args(p, args, n_args), 0, reply);
-    return reply;
+    if (part == NULL) return bytes_of_str(first);
+    for (uint32_t i = 0; i < n_args; i++)
+        e.hash = hash64_seed(args[i], e.hash);
+    if (learned != NULL && learned->hash == e.hash) {
+        e.reply = learned->reply;
+        learned->reply = buf_new(p->server->mem);
+    } else {
+        buf_put(&e.reply, first, strlen(first));
+    }
+    put_expected(p, part, e);
+    part->n_asked = part->n_commands;
+    part->asked_len = part->commands.len;
+    return buf_bytes(&e.reply);
+}
+
+struct bytes plan_dump(struct plan *p, struct bytes key, uint64_t elements, bool asks)
+{
+    char most_bytes[I64_TEXT_MAX], most[I64_TEXT_MAX];
+    const struct bytes args[] = {
+        BYTES_OF("TXDUMP"),
+        key,
+        {(const uint8_t *)most_bytes, format_i64(most_bytes, (int64_t)p->limits->bytes)},
+        {(const uint8_t *)most, format_i64(most, (int64_t)elements)},
+    };
+
+    if (asks) return plan_ask(p, "", args, 4);
+    plan_put(p, args, 4);
+    return BYTES_OF("");
 }
 
 bool plan_tells_error(struct reply *told, struct bytes reply)
@@ -223,8 +342,9 @@ static void put_planned(struct plan *p, enum joining how, plan_fn *planner,
     put_join(p, how, 0);
     const size_t begun = p->joins.len;
     planner(p, call, &(struct reply){&told, p->resp});
-    store_u32le(p->joins.at + begun - sizeof(uint32_t), (uint32_t)(p->joins.len - begun));
-    if (how == JOIN_TOLD) buf_put_blob(&p->joins, buf_bytes(&told));
+    store_u32le(p->joins.at + begun - sizeof(uint32_t),
+                (uint32_t)((p->joins.len - begun) / sizeof(uint32_t)));
+    if (how != JOIN_STREAMS) buf_put_blob(&p->joins, buf_bytes(&told));
     buf_free(&told);
 }
 
@@ -329,6 +449,7 @@ enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
     if (part == NULL) return p->failure;
     forward_put_watch(&part->watches, watch);
     part->n_watches++;
+    plan_claim(p, watch->key, false);
     return ERROR_NONE;
 }
 
@@ -340,6 +461,7 @@ enum error_code plan_watch(struct plan *p, const struct forward_watch *watch)
 static enum error_code look_over(struct plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;
+    uint64_t expected = 0;
 
     if (p->failure != ERROR_NONE) return p->failure;
     if (p->locks) return ERROR_TXN_LOCK;
@@ -349,10 +471,17 @@ static enum error_code look_over(struct plan *p, const struct client_ctx *c)
             p->wrong_mode = part->group;
             return ERROR_TXN_MODE;
         }
-        if (part->n_commands >= FORWARD_COMMANDS_MAX) return ERROR_TXN_LONG;
+        /* A message between servers has at most 2 * VALUE_MAX bytes. */
+        if (part->n_commands >= FORWARD_COMMANDS_MAX ||
+            part->commands.len + part->expected_bytes > VALUE_MAX + TXN_BYTES_MAX)
+            return p->limits->writes_much;
+        expected += part->expected_bytes;
         part->position = part->n_watches > 0 ? client_ctx_position(c, part->group)
                                              : client_ctx_must_see(c, part->group);
     }
+    /* A moved value is copied into two requests, and returns in a reply. */
+    if (expected > REPLY_BYTES_FREE && !mem_room(p->server->mem, 3 * expected))
+        return ERROR_FULL_MEMORY;
     return ERROR_NONE;
 }
 
@@ -360,10 +489,11 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
 {
     struct forward f = {.watches = cursor_of(buf_bytes(&p->watches)),
                         .commands = cursor_of(buf_bytes(&p->commands))};
-    struct buf learned = p->rests, room = buf_new(p->server->mem);
+    struct buf room = buf_new(p->server->mem);
 
-    p->rests = buf_new(p->server->mem);
-    p->learned = cursor_of(buf_bytes(&learned));
+    p->learned = p->expected;
+    p->next_learned = 0;
+    p->expected = buf_new(p->server->mem);
     unmake(p);
     for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_watches; i++) {
         struct forward_watch w;
@@ -372,66 +502,49 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
         p->failure = plan_watch(p, &w);
     }
     p->database = c->database;
-    for (uint32_t i = 0; p->failure == ERROR_NONE && i < p->n_commands; i++) {
+    for (p->call = 0; p->failure == ERROR_NONE && p->call < p->n_commands; p->call++) {
         const struct plan_call call = next_call(&f, &room);
         plan_command(p, &call);
     }
     buf_free(&room);
-    buf_free(&learned);
+    expected_free(&p->learned);
     p->made = p->server->meta.version;
+    /* The stored replies of a request id fit only a plan with the same `selects`. */
+    const uint64_t how = (uint64_t)p->selects << 8 | (uint64_t)p->resp << 1 | p->exec;
+    p->hash = p->dedup.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
     return look_over(p, c);
-}
-
-uint64_t plan_hash(const struct plan *p)
-{
-    const uint64_t how = (uint64_t)p->resp << 1 | p->exec;
-
-    return p->dedup.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);
 }
 
 /* ---- replies that the plan depends on ---- */
 
 void plan_expects(const struct plan *p, uint32_t part, struct buf *out)
 {
-    struct cursor rests = cursor_of(buf_bytes(&p->rests));
-    uint8_t whose;
-    uint32_t number;
-    struct bytes reply;
-
-    while (get_u8(&rests, &whose) && get_u32(&rests, &number) &&
-           get_blob(&rests, &reply)) {
-        if ((whose & (REST_REQUIRED - 1u)) != part) continue;
-        buf_put_u32(out, number);
-        buf_put_blob(out, reply);
+    for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
+        const struct expected *e = expected_at(&p->expected, nth - 1);
+        buf_put_u32(out, e->number);
+        buf_put_blob(out, buf_bytes(&e->reply));
+        nth = e->next;
     }
 }
 
 bool plan_learn(struct plan *p, uint32_t part, struct bytes replies)
 {
-    struct cursor rests = cursor_of(buf_bytes(&p->rests)), in = cursor_of(replies);
-    struct buf learned = buf_new(p->server->mem);
-    uint8_t whose;
-    uint32_t number, next = 0;
-    struct bytes reply, found = {NULL, 0};
+    struct cursor in = cursor_of(replies);
+    struct bytes found = {NULL, 0};
+    uint32_t next = 0;
     bool news = false;
 
-    while (get_u8(&rests, &whose) && get_u32(&rests, &number) &&
-           get_blob(&rests, &reply)) {
-        const bool own = (whose & (REST_REQUIRED - 1u)) == part;
-        while (own && next <= number && reply_read_whole(&in, &found))
+    for (uint32_t nth = p->parts[part].first_expected; nth != 0;) {
+        struct expected *e = expected_at(&p->expected, nth - 1);
+        nth = e->next;
+        while (next <= e->number && reply_read_whole(&in, &found))
             next++;
-        if (own && next == number + 1) {
-            if ((whose & REST_REQUIRED) != 0 && found.at[0] == '-')
-                p->failure = ERROR_TXN_TARGET;
-            news |= !bytes_equal(found, reply);
-            reply = found;
-        }
-        buf_put_u8(&learned, whose);
-        buf_put_u32(&learned, number);
-        buf_put_blob(&learned, reply);
+        if (next != e->number + 1 || bytes_equal(found, buf_bytes(&e->reply))) continue;
+        if (e->required && found.at[0] == '-') p->failure = ERROR_TXN_TARGET;
+        news = p->stale = true;
+        e->reply.len = 0;
+        buf_put(&e->reply, found.at, found.len);
     }
-    buf_free(&p->rests);
-    p->rests = learned;
     return news;
 }
 
@@ -466,20 +579,21 @@ static bool join_one(const struct plan *p, const struct plan_call *call,
                      struct cursor *joins, struct cursor *parts, struct reply *out)
 {
     struct bytes told = {NULL, 0};
-    uint8_t how, part;
-    uint32_t n;
+    uint8_t how;
+    uint32_t n, part;
     bool good = true;
 
     if (!get_u8(joins, &how) || !get_u32(joins, &n)) return false;
     struct bytes *replies = mem_zero(p->server->mem, n * sizeof *replies);
     for (uint32_t i = 0; good && i < n; i++)
-        good = get_u8(joins, &part) && reply_read_whole(&parts[part], &replies[i]);
+        good = get_u32(joins, &part) && reply_read_whole(&parts[part], &replies[i]);
     if (good && how == JOIN_TOLD) {
         good = get_blob(joins, &told);
         if (told.len == 0 && n > 0) told = replies[n - 1];
         buf_put(out->out, told.at, told.len);
     } else if (good && how == JOIN_COMPUTED) {
-        compute_reply(p, call, replies, out);
+        good = get_blob(joins, &told);
+        if (good) compute_reply(p, call, told, replies, n, out);
     } else if (good && how == JOIN_STREAMS) {
         streams_reply(replies, n, out);
     } else if (good) {
@@ -491,7 +605,8 @@ static bool join_one(const struct plan *p, const struct plan_call *call,
 
 bool plan_join(const struct plan *p, const struct bytes *replies, struct buf *out)
 {
-    struct cursor parts[TXN_GROUPS_MAX], joins = cursor_of(buf_bytes(&p->joins));
+    struct cursor *parts = mem_alloc(p->server->mem, p->n_parts * sizeof *parts);
+    struct cursor joins = cursor_of(buf_bytes(&p->joins));
     struct forward f = {.commands = cursor_of(buf_bytes(&p->commands))};
     struct buf room = buf_new(p->server->mem);
     struct reply reply = {out, p->resp};
@@ -505,5 +620,6 @@ bool plan_join(const struct plan *p, const struct bytes *replies, struct buf *ou
         good = join_one(p, &call, &joins, parts, &reply);
     }
     buf_free(&room);
+    mem_free(p->server->mem, parts, p->n_parts * sizeof *parts);
     return good;
 }

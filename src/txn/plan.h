@@ -17,11 +17,26 @@
  * is made again. A committed transaction is therefore always consistent, even if the
  * first expectation was a guess.
  *
- * A plan has at most TXN_GROUPS_MAX shards, each with fewer than FORWARD_COMMANDS_MAX
- * commands. */
+ * Each shard gets fewer than FORWARD_COMMANDS_MAX commands. */
 #pragma once
 
 #include "route/request_txn.h"
+
+enum { PLAN_ELEMENTS_MAX = 5000000 };
+
+struct plan_limits { /* The limits of one feature level. */
+    uint32_t shards;
+    uint64_t bytes;    /* Data that one command moves between shards. */
+    uint64_t moved;    /* Elements that RENAME, COPY or MOVE moves. */
+    uint64_t combined; /* Elements that a command such as SUNION fetches. */
+    /* The errors for moving too much data, and for writing too much to one shard. */
+    enum error_code moves_much, writes_much;
+};
+
+struct plan_claim { /* A key that the transaction may read or write. */
+    struct group_id group;
+    uint64_t claim; /* From txn_claim(). */
+};
 
 struct plan_part { /* The commands and watched keys that one shard executes. */
     struct group_id group;
@@ -43,10 +58,20 @@ struct plan_part { /* The commands and watched keys that one shard executes. */
     /* Other commands of the plan must be derived from one of this shard's replies, such
      * as the value that RENAME moves, and that reply has not been fetched yet. */
     bool unknown;
+    /* The number and the encoded length of the commands up to the last plan_ask(). */
+    uint32_t n_asked;
+    size_t asked_len;
+    /* The first and the last of this shard's entries in plan.expected, as an index plus
+     * 1; 0 if there are none. */
+    uint32_t first_expected, last_expected;
+    uint64_t expected_bytes; /* Total length of the replies in those entries. */
 };
 
 struct plan {
     struct server *server;
+    /* The cluster had reached META_FEATURE_RESERVE when the plan was created. */
+    bool level_4;
+    const struct plan_limits *limits;
     uint8_t resp;
     bool exec; /* The plan is for an EXEC, so the client gets an array of replies. */
     const struct command *origin; /* The client command that is being planned. */
@@ -61,6 +86,11 @@ struct plan {
     /* The earliest expiry time of a key or hash field that any attempt has moved; 0 if
      * none. */
     struct wall first_expiry;
+
+    /* plan_learn() has changed an expected reply since plan_make() last ran. The commands
+     * then do not match the expected replies, and must not be prepared. */
+    bool stale;
+    bool lists_claims; /* Makes plan_make() fill `claims`. */
 
     /* ---- computed by plan_make() ---- */
     /* The reason why the transaction cannot run, or ERROR_NONE. */
@@ -80,20 +110,28 @@ struct plan {
      * `unknown` set. The next attempt only fetches the replies of those shards and
      * prepares nothing. */
     bool unknown;
-    uint32_t n_parts;
-    struct plan_part parts[TXN_GROUPS_MAX];
-    /* The replies that the plan expects from the shards, in order. The plan has derived
-     * other commands from these replies, or requires them to be OK (plan_require()). Each
-     * is a u8 index into `parts` (with the flag REST_REQUIRED for plan_require()), the
-     * u32 index of the command in that part, and the reply as a blob. */
-    struct buf rests;
-    /* While plan_make() runs again: the replies learned in the previous attempt (the old
-     * `rests`) that plan_ask() has not returned yet. */
-    struct cursor learned;
+    /* The plan uses TXSIZE or TXRESULT, so its replies differ from those of a plan for the
+     * same commands at feature level 3. */
+    bool selects;
+    /* Hash of the client's commands for deduplication, or 0 if the request has no id. */
+    uint64_t hash;
+    struct plan_part *parts;
+    uint32_t n_parts, parts_cap;
+    struct hmap by_group; /* Maps a group id to its index in `parts` plus 1. */
+    /* The keys that this plan or a later plan for the same commands may use, as an array
+     * of struct plan_claim. */
+    struct buf claims;
+    /* The replies that the plan expects from the shards, as an array of struct expected
+     * (plan.c). The plan has derived other commands from these replies, or requires them
+     * to be OK (plan_require()). */
+    struct buf expected;
+    /* While plan_make() runs: the previous value of `expected`, the index of its first
+     * entry that plan_ask() has not passed, and the index of the client command that is
+     * being planned. */
+    struct buf learned;
+    uint32_t next_learned, call;
     /* How to build the reply to each client command from the shards' replies. Per
-     * command: u8 method (enum joining in plan.c), u32 number of shard replies, then for
-     * each of those a u8 index into `parts`. For JOIN_TOLD, the reply that was written
-     * during planning follows as a blob. */
+     * command: u8 method (enum joining in plan.c), u32 number of shard replies, then for each of those a u32 index into `parts`. For JOIN_TOLD and JOIN_COMPUTED, the text that was written during planning follows as a blob. */
     struct buf joins;
 };
 
@@ -109,9 +147,8 @@ MUST_USE enum error_code plan_make(struct plan *p, const struct client_ctx *c);
 MUST_USE enum error_code plan_watch(struct plan *p, const struct forward_watch *watch);
 /* Returns whether the command can run with keys in several shards. */
 bool plan_splits(const struct command *command);
-/* Returns a hash of the client's commands for deduplication, or 0 if the request has no
- * id. */
-uint64_t plan_hash(const struct plan *p);
+/* Returns the plan's entry for a shard, or NULL. */
+struct plan_part *plan_part_of(const struct plan *p, struct group_id group);
 /* Appends the replies that the plan expects from the shard p->parts[part], in the format
  * of shard_request.expects. */
 void plan_expects(const struct plan *p, uint32_t part, struct buf *out);
@@ -133,9 +170,7 @@ struct plan_call { /* One command of the client. */
 };
 /* A function of this type adds to the plan the single-shard commands that implement one
  * client command, and writes the client's reply to `told`. If it writes none, the client
- * gets the reply of the last added command. The plan may be made several times, and
- * learned replies are matched by their order. So the function must call plan_ask() the
- * same number of times on each run. */
+ * gets the reply of the last added command. The plan may be made several times. A learned reply is used again if its plan_ask() has the same arguments, and the same position among the calls for this client command. */
 typedef void plan_fn(struct plan *p, const struct plan_call *call, struct reply *told);
 
 #define PLAN_ARGS(...)                                                                   \
@@ -152,6 +187,13 @@ void plan_require(struct plan *p, const struct bytes *args, uint32_t n_args);
  * so the reply must be fetched first. */
 struct bytes plan_ask(struct plan *p, const char *first, const struct bytes *args,
                       uint32_t n_args);
+/* Declares that a later plan may use `key`, although this plan has no command for it. */
+void plan_claim(struct plan *p, struct bytes key, bool writes);
+/* Calls plan_claim() for a write to each key of the command. */
+void plan_claim_all(struct plan *p, const struct plan_call *call);
+/* Adds a TXDUMP of `key` that returns at most `elements`. If `asks`, this works like
+ * plan_ask() without a guess. Otherwise it works like plan_put(), and returns nothing. */
+struct bytes plan_dump(struct plan *p, struct bytes key, uint64_t elements, bool asks);
 /* If a shard's `reply` is an error, appends it to `told`, the reply for the client, and
  * returns true. */
 bool plan_tells_error(struct reply *told, struct bytes reply);

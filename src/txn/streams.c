@@ -72,6 +72,7 @@ void streams_plan(struct plan *p, const struct plan_call *call, struct reply *to
     struct bytes *one = mem_alloc(p->server->mem, (keys + 2) * sizeof *one);
 
     (void)told;
+    if (call->command->id == COMMAND_XREADGROUP) plan_claim_all(p, call);
     if (!p->exec && value_of(call->args, keys, "block") != 0)
         p->failure = ERROR_CROSSSLOT; /* A cross-shard transaction cannot block. */
     memcpy(one, call->args, keys * sizeof *one);

@@ -113,6 +113,7 @@ void take_plan(struct plan *p, const struct plan_call *call, struct reply *told)
     workbench_run(w, call->command, call->args, call->n_args, told);
     workbench_free(w);
     if (told->out->at[0] == '-') return;
+    plan_claim_all(p, call);
     if ((call->command->flags & CF_BLOCKING) && !p->exec)
         p->failure = ERROR_CROSSSLOT; /* A cross-shard transaction cannot block. */
     else

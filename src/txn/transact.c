@@ -3,21 +3,25 @@
  * votes, retries and replies. transact.h describes the protocol. */
 #include "txn/transact.h"
 
-#include <stdio.h>
+#include <stdlib.h>
 
 #include "base/hash.h"
-#include "base/text.h"
 #include "route/outage.h"
 #include "route/request_wait.h"
 #include "route/route.h"
 #include "shard/keyspace_error.h"
 #include "txn/move.h"
+#include "txn/reserve.h"
 
 enum { READS_MAX = 2, PAUSE_MS = 1, DOUBLED_MAX = 6, OUT_OF_ORDER_MS = 30 };
+/* A plan that is still incomplete after this many attempts counts as a conflict. */
+enum { FETCHES_MAX = 3 };
 
 /* ---- rounds: the requests of one attempt, which may outlive the transaction ---- */
 
 struct call {
+    struct round *round;
+    struct group_id group;
     bool sent;
     struct request *request; /* The request in flight, or NULL. */
     struct term term;        /* The leader term that the PREPARE names. */
@@ -28,7 +32,8 @@ struct call {
 
 struct round {
     struct task *task;
-    struct txn txn;
+    struct txn_id id;
+    uint32_t n; /* Number of shards. `of` has them in the order of plan.parts. */
     enum forward_kind kind;
     /* The transaction no longer waits for this attempt. call_done() frees this struct
      * after the last shard has replied. */
@@ -50,7 +55,7 @@ struct round {
 
 static size_t round_size(const struct round *c)
 {
-    return sizeof *c + c->txn.n_groups * sizeof *c->of;
+    return sizeof *c + c->n * sizeof *c->of;
 }
 
 static struct round *round_new(struct server *s, const struct plan *plan,
@@ -59,11 +64,11 @@ static struct round *round_new(struct server *s, const struct plan *plan,
     struct round *c = mem_zero(s->mem, sizeof *c + plan->n_parts * sizeof *c->of);
 
     c->kind = kind;
-    c->txn.id = (struct txn_id){s->identity.server, s->incarnation,
-                                ++s->route->next_serial};
-    c->txn.n_groups = plan->n_parts;
+    c->id = (struct txn_id){s->identity.server, s->incarnation, ++s->route->next_serial};
+    c->n = plan->n_parts;
     for (uint32_t i = 0; i < plan->n_parts; i++) {
-        c->txn.groups[i] = plan->parts[i].group;
+        c->of[i].group = plan->parts[i].group;
+        c->of[i].round = c;
         c->of[i].reply = buf_new(s->mem);
     }
     return c;
@@ -71,7 +76,7 @@ static struct round *round_new(struct server *s, const struct plan *plan,
 
 static void round_free(struct server *s, struct round *c)
 {
-    for (uint32_t i = 0; i < c->txn.n_groups; i++)
+    for (uint32_t i = 0; i < c->n; i++)
         buf_free(&c->of[i].reply);
     mem_free(s->mem, c, round_size(c));
 }
@@ -104,24 +109,21 @@ static bool is_uncertain(const struct call *c)
 static void send_decision(struct server *s, const struct round *c,
                           const struct call *call)
 {
-    const struct group_id group = c->txn.groups[call - c->of];
+    const struct group_id group = call->group;
 
     if (c->end == TXN_COMMITS || !call->sent || call->request != NULL) return;
     if (said_yes(call))
-        txn_settle(s, group, &c->txn.id, c->end);
+        txn_settle(s, group, &c->id, c->end);
     else if (is_uncertain(call))
-        txn_settle(s, group, &c->txn.id, TXN_LEFT);
+        txn_settle(s, group, &c->id, TXN_LEFT);
 }
 
 static void call_done(struct server *s, struct request *r,
                       const struct forward_reply *reply, enum error_code o)
 {
-    struct round *c = r->ctx;
-    uint32_t i = 0;
+    struct call *call = r->ctx;
+    struct round *c = call->round;
 
-    while (c->of[i].request != r)
-        i++;
-    struct call *call = &c->of[i];
     call->request = NULL;
     call->outcome = o;
     if (o == ERROR_NONE) {
@@ -144,7 +146,7 @@ static void round_leave(struct server *s, struct round *c, enum txn_end end)
 {
     c->left = true;
     c->end = c->kind == FORWARD_PREPARE ? end : TXN_COMMITS;
-    for (uint32_t i = 0; i < c->txn.n_groups; i++)
+    for (uint32_t i = 0; i < c->n; i++)
         send_decision(s, c, &c->of[i]);
     if (c->n_out == 0) round_free(s, c);
 }
@@ -156,14 +158,22 @@ struct transaction {
     struct task task;
     struct plan *plan;
     struct round *round; /* The current attempt; NULL between attempts. */
-    bool in_turn;        /* Ask the shards one at a time, and wait for locked keys. */
+    /* The reservations of the current attempt, or NULL. */
+    struct reserver *reserver;
+    bool reserves; /* The next attempt starts by reserving the keys. */
+    bool in_turn;  /* Ask the shards one at a time, and wait for locked keys. */
     /* The shard that first refused because another transaction had locked a key, or
      * NULL. */
     struct group_state *busy;
     /* The last shard whose reply differed from the reply that the plan expected, or 0.
      * The next attempt prepares this shard first. */
     struct group_id restless;
-    uint32_t reads; /* Number of failed attempts to read without locking keys. */
+    uint32_t reads;   /* Number of failed attempts to read without locking keys. */
+    uint32_t fetches; /* Number of attempts that only learned replies for the plan. */
+    bool conflicted;  /* An attempt has met a conflict. */
+    /* `ends` starts again with the next attempt. The time limit is for conflicts, and
+     * moving a large value must not use it up. */
+    bool renews;
     /* Number of times that the delay between attempts has been doubled. */
     uint32_t doubled;
     enum error_code last; /* The reason why the last attempt failed. */
@@ -192,7 +202,7 @@ static uint64_t ms_left(const struct server *s, const struct transaction *x)
 static uint64_t claim_wait_ms(const struct server *s, const struct transaction *x,
                               uint32_t group)
 {
-    if (!x->in_turn) return 0;
+    if (!x->in_turn || x->reserver != NULL) return 0;
     return group < x->round->first.v ? OUT_OF_ORDER_MS : ms_left(s, x);
 }
 
@@ -234,28 +244,49 @@ static int64_t evaluation_limit_ms(const struct transaction *x)
     return fixed ? move_latest_time(p, x->wall).ms : 0;
 }
 
+static int by_id(const void *a, const void *b)
+{
+    const uint32_t x = load_u32le(a), y = load_u32le(b);
+
+    return (x > y) - (x < y);
+}
+
+/* Appends the shards that shard i must know. The first shard is the hub
+ * (shard/txn/txn.h). */
+static void put_groups(struct buf *out, const struct transaction *x, uint32_t i)
+{
+    const struct round *c = x->round;
+    const uint32_t n = x->plan->level_4 && c->n > 2 && i > 0 ? 1 : c->n;
+
+    for (uint32_t k = 0; k < n; k++)
+        buf_put_u32(out, c->of[k].group.v);
+    if (n > TXN_LEVEL_3_GROUPS) qsort(out->at, n, sizeof(uint32_t), by_id);
+}
+
 static void put_head(struct server *s, struct request *r, const struct transaction *x,
                      uint32_t i)
 {
-    char ms[24];
-    uint8_t asked[2 * sizeof(uint64_t)];
-    struct buf txn = buf_new(s->mem), expects = buf_new(s->mem);
-    const uint32_t group = x->plan->parts[i].group.v;
-    const unsigned long long wait = claim_wait_ms(s, x, group);
-    const int len = snprintf(ms, sizeof ms, "%llu", wait);
+    uint8_t number[sizeof(uint64_t)];
+    struct buf groups = buf_new(s->mem), expects = buf_new(s->mem);
+    const struct group_id group = x->plan->parts[i].group;
+    const uint64_t reservation = x->reserver != NULL ? reserver_number(x->reserver, group)
+                                                     : 0;
 
-    txn_encode(&txn, &x->round->txn);
-    if (group != x->round->first.v || x->plan->unknown)
+    put_groups(&groups, x, i);
+    if (group.v != x->round->first.v || x->plan->unknown)
         plan_expects(x->plan, i, &expects);
-    store_u64le(asked, plan_hash(x->plan));
-    store_u64le(asked + sizeof(uint64_t), (uint64_t)evaluation_limit_ms(x));
-    const struct bytes head[TXN_HEAD_ARGS] = {buf_bytes(&txn),
-                                              {(const uint8_t *)ms, (size_t)len},
-                                              {asked, sizeof asked},
-                                              buf_bytes(&expects),
-                                              buf_bytes(&x->plan->parts[i].origins)};
-    forward_put_command(&r->body, head, TXN_HEAD_ARGS);
-    buf_free(&txn);
+    store_u64le(number, reservation);
+    const struct prepare_head head = {
+        .txn = {x->round->id, buf_bytes(&groups)},
+        .wait_ms = claim_wait_ms(s, x, group.v),
+        .asked = x->plan->hash,
+        .time_ms = evaluation_limit_ms(x),
+        .expects = buf_bytes(&expects),
+        .origins = buf_bytes(&x->plan->parts[i].origins),
+        .reservation = {number, reservation != 0 ? sizeof number : 0},
+    };
+    prepare_head_encode(&r->body, &head);
+    buf_free(&groups);
     buf_free(&expects);
 }
 
@@ -275,6 +306,7 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
                                                      : (struct bytes){NULL, 0},
     };
 
+    check(!x->plan->stale);
     forward_encode(&r->body, &f);
     put_watches(r, x, i);
     if (prepares) put_head(s, r, x, i);
@@ -283,7 +315,7 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
     r->origin = FROM_SERVER;
     r->database = part->database;
     r->done = call_done;
-    r->ctx = c;
+    r->ctx = &c->of[i];
     if (!late || !request_term(s, part->group, &r->only)) r->only = c->of[i].term;
     r->writes = prepares;
     r->reads_only = !prepares;
@@ -305,13 +337,15 @@ static void ask(struct server *s, struct transaction *x, uint32_t i)
  * a leader is unknown. */
 static bool know_terms(struct server *s, struct transaction *x, struct round *c)
 {
-    for (uint32_t i = 0; i < c->txn.n_groups; i++) {
-        if (request_term(s, c->txn.groups[i], &c->of[i].term)) continue;
-        request_ask_leader(s, c->txn.groups[i]);
-        if (outage_lasts(s, server_group_state(s, c->txn.groups[i]))) x->ends = s->now;
-        return false;
+    bool known = true;
+
+    for (uint32_t i = 0; i < c->n; i++) {
+        if (request_term(s, c->of[i].group, &c->of[i].term)) continue;
+        request_ask_leader(s, c->of[i].group);
+        if (outage_lasts(s, server_group_state(s, c->of[i].group))) x->ends = s->now;
+        known = false;
     }
-    return true;
+    return known;
 }
 
 /* Returns the entry of c->of for the next shard to ask, or NULL if all were asked. The
@@ -321,18 +355,25 @@ static const struct call *next_call(const struct round *c)
     const struct call *next = NULL;
     uint32_t group = UINT32_MAX;
 
-    for (uint32_t i = 0; i < c->txn.n_groups; i++) {
-        if (!c->of[i].sent && c->txn.groups[i].v == c->first.v) return &c->of[i];
-        if (c->of[i].sent || c->txn.groups[i].v > group) continue;
-        group = c->txn.groups[i].v;
+    for (uint32_t i = 0; i < c->n; i++) {
+        if (!c->of[i].sent && c->of[i].group.v == c->first.v) return &c->of[i];
+        if (c->of[i].sent || c->of[i].group.v > group) continue;
+        group = c->of[i].group.v;
         next = &c->of[i];
     }
     return next;
 }
 
+/* Asks the next shard. Reserved shards need no order, so after the first they are all
+ * asked concurrently. */
 static void ask_next(struct server *s, struct transaction *x)
 {
-    ask(s, x, (uint32_t)(next_call(x->round) - x->round->of));
+    struct round *c = x->round;
+    const bool all = x->reserver != NULL && (c->first.v == 0 || c->fitted);
+
+    if (!all) ask(s, x, (uint32_t)(next_call(c) - c->of));
+    for (uint32_t i = 0; all && i < c->n; i++)
+        if (!c->of[i].sent) ask(s, x, i);
 }
 
 /* Returns the shard to ask first: one whose reply is still unknown, or else the last one
@@ -347,21 +388,65 @@ static struct group_id first_group(const struct transaction *x)
     return (struct group_id){0};
 }
 
+static bool reads_without_locks(const struct transaction *x)
+{
+    return !x->plan->writes && !x->plan->unknown && x->plan->n_watches == 0 &&
+           x->reads < READS_MAX && x->reserver == NULL;
+}
+
+static void end_reservations(struct transaction *x)
+{
+    if (x->reserver != NULL) reserver_end(x->reserver);
+    x->reserver = NULL;
+}
+
+/* Ends the current attempt: sends the decision `end`, and releases the reservations. */
+static void end_attempt(struct server *s, struct transaction *x, enum txn_end end)
+{
+    struct round *c = x->round;
+
+    x->round = NULL;
+    for (uint32_t i = 0; c != NULL && x->reserver != NULL && i < c->n; i++)
+        if (said_yes(&c->of[i])) reserver_prepared(x->reserver, c->of[i].group);
+    if (c != NULL) round_leave(s, c, end);
+    end_reservations(x);
+}
+
+/* Makes the following attempts wait for locked keys. */
+static void note_conflict(struct transaction *x)
+{
+    x->reserves = x->plan->level_4 &&
+                  x->plan->server->config.mutant != MUTANT_txn_unreserved;
+    x->in_turn |= !x->reserves;
+    x->renews |= x->reserves && !x->conflicted;
+    x->conflicted = true;
+}
+
+/* Counts an attempt from which the plan has learned a reply that it did not know yet. */
+static void note_fetch(struct transaction *x)
+{
+    if (!x->plan->level_4) return;
+    x->renews |= !x->conflicted;
+    if (++x->fetches <= FETCHES_MAX) return;
+    x->reads = READS_MAX;
+    note_conflict(x);
+}
+
 static void begin(struct server *s, struct transaction *x)
 {
-    const bool reads = !x->plan->writes && !x->plan->unknown &&
-                       x->plan->parts[0].n_watches == 0 && x->reads < READS_MAX;
+    const bool reads = reads_without_locks(x);
     struct round *c = round_new(s, x->plan, reads ? FORWARD_LOOK : FORWARD_PREPARE);
 
     if (!reads && !know_terms(s, x, c)) {
         round_free(s, c);
+        end_reservations(x);
         return;
     }
     x->round = c;
     c->task = &x->task;
     c->begun = s->now;
     if (!reads && x->in_turn) c->first = first_group(x);
-    for (uint32_t i = 0; i < c->txn.n_groups && !x->in_turn; i++)
+    for (uint32_t i = 0; i < c->n && !x->in_turn; i++)
         if (x->plan->parts[i].unknown == x->plan->unknown) ask(s, x, i);
     if (x->in_turn) ask_next(s, x);
 }
@@ -393,7 +478,7 @@ static enum verdict look(const struct round *c, const struct call **no)
 {
     bool silent = false;
 
-    for (uint32_t i = 0; i < c->txn.n_groups; i++) {
+    for (uint32_t i = 0; i < c->n; i++) {
         *no = &c->of[i];
         if (!(*no)->sent || (*no)->request != NULL || is_good(c, *no)) continue;
         if (!is_uncertain(*no)) return VERDICT_NO;
@@ -408,8 +493,8 @@ static void note_positions(const struct transaction *x)
     struct client_ctx *client_ctx = x->task.answer->client_ctx;
     const struct round *c = x->round;
 
-    for (uint32_t i = 0; client_ctx != NULL && i < c->txn.n_groups; i++)
-        client_ctx_note(client_ctx, c->txn.groups[i], c->of[i].position, x->plan->writes);
+    for (uint32_t i = 0; client_ctx != NULL && i < c->n; i++)
+        client_ctx_note(client_ctx, c->of[i].group, c->of[i].position, x->plan->writes);
 }
 
 /* Returns the size of the header in shard i's reply to the first read of a read-only
@@ -458,10 +543,10 @@ static bool replan(struct server *s, struct transaction *x)
 {
     const struct client_ctx *client_ctx = x->task.answer->client_ctx;
 
-    round_leave(s, x->round, TXN_ENDS);
-    x->round = NULL;
+    end_attempt(s, x, TXN_ENDS);
     x->last = ERROR_TXNABORT;
     task_pause(s, s->now);
+    x->plan->lists_claims |= x->reserves;
     const enum error_code o = client_ctx == NULL ? ERROR_TXNABORT
                                                  : plan_make(x->plan, client_ctx);
     return o != ERROR_NONE && plan_failed(x, o);
@@ -473,9 +558,9 @@ static bool is_known_in_part(const struct round *c)
 {
     uint32_t known = 0;
 
-    for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->txn.n_groups; i++)
+    for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->n; i++)
         known += said_known(&c->of[i]);
-    return known > 0 && known < c->txn.n_groups;
+    return known > 0 && known < c->n;
 }
 
 /* Sends the messages of the client's PUBLISH commands. A retry of an executed request
@@ -502,36 +587,54 @@ static void publish(struct server *s, const struct transaction *x)
     route_publish(s);
 }
 
-static bool answer(struct server *s, struct transaction *x)
+/* Lets the plan learn the replies that the shards have not compared with the expected
+ * ones. Returns true if the plan must be made again. */
+static bool learn_unchecked(struct transaction *x)
 {
-    struct round *c = x->round;
-    struct bytes replies[TXN_GROUPS_MAX] = {{NULL, 0}};
+    const struct round *c = x->round;
     bool news = false;
 
-    if (is_known_in_part(c)) {
-        x->round = NULL;
-        round_leave(s, c, TXN_ENDS);
-        return task_fail(&x->task, ERROR_REQUEST_DONE);
-    }
+    for (uint32_t i = 0; i < c->n; i++)
+        if (c->kind != FORWARD_PREPARE || !said_yes(&c->of[i]))
+            news |= plan_learn(x->plan, i, replies_of(x, i));
+    return news;
+}
 
-    for (uint32_t i = 0; i < c->txn.n_groups; i++) {
+static void join_replies(struct server *s, const struct transaction *x)
+{
+    const uint32_t n = x->round->n;
+    struct bytes *replies = mem_alloc(s->mem, n * sizeof *replies);
+
+    for (uint32_t i = 0; i < n; i++)
         replies[i] = replies_of(x, i);
-        if (!said_yes(&c->of[i])) news |= plan_learn(x->plan, i, replies[i]);
-    }
-    if (news) return replan(s, x);
     const bool joined = plan_join(x->plan, replies, &x->task.answer->bytes);
     /* Joining the shards' replies cannot fail. They come from sennit servers that support
      * cross-shard transactions, so they match the plan's commands. */
     check(joined);
+    mem_free(s->mem, replies, n * sizeof *replies);
+}
+
+static bool answer(struct server *s, struct transaction *x)
+{
+    struct round *c = x->round;
+
+    if (is_known_in_part(c)) {
+        end_attempt(s, x, TXN_ENDS);
+        return task_fail(&x->task, ERROR_REQUEST_DONE);
+    }
+    if (learn_unchecked(x)) {
+        note_fetch(x);
+        return replan(s, x);
+    }
+    join_replies(s, x);
     note_positions(x);
     if (x->task.answer->client_ctx != NULL)
         x->task.answer->client_ctx->database = x->plan->database;
     publish(s, x);
     s->stats.transactions += c->kind == FORWARD_PREPARE;
-    for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->txn.n_groups; i++)
-        txn_settle(s, c->txn.groups[i], &c->txn.id, TXN_COMMITS);
-    x->round = NULL;
-    round_leave(s, c, TXN_COMMITS);
+    for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->n; i++)
+        txn_settle(s, c->of[i].group, &c->id, TXN_COMMITS);
+    end_attempt(s, x, TXN_COMMITS);
     return true;
 }
 
@@ -539,8 +642,7 @@ static bool answer(struct server *s, struct transaction *x)
 
 static bool retry(struct server *s, struct transaction *x, enum error_code why)
 {
-    round_leave(s, x->round, TXN_ENDS);
-    x->round = NULL;
+    end_attempt(s, x, TXN_ENDS);
     x->last = why;
     s->stats.transaction_conflicts += why == ERROR_TXNABORT;
     x->begins.ns = s->now.ns + (PAUSE_MS * MS_NS << x->doubled);
@@ -551,16 +653,14 @@ static bool retry(struct server *s, struct transaction *x, enum error_code why)
 
 static bool end(struct server *s, struct transaction *x, enum error_code o)
 {
-    round_leave(s, x->round, TXN_ENDS);
-    x->round = NULL;
+    end_attempt(s, x, TXN_ENDS);
     return task_fail(&x->task, o);
 }
 
 static bool is_changed(struct server *s, struct transaction *x)
 {
     reply_null_array(&(struct reply){&x->task.answer->bytes, x->task.resp});
-    if (x->round != NULL) round_leave(s, x->round, TXN_ENDS);
-    x->round = NULL;
+    end_attempt(s, x, TXN_ENDS);
     return true;
 }
 
@@ -577,20 +677,27 @@ static bool is_transient(const struct call *no)
     return false;
 }
 
-/* Makes the transaction ask the shards one at a time and wait for locked keys, after the
- * shard `group` refused because of such keys. While this transaction runs, this server's
- * new transactions on that shard start in the same way, because they would probably be
- * refused too. */
-static void note_busy(struct server *s, struct transaction *x, struct group_id group)
+/* Handles a shard's refusal because of locked keys. While this transaction runs, this
+ * server's new transactions on that shard wait for locked keys from the start, because
+ * they would probably be refused too. */
+static bool claimed(struct server *s, struct transaction *x, struct group_id group)
 {
-    x->in_turn = true;
-    x->busy = server_group_state(s, group);
-    x->busy->route->n_refused++;
+    const bool waited = x->in_turn || x->reserves;
+
+    if (x->busy == NULL) {
+        x->busy = server_group_state(s, group);
+        x->busy->route->n_refused++;
+    }
+    note_conflict(x);
+    (void)retry(s, x, ERROR_TXNABORT);
+    if (!waited) x->begins = s->now;
+    task_pause(s, x->begins);
+    return false;
 }
 
 static void learn_others(struct transaction *x)
 {
-    for (uint32_t i = 0; i < x->round->txn.n_groups; i++) {
+    for (uint32_t i = 0; i < x->round->n; i++) {
         const struct buf *reply = &x->round->of[i].reply;
         if (reply->len > 0 && reply->at[0] == TXN_OTHER)
             (void)plan_learn(x->plan, i, replies_of(x, i));
@@ -612,27 +719,25 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
     if (votes && reply.at[0] == TXN_OTHER) {
         x->unstable |= !x->plan->unknown;
-        x->in_turn |= x->unstable;
-        x->restless = x->round->txn.groups[no - x->round->of];
+        /* Reserved keys do not change, so the reply is probably random. */
+        x->in_turn |= x->reserver != NULL && x->unstable;
+        if (x->plan->unknown)
+            note_fetch(x);
+        else
+            note_conflict(x);
+        x->restless = no->group;
         learn_others(x);
         return replan(s, x);
     }
-    if (votes && reply.at[0] == TXN_LONG) return end(s, x, ERROR_TXN_LONG);
-    if (votes && reply.at[0] == TXN_CLAIMED) {
-        const bool waited = x->in_turn;
-        if (!waited) note_busy(s, x, x->round->txn.groups[no - x->round->of]);
-        (void)retry(s, x, ERROR_TXNABORT);
-        if (!waited) begin(s, x);
-        return false;
-    }
+    if (votes && reply.at[0] == TXN_LONG) return end(s, x, x->plan->limits->writes_much);
+    if (votes && reply.at[0] == TXN_CLAIMED) return claimed(s, x, no->group);
     /* After TXN_REFUSED, the error follows the vote byte. */
     const size_t from = votes && reply.at[0] == TXN_REFUSED ? 1 : 0;
     if (from == 0 && is_transient(no))
         return retry(s, x, no->outcome != ERROR_NONE ? no->outcome : ERROR_TXNABORT);
     if (no->outcome != ERROR_NONE) return end(s, x, no->outcome);
     buf_put(&x->task.answer->bytes, reply.at + from, reply.len - from);
-    round_leave(s, x->round, TXN_ENDS);
-    x->round = NULL;
+    end_attempt(s, x, TXN_ENDS);
     return true;
 }
 
@@ -649,7 +754,7 @@ static bool look_done(struct server *s, struct transaction *x)
     struct round *c = x->round;
     bool unchanged = true;
 
-    for (uint32_t i = 0; i < c->txn.n_groups; i++) {
+    for (uint32_t i = 0; i < c->n; i++) {
         const struct buf *reply = &c->of[i].reply;
         /* The reply must start with the full header, because every server that supports
          * FORWARD_LOOK sends one. */
@@ -658,7 +763,7 @@ static bool look_done(struct server *s, struct transaction *x)
     }
     if (unchanged || s->config.mutant == MUTANT_txn_once_read) return answer(s, x);
     c->kind = FORWARD_EXEC;
-    for (uint32_t i = 0; i < c->txn.n_groups; i++)
+    for (uint32_t i = 0; i < c->n; i++)
         ask(s, x, i);
     return false;
 }
@@ -681,10 +786,9 @@ static bool fit_to_first(struct transaction *x)
     const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
     if (!plan_learn(p, first, replies_of(x, first))) return true;
     if (client_ctx == NULL || p->made < p->server->meta.version_keyspaces) return false;
-    if (plan_make(p, client_ctx) != ERROR_NONE || p->n_parts != c->txn.n_groups)
-        return false;
+    if (plan_make(p, client_ctx) != ERROR_NONE || p->n_parts != c->n) return false;
     for (uint32_t i = 0; i < p->n_parts; i++)
-        if (p->parts[i].group.v != c->txn.groups[i].v) return false;
+        if (p->parts[i].group.v != c->of[i].group.v) return false;
     return hash64(buf_bytes(&p->parts[first].commands)) == prepared;
 }
 
@@ -703,29 +807,65 @@ static bool has_earlier(const struct pending_reply *own)
     return a != own;
 }
 
+/* Continues reserving the keys, and begins the attempt once they are reserved. Returns
+ * true if the transaction has failed. */
+static bool reserve(struct server *s, struct transaction *x)
+{
+    for (;;) {
+        switch (reserver_step(x->reserver, ms_left(s, x), evaluation_limit_ms(x))) {
+        case RESERVE_WAITS: return false;
+        case RESERVE_DONE: begin(s, x); return false;
+        case RESERVE_CLAIMED: return retry(s, x, ERROR_TXNABORT);
+        case RESERVE_FAILED:
+            /* An ordinary attempt waits for a leader, or finds the error to report. */
+            x->reserves = false;
+            return retry(s, x, ERROR_NOLEADER);
+        case RESERVE_REPLAN: break;
+        }
+        const enum error_code o = plan_make(x->plan, x->task.answer->client_ctx);
+        if (o != ERROR_NONE) return plan_failed(x, o);
+    }
+}
+
+/* Starts the next attempt if it is due. Returns true if the transaction has ended. */
+static bool start_attempt(struct server *s, struct transaction *x)
+{
+    struct task *t = &x->task;
+    struct plan *p = x->plan;
+
+    /* The keyspaces have changed, so a watched key may now be in another shard, where the
+     * log index from WATCH has no meaning. Treat the watched keys as changed. */
+    if (p->n_watches > 0 && p->routed < s->meta.version_keyspaces)
+        return is_changed(s, x);
+    /* If the client has disconnected, do not start another attempt. */
+    if (t->answer->client_ctx == NULL) return task_fail(t, x->last);
+    if (x->reserver != NULL) return reserve(s, x);
+    if (x->renews) x->ends.ns = s->now.ns + s->config.limits.request_timeout_ns / 2;
+    x->renews = false;
+    if (s->now.ns >= x->ends.ns) return task_fail(t, x->last);
+    if (p->stale || p->made < s->meta.version_keyspaces ||
+        (x->reserves && !p->lists_claims)) {
+        p->lists_claims |= x->reserves;
+        const enum error_code o = plan_make(p, t->answer->client_ctx);
+        if (o != ERROR_NONE) return plan_failed(x, o);
+    }
+    if (s->now.ns < x->begins.ns) task_pause(s, x->begins);
+    if (s->now.ns < x->begins.ns || has_earlier(t->answer)) return false;
+    if (!x->reserves || reads_without_locks(x)) {
+        begin(s, x);
+        return false;
+    }
+    x->reserver = reserver_new(s, t, p);
+    return reserve(s, x);
+}
+
 static bool step(struct server *s, struct task *t)
 {
     struct transaction *x = transaction_of(t);
     const struct call *no = NULL;
 
-    if (x->round == NULL) {
-        /* The keyspaces have changed, so a watched key may now be in another shard, where
-         * the log index from WATCH has no meaning. Treat the watched keys as changed. */
-        if (x->plan->n_watches > 0 && x->plan->routed < s->meta.version_keyspaces)
-            return is_changed(s, x);
-        /* If the client has disconnected, do not start another attempt. */
-        const bool alone = t->answer->client_ctx == NULL;
-        if (alone || s->now.ns >= x->ends.ns) return task_fail(t, x->last);
-        const enum error_code o = x->plan->made < s->meta.version_keyspaces
-                                      ? plan_make(x->plan, t->answer->client_ctx)
-                                      : ERROR_NONE;
-        if (o != ERROR_NONE) return plan_failed(x, o);
-        if (s->now.ns < x->begins.ns)
-            task_pause(s, x->begins);
-        else if (!has_earlier(t->answer))
-            begin(s, x);
-        if (x->round == NULL) return false;
-    }
+    if (x->round == NULL && start_attempt(s, x)) return true;
+    if (x->round == NULL) return false;
     struct round *c = x->round;
     /* This mutant is a deliberate bug for the simulator: a missing vote aborts the
      * transaction. */
@@ -736,16 +876,16 @@ static bool step(struct server *s, struct task *t)
     case VERDICT_YES: return c->kind == FORWARD_LOOK ? look_done(s, x) : answer(s, x);
     case VERDICT_NO: return refused(s, x, no);
     case VERDICT_UNCERTAIN:
-        x->round = NULL;
-        round_leave(s, c, bug ? TXN_ENDS : TXN_LEFT);
+        end_attempt(s, x, bug ? TXN_ENDS : TXN_LEFT);
         return task_fail(t, x->plan->writes && !x->plan->unknown ? ERROR_UNCERTAIN
                                                                  : ERROR_NOQUORUM);
     case VERDICT_OPEN: break;
     }
     if (c->n_out == 0 && c->first.v != 0 && !c->fitted && !fit_to_first(x))
         return replan(s, x);
+    if (c->n_out == 0) ask_next(s, x);
     if (c->n_out == 0)
-        ask_next(s, x);
+        task_pause(s, s->now);
     else
         task_sleep(s, t);
     return false;
@@ -755,7 +895,7 @@ static void transaction_end(struct server *s, struct task *t)
 {
     struct transaction *x = transaction_of(t);
 
-    if (x->round != NULL) round_leave(s, x->round, TXN_LEFT);
+    end_attempt(s, x, TXN_LEFT);
     if (x->busy != NULL) x->busy->route->n_refused--;
     plan_free(x->plan);
 }
@@ -771,10 +911,12 @@ static const struct task_kind transaction_kind = {
 void transact(struct server *s, struct client_ctx *c, struct plan *plan)
 {
     struct transaction *x = task_new(s, c, &transaction_kind);
+    const bool follows = plan->unknown ? plan->level_4 : plan->writes;
 
     x->plan = plan;
-    for (uint32_t i = 0; i < plan->n_parts && plan->writes && !plan->unknown; i++)
-        x->in_turn |= server_group_state(s, plan->parts[i].group)->route->n_refused > 0;
+    for (uint32_t i = 0; follows && i < plan->n_parts; i++)
+        if (server_group_state(s, plan->parts[i].group)->route->n_refused > 0)
+            note_conflict(x);
     x->last = ERROR_NOLEADER;
     x->wall = s->wall;
     x->ends.ns = s->now.ns + s->config.limits.request_timeout_ns / 2;

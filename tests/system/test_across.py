@@ -96,18 +96,75 @@ def test_large_values_move_whole(cluster, redis_port, add, read):
             [[read[0], k, *read[1:]] for k in KEYS], [["EXPIRETIME", k] for k in KEYS]])
 
 
-def test_only_what_copies_a_collection_is_bounded_by_its_size(cluster):
+SELECTIONS = """
+    SINTER a:1 b:1; SINTER b:1 a:1 c; SINTER a:1 b:2; SINTERCARD 2 a:1 b:1 LIMIT 2; SDIFF b:1 a:1;
+    SDIFF b:2 a:1; SDIFF a:1 b:1; SINTER a:2 b:1; SINTER b:1 a:3; SDIFF a:3 b:1; SDIFF b:3 a:2;
+    ZINTER 2 a:2 b:1 WITHSCORES; ZINTER 3 a:1 b:1 a:2 WEIGHTS 2 3 4 AGGREGATE MAX WITHSCORES;
+    ZDIFF 2 b:1 a:2; ZINTERCARD 2 a:2 b:1; ZINTER 2 a:2 b:3; ZINTER 2 a:2 b:1 BOGUS;
+    SINTERSTORE c a:1 b:1; SDIFFSTORE c b:1 a:1; ZINTERSTORE c 2 a:2 b:1; ZDIFFSTORE c 2 b:1 a:2;
+    ZINTERSTORE c 2 a:1 a:2; SINTERSTORE c a:1 a:4; SUNIONSTORE c a:4; ZRANGESTORE c a:2 5 14;
+    ZRANGESTORE c a:2 (7 3 BYSCORE REV LIMIT 1 2; ZRANGESTORE c a:2 9 1; ZRANGESTORE c a:1 0 1;
+    SORT a:3 LIMIT 3 10 DESC STORE c; SORT a:1 BY none LIMIT 0 3 GET # GET # STORE c;
+    GEOSEARCHSTORE c a:2 FROMMEMBER 7 BYRADIUS 1 m; GEORADIUSBYMEMBER a:2 7 1 m STORE c;
+    SADD b:1 11, SINTERSTORE c a:1 b:1, SREM a:1 11, SDIFF c a:1, SINTERSTORE b:1 b:1 a:1"""
+
+
+def test_commands_on_large_sources_answer_as_redis_does(cluster, redis_port):
+    """The sources in keyspace a are too large to be fetched whole."""
+    numbers = range(2100)
+    groups = [[["SADD", "a:1", *numbers]], [["RPUSH", "a:3", *numbers]],
+              [["ZADD", "a:2", *(n for n in numbers for _ in range(2))]],
+              [["SADD", "b:1", 3, 5, 7, "x"]], [["SADD", "b:3", "y"]], [["SADD", "c", 5, 7]]]
+    for group in SELECTIONS.split(";"):
+        groups.append([command.split() for command in group.split(",")])
+        if "STORE" in group:
+            groups.append([["SORT", "c", "ALPHA"], ["ZRANGE", "c", 0, -1, "WITHSCORES"],
+                           ["LRANGE", "c", 0, -1]])
+    with Conn(redis_port) as theirs, cluster[0].conn() as ours:
+        compare(ours, theirs, groups)
+
+
+def test_the_size_of_a_source_is_not_limited(cluster):
     with cluster[0].conn() as c:
         c("FLUSHALL")
         for at in range(0, 101000, 1000):
             assert c("SADD", "a:1", *range(at, at + 1000)) == 1000
         assert c("SMOVE", "a:1", "b:1", 7) == 1
-        assert "{hash tag}" in c("SINTER", "a:1", "b:1")
-        assert "{hash tag}" in c.transaction(("SUNIONSTORE", "b:1", "a:1"), ("DEL", "a:1"))
-        assert (c("SCARD", "a:1"), c("SMEMBERS", "b:1")) == (100999, [b"7"])
-        assert c("TXDUMP", "b:1", 100, 1) == c("DUMP", "b:1")
-        for bounds in ((1, 1), (100, 0), (-1, 1), (1, "x")):
-            assert c("TXDUMP", "b:1", *bounds).code == "ERR"
+        assert c("SADD", "b:1", 8) == 1
+        for server in cluster:
+            with server.conn() as other:
+                assert other("CLIENT", "REQUEST", "intersect") == "OK"
+                assert other("SINTERSTORE", "c", "a:1", "b:1") == 1
+                assert other("SADD", "b:1", 9) in (0, 1)
+        assert c("SMEMBERS", "c") == [b"8"]
+        assert c("SUNIONSTORE", "c", "a:1", "b:1") == 101000
+
+
+def test_the_commands_that_fetch_data_check_their_arguments(cluster):
+    with cluster[0].conn() as c:
+        c.pipeline([("FLUSHALL",), ("SADD", "b:1", 7)])
+        dump = c("DUMP", "b:1")
+        assert c("TXDUMP", "b:1", 100, 1) == c("TXFILTER", "b:1", "garbage") == dump
+        assert c("TXRESULT", 1, "b:1", "SUNIONSTORE", "b:2", "b:1") == dump
+        for command in ("TXDUMP b:1 1 1", "TXDUMP b:1 100 0", "TXDUMP b:1 -1 1", "TXDUMP b:1 1 x",
+                        "TXRESULT 1 b:1 DEL b:1", "TXRESULT 1 b:1 SUNIONSTORE b:2 a:1",
+                        "TXRESULT 1 b:1 SORT b:1", "TXRESULT 1 b:1 SORT", "TXRESULT 2 b:1 b:2"):
+            assert c(*command.split()).code == "ERR"
+        assert c("KEYS", "*") == [b"b:1"]
+
+
+@pytest.mark.long
+def test_a_million_elements_are_selected_and_moved(cluster):
+    with cluster[0].conn() as c:
+        c("FLUSHALL")
+        for at in range(0, 1000000, 10000):
+            assert c("ZADD", "a:1", *(n for n in range(at, at + 10000) for _ in range(2))) == 10000
+        assert c("ZRANGESTORE", "b:1", "a:1", 500, 509) == 10
+        assert c("ZINTERSTORE", "c", 2, "a:1", "b:1") == 10
+        assert c("SORT", "a:1", "LIMIT", 0, 10, "STORE", "c") == 10
+        assert c("RENAME", "a:1", "b:1") == "OK"
+        assert c("COPY", "b:1", "a:2") == 1
+        assert c.transaction(*(("ZCARD", key) for key in KEYS[:3])) == [0, 1000000, 1000000]
 
 
 def test_what_needs_one_shard_says_so(cluster):
@@ -132,19 +189,41 @@ def test_a_repeated_request_moves_one_element(cluster):
 
 
 def test_rivals_for_one_queue_take_each_job_once(cluster):
-    def take(c):
-        reply = c("LMOVE", "b:1", "a:1", "LEFT", "RIGHT")
-        return take(c) if isinstance(reply, Error) and reply.code == "TXNABORT" else reply
-
     def work(i):
         with cluster[i % 3].conn() as c:
-            return [take(c) for _ in range(25)]
+            return [c("LMOVE", "b:1", "a:1", "LEFT", "RIGHT") for _ in range(25)]
     jobs = [b"%03d" % n for n in range(150)]
     cluster[0].ask("FLUSHALL")
     cluster[0].ask("RPUSH", "b:1", *jobs)
     with ThreadPoolExecutor(6) as pool:
         assert set(sum(pool.map(work, range(6)), [])) == set(jobs)
     assert cluster[0].ask("LRANGE", "a:1", 0, -1) == jobs
+
+
+@pytest.mark.parametrize("commands", [
+    "RPOPLPUSH {0} {1}", "LMOVE {0} {1} LEFT LEFT, BLMOVE {1} {2} LEFT RIGHT 0",
+    "RPOPLPUSH {0} {1}, RENAME {1} {2}x, RENAME {2}x {1}",
+    "RPOPLPUSH {0} {1}, SORT {1} STORE {2}x, MSET {0}n 1 {2}n 2",
+    "SADD {0}s 1 2 3, SPOP {0}s, SUNIONSTORE {1}s {0}s {2}s, SMOVE {1}s {2}s 1"],
+    ids=["move", "chain", "rename", "store", "random"])
+def test_transactions_in_opposite_directions_all_succeed(cluster, commands):
+    lists = ["a:1", "b:1", "c"]
+
+    def work(i):
+        draw, errors = random.Random(i), []
+        with cluster[i % 3].conn() as c:
+            for _ in range(15):
+                group = [one.split() for one in commands.format(*draw.sample(lists, 3)).split(",")]
+                reply = c.transaction(*group) if group[1:] else c(*group[0])
+                errors += [one for one in (reply if isinstance(reply, list) else [reply])
+                           if isinstance(one, Error)]
+        return errors
+    with cluster[0].conn() as c:
+        c.pipeline([("FLUSHALL",), *(("RPUSH", key, *range(100)) for key in lists)])
+        with ThreadPoolExecutor(12) as pool:
+            assert sum(pool.map(work, range(12)), []) == []
+        left = sum(c.transaction(*(("LRANGE", key, 0, -1) for key in lists)), [])
+        assert sorted(map(int, left)) == sorted([*range(100)] * 3)
 
 
 def test_no_element_is_lost_or_doubled_by_kill_9(cluster):

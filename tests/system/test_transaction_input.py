@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Transactions that are too large, too many or too late: clear errors, and nothing applied."""
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
-from cluster import wait_until
+from cluster import Cluster, wait_until
 from wire import encode
 
 WIDE = [f"wide:{i}" for i in range(1000)]
@@ -10,28 +12,65 @@ WIDE = [f"wide:{i}" for i in range(1000)]
 
 @pytest.fixture(scope="module")
 def shops(three):
-    """a and b, of one shard each, and one of more shards than a transaction may have."""
+    """a and b, of one shard each, and one of more shards than feature level 3 allows."""
     for name, shards in (("a", 1), ("b", 1), ("wide", 65)):
         assert three[0].ask("KEYSPACE", "CREATE", name, "MODE", "raft", "SHARDS", shards) == "OK"
     three.wait_ready()
     return three
 
 
-def test_a_transaction_has_keys_of_64_shards_at_most(shops):
-    with shops[1].conn() as c:
-        sets = [("SET", key, 1) for key in ["a:x", *WIDE]]
-        for answer in (c("MSET", *(word for _, *pair in sets for word in pair)), c("MGET", *WIDE),
-                       c("WATCH", *WIDE), c.transaction(*sets)):
-            assert answer == "ERR too many shards: a transaction can use keys of at most 64 " \
-                             "shards; nothing was applied"
-        assert c.transaction(("MGET", "a:x", WIDE[0], WIDE[-1])) == [[None] * 3]
+def use_all_shards(cluster, keys):
+    """Runs each multi-key command on `keys`. Three clients then overwrite them concurrently."""
+    def pairs(value):
+        return [word for key in keys for word in (key, value)]
+
+    def overwrite(i):
+        with cluster[i].conn() as c:
+            return c("MSET", *pairs(i)), len(set(c("MGET", *keys)))
+    with cluster[1].conn() as c:
+        assert c("MSETNX", *pairs("new")) == 1
+        assert c("MSETNX", *pairs("again")) == 0
+        assert c("MGET", *keys) == [b"new"] * len(keys)
+        assert c("WATCH", *keys) == "OK"
+        assert c.transaction(*(("APPEND", key, "!") for key in keys)) == [4] * len(keys)
+        with ThreadPoolExecutor(3) as pool:
+            assert list(pool.map(overwrite, range(3))) == [("OK", 1)] * 3
+        assert (c("EXISTS", *keys), c("TOUCH", *keys)) == (len(keys), len(keys))
+        assert (c("UNLINK", *keys[::2]), c("DEL", *keys)) == (len(keys) // 2, len(keys) // 2)
 
 
-def test_a_transaction_writes_16_mb_in_each_shard_at_most(shops):
+def test_a_transaction_has_keys_of_any_number_of_shards(shops):
+    use_all_shards(shops, ["a:x", "b:x", *WIDE])
+
+
+@pytest.mark.long
+def test_a_transaction_has_keys_of_1024_shards():
+    with Cluster(3) as cluster:
+        assert cluster[0].ask("KEYSPACE", "CREATE", "wide", "MODE", "raft", "SHARDS", 1024) == "OK"
+        cluster.wait_ready()
+        use_all_shards(cluster, [f"wide:{i}" for i in range(10000)])
+        # A keyspace is dropped only after its shards have removed all transaction records.
+        assert cluster[0].ask("FLUSHALL") == "OK"
+        wait_until(lambda: cluster[0].ask("KEYSPACE", "DROP", "wide") == "OK", 60)
+
+
+def test_a_transaction_moves_more_than_16_mb(shops):
     with shops[1].conn() as c:
-        sets = ("SET", "a:x", 1), ("SET", "b:x", b"x" * (17 << 20))
-        assert "can write at most 16 MB" in c.transaction(*sets)
+        assert c.transaction(("SET", "a:y", 1), ("SET", "b:y", b"x" * (17 << 20))) == ["OK", "OK"]
+        assert c("RENAME", "b:y", "a:y") == "OK"
+        assert c.transaction(("STRLEN", "a:y"), ("DEL", "a:y", "b:y")) == [17 << 20, 1]
+
+
+def test_a_transaction_moves_256_mb_at_most(shops):
+    with shops[1].conn() as c:
+        assert c("SETRANGE", "b:large", 256 << 20, "x") == (256 << 20) + 1
+        for command in (("RENAME", "b:large", "a:x"), ("RENAMENX", "b:large", "a:x"),
+                        ("BITOP", "NOT", "a:x", "b:large")):
+            assert "at most 256 MB" in c.transaction(("SET", "b:x", 1), command)
         assert c("MGET", "a:x", "b:x") == [None, None]
+        assert c("SET", "a:taken", 1) == "OK"
+        assert c("RENAMENX", "b:large", "a:taken") == 0
+        assert c("DEL", "b:large", "a:taken") == 2
 
 
 @pytest.mark.parametrize("script,why", [

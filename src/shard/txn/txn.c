@@ -7,31 +7,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/hash.h"
+#include "meta/meta.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/backup_hold.h"
+#include "shard/txn/claims.h"
+#include "shard/txn/reservation.h"
 
-enum { COMMITTED_MAX = 1024 };
-enum { TXN_FORMAT = 1, ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
-
-/* The transaction state of one shard. The struct is allocated on first use, because a
- * server may have thousands of shards. */
-struct claims {
-    struct hmap open; /* Maps the hash of a transaction id to its struct txn_open. */
-    /* The locked keys: maps claim_key() to CLAIM_WRITES or the reader count. */
-    struct hmap keys;
-    /* Hashes of the transaction ids that must not be prepared in this term, because this
-     * shard has reported to another shard that it has no record of them. */
-    struct hmap marks;
-    uint32_t n_prepared, n_writes;
-    /* The waiting requests: maps shard_request.ticket to a struct want. */
-    struct hmap wants;
-    struct hmap lines; /* Maps claim_key() to the first waiter in that key's queue. */
-    uint32_t n_plain;  /* Number of waiting requests that are not transactions. */
-    /* Log indexes of this term's entries that commit a transaction. Index i is stored in
-     * element i % COMMITTED_MAX. */
-    uint64_t committed[COMMITTED_MAX];
-};
+enum { FORMAT_NARROW = 1, FORMAT_WIDE = 2 };
+enum { ID_BYTES = 4 + 8 + 8, KEY_BYTES = 1 + ID_BYTES + 4 };
 
 /* A request that waits for keys that transactions have locked. The request has a place in
  * each key's queue, in arrival order. shard_freed() returns its `ticket` once none of the
@@ -80,65 +63,90 @@ static bool item_id(struct bytes key, struct txn_id *id, uint32_t *part)
     return true;
 }
 
-static uint64_t id_hash(const struct txn_id *id)
+uint64_t txn_id_hash(const struct txn_id *id)
 {
     uint8_t room[KEY_BYTES];
 
     return hash64(item_key(room, id, 0));
 }
 
-struct head {
-    uint8_t state, n_groups;
-    uint32_t parts;
-    /* The rest of the transaction's record, after the list of participating shards. */
-    struct cursor rest;
+/* Reads a transaction's record, whose items are loaded only as far as needed. */
+struct record {
+    struct shard *shard;
+    const struct txn_id *id;
+    struct buf bytes; /* The concatenated values of the items that are loaded. */
+    uint32_t loaded, parts;
+    size_t at; /* The offset in `bytes` of the next field. */
 };
 
-/* Decodes the header of a transaction record. The WAL and the storage engine have
- * checksums, so a malformed value is a bug and aborts. */
-static struct head read_head(struct bytes value, struct txn *txn)
-{
-    struct cursor in = cursor_of(value);
-    struct head h = {0};
-    uint8_t format = 0;
-
-    check(get_u8(&in, &format) && format == TXN_FORMAT);
-    check(get_u8(&in, &h.state) && h.state > TXN_NOTHING && h.state < TXN_STATE_END);
-    check(get_u32(&in, &h.parts) && h.parts > 0);
-    check(get_u8(&in, &h.n_groups) && h.n_groups <= TXN_GROUPS_MAX);
-    txn->n_groups = h.n_groups;
-    for (uint32_t i = 0; i < h.n_groups; i++)
-        check(get_u32(&in, &txn->groups[i].v));
-    h.rest = in;
-    return h;
-}
-
-/* Appends a transaction's record to `out`. The record is stored in several items, whose
- * values are concatenated. */
-static void read_parts(struct shard *s, const struct txn_id *id, struct buf *out)
+/* Loads the record's items until `bytes` has at least `len` bytes or the record ends. */
+static void record_load(struct record *r, size_t len)
 {
     uint8_t room[KEY_BYTES];
-    uint32_t parts = 1;
+    struct item item;
 
-    for (uint32_t i = 0; i < parts; i++) {
-        struct item item;
-        struct txn txn;
-        const bool found = store_find_system(s->store, item_key(room, id, i), &item);
-        check(found);
-        if (i == 0) parts = read_head(item.value, &txn).parts;
-        buf_put(out, item.value.at, item.value.len);
+    for (; r->bytes.len < len && r->loaded < r->parts; r->loaded++) {
+        check(
+            store_find_system(r->shard->store, item_key(room, r->id, r->loaded), &item));
+        buf_put(&r->bytes, item.value.at, item.value.len);
     }
 }
 
-static void put_head(struct buf *out, const struct txn *txn, enum txn_state state,
-                     uint32_t parts)
+/* Advances past the next `len` bytes and returns their offset. The WAL and the storage
+ * engine have checksums, so a malformed record is a bug and aborts. */
+static size_t record_skip(struct record *r, size_t len)
 {
-    buf_put_u8(out, TXN_FORMAT);
+    record_load(r, r->at + len);
+    r->at += len;
+    check(r->at <= r->bytes.len);
+    return r->at - len;
+}
+
+/* Reads a u8 or a u32. */
+static uint32_t record_number(struct record *r, size_t len)
+{
+    const size_t at = record_skip(r, len);
+
+    return len == 1 ? r->bytes.at[at] : load_u32le(r->bytes.at + at);
+}
+
+struct head {
+    enum txn_state state;
+    size_t groups_at, groups_len, claims_at, claims_len; /* Ranges of record.bytes. */
+};
+
+/* Opens the record of the transaction `id`, and reads it up to the end of the claims. The
+ * caller must free r->bytes. */
+static struct head record_open(struct record *r, struct shard *s, const struct txn_id *id)
+{
+    struct head h = {0};
+
+    *r = (struct record){s, id, buf_new(s->config.mem), .parts = 1};
+    const uint32_t format = record_number(r, 1), state = record_number(r, 1);
+    check(format == FORMAT_NARROW || format == FORMAT_WIDE);
+    check(state > TXN_NOTHING && state < TXN_STATE_END);
+    h.state = (enum txn_state)state;
+    r->parts = record_number(r, 4);
+    h.groups_len = record_number(r, format == FORMAT_WIDE ? 4 : 1) * sizeof(uint32_t);
+    h.groups_at = record_skip(r, h.groups_len);
+    if (h.state == TXN_PREPARED) h.claims_len = record_number(r, 4) * sizeof(uint64_t);
+    h.claims_at = record_skip(r, h.claims_len);
+    return h;
+}
+
+/* Appends the header of a record. emit_record() fills in the number of parts. */
+static void put_head(struct buf *out, const struct txn *txn, enum txn_state state)
+{
+    const uint32_t n = txn_n_groups(txn);
+
+    buf_put_u8(out, n > TXN_LEVEL_3_GROUPS ? FORMAT_WIDE : FORMAT_NARROW);
     buf_put_u8(out, (uint8_t)state);
-    buf_put_u32(out, parts);
-    buf_put_u8(out, (uint8_t)txn->n_groups);
-    for (uint32_t i = 0; i < txn->n_groups; i++)
-        buf_put_u32(out, txn->groups[i].v);
+    buf_put_u32(out, 0);
+    if (n > TXN_LEVEL_3_GROUPS)
+        buf_put_u32(out, n);
+    else
+        buf_put_u8(out, (uint8_t)n);
+    buf_put(out, txn->groups.at, txn->groups.len);
 }
 
 static void emit_part(struct shard *s, const struct txn_id *id, uint32_t part,
@@ -163,6 +171,23 @@ static void clear_parts(struct shard *s, const struct txn_id *id, uint32_t from,
         emit_part(s, id, i, (struct bytes){NULL, 0}, 0);
 }
 
+/* Stores the record `whole`, which replaces a record of `old_parts` items. */
+static void emit_record(struct shard *s, const struct txn_id *id, const struct buf *whole,
+                        uint32_t old_parts)
+{
+    const uint32_t parts = (uint32_t)((whole->len - 1) / SYSTEM_VALUE_MAX + 1);
+
+    store_u32le(whole->at + 2, parts);
+    clear_parts(s, id, parts, old_parts);
+    for (uint32_t i = parts; i-- > 0;) {
+        const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
+        const size_t left = whole->len - from;
+        const struct bytes part = {whole->at + from,
+                                   left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
+        emit_part(s, id, i, part, i >= old_parts ? EFFECT_CREATED : 0);
+    }
+}
+
 /* ---- claims ---- */
 
 static uint64_t claim_key(uint64_t claim)
@@ -176,7 +201,7 @@ static uint64_t claim_key(uint64_t claim)
 static uintptr_t claimed(const struct claims *c, uint64_t claim)
 {
     if (claim_key(claim) == claim_key(CLAIM_ALL))
-        return c->n_writes > 0 ? CLAIM_WRITES : (uintptr_t)c->n_prepared * CLAIM_READER;
+        return c->n_writes > 0 ? CLAIM_WRITES : (uintptr_t)c->n_holders * CLAIM_READER;
     return (uintptr_t)hmap_find(&c->keys, claim_key(claim));
 }
 
@@ -197,26 +222,28 @@ static bool is_taken(const struct claims *c, uint64_t claim)
     return how != 0 && ((claim & 1) != 0 || how == CLAIM_WRITES);
 }
 
-static void claims_take(struct claims *c, const struct txn_open *o)
+void claims_take(struct claims *c, struct bytes claims)
 {
-    for (uint32_t i = 0; i < o->n_claims; i++) {
-        const uint64_t claim = o->claims[i];
+    uint64_t claim;
+
+    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);) {
         const bool writes = (claim & 1) != 0;
         claim_set(c, claim, claimed(c, claim) + (writes ? CLAIM_WRITES : CLAIM_READER));
         c->n_writes += writes;
     }
-    c->n_prepared++;
+    c->n_holders++;
 }
 
-static void claims_give_back(struct claims *c, const struct txn_open *o)
+void claims_give_back(struct claims *c, struct bytes claims)
 {
-    for (uint32_t i = 0; i < o->n_claims; i++) {
-        const uint64_t claim = o->claims[i];
+    uint64_t claim;
+
+    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);) {
         const bool writes = (claim & 1) != 0;
         claim_set(c, claim, claimed(c, claim) - (writes ? CLAIM_WRITES : CLAIM_READER));
         c->n_writes -= writes;
     }
-    c->n_prepared--;
+    c->n_holders--;
 }
 
 /* ---- queues of waiting requests ---- */
@@ -292,6 +319,15 @@ static void line_look(struct shard *s, uint64_t claim)
     }
 }
 
+void claims_wake(struct shard *s, struct bytes claims)
+{
+    uint64_t claim;
+
+    line_look(s, CLAIM_ALL);
+    for (struct cursor in = cursor_of(claims); get_u64(&in, &claim);)
+        line_look(s, claim);
+}
+
 void txn_wake(struct shard *s, bool all)
 {
     uint64_t at = 0, ticket;
@@ -327,19 +363,19 @@ void shard_wants_no_more(struct shard *s, uint64_t ticket)
 
 static size_t open_size(const struct txn_open *o)
 {
-    return sizeof *o + o->n_claims * sizeof *o->claims;
+    return sizeof *o + o->txn.groups.len + o->claims.len +
+           txn_n_groups(&o->txn) * sizeof *o->heard;
 }
 
 static void open_drop(struct shard *s, const struct txn_id *id)
 {
-    struct txn_open *o = hmap_remove(&s->claims->open, id_hash(id));
+    struct txn_open *o = hmap_remove(&s->claims->open, txn_id_hash(id));
 
     if (o == NULL) return;
     if (o->state == TXN_PREPARED) {
-        claims_give_back(s->claims, o);
-        line_look(s, CLAIM_ALL);
-        for (uint32_t i = 0; i < o->n_claims; i++)
-            line_look(s, o->claims[i]);
+        claims_give_back(s->claims, o->claims);
+        s->claims->n_prepared--;
+        claims_wake(s, o->claims);
     }
     mem_free(s->config.mem, o, open_size(o));
 }
@@ -347,34 +383,38 @@ static void open_drop(struct shard *s, const struct txn_id *id)
 static void open_add(struct shard *s, const struct txn_id *id, struct log_index change,
                      bool inherited)
 {
-    struct buf whole = buf_new(s->config.mem);
-    struct txn txn = {.id = *id};
-    uint32_t n_claims = 0;
+    struct record r;
+    const struct head h = record_open(&r, s, id);
+    const struct txn_open sizes = {.txn.groups.len = h.groups_len,
+                                   .claims.len = h.claims_len};
+    struct txn_open *o = mem_zero(s->config.mem, open_size(&sizes));
+    uint8_t *claims = o->storage + h.groups_len;
 
-    read_parts(s, id, &whole);
-    struct head h = read_head(buf_bytes(&whole), &txn);
-    if (h.state == TXN_PREPARED) check(get_u32(&h.rest, &n_claims));
-    struct txn_open *o = mem_alloc(s->config.mem,
-                                   sizeof *o + n_claims * sizeof *o->claims);
-    *o = (struct txn_open){.txn = txn,
-                           .state = (enum txn_state)h.state,
+    *o = (struct txn_open){.txn = {*id, {o->storage, h.groups_len}},
+                           .state = h.state,
                            .change = change,
                            .since = s->now,
+                           .heard = (bool *)(claims + h.claims_len),
                            .left = inherited,
-                           .n_claims = n_claims};
-    for (uint32_t i = 0; i < n_claims; i++)
-        check(get_u64(&h.rest, &o->claims[i]));
-    buf_free(&whole);
-    if (o->state == TXN_PREPARED) claims_take(s->claims, o);
-    const void *old = hmap_put(&s->claims->open, id_hash(id), o);
+                           .parts = r.parts,
+                           .claims = {claims, h.claims_len}};
+    memcpy(o->storage, r.bytes.at + h.groups_at, h.groups_len);
+    memcpy(claims, r.bytes.at + h.claims_at, h.claims_len);
+    buf_free(&r.bytes);
+    if (o->state == TXN_PREPARED) {
+        claims_take(s->claims, o->claims);
+        s->claims->n_prepared++;
+    }
+    const void *old = hmap_put(&s->claims->open, txn_id_hash(id), o);
     check(old == NULL);
 }
 
-static void claims_begin(struct shard *s)
+void claims_begin(struct shard *s)
 {
     if (s->claims != NULL) return;
     s->claims = mem_alloc(s->config.mem, sizeof *s->claims);
     *s->claims = (struct claims){.open = hmap_new(s->config.mem),
+                                 .reservations = hmap_new(s->config.mem),
                                  .keys = hmap_new(s->config.mem),
                                  .marks = hmap_new(s->config.mem),
                                  .wants = hmap_new(s->config.mem),
@@ -401,6 +441,7 @@ void txn_free(struct shard *s)
     if (s->claims == NULL) return;
     while (hmap_next(&s->claims->open, &at, &hash, &value))
         mem_free(s->config.mem, value, open_size(value));
+    reservations_free(s);
     wants_free(s);
     hmap_free(&s->claims->open);
     hmap_free(&s->claims->keys);
@@ -448,14 +489,15 @@ void txn_rebuild(struct shard *s)
 
 /* ---- deciding whether a request must wait ---- */
 
-static uint64_t claim_of(struct bytes key, bool writes)
+/* Returns the claims that the request asks to reserve. */
+static struct bytes reserves(const struct shard_request *q)
 {
-    return (hash64(key) & ~UINT64_C(1)) | writes;
+    return q->reservation != NULL ? q->reservation->claims : BYTES_OF("");
 }
 
 static bool key_waits(struct shard *s, struct bytes key, bool writes, struct wall now)
 {
-    const uintptr_t how = claimed(s->claims, claim_of(key, writes));
+    const uintptr_t how = claimed(s->claims, txn_claim(key, writes));
 
     if (how == 0) return false;
     /* Reading an expired key logs the key's removal, so that read counts as a write. */
@@ -476,6 +518,10 @@ static bool command_waits(struct shard *s, const struct shard_request *q, uint32
 
 static bool is_claimed(struct shard *s, const struct shard_request *q)
 {
+    uint64_t claim;
+
+    for (struct cursor in = cursor_of(reserves(q)); get_u64(&in, &claim);)
+        if (is_taken(s->claims, claim)) return true;
     if (q->dedup.len > 0 && key_waits(s, q->dedup, true, q->now)) return true;
     for (uint32_t i = 0; i < q->n_watches; i++)
         if (key_waits(s, q->watches[i].key, false, q->now)) return true;
@@ -486,7 +532,7 @@ static bool is_claimed(struct shard *s, const struct shard_request *q)
 
 static void claims_put(struct buf *claims, struct bytes key, bool writes)
 {
-    buf_put_u64(claims, claim_of(key, writes));
+    buf_put_u64(claims, txn_claim(key, writes));
 }
 
 static int by_value(const void *a, const void *b)
@@ -496,11 +542,9 @@ static int by_value(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-/* Appends the key locks that the request needs, one per key. A key that is both read and
- * written gets a write lock. */
-static void claims_of(const struct shard *s, const struct shard_request *q,
-                      struct buf *out)
+void claims_of(const struct shard *s, const struct shard_request *q, struct buf *out)
 {
+    buf_put(out, reserves(q).at, reserves(q).len);
     if (q->dedup.len > 0) claims_put(out, q->dedup, true);
     for (uint32_t i = 0; i < q->n_watches; i++)
         claims_put(out, q->watches[i].key, false);
@@ -556,10 +600,11 @@ bool txn_is_behind(struct shard *s, const struct shard_request *q)
     const struct claims *c = s->claims;
 
     if (q->claims && shard_holds(s) && !s->config.txn_bugs.unheld) return true;
-    if (c == NULL || (c->n_prepared == 0 && c->wants.count == 0)) return false;
+    if (c == NULL || (c->n_holders == 0 && c->wants.count == 0)) return false;
 
     const struct want *own = hmap_find(&c->wants, q->ticket);
     bool waits = is_claimed(s, q);
+    if (reservation_of(s, q) != NULL) return waits;
     if (own != NULL) return waits || !may_go(c, own);
     /* A request that is not a transaction takes no locks and so delays no other request.
      * If its keys are not locked, it need not queue behind other waiting requests. */
@@ -593,7 +638,7 @@ static bool wait_for(struct shard *s, uint64_t claim)
 bool txn_meets(struct shard *s, struct bytes key, bool writes)
 {
     return s->claims != NULL && key_waits(s, key, writes, s->request->now) &&
-           wait_for(s, claim_of(key, true));
+           wait_for(s, txn_claim(key, true));
 }
 
 bool txn_meets_any_write(struct shard *s)
@@ -603,51 +648,49 @@ bool txn_meets_any_write(struct shard *s)
 
 bool txn_has_claimed(const struct shard *s, struct bytes key)
 {
-    return s->claims != NULL && claimed(s->claims, claim_of(key, true)) != 0;
+    return s->claims != NULL && claimed(s->claims, txn_claim(key, true)) != 0;
 }
 
 /* ---- preparing ---- */
+
+static size_t bytes_max(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m == NULL || m->cluster.feature >= META_FEATURE_RESERVE ? TXN_BYTES_MAX
+                                                                   : TXN_LEVEL_3_BYTES;
+}
 
 static void emit_prepared(struct shard *s, const struct txn *txn, struct bytes claims,
                           struct bytes effects, struct wall now)
 {
     /* Store the keyspace events in the transaction's PREPARED record, so that any leader
      * that commits the transaction can send them. */
-    const bool tells = s->events != NULL && s->events->out.len <= TXN_BYTES_MAX;
+    const bool tells = s->events != NULL && s->events->out.len <= bytes_max(s);
     const struct bytes events = tells ? buf_bytes(&s->events->out) : BYTES_OF("");
     struct buf whole = buf_new(s->config.mem);
-    const uint64_t head = 7 + txn->n_groups * sizeof(uint32_t) + sizeof(uint32_t);
-    const uint64_t len = head + claims.len + sizeof(uint32_t) + events.len + effects.len;
-    const uint32_t parts = (uint32_t)((len + SYSTEM_VALUE_MAX - 1) / SYSTEM_VALUE_MAX);
 
-    buf_reserve(&whole, len);
-    put_head(&whole, txn, TXN_PREPARED, parts);
+    put_head(&whole, txn, TXN_PREPARED);
+    buf_reserve(&whole, 2 * sizeof(uint32_t) + claims.len + events.len + effects.len);
     buf_put_u32(&whole, (uint32_t)(claims.len / sizeof(uint64_t)));
     buf_put(&whole, claims.at, claims.len);
     buf_put_u32(&whole, (uint32_t)events.len);
     buf_put(&whole, events.at, events.len);
     buf_put(&whole, effects.at, effects.len);
-    check(whole.len == len);
     evaluation_begin(s, now);
-    for (uint32_t i = parts; i-- > 0;) {
-        const size_t from = (size_t)i * SYSTEM_VALUE_MAX;
-        const size_t left = whole.len - from;
-        const struct bytes part = {whole.at + from,
-                                   left < SYSTEM_VALUE_MAX ? left : SYSTEM_VALUE_MAX};
-        emit_part(s, &txn->id, i, part, EFFECT_CREATED);
-    }
+    emit_record(s, &txn->id, &whole, 0);
     buf_free(&whole);
 }
 
 static bool has_room(const struct shard *s, const struct txn_id *id)
 {
     return s->claims == NULL || (s->claims->open.count < TXN_OPEN_MAX &&
-                                 hmap_find(&s->claims->open, id_hash(id)) == NULL);
+                                 hmap_find(&s->claims->open, txn_id_hash(id)) == NULL);
 }
 
 static bool is_marked(const struct shard *s, const struct txn_id *id)
 {
-    return s->claims != NULL && hmap_find(&s->claims->marks, id_hash(id)) != NULL;
+    return s->claims != NULL && hmap_find(&s->claims->marks, txn_id_hash(id)) != NULL;
 }
 
 static void prepare(struct shard *s, const struct shard_request *q, const struct txn *txn,
@@ -661,7 +704,7 @@ static void prepare(struct shard *s, const struct shard_request *q, const struct
     *condition = (struct shard_reply_condition){0};
     *vote = evaluation_try(s, q, reply, &effects);
     if (*vote != TXN_YES) evaluation_end(s, READ_LINEARIZABLE, condition);
-    if (claims.len + effects.len > TXN_BYTES_MAX) *vote = TXN_LONG;
+    if (claims.len + effects.len > bytes_max(s)) *vote = TXN_LONG;
     if (*vote == TXN_YES) {
         emit_prepared(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
         evaluation_end(s, READ_ANY, condition);
@@ -672,18 +715,37 @@ static void prepare(struct shard *s, const struct shard_request *q, const struct
     buf_free(&effects);
 }
 
+static enum shard_refusal may_prepare(struct shard *s, const struct shard_request *q,
+                                      const struct txn_id *id)
+{
+    enum shard_refusal refusal = evaluation_may_run(s, q);
+    if (refusal == SHARD_TAKEN) refusal = shard_may_write(s, q);
+    if (refusal != SHARD_TAKEN) return refusal;
+    if (is_marked(s, id)) return SHARD_NOT_LEADER;
+    return has_room(s, id) ? SHARD_TAKEN : SHARD_FULL;
+}
+
 enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
                                  const struct txn *txn, struct reply *reply,
                                  struct shard_reply_condition *condition,
                                  enum txn_vote *vote)
 {
-    enum shard_refusal refusal = evaluation_may_run(s, q);
-    if (refusal == SHARD_TAKEN) refusal = shard_may_write(s, q);
-    if (refusal != SHARD_TAKEN) return refusal;
-    if (is_marked(s, &txn->id)) return SHARD_NOT_LEADER;
-    if (!has_room(s, &txn->id)) return SHARD_FULL;
-    prepare(s, q, txn, reply, condition, vote);
-    return SHARD_TAKEN;
+    struct reservation *own = reservation_of(s, q);
+
+    if (q->at.ns > s->now.ns) s->now = q->at;
+    if (own != NULL) reservation_suspend(s, own);
+    const enum shard_refusal refusal = may_prepare(s, q, &txn->id);
+    if (refusal == SHARD_TAKEN && reserves(q).len > 0) {
+        *vote = TXN_RESERVED;
+        reservation_grant(s, q, reply, condition);
+    } else if (refusal == SHARD_TAKEN) {
+        prepare(s, q, txn, reply, condition, vote);
+    }
+    if (own == NULL) return refusal;
+    reservation_resume(s, own);
+    if (refusal == SHARD_TAKEN && *vote == TXN_YES)
+        reservation_release(s, &q->reservation->id);
+    return refusal;
 }
 
 /* ---- commit, abort and status queries ---- */
@@ -695,26 +757,31 @@ static enum shard_refusal may_log(const struct shard *s)
     return shard_may_write(s, &none);
 }
 
-static void emit_effects(struct shard *s, struct bytes whole)
+static void emit_effects(struct shard *s, const struct txn_id *id)
 {
-    struct txn txn;
-    struct cursor in = read_head(whole, &txn).rest;
-    struct bytes claims, events;
+    struct record r;
+    struct bytes events;
     struct effect e;
     enum effect_result got;
     uint32_t n = 0;
 
-    check(get_u32(&in, &n) && get_bytes(&in, n * sizeof(uint64_t), &claims));
+    (void)record_open(&r, s, id);
+    buf_reserve(&r.bytes, (size_t)(r.parts - r.loaded) * SYSTEM_VALUE_MAX);
+    record_load(&r, SIZE_MAX);
+    struct cursor in = cursor_of(buf_bytes(&r.bytes));
+    in.at += r.at;
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
     if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
         shard_emit(s, &e);
     check(got == EFFECT_END);
+    buf_free(&r.bytes);
 }
 
 enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
                                 enum txn_end end, struct shard_reply_condition *condition)
 {
+    reservation_release(s, id);
     const enum shard_refusal refusal = may_log(s);
     if (refusal != SHARD_TAKEN) return refusal;
     *condition = (struct shard_reply_condition){0};
@@ -723,24 +790,19 @@ enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
     if (o == NULL || o->state != TXN_PREPARED || end == TXN_LEFT) return SHARD_TAKEN;
 
     const bool commit = end == TXN_COMMITS;
-    struct buf whole = buf_new(s->config.mem);
-    struct txn txn = o->txn;
-    struct txn known;
-    read_parts(s, id, &whole);
-    const uint32_t parts = read_head(buf_bytes(&whole), &known).parts;
-    const bool leaves = commit && !s->config.txn_bugs.undone;
+    const uint32_t parts = o->parts;
+    struct buf done = buf_new(s->config.mem);
+    put_head(&done, &o->txn, TXN_DONE);
     evaluation_begin(s, s->wall);
-    if (commit) emit_effects(s, buf_bytes(&whole));
-    clear_parts(s, id, leaves ? 1 : 0, parts);
-    if (leaves) {
-        whole.len = 0;
-        put_head(&whole, &txn, TXN_DONE, 1);
-        emit_part(s, id, 0, buf_bytes(&whole), 0);
-    }
+    if (commit) emit_effects(s, id);
+    if (commit && !s->config.txn_bugs.undone)
+        emit_record(s, id, &done, parts);
+    else
+        clear_parts(s, id, 0, parts);
     evaluation_end(s, READ_ANY, condition);
     if (commit)
         s->claims->committed[condition->index.v % COMMITTED_MAX] = condition->index.v;
-    buf_free(&whole);
+    buf_free(&done);
     return SHARD_TAKEN;
 }
 
@@ -767,7 +829,7 @@ enum shard_refusal shard_tell(struct shard *s, const struct txn_id *id, bool pre
     *state = o != NULL ? o->state : TXN_NOTHING;
     if (o == NULL && prepared && !s->config.txn_bugs.unmarked) {
         claims_begin(s);
-        hmap_put(&s->claims->marks, id_hash(id), s->claims);
+        hmap_put(&s->claims->marks, txn_id_hash(id), s->claims);
     }
     evaluation_begin(s, s->wall);
     const bool found = store_find_system(s->store, item_key(room, id, 0), &item);
@@ -787,7 +849,7 @@ enum shard_refusal shard_forget(struct shard *s, const struct txn_id *ids, uint3
     evaluation_begin(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct txn_open *o = shard_open(s, &ids[i]);
-        if (o != NULL && o->state == TXN_DONE) clear_parts(s, &ids[i], 0, 1);
+        if (o != NULL && o->state == TXN_DONE) clear_parts(s, &ids[i], 0, o->parts);
     }
     evaluation_end(s, READ_ANY, &condition);
     return SHARD_TAKEN;
@@ -799,6 +861,7 @@ void txn_term_ends(struct shard *s)
     hmap_free(&s->claims->marks);
     s->claims->marks = hmap_new(s->config.mem);
     memset(s->claims->committed, 0, sizeof s->claims->committed);
+    reservations_free(s);
     txn_wake(s, true);
     wants_free(s);
 }
@@ -808,7 +871,7 @@ void txn_term_ends(struct shard *s)
 struct txn_open *shard_open(const struct shard *s, const struct txn_id *id)
 {
     struct txn_open *o = s->claims == NULL ? NULL
-                                           : hmap_find(&s->claims->open, id_hash(id));
+                                           : hmap_find(&s->claims->open, txn_id_hash(id));
 
     return o != NULL && txn_id_equal(&o->txn.id, id) ? o : NULL;
 }

@@ -12,13 +12,19 @@
  * record. No separate decision is logged. A shard that receives no decision therefore
  * asks the other shards, which reply with shard_tell().
  *
+ * If every shard listed and asked all others, the cost would grow with the square of
+ * their number. So from feature level 4, a transaction with more than two shards has a
+ * "hub". Only the hub's record lists all shards. The other records list only the hub.
+ *
  *  C1  From PREPARED to DONE, other requests cannot access a key that the transaction
  *      writes, or write a key that it reads. So the logged effects remain valid.
  *  C2  Once a shard has reported a transaction as unknown, it never prepares it. The
  *      shard blocks the id for the rest of the term, and a PREPARE is valid only in the
  *      term that it names.
  *  C3  A request that waits for claims is not overtaken by later transactions that need
- *      the same keys.
+ *      the same keys. The holder of a reservation (reservation.h) has already waited.
+ *  C4  A shard that its own record does not list commits only after the coordinator or
+ *      the hub has done so.
  *
  * The record is split into system items with the key u8 SYSTEM_TXN, u32 server, u64
  * incarnation, u64 number, u32 part. Their concatenated values are:
@@ -27,6 +33,8 @@
  *      if PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h),
  *                   effects
  *
+ * Format 2 is for more than TXN_LEVEL_3_GROUPS groups. There the first n is a u32.
+ *
  * A claim is encoded as the key's hash, with the lowest bit set for a write. Keys with
  * equal hashes wait for each other, which is harmless.
  *
@@ -34,11 +42,14 @@
  * multi and MODE paxos shards cannot take part. */
 #pragma once
 
+#include "base/hash.h"
 #include "shard/shard.h"
 
 enum {
-    TXN_GROUPS_MAX = 64,
-    TXN_BYTES_MAX = 16 << 20,
+    TXN_BYTES_MAX = 256 << 20,
+    /* Below feature level 4, the limits on the bytes per shard and on the shards. */
+    TXN_LEVEL_3_BYTES = 16 << 20,
+    TXN_LEVEL_3_GROUPS = 64,
     TXN_OPEN_MAX = 1 << 17,
 };
 
@@ -51,9 +62,26 @@ struct txn_id { /* Identifies one attempt of a transaction. */
 
 struct txn {
     struct txn_id id;
-    uint32_t n_groups;
-    struct group_id groups[TXN_GROUPS_MAX]; /* All participating shards. */
+    /* The participating shards or only the hub, each a u32 group id. A list of more than
+     * TXN_LEVEL_3_GROUPS is sorted. */
+    struct bytes groups;
 };
+
+static inline uint32_t txn_n_groups(const struct txn *txn)
+{
+    return (uint32_t)(txn->groups.len / sizeof(uint32_t));
+}
+
+static inline struct group_id txn_group(const struct txn *txn, uint32_t i)
+{
+    return (struct group_id){load_u32le(txn->groups.at + i * sizeof(uint32_t))};
+}
+
+/* Returns the claim with which a transaction reads or writes `key`. */
+static inline uint64_t txn_claim(struct bytes key, bool writes)
+{
+    return (hash64(key) & ~UINT64_C(1)) | writes;
+}
 
 enum txn_state { TXN_NOTHING = 1, TXN_PREPARED, TXN_DONE, TXN_STATE_END };
 
@@ -74,6 +102,9 @@ enum txn_vote {
     /* A command's reply differs from the one that the coordinator expected
      * (shard_request.expects). All replies are returned. */
     TXN_OTHER,
+    /* The reservation that the request asked for is granted. The replies that the
+     * commands would give follow, if there are any. */
+    TXN_RESERVED,
 };
 
 enum txn_end {
@@ -85,13 +116,15 @@ enum txn_end {
 
 /* Evaluates and prepares this shard's part of a transaction, and sets `vote`. Unlike
  * shard_run(), it appends the replies without an array header and does not make the
- * effects visible. q->claims must be true. */
+ * effects visible. q->claims must be true. If q->reservation lists claims, the function
+ * reserves them instead of preparing. */
 MUST_USE enum shard_refusal shard_prepare(struct shard *s, const struct shard_request *q,
                                           const struct txn *txn, struct reply *reply,
                                           struct shard_reply_condition *condition,
                                           enum txn_vote *vote);
 /* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_LEFT). Does
- * nothing if the transaction is not PREPARED here. */
+ * nothing if the transaction is not PREPARED here. If `id` names a reservation, ends that
+ * reservation. */
 MUST_USE enum shard_refusal shard_settle(struct shard *s, const struct txn_id *id,
                                          enum txn_end end,
                                          struct shard_reply_condition *condition);
@@ -116,16 +149,18 @@ struct txn_open {
     /* When this server learned that the transaction has its current `state`. */
     struct instant since;
     /* Used to resolve a transaction whose coordinator sent no decision
-     * (src/txn/in_doubt.c). `heard` has one bit for each shard in txn.groups that has
+     * (src/txn/in_doubt.c). `heard` has one element for each shard in txn.groups, which is set once that shard has
      * reported its state of the transaction. `asked` is when those shards were last
      * asked. */
-    uint64_t heard;
+    bool *heard;
+    uint32_t n_heard; /* Number of elements of `heard` that are set. */
     struct instant asked;
     /* The coordinator may never send a decision, because it gave up or the shard's leader
      * changed. */
     bool left;
-    uint32_t n_claims;
-    uint64_t claims[];
+    uint32_t parts;      /* Number of system items that store the record. */
+    struct bytes claims; /* Each is a u64. */
+    uint8_t storage[];   /* Holds txn.groups, `claims` and `heard`. */
 };
 /* Returns this shard's record of the transaction `id`, which is prepared (TXN_PREPARED)
  * or committed (TXN_DONE). Returns NULL if there is no record. */

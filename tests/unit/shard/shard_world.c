@@ -463,6 +463,7 @@ enum shard_refusal shards_exec(struct shards *w, uint32_t id, const char *const 
         .read = READ_LINEARIZABLE,
         .claims = w->txn != NULL,
         .expects = w->expects,
+        .reservation = w->reservation,
         .since = w->since,
         .ticket = w->ticket,
         .lines = w->lines,

@@ -70,6 +70,7 @@ struct shards {
     const char *dedup;
     /* If not NULL, requests are prepared as part of this cross-shard transaction. */
     const struct txn *txn;
+    const struct reservation_request *reservation; /* Is sent with `txn`; may be NULL. */
     struct bytes expects; /* The replies that the prepared commands must produce. */
     enum txn_vote vote;
     /* The log position that a request must see. Index 0 means no requirement. */

@@ -82,15 +82,21 @@ struct rig {
     struct buf text;
 };
 
-static struct rig *rig_new(void)
+static struct rig *rig_at_level(uint32_t feature)
 {
     static struct rig r;
 
     r = (struct rig){.mem = mem_for_test(), .client_ctx = {.resp = 2}};
     r.server.mem = &r.mem;
+    r.server.meta.cluster.feature = feature;
     r.text = buf_new(&r.mem);
     r.plan = plan_new(&r.server, &r.client_ctx, true);
     return &r;
+}
+
+static struct rig *rig_new(void)
+{
+    return rig_at_level(META_FEATURE_TXN);
 }
 
 static void rig_free(struct rig *r)
@@ -259,6 +265,54 @@ static void of_a_list_only_the_element_travels(void **state)
     rig_free(r);
 }
 
+/* The payloads in these tests are placeholders, because the plan only passes them on. */
+static void only_the_smallest_source_of_an_intersection_moves(void **state)
+{
+    struct rig *r = rig_at_level(META_FEATURE_RESERVE);
+    (void)state;
+
+    queue(r, "SINTER a b");
+    make(r, 2);
+    assert_false(r->plan->unknown);
+    expect_part(r, 0, "TXSIZE a, TXDUMP a 268435456 1024");
+    assert_true(plan_learn(r->plan, 0, BYTES_OF(":20\r\n-ERR\r\n")));
+    make(r, 2);
+    expect_part(r, 0, "TXSIZE a");
+    assert_true(plan_learn(r->plan, 1, BYTES_OF(":0\r\n$5\r\nsmall\r\n")));
+    make(r, 2);
+    assert_false(r->plan->unknown || r->plan->writes);
+    expect_part(r, 0, "TXSIZE a, TXFILTER a small");
+    expect_part(r, 1, "TXSIZE b, TXDUMP b 268435456 1024");
+    rig_free(r);
+}
+
+static void only_the_result_moves_if_one_shard_has_all_sources(void **state)
+{
+    struct rig *r = rig_at_level(META_FEATURE_RESERVE);
+    (void)state;
+
+    queue(r, "ZRANGESTORE b a 0 9");
+    make(r, 1);
+    expect_part(r, 0, "TXRESULT 1 a ZRANGESTORE b a 0 9");
+    assert_true(plan_learn(r->plan, 0, BYTES_OF("$2\r\n\5\12\r\n")));
+    make(r, 2);
+    expect_part(r, 1, "RESTORE b 0 \5\12 REPLACE ABSTTL");
+    expect_joined(r, "$2\r\n\5\12\r\n", "+OK\r\n", "*1\r\n:10\r\n");
+    rig_free(r);
+}
+
+static void released_servers_get_only_commands_that_they_know(void **state)
+{
+    struct rig *r = rig_new();
+    (void)state;
+
+    queue(r, "SINTER a b");
+    queue(r, "ZRANGESTORE b a 0 9");
+    make(r, 2);
+    expect_part(r, 0, "TXDUMP a 16777216 100000, TXDUMP a 16777216 100000");
+    rig_free(r);
+}
+
 /* ---- leaders whose clocks differ ---- */
 
 /* The clock of shard a's leader is 300 ms behind the clocks of the coordinator and of
@@ -365,6 +419,9 @@ int main(void)
         cmocka_unit_test(an_error_of_one_command_is_its_reply),
         cmocka_unit_test(a_source_stays_if_its_destination_refuses_the_value),
         cmocka_unit_test(of_a_list_only_the_element_travels),
+        cmocka_unit_test(only_the_smallest_source_of_an_intersection_moves),
+        cmocka_unit_test(only_the_result_moves_if_one_shard_has_all_sources),
+        cmocka_unit_test(released_servers_get_only_commands_that_they_know),
         cmocka_unit_test(a_moved_key_survives_a_destination_clock_that_is_ahead),
         cmocka_unit_test(moved_hash_fields_survive_a_destination_clock_that_is_ahead),
         cmocka_unit_test(the_coordinators_clock_does_not_expire_a_source_of_a_store),

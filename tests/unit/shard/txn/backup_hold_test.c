@@ -10,8 +10,9 @@
 
 enum { US = 7, THEM = 8 };
 
-static const struct txn one = {.id = {{7}, {77}, 1}, .n_groups = 2, .groups = {{1}, {2}}};
-static const struct txn two = {.id = {{7}, {77}, 2}, .n_groups = 2, .groups = {{1}, {2}}};
+static const uint8_t groups[] = {1, 0, 0, 0, 2, 0, 0, 0};
+static const struct txn one = {.id = {{7}, {77}, 1}, .groups = {groups, 8}};
+static const struct txn two = {.id = {{7}, {77}, 2}, .groups = {groups, 8}};
 
 static enum shard_refusal prepare(struct shards *w, uint32_t id, const struct txn *txn)
 {

@@ -3,12 +3,14 @@
  * transaction (shard/txn/txn.h). A "claim" is a transaction's lock on a key. T numbers
  * are those of tests/model/txn/rules.py. */
 #include "shard/shard_world.h"
+#include "shard/txn/reservation.h"
 
 #include <stdio.h>
 #include <string.h>
 
-static const struct txn one = {.id = {{7}, {77}, 1}, .n_groups = 2, .groups = {{1}, {2}}};
-static const struct txn two = {.id = {{7}, {77}, 2}, .n_groups = 2, .groups = {{1}, {2}}};
+static const uint8_t groups[] = {1, 0, 0, 0, 2, 0, 0, 0};
+static const struct txn one = {.id = {{7}, {77}, 1}, .groups = {groups, 8}};
+static const struct txn two = {.id = {{7}, {77}, 2}, .groups = {groups, 8}};
 
 static enum shard_refusal prepare(struct shards *w, uint32_t id, const struct txn *txn,
                                   const char *const *lines, uint32_t n)
@@ -362,7 +364,7 @@ static void only_those_are_told_that_may_go(void **state)
     struct shards *w = shards_new(1, 1);
     const uint32_t id = shards_lead(w);
     const char *const lines[] = {"SET a 1"}, *const other[] = {"SET b 1"};
-    const struct txn three = {.id = {{7}, {77}, 3}, .n_groups = 1, .groups = {{1}}};
+    const struct txn three = {.id = {{7}, {77}, 3}, .groups = {groups, 4}};
     (void)state;
 
     expect_prepared(w, id, &one, lines, 1, "+OK\r\n");
@@ -388,6 +390,102 @@ static void only_those_are_told_that_may_go(void **state)
     expect_told(w, id, 1);
     shard_wants_no_more(w->at[id].shard, 1); /* Request 1 times out. */
     expect_told(w, id, 234);
+    shards_free(w);
+}
+
+/* Reserves the key b for writing and the key that `line` reads, under the id `r->id`. */
+static void reserve(struct shards *w, uint32_t id, struct reservation_request *r,
+                    const char *line, const char *reply)
+{
+    uint8_t claim[sizeof(uint64_t)];
+
+    store_u64le(claim, txn_claim(BYTES_OF("b"), true));
+    r->claims = (struct bytes){claim, sizeof claim};
+    w->reservation = r;
+    assert_int_equal(prepare(w, id, &one, &line, 1), SHARD_TAKEN);
+    w->reservation = NULL;
+    r->claims = BYTES_OF("");
+    assert_int_equal(w->vote, TXN_RESERVED);
+    assert_string_equal((const char *)w->reply.at, reply);
+}
+
+static void a_reservation_passes_its_keys_to_the_prepare(void **state)
+{
+    struct shards *w = shards_new(1, 1);
+    const uint32_t id = shards_lead(w);
+    const char *const lines[] = {"INCR a", "SET b 1"};
+    struct reservation_request r = {.id = {{7}, {77}, 9}};
+    uint32_t prepared;
+    (void)state;
+
+    reserve(w, id, &r, "INCR a", ":1\r\n");
+    wait_to_prepare(w, id, 1, "SET b 2");
+    wait_to_run(w, id, 2, "SET a 2");
+    reserve(w, id, &r, "INCR a", ":1\r\n");
+    assert_int_equal(shard_n_open(w->at[id].shard, &prepared), 0);
+    w->reservation = &r;
+    expect_prepared(w, id, &one, lines, 2, ":1\r\n+OK\r\n");
+    w->reservation = NULL;
+    expect_told(w, id, 0);
+    settle(w, id, &one, TXN_COMMITS);
+    shards_expect(w, id, "MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
+    shards_free(w);
+}
+
+static bool always(const void *ctx, const struct txn_id *id, struct instant used)
+{
+    (void)ctx;
+    (void)id;
+    (void)used;
+    return true;
+}
+
+static void a_reservation_that_ends_wakes_the_waiting_requests(void **state)
+{
+    struct shards *w = shards_new(1, 1);
+    const uint32_t id = shards_lead(w);
+    struct shard *shard = w->at[id].shard;
+    struct reservation_request r = {.id = {{7}, {77}, 9}};
+    (void)state;
+
+    for (int released = 0; released < 2; released++) {
+        reserve(w, id, &r, "GET a", "$-1\r\n");
+        wait_to_run(w, id, 1, "GET b");
+        if (released)
+            settle(w, id, &(struct txn){.id = r.id}, TXN_ENDS);
+        else
+            assert_true(shard_end_reservations(shard, always, NULL));
+        expect_told(w, id, 1);
+        shard_wants_no_more(shard, 1);
+        assert_false(shard_end_reservations(shard, always, NULL));
+    }
+    shards_expect(w, id, "DBSIZE", ":0\r\n");
+    shards_free(w);
+}
+
+/* The list of 16384 shards fills several items, also in the DONE record. */
+static void a_record_lists_every_shard_of_a_cluster(void **state)
+{
+    static uint8_t all[16384 * sizeof(uint32_t)];
+    struct shards *w = shards_new(3, 3);
+    const uint32_t id = shards_lead(w);
+    const struct shard *follower = w->at[shards_follower(w, id, 0)].shard;
+    const struct txn wide = {one.id, {all, sizeof all}};
+    const char *const lines[] = {"SET a 1"};
+    (void)state;
+
+    for (uint32_t i = 0; i < txn_n_groups(&wide); i++)
+        store_u32le(all + i * sizeof i, i + 1);
+    expect_prepared(w, id, &wide, lines, 1, "+OK\r\n");
+    settle(w, id, &wide, TXN_COMMITS);
+    shards_run(w, 300);
+    assert_int_equal(shard_open(follower, &wide.id)->state, TXN_DONE);
+    assert_true(bytes_equal(shard_open(follower, &wide.id)->txn.groups, wide.groups));
+    assert_int_equal(shard_forget(w->at[id].shard, &wide.id, 1), SHARD_TAKEN);
+    shards_run(w, 300);
+    assert_null(shard_open(follower, &wide.id));
+    shards_expect(w, id, "GET a", "$1\r\n1\r\n");
+    shards_assert_equal(w);
     shards_free(w);
 }
 
@@ -424,6 +522,9 @@ int main(void)
         cmocka_unit_test(a_script_waits_for_a_key_that_it_does_not_name),
         cmocka_unit_test(a_script_that_lists_keys_waits_for_prepared_writes),
         cmocka_unit_test(only_those_are_told_that_may_go),
+        cmocka_unit_test(a_reservation_passes_its_keys_to_the_prepare),
+        cmocka_unit_test(a_reservation_that_ends_wakes_the_waiting_requests),
+        cmocka_unit_test(a_record_lists_every_shard_of_a_cluster),
         cmocka_unit_test(a_script_that_is_prepared_touches_what_it_names),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The in-memory transaction state of one shard, which txn.c and reservation.c share. */
+#pragma once
+
+#include "shard/txn/txn.h"
+
+enum { COMMITTED_MAX = 1024 };
+
+/* The struct is allocated on first use, because a server may have thousands of shards. */
+struct claims {
+    struct hmap open; /* Maps the hash of a transaction id to its struct txn_open. */
+    struct hmap reservations; /* Maps the hash of an id to its struct reservation. */
+    /* The locked keys: maps claim_key() to CLAIM_WRITES or the reader count. */
+    struct hmap keys;
+    /* Hashes of the transaction ids that must not be prepared in this term, because this
+     * shard has reported to another shard that it has no record of them. */
+    struct hmap marks;
+    uint32_t n_prepared;
+    uint32_t n_holders; /* Prepared transactions and reservations that hold claims. */
+    uint32_t n_writes;  /* Number of write claims. */
+    /* The waiting requests: maps shard_request.ticket to a struct want. */
+    struct hmap wants;
+    struct hmap lines; /* Maps claim_key() to the first waiter in that key's queue. */
+    uint32_t n_plain;  /* Number of waiting requests that are not transactions. */
+    /* Log indexes of this term's entries that commit a transaction. Index i is stored in
+     * element i % COMMITTED_MAX. */
+    uint64_t committed[COMMITTED_MAX];
+};
+
+/* ---- txn.c ---- */
+/* Allocates s->claims if necessary. */
+void claims_begin(struct shard *s);
+/* Returns the key under which a transaction id is stored in hash tables. */
+uint64_t txn_id_hash(const struct txn_id *id);
+/* Appends the claims that the request needs, one u64 per key. A key that is both read and
+ * written gets a write claim. */
+void claims_of(const struct shard *s, const struct shard_request *q, struct buf *out);
+/* Locks the keys of one holder. `claims` is a list from claims_of(). */
+void claims_take(struct claims *c, struct bytes claims);
+/* Undoes claims_take(), but wakes no waiting request. */
+void claims_give_back(struct claims *c, struct bytes claims);
+/* Wakes the requests that can proceed because `claims` were given back. */
+void claims_wake(struct shard *s, struct bytes claims);
+
+/* ---- reservation.c ---- */
+struct reservation;
+/* Returns the reservation that the request names, or NULL if the shard has none. */
+struct reservation *reservation_of(const struct shard *s, const struct shard_request *q);
+/* Gives back the claims of `r`, so that they do not block the holder's own request. The
+ * caller must call reservation_resume() before another request runs. */
+void reservation_suspend(struct shard *s, const struct reservation *r);
+/* Takes the claims of `r` again, and restarts its timeout. */
+void reservation_resume(struct shard *s, struct reservation *r);
+/* Grants the reservation that `q` asks for, unless the shard has it already. The keys
+ * must be free. Appends the replies that the commands of `q` would give. */
+void reservation_grant(struct shard *s, const struct shard_request *q,
+                       struct reply *reply, struct shard_reply_condition *condition);
+/* Ends the reservation `id`, if it exists. */
+void reservation_release(struct shard *s, const struct txn_id *id);
+/* Ends all reservations, but wakes no waiting request. */
+void reservations_free(struct shard *s);

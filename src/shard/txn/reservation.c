@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Grants and ends reservations. See reservation.h. */
+#include "shard/txn/reservation.h"
+
+#include "shard/shard_internal.h"
+#include "shard/txn/claims.h"
+
+struct reservation {
+    struct txn_id id;
+    struct instant used;
+    struct buf claims;
+};
+
+static struct reservation *find(const struct shard *s, const struct txn_id *id)
+{
+    if (s->claims == NULL || s->claims->reservations.count == 0) return NULL;
+    return hmap_find(&s->claims->reservations, txn_id_hash(id));
+}
+
+struct reservation *reservation_of(const struct shard *s, const struct shard_request *q)
+{
+    return q->reservation == NULL ? NULL : find(s, &q->reservation->id);
+}
+
+void reservation_suspend(struct shard *s, const struct reservation *r)
+{
+    claims_give_back(s->claims, buf_bytes(&r->claims));
+}
+
+void reservation_resume(struct shard *s, struct reservation *r)
+{
+    claims_take(s->claims, buf_bytes(&r->claims));
+    r->used = s->now;
+}
+
+/* Evaluates the commands of `q` and rolls them back. Appends their replies, or nothing if
+ * the commands fail as a whole; the PREPARE will report that failure.
+ *
+ * The replies only guide the coordinator's plan, so they need no reply condition. The
+ * exception is a request with a request id. A deposed leader may miss the first execution
+ * of that request, and its replies could lead to a plan that never checks the id. */
+static void try_commands(struct shard *s, const struct shard_request *q,
+                         struct reply *reply, struct shard_reply_condition *condition)
+{
+    /* Command 0 is expected to give an empty reply, which never happens. */
+    static const uint8_t never[sizeof(uint32_t) + 1] = {0};
+    const size_t before = reply->out->len;
+    struct shard_request trial = *q;
+
+    trial.expects = (struct bytes){never, sizeof never};
+    const enum txn_vote vote = evaluation_try(s, &trial, reply, NULL);
+    check(vote != TXN_YES);
+    if (vote != TXN_OTHER && vote != TXN_KNOWN) reply->out->len = before;
+    evaluation_end(s, q->dedup.len > 0 ? READ_LINEARIZABLE : READ_ANY, condition);
+    if (q->dedup.len == 0) *condition = (struct shard_reply_condition){0};
+}
+
+void reservation_grant(struct shard *s, const struct shard_request *q,
+                       struct reply *reply, struct shard_reply_condition *condition)
+{
+    *condition = (struct shard_reply_condition){0};
+    if (q->n_commands > 0) try_commands(s, q, reply, condition);
+    if (reservation_of(s, q) != NULL) return;
+
+    struct reservation *r = mem_alloc(s->config.mem, sizeof *r);
+    *r = (struct reservation){.id = q->reservation->id, .claims = buf_new(s->config.mem)};
+    claims_of(s, q, &r->claims);
+    claims_begin(s);
+    hmap_put(&s->claims->reservations, txn_id_hash(&r->id), r);
+    reservation_resume(s, r);
+}
+
+static void reservation_free(struct shard *s, struct reservation *r)
+{
+    buf_free(&r->claims);
+    mem_free(s->config.mem, r, sizeof *r);
+}
+
+void reservation_release(struct shard *s, const struct txn_id *id)
+{
+    struct reservation *r = find(s, id);
+
+    if (r == NULL) return;
+    hmap_remove(&s->claims->reservations, txn_id_hash(id));
+    reservation_suspend(s, r);
+    claims_wake(s, buf_bytes(&r->claims));
+    reservation_free(s, r);
+}
+
+void reservations_free(struct shard *s)
+{
+    uint64_t at = 0, hash;
+    void *r;
+
+    while (hmap_next(&s->claims->reservations, &at, &hash, &r)) {
+        reservation_suspend(s, r);
+        reservation_free(s, r);
+    }
+    hmap_free(&s->claims->reservations);
+}
+
+bool shard_end_reservations(struct shard *s, reservation_ends_fn *ends, const void *ctx)
+{
+    struct buf ended = buf_new(s->config.mem);
+    uint64_t at = 0, hash;
+    void *value;
+
+    if (s->claims == NULL || s->claims->reservations.count == 0) return false;
+    while (hmap_next(&s->claims->reservations, &at, &hash, &value)) {
+        const struct reservation *r = value;
+        if (ends(ctx, &r->id, r->used)) buf_put(&ended, &r->id, sizeof r->id);
+    }
+    const struct txn_id *ids = (const void *)ended.at;
+    for (size_t i = 0; i < ended.len / sizeof *ids; i++)
+        reservation_release(s, &ids[i]);
+    buf_free(&ended);
+    return true;
+}

@@ -1,0 +1,303 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reserves the keys of a transaction. See reserve.h. */
+#include "txn/reserve.h"
+
+#include <stdlib.h>
+
+#include "route/request_wait.h"
+#include "route/route.h"
+#include "txn/transact.h"
+
+enum {
+    BATCH_GROWTH = 4,
+    /* The shards are read at least this often, even if the time to wait has run out. One
+     * command needs at most three reads (compute.h). */
+    READS_MIN = 4,
+};
+
+struct target { /* One shard in which keys are reserved. */
+    struct reserver *reserver;
+    struct group_id group;
+    /* The sixth argument of the request: the reservation's number and the claims. */
+    struct buf argument;
+    uint64_t number; /* The reservation that the shard may hold, or 0. */
+    uint64_t read;   /* Hash of the commands that the shard has last evaluated, or 0. */
+    bool asked;      /* A request is in flight. */
+    bool replied;    /* `reply` has not been handled yet. It is empty after an error. */
+    struct buf reply;
+};
+
+struct reserver {
+    struct server *server;
+    /* Both are NULL after reserver_end(). */
+    struct task *task;
+    struct plan *plan;
+    struct buf targets; /* An array of struct target, sorted by group id. */
+    uint32_t n, n_out;
+    uint32_t next;  /* The targets before this index are reserved or being asked. */
+    uint32_t batch; /* The number of targets to ask next. */
+    uint32_t reads;
+    bool waited; /* The last request was allowed to wait. */
+};
+
+static struct target *target_at(const struct reserver *r, uint32_t i)
+{
+    return (struct target *)(void *)r->targets.at + i;
+}
+
+static int by_group(const void *a, const void *b)
+{
+    const struct plan_claim *x = a, *y = b;
+
+    if (x->group.v != y->group.v) return x->group.v < y->group.v ? -1 : 1;
+    return (x->claim > y->claim) - (x->claim < y->claim);
+}
+
+struct reserver *reserver_new(struct server *s, struct task *task, struct plan *plan)
+{
+    struct reserver *r = mem_alloc(s->mem, sizeof *r);
+    struct plan_claim *claims = (void *)plan->claims.at;
+    const size_t n = plan->claims.len / sizeof *claims;
+
+    *r = (struct reserver){s, task, plan, buf_new(s->mem), .batch = 1};
+    if (n > 0) qsort(claims, n, sizeof *claims, by_group);
+    for (size_t i = 0; i < n; i++) {
+        if (i == 0 || claims[i].group.v != claims[i - 1].group.v) {
+            struct target t = {r, claims[i].group, buf_new(s->mem),
+                               .reply = buf_new(s->mem)};
+            buf_put_u64(&t.argument, 0);
+            buf_put(&r->targets, &t, sizeof t);
+            r->n++;
+        } else if (claims[i].claim == claims[i - 1].claim) {
+            continue;
+        }
+        buf_put_u64(&target_at(r, r->n - 1)->argument, claims[i].claim);
+    }
+    return r;
+}
+
+static struct target *target_of(const struct reserver *r, struct group_id group)
+{
+    uint32_t from = 0, to = r->n;
+
+    while (from < to) {
+        const uint32_t middle = from + (to - from) / 2;
+        struct target *t = target_at(r, middle);
+        if (t->group.v == group.v) return t;
+        if (t->group.v < group.v)
+            from = middle + 1;
+        else
+            to = middle;
+    }
+    return NULL;
+}
+
+uint64_t reserver_number(const struct reserver *r, struct group_id group)
+{
+    const struct target *t = target_of(r, group);
+
+    return t != NULL ? t->number : 0;
+}
+
+void reserver_prepared(struct reserver *r, struct group_id group)
+{
+    struct target *t = target_of(r, group);
+
+    if (t != NULL) t->number = 0;
+}
+
+/* ---- releasing ---- */
+
+static struct txn_id id_of(const struct target *t)
+{
+    const struct server *s = t->reserver->server;
+
+    return (struct txn_id){s->identity.server, s->incarnation, t->number};
+}
+
+/* The next reservation in the shard gets a new number, so a late release cannot end it. */
+static void release(struct target *t)
+{
+    const struct txn_id id = id_of(t);
+
+    if (t->number != 0) txn_settle(t->reserver->server, t->group, &id, TXN_ENDS);
+    t->number = t->read = 0;
+}
+
+static void reserver_free(struct reserver *r)
+{
+    for (uint32_t i = 0; i < r->n; i++) {
+        buf_free(&target_at(r, i)->argument);
+        buf_free(&target_at(r, i)->reply);
+    }
+    buf_free(&r->targets);
+    mem_free(r->server->mem, r, sizeof *r);
+}
+
+void reserver_end(struct reserver *r)
+{
+    r->task = NULL;
+    r->plan = NULL;
+    for (uint32_t i = 0; i < r->n; i++)
+        if (!target_at(r, i)->asked) release(target_at(r, i));
+    if (r->n_out == 0) reserver_free(r);
+}
+
+/* ---- requests ---- */
+
+static void on_reply(struct server *s, struct request *request,
+                     const struct forward_reply *reply, enum error_code o)
+{
+    struct target *t = request->ctx;
+    struct reserver *r = t->reserver;
+
+    t->asked = false;
+    t->replied = true;
+    if (o == ERROR_NONE) buf_put(&t->reply, reply->bytes.at, reply->bytes.len);
+    r->n_out--;
+    if (r->task != NULL) {
+        if (r->n_out == 0) task_wake(s, r->task);
+        return;
+    }
+    /* After NOLEADER the shard has no reservation, or this server is shutting down. */
+    if (o != ERROR_NOLEADER) release(t);
+    if (r->n_out == 0) reserver_free(r);
+}
+
+/* Returns a shard's commands up to the last one whose reply the plan depends on. */
+static struct bytes commands_to_read(const struct plan_part *part)
+{
+    return part == NULL ? BYTES_OF("")
+                        : (struct bytes){part->commands.at, part->asked_len};
+}
+
+static uint64_t hash_of(struct bytes commands)
+{
+    return commands.len == 0 ? 0 : hash64(commands) | 1;
+}
+
+/* Sends a request that reserves the target's keys, unless they are reserved already, and
+ * reads them. */
+static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t time_ms)
+{
+    struct server *s = r->server;
+    const struct plan *p = r->plan;
+    const struct plan_part *part = plan_part_of(p, t->group);
+    const struct bytes commands = commands_to_read(part);
+    struct request *request = request_new(s, FORWARD_PREPARE, t->group, p->resp);
+    const struct forward f = {
+        .kind = FORWARD_PREPARE,
+        .resp = p->resp,
+        .n_commands = 1 + (part != NULL ? part->n_asked : 0),
+        .dedup = buf_bytes(&p->dedup),
+    };
+
+    if (t->number == 0) t->number = ++s->route->next_serial;
+    store_u64le(t->argument.at, t->number);
+    forward_encode(&request->body, &f);
+    prepare_head_encode(&request->body, &(struct prepare_head){
+                                            .txn.id = id_of(t),
+                                            .wait_ms = wait_ms,
+                                            .asked = p->hash,
+                                            .time_ms = time_ms,
+                                            .reservation = buf_bytes(&t->argument),
+                                        });
+    buf_put(&request->body, commands.at, commands.len);
+    request->origin = FROM_SERVER;
+    request->done = on_reply;
+    request->ctx = t;
+    request->writes = request->by_sha = true;
+    request->routed = p->made;
+    request->read = READ_LINEARIZABLE;
+    if (part != NULL) request->database = part->database;
+    t->read = hash_of(commands);
+    t->asked = true;
+    r->n_out++;
+    if (request_term(s, t->group, &request->only)) {
+        request_submit(s, request);
+        return;
+    }
+    request_finish(s, request, NULL, ERROR_NOLEADER);
+}
+
+static void reserve_batch(struct reserver *r, uint64_t wait_ms, int64_t time_ms)
+{
+    const uint32_t n = r->n - r->next < r->batch ? r->n - r->next : r->batch;
+
+    r->waited = n == 1;
+    r->batch = n * BATCH_GROWTH;
+    for (uint32_t i = 0; i < n; i++)
+        ask(r, target_at(r, r->next++), r->waited ? wait_ms : 0, time_ms);
+}
+
+/* Reads the shards whose commands have changed since they were last read. Returns false
+ * if there are none. */
+static bool read_again(struct reserver *r, int64_t time_ms)
+{
+    bool any = false;
+
+    r->waited = false;
+    for (uint32_t i = 0; i < r->n; i++) {
+        struct target *t = target_at(r, i);
+        const uint64_t hash = hash_of(commands_to_read(plan_part_of(r->plan, t->group)));
+        if (hash == 0 || hash == t->read) continue;
+        ask(r, t, 0, time_ms);
+        any = true;
+    }
+    return any;
+}
+
+/* ---- replies ---- */
+
+/* Handles a target's reply, and returns its vote or 0 for an error. */
+static uint8_t take_reply(struct reserver *r, struct target *t)
+{
+    const uint8_t vote = t->reply.len > 0 ? t->reply.at[0] : 0;
+    const struct plan_part *part = plan_part_of(r->plan, t->group);
+
+    if (vote == TXN_RESERVED && part != NULL)
+        (void)plan_learn(r->plan, (uint32_t)(part - r->plan->parts),
+                         (struct bytes){t->reply.at + 1, t->reply.len - 1});
+    t->replied = false;
+    buf_free(&t->reply);
+    return vote;
+}
+
+/* Handles the replies to the last batch. Returns 0 if reserving can continue. */
+static enum reserve_result take_replies(struct reserver *r)
+{
+    uint32_t refused = r->next;
+
+    for (uint32_t i = r->next; i-- > 0;) {
+        if (!target_at(r, i)->replied) continue;
+        const uint8_t vote = take_reply(r, target_at(r, i));
+        if (vote == TXN_RESERVED) continue;
+        if (vote != TXN_CLAIMED) return RESERVE_FAILED;
+        if (r->waited) return RESERVE_CLAIMED;
+        refused = i;
+        r->batch = 1;
+    }
+    while (r->next > refused)
+        release(target_at(r, --r->next));
+    return 0;
+}
+
+enum reserve_result reserver_step(struct reserver *r, uint64_t wait_ms, int64_t time_ms)
+{
+    if (r->n_out == 0) {
+        const enum reserve_result failure = take_replies(r);
+        if (failure != 0) return failure;
+        if (r->next < r->n) {
+            reserve_batch(r, wait_ms, time_ms);
+        } else if (r->plan->stale) {
+            return RESERVE_REPLAN;
+        } else if ((++r->reads > READS_MIN && wait_ms == 0) || !read_again(r, time_ms)) {
+            return RESERVE_DONE;
+        }
+    }
+    if (r->n_out > 0)
+        task_sleep(r->server, r->task);
+    else
+        task_pause(r->server, r->server->now);
+    return RESERVE_WAITS;
+}

@@ -86,11 +86,12 @@ therefore tolerate no more failures than one.
 """
 
 TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
-    ("Shards in one transaction", count("shard/txn/txn.h", "TXN_GROUPS_MAX")),
     ("Data that a cross-shard transaction writes to one shard",
      size("shard/txn/txn.h", "TXN_BYTES_MAX")),
-    ("Elements that a command such as SUNION combines across shards",
-     count("txn/compute.c", "ELEMENTS_MAX")),
+    ("Data that one command moves between shards", size("shard/txn/txn.h", "TXN_BYTES_MAX")),
+    ("Elements that one command moves between shards", count("txn/plan.h", "PLAN_ELEMENTS_MAX")),
+    ("Commands of one transaction in one shard; MGET, MSET and DEL count once per key",
+     "less than " + count("wire/frame.h", "FORWARD_COMMANDS_MAX")),
     ("Keys of a blocking pop across shards", count("route/blocking/blocked.c", "LEGS_MAX")),
     ("Shards in one session token", count("client/token.c", "TOKEN_SHARDS_MAX")),
     ("CLIENT REQUEST ids that one shard stores", count(DEFAULTS, "dedup_max")),

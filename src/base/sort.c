@@ -64,3 +64,12 @@ uint64_t sort_head_of(struct bytes text)
     if (text.len > 0) memcpy(head, text.at, text.len);
     return load_u64be(head);
 }
+
+size_t sort_common_len(struct bytes a, struct bytes b)
+{
+    size_t len = 0;
+
+    while (len < a.len && len < b.len && a.at[len] == b.at[len])
+        len++;
+    return len;
+}

@@ -22,3 +22,6 @@ void sort_items(struct sort_item *items, size_t n,
 
 /* Returns a head that sorts like the first eight bytes of `text`. */
 uint64_t sort_head_of(struct bytes text);
+/* Returns the length of the common prefix of two texts. A prefix that all texts share is
+ * useless in their heads. */
+size_t sort_common_len(struct bytes a, struct bytes b);

@@ -177,6 +177,7 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_stream_revives] = &c->data_bugs.stream_revives,
         [MUTANT_stream_sleeps] = &c->data_bugs.stream_sleeps,
         [MUTANT_copy_unordered] = &c->data_bugs.copy_unordered,
+        [MUTANT_member_kept] = &c->data_bugs.member_kept,
         [MUTANT_chunks_half_cut] = &c->data_bugs.chunks_half_cut,
         [MUTANT_script_stays] = &c->data_bugs.script_stays,
         [MUTANT_script_undone] = &c->data_bugs.script_undone,

@@ -6,14 +6,16 @@
  * one shard leaves some budget for the others. Every replica makes some progress in each
  * iteration, and the next iteration follows immediately if entries remain.
  *
- * A large entry is applied in several steps. Between them the memtable holds a part of
- * the entry, and s->applied is still the previous entry. That part must not be seen:
+ * A large entry is applied in several steps, and so is a small entry that removes large
+ * ranges of elements. Between the steps the memtable holds a part of the entry, and
+ * s->applied is still the previous entry. That part must not be seen:
  *
  *  A1  A follower serves no read between two steps. A leader does, because the rest of
  *      the entry is in its overlay.
  *  A2  No memtable is frozen between two steps.
  *  A3  The last step ends the replica's work for that iteration, so that reads and
  *      checkpoints are possible even if more large entries follow. */
+#include "data/collection/collection.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -22,7 +24,8 @@ enum {
     /* An entry is large if it has more than this many bytes per unit of the budget. */
     LARGE_BYTES_PER_UNIT = 8,
     VALUE_BYTES_PER_UNIT = 256,
-    SWEEP_UNITS = 256, /* An EFFECT_SWEEP removes many pages. */
+    SWEEP_UNITS = 256,          /* An EFFECT_SWEEP removes many pages. */
+    CUT_ELEMENTS_PER_UNIT = 16, /* Most CUT effects remove whole pages. */
     /* A replica may use this part of the whole budget even if nothing is left. */
     LEAST_PART = 64,
 };
@@ -59,20 +62,48 @@ static uint64_t units_of(const struct effect *e)
     return 1 + (e->value.len < BLOCK_BYTES_MIN ? e->value.len / VALUE_BYTES_PER_UNIT : 0);
 }
 
-/* Applies the entry's effects from `*in` on, until they end or `most` units of work are
- * done. Returns the work done. If `staged` is set, the store already has the effects, and
+static uint64_t count_elements(struct shard *s, struct bytes key)
+{
+    struct collection c;
+    struct item item;
+
+    if (!store_find(s->store, key, &item) || !item_has_fields(item.type)) return 0;
+    collection_open(&c, item.value, NULL, s->config.mem);
+    const uint64_t count = c.tree.count;
+    collection_close(&c);
+    return count;
+}
+
+/* Stages an EFFECT_CUT and returns the work done, which the effect's size does not show.
+ * A cut by score searches for each member, and removes two elements for it. */
+static uint64_t stage_cut(struct shard *s, struct log_index index, const struct effect *e)
+{
+    const uint64_t before = count_elements(s, e->key);
+
+    store_stage_final(s->store, index, e);
+    return (before - count_elements(s, e->key)) /
+           (e->field.at[0] == PART_SCORES ? 2 : CUT_ELEMENTS_PER_UNIT);
+}
+
+struct budget {
+    uint64_t all;  /* Units for all effects. */
+    uint64_t cuts; /* Units for the elements that CUT effects remove. */
+};
+
+/* Applies the entry's effects from `*in` on, until they end or a part of the budget `most`
+ * is used up. Returns the work done. If `staged` is set, the store already has the effects, and
  * they are only reported to on_effect(). */
 static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
-                              struct cursor *in, bool staged, uint64_t most)
+                              struct cursor *in, bool staged, struct budget most)
 {
     struct effect e;
     /* Changes of collection elements are first collected in the store's overlay (staged)
      * and then committed together, so that each B+tree page is copied only once. */
     bool stages = false;
     const uint8_t *ahead = in->at;
-    uint64_t work = 0, nodes = 0;
+    uint64_t work = 0, nodes = 0, cuts = 0;
 
-    while (cursor_left(in) > 0 && work + nodes < most) {
+    while (cursor_left(in) > 0 && work + nodes + cuts < most.all && cuts < most.cuts) {
         /* The entry has passed the checksum and term checks. An entry that still does not
          * decode comes from an incompatible version. Abort, because guessing would make
          * the replicas diverge. */
@@ -85,7 +116,9 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
             e.deadline_ms < s->wall.ms)
             continue;
         stages |= !staged && e.field.len > 0;
-        if (!staged)
+        if (UNLIKELY(e.kind == EFFECT_CUT) && !staged)
+            cuts += stage_cut(s, entry->index, &e);
+        else if (!staged)
             (stages ? store_stage_final : store_apply)(s->store, entry->index, &e);
         if (stages) nodes = store_count_staged(s->store);
         if (!staged) close_note(s, &e);
@@ -94,7 +127,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry,
             s->config.on_effect(s->config.ctx, &e);
     }
     if (stages) store_commit(s->store, entry->index);
-    return work + nodes;
+    return work + nodes + cuts;
 }
 
 /* Applies a whole entry, and returns the work done. */
@@ -103,7 +136,8 @@ static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry,
 {
     if (s->site == NULL && s->acceptor == NULL) {
         struct cursor in = entry_effects(entry->payload, NULL);
-        return apply_effects(s, entry, &in, staged, UINT64_MAX);
+        return apply_effects(s, entry, &in, staged,
+                             (struct budget){UINT64_MAX, UINT64_MAX});
     }
     if (!staged) (s->site != NULL ? site_replay : acceptor_replay)(s, entry);
     return entry_weight(entry->payload);
@@ -196,11 +230,28 @@ static uint64_t apply_step(struct shard *s, uint64_t most)
     } else {
         struct cursor in = cursor_of((struct bytes){e.payload.at + s->partial.offset,
                                                     e.payload.len - s->partial.offset});
-        work = apply_effects(s, &e, &in, false, most);
+        work = apply_effects(s, &e, &in, false, (struct budget){most, UINT64_MAX});
         s->partial.offset = e.payload.len - cursor_left(&in);
         is_done = cursor_left(&in) == 0;
     }
     if (is_done) note_applied(s, &e);
+    return work;
+}
+
+/* Applies an entry that is not large, and returns the work done. If the entry's range
+ * removals alone take `most` units of work, leaves the rest in s->partial. */
+static uint64_t apply_small(struct shard *s, const struct raft_entry *e, bool staged,
+                            uint64_t most)
+{
+    if (staged || s->config.on_effect != NULL || s->site != NULL || s->acceptor != NULL)
+        return apply_payload(s, e, staged);
+    struct cursor in = entry_effects(e->payload, NULL);
+    const uint64_t work = apply_effects(s, e, &in, false,
+                                        (struct budget){UINT64_MAX, most});
+
+    if (UNLIKELY(cursor_left(&in) > 0))
+        s->partial = (struct shard_partial){.index = e->index,
+                                            .offset = e->payload.len - cursor_left(&in)};
     return work;
 }
 
@@ -234,7 +285,8 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
         if (e.kind == RAFT_COMMAND && (!staged || s->config.on_effect != NULL)) {
             work += commit_staged(s, staged_upto);
             if (!staged && n % STORE_EXPECTED == 0) expect_entries(s, e.index.v);
-            work += apply_payload(s, &e, staged);
+            work += apply_small(s, &e, staged, most);
+            if (UNLIKELY(shard_is_applying(s))) return work;
         }
         if (staged) staged_upto = e.index;
         if (staged && !fits) work += commit_staged(s, staged_upto);

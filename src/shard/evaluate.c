@@ -264,6 +264,9 @@ static void entry_end(struct shard *s)
 
 static void propose(struct shard *s)
 {
+    /* The Raft log and the WAL share an entry in a block, but copy any other entry. */
+    if (UNLIKELY(s->entry.len > ENTRY_KEPT_BYTES) && s->entry_block == NULL)
+        s->entry_block = block_take(&s->entry);
     if (s->entry_block != NULL && s->entry_lent.len == 0) block_trim(s->entry_block);
     const struct bytes payload = entry_payload(s);
     if (s->site != NULL) site_count(s, payload);

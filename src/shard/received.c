@@ -58,7 +58,12 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
 
     if (entry->kind != RAFT_COMMAND) return true;
     if (apply_is_large(s, entry)) return false;
+    const uint64_t before = store_count_staged(s->store);
     while ((got = effect_decode(&in, &e)) == EFFECT_OK && !waits_for_commit(&e)) {
+        /* A removal of a large range is applied in steps, after its commit. */
+        if (e.kind == EFFECT_CUT && s->config.work != NULL &&
+            store_count_staged(s->store) - before > s->config.work->apply_max / 2)
+            break;
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);
     }

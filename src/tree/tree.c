@@ -3,6 +3,8 @@
  * counts its elements per subtree, so it can also find them by rank. See tree.h. */
 #include "tree/tree.h"
 
+#include "base/sort.h"
+
 /* ---- the stored form ---- */
 
 void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pages,
@@ -546,15 +548,6 @@ struct run {
     uint32_t n;
 };
 
-static size_t common_len(struct bytes a, struct bytes b)
-{
-    size_t len = 0;
-
-    while (len < a.len && len < b.len && a.at[len] == b.at[len])
-        len++;
-    return len;
-}
-
 /* Returns as many elements from the start of `in` as fit into a leaf, are in key order
  * and have no large value. */
 static struct run run_read(struct cursor in)
@@ -566,8 +559,8 @@ static struct run run_read(struct cursor in)
     while (get_blob(&in, &key) && get_blob(&in, &value) && value.len < TREE_APART_MIN) {
         if (run.n == 0) run = (struct run){run.elements, key, key.len, 0};
         const size_t len = (size_t)(in.at - run.elements.at);
-        const size_t prefix_len = common_len((struct bytes){run.first.at, run.prefix_len},
-                                             key);
+        const size_t prefix_len = sort_common_len(
+            (struct bytes){run.first.at, run.prefix_len}, key);
         const size_t size = PAGE_HEAD + len + ENTRY_HEAD * run.n - prefix_len * run.n;
 
         if (size > page_max(&(struct page){.n = run.n + 1})) break;
@@ -604,7 +597,8 @@ static bool append_leaf(struct tree *t, struct bytes first, struct cursor *in)
 
     check(page_entry_before(leaf, leaf->n, &last));
     page_put_key(leaf, &last, &c.part);
-    const struct bytes border = {first.at, common_len(buf_bytes(&c.part), first) + 1};
+    const struct bytes border = {first.at,
+                                 sort_common_len(buf_bytes(&c.part), first) + 1};
     const struct below children[] = {{c.path.step[c.path.depth].number, leaf->n},
                                      {++t->last, run.n}};
     const struct tree_step *up = &c.path.step[--c.path.depth];

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Single commands that read, store or remove a whole large collection."""
 import threading
+import time
 
 import pytest
 
@@ -123,6 +124,18 @@ def test_results_match_redis_on_every_replica(three, redis, mode, first):
     three.wait_equal_digests(mode)
 
 
+def test_followers_remove_a_long_range_in_steps(three):
+    """The log entry is small, but its work exceeds the budget of one iteration."""
+    n = 400000
+    with three.wait_leader().conn(timeout=60) as c:
+        assert c("RPUSH", "{r}part", *range(1000)) == 1000
+        assert c("SORT", "{r}part", *["GET", "#"] * (n // 1000), "STORE", "{r}list") == n
+        replies = c.transaction(("LTRIM", "{r}list", -3, -1), ("RPUSH", "{r}list", "last"))
+        assert replies == ["OK", 4]
+        assert c("LRANGE", "{r}list", 0, -1) == [b"999"] * 3 + [b"last"]
+    three.wait_equal_digests()
+
+
 def test_scattered_members_are_removed(one):
     """Redis gives no reference here: SPOP is random, and BYLEX needs equal scores."""
     names = [b"%d" % i for i in range(SIZE)]
@@ -185,8 +198,17 @@ def anonymous_mb(server):
         return next(int(line.split()[1]) for line in status if line.startswith("RssAnon")) >> 10
 
 
+def wait_idle(server):
+    """Waits for the checkpoints and sweeps that earlier commands have caused."""
+    before_s = -1
+    while server.cpu_s() - before_s > 0.02:
+        before_s = server.cpu_s()
+        time.sleep(0.5)
+
+
 def measure(server, c, title, *args):
     """Runs a command, prints its cost, and returns the first line of its reply."""
+    wait_idle(server)
     before_mb, before_s = anonymous_mb(server), server.cpu_s()
     peak_mb, done = [before_mb], threading.Event()
 
@@ -231,11 +253,12 @@ def test_millions_of_elements(make_cluster, redis, n):
                 (f"GEOSEARCH @z {AREA} ASC", f"*{n}"), ("SORT @s ALPHA STORE @to", f":{n}"),
                 ("ZINTERSTORE @to 2 @z @s", f":{n}"), ("SUNIONSTORE @to @s @t", f":{n + half}"),
                 ("SPOP @to #1", f"*{n}"), ("COPY @z @to REPLACE", ":1"),
-                ("ZREMRANGEBYRANK @to 1 #0.5", f":{half}"), ("ZREMRANGEBYRANK @z 1 -1", f":{n - 1}"),
+                ("ZREMRANGEBYRANK @to 1 #0.5", f":{half}"),
+                ("ZREMRANGEBYRANK @z 1 -1", f":{n - 1}"),
                 ("LREM @l 0 7", None), ("LTRIM @l 0 9", "+OK"),
                 ("XTRIM @x MAXLEN 1", f":{n - 1}")]:
             got = measure(server, c, command, *words(command, prefix, n))
             assert got == reply or (reply is None and int(got[1:]) >= n // 3), command
-        assert measure(server, c, "SADD", "SADD", prefix + "new", *range(n)) == f":{n}"
+        assert measure(server, c, "RPUSH", "RPUSH", prefix + "new", *[b"element"] * n) == f":{n}"
         assert c.pipeline([(name, prefix + key) for name, key in (
             ("ZCARD", "to"), ("ZCARD", "z"), ("LLEN", "l"), ("XLEN", "x"))]) == [half, 1, 10, 1]

@@ -115,6 +115,31 @@ static int by_member(const void *a, const void *b)
                          part_member(gathered_at(y->at, NULL)));
 }
 
+static struct bytes member_of(const struct sort_item *item)
+{
+    return part_member(gathered_at(item->at, NULL));
+}
+
+/* Sorts members that have the same score. Names often share a prefix such as "user:", so
+ * the heads are taken from the bytes after that prefix. */
+static void sort_by_member(struct sort_item *items, size_t n, struct mem *mem)
+{
+    enum { COMPARED_MAX = 64 };
+    const struct bytes first = member_of(items);
+    size_t skip = first.len;
+
+    if (n > COMPARED_MAX) {
+        for (size_t i = 1; i < n && skip > 0; i++)
+            skip = sort_common_len((struct bytes){first.at, skip}, member_of(&items[i]));
+        for (size_t i = 0; i < n; i++) {
+            const struct bytes member = member_of(&items[i]);
+            items[i].head = sort_head_of(
+                (struct bytes){member.at + skip, member.len - skip});
+        }
+    }
+    sort_items(items, n, by_member, mem);
+}
+
 struct sort_item *gathered_sort(const struct gathered *g, bool by_score)
 {
     /* The part and the hash of the name decide almost every comparison. */
@@ -129,7 +154,12 @@ struct sort_item *gathered_sort(const struct gathered *g, bool by_score)
         items[i].head = by_score ? load_u64be(value.at)
                                  : sort_head_of(key) >> UNUSED_BITS;
     }
-    sort_items(items, g->n, by_score ? by_member : gathered_compare, g->all.mem);
+    sort_items(items, g->n, by_score ? NULL : gathered_compare, g->all.mem);
+    for (size_t first = 0, end = 0; by_score && first < g->n; first = end) {
+        while (end < g->n && items[end].head == items[first].head)
+            end++;
+        if (end - first > 1) sort_by_member(items + first, end - first, g->all.mem);
+    }
     return items;
 }
 

@@ -317,12 +317,8 @@ static size_t common_prefix_len(const struct sort *s)
     const struct bytes first = text_bytes(s, s->rows->weight);
     size_t len = first.len;
 
-    for (const struct row *r = s->rows; r < s->rows + s->n && len > 0; r++) {
-        const struct bytes weight = text_bytes(s, r->weight);
-        if (weight.len < len) len = weight.len;
-        while (memcmp(weight.at, first.at, len) != 0)
-            len = len > 16 ? len / 2 : len - 1;
-    }
+    for (const struct row *r = s->rows; r < s->rows + s->n && len > 0; r++)
+        len = sort_common_len((struct bytes){first.at, len}, text_bytes(s, r->weight));
     return len;
 }
 

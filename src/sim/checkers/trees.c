@@ -80,6 +80,23 @@ static void compare_version(struct audit *a, struct bytes key, const struct item
             "a collection had different elements under the same ballot (E8)");
 }
 
+/* Returns whether a sorted set with two indexes has the same members in both. */
+static bool has_equal_indexes(const struct collection *c)
+{
+    uint64_t difference = 0;
+    struct tree_walk walk;
+    struct element e;
+
+    for (tree_seek_rank(&walk, &c->tree, 0); tree_next(&walk, &e);) {
+        if (e.key.at[0] == PART_SCORES)
+            difference += hash64_seed(part_member(e.key), load_u64be(e.key.at + 1));
+        else
+            difference -= hash64_seed(part_member(e.key), load_u64be(e.value.at));
+    }
+    tree_walk_end(&walk);
+    return difference == 0;
+}
+
 static void visit_key(struct audit *a, struct bytes key, const struct item *item)
 {
     const struct tree_pages pages = {.find = find_page, .ctx = a};
@@ -105,6 +122,8 @@ static void visit_key(struct audit *a, struct bytes key, const struct item *item
     if (n != c.tree.count) fail(a, "a tree miscounts its elements (E4)");
     if (item->type == ITEM_HASH && !hash_order_is_sound(item->value))
         fail(a, "the order of a hash does not match its fields (E4)");
+    if (c.both && !has_equal_indexes(&c))
+        fail(a, "the two indexes of a sorted set differ (E4)");
     if (!is_indexed(shard_store(a->shard), &c.timed))
         fail(a, "the TTL of a field is missing from the expiry index (E7)");
     tree_walk_end(&walk);

@@ -658,6 +658,11 @@ uint32_t model_draw(struct prng *p, enum model_kind kind, bool may_write,
     step.from = (uint32_t)prng_below(p, prng_chance(p, 300) ? AT_ONCE
                                                             : MODEL_NAMES - step.n + 1);
     step.value = (uint32_t)prng_range(p, 1, 1000000);
+    /* Often remove enough members of a sorted set for a batch effect (batch.h). */
+    if (verb->run == remove_ranks && step.value % 2 == 0) {
+        step.from %= AT_ONCE / 3;
+        step.n = AT_ONCE - step.n / 3;
+    }
     if (kind == MODEL_STRINGS && verb->type == ITEM_STRING) draw_range(p, &step);
     if (kind == MODEL_SMALL_HASHES && verb->run == add_names) draw_short_fields(p, &step);
     if (verb->run == NULL &&

@@ -564,6 +564,10 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
          * pubsub/tracking.h). */
         return false;
     if (r->read == READ_ANY) {
+        /* The replica is within a large entry. The read goes to the leader, or waits
+         * until the entry is applied. */
+        if (shard_is_applying(gs->shard) && s->config.mutant != MUTANT_partial_read)
+            return false;
         if (request_queue_has_earlier(request_queue_of_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;
         switch (request_check_position(s, gs, r)) {

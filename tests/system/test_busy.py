@@ -5,7 +5,9 @@ import time
 
 import pytest
 
-from cluster import wait_until
+import netns
+from cluster import Cluster, wait_until
+from test_broken_link import wait_relayed
 from wire import Error
 
 SPIN = ("EVAL", "while true do end", 1, "spin")
@@ -26,10 +28,10 @@ def steady_terms(cluster):
     return wait_until(unchanged, 40, "stable leaders")
 
 
-def begin_spinning(server):
+def begin_spinning(server, script=SPIN):
     c = server.conn(timeout=120)
     used_s = server.cpu_s()
-    c.send(*SPIN)
+    c.send(*script)
     wait_until(lambda: server.cpu_s() > used_s + 0.1, 20, "the script to start")
     return c
 
@@ -86,3 +88,58 @@ def test_a_server_that_is_stopped_during_a_long_command_is_replaced(make_cluster
         leader.pause()
         cluster.wait_writes(follower)
         leader.kill9()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("busy", ["leader", "relay"])
+def test_a_long_command_causes_no_election_across_a_broken_link(make_cluster, busy):
+    cluster = make_cluster(3, args=["--busy-reply-threshold", "7s"], partitions=True)
+    leader = cluster.wait_leader()
+    far, relay = cluster.followers()
+    assert leader.ask("KEYSPACE", "CREATE", "any", "MODE", "raft", "READ", "any") == "OK"
+    cluster.wait_ready()
+    cluster.network.cut((leader.name, far.name), (far.name, leader.name))
+    wait_relayed(cluster, leader, far, relay)
+    before = steady_terms(cluster)
+    logged = len(far.log_text())
+
+    spin = SPIN if busy == "leader" else ("EVAL_RO", SPIN[1], 1, "any:spin")
+    with begin_spinning(leader if busy == "leader" else relay, spin) as spinner:
+        with far.conn(timeout=120) as c:
+            assert c("INCR", "n") == 1
+        assert "the script ran for more than" in spinner.read()
+    assert terms(cluster) == before
+    assert "candidate" not in far.log_text()[logged:]
+
+
+@pytest.mark.parametrize("n", [30000, pytest.param(1000000, marks=pytest.mark.long)])
+def test_a_follower_never_shows_a_part_of_a_large_entry(make_cluster, n):
+    cluster = make_cluster(3)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft", "READ", "any") == "OK"
+    cluster.wait_ready()
+    before = steady_terms(cluster)
+    with cluster.wait_leader("a").conn(timeout=120) as writer, \
+            cluster.followers("a")[0].conn(timeout=120) as reader:
+        writer.send_raw(b"MULTI\r\n" + b"".join(b"SET a:%d x\r\n" % i for i in range(n)))
+        for _ in range(n + 1):
+            writer.read()
+        writer.send("EXEC")
+        while (seen := reader("MGET", "a:0", f"a:{n - 1}")) != [b"x", b"x"]:
+            assert seen == [None, None]
+        assert len(writer.read()) == n
+    cluster.wait_equal_digests("a", within_s=120)
+    assert terms(cluster) == before
+
+
+@pytest.mark.long
+def test_a_large_entry_on_a_slow_link_does_not_starve_heartbeats():
+    if (reason := netns.skip_reason()) is not None:
+        pytest.skip(reason)
+    with Cluster(3, args=["--insecure", "--request-timeout", "60s"],
+                 network=netns.Namespaces()) as cluster:
+        leader = cluster.wait_leader()
+        before = steady_terms(cluster)
+        cluster.network.narrow(40000, leader.name)
+        with leader.conn(timeout=120) as c:
+            assert c("SET", "large", "x" * (20 << 20)) == "OK"
+        assert terms(cluster) == before

@@ -3,6 +3,7 @@
  * closing. The functions are declared in host/loop_state.h. */
 #include <errno.h>
 #include <linux/sockios.h>
+#include <netinet/tcp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +18,9 @@
 
 enum {
     KEEPALIVE_S = 60,
+    /* The kernel queues at most this many unsent bytes for a peer, so that a heartbeat
+     * does not wait for megabytes of a large message on a slow link. */
+    PEER_UNSENT_BYTES = 512 << 10,
     SWEEP_MS = 100,
     ADDRESS_TEXT = INET6_ADDRSTRLEN + 10,
     /* Maximum number of incoming peer connections. This allows for all cluster members,
@@ -529,6 +533,9 @@ void conn_opened(struct host_conn *c, bool dialed)
      * connected socket, and a failure would be harmless. */
     uv_tcp_nodelay(&c->tcp, 1);
     uv_tcp_keepalive(&c->tcp, 1, KEEPALIVE_S);
+    if (!c->is_client)
+        (void)setsockopt(c->fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &(int){PEER_UNSENT_BYTES},
+                         sizeof(int));
     peer_address(&c->tcp, address);
     if (!loop_event(c->loop, c->is_client ? "client open" : "peer open", c->id.v,
                     dialed)) {

@@ -72,6 +72,17 @@ static const struct machine *hung_alone(const struct world *w)
     return hung;
 }
 
+static void check_checkpoint(struct machine *m, struct shard *s)
+{
+    uint64_t *unfrozen = &m->process->unfrozen;
+    const uint64_t bit = UINT64_C(1) << shard_group(s).v % 64;
+    const bool is_frozen = store_is_frozen(shard_store(s));
+
+    if (shard_is_applying(s) && is_frozen && (*unfrozen & bit) != 0)
+        world_fail(m->world, "%s begins a checkpoint within an entry (ST4)", m->name);
+    *unfrozen = shard_is_applying(s) && !is_frozen ? *unfrozen | bit : *unfrozen & ~bit;
+}
+
 void stalls_after_iteration(struct machine *m)
 {
     struct world *w = m->world;
@@ -84,8 +95,9 @@ void stalls_after_iteration(struct machine *m)
                             w->hung_since_ns + REPLACED_WITHIN_MS * MS_NS;
     w->report.marks[MARK_hung] += is_overdue;
     uint32_t at = 0;
-    for (const struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {
+    for (struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {
         const struct raft_info info = shard_status(s);
+        check_checkpoint(m, s);
         w->report.marks[MARK_apply_steps] += shard_is_applying(s);
         if (is_healthy_now(w) && info.role == RAFT_PRECANDIDATE)
             world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)",

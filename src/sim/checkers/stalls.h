@@ -7,7 +7,8 @@
  *   ST2  Applying entries takes at most twice the budget in one iteration, plus the
  *        changes that the iteration's own commands have staged.
  *   ST3  A leader that is paused, or busy beyond busy-timeout, is replaced within a few
- *        election timeouts, if the other servers are idle. */
+ *        election timeouts, if the other servers are idle.
+ *   ST4  No checkpoint begins within an entry. */
 #pragma once
 
 #include "sim/world/world.h"
@@ -16,7 +17,7 @@
 bool stalls_plan_is_healthy(const struct plan *plan);
 /* Checks ST2, after the machine was charged for work. */
 void stalls_charged(struct machine *m);
-/* Checks ST1 and ST3 after an iteration of the machine. */
+/* Checks ST1, ST3 and ST4 after an iteration of the machine. */
 void stalls_after_iteration(struct machine *m);
 /* Checks ST1 for a line of the machine's log. */
 void stalls_log_line(struct machine *m, const char *text);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) of commands that keep a server busy for seconds. Client 0 runs
  * scripts that write thousands of keys and list elements, through each server in turn.
- * The other clients read those keys, and write a counter in another keyspace.
+ * The other clients read those keys, and write to two other keyspaces, also in
+ * cross-shard transactions.
  *
  *    HV1  In a healthy cluster (sim/checkers/stalls.h), every request succeeds.
  *    HV2  A read sees all of a script's writes or none of them. */
@@ -58,6 +59,8 @@ static void ask(struct workload_client *m)
     h->reads[m->number] = prng_chance(&m->prng, 700);
     if (h->reads[m->number])
         workload_send(m, "MGET own:{h}first own:{h}last");
+    else if (prng_chance(&m->prng, 300))
+        workload_send(m, "MSET beside%u 1 lease:beside%u 1", m->number, m->number);
     else
         workload_send(m, "INCR beside");
 }

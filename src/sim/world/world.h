@@ -131,6 +131,9 @@ struct process {
     uint64_t charged;          /* The units of work that have been charged. */
     struct hmap notices;       /* Maps connection ids to busy notices. */
     struct shard_work checked; /* The work that checkers/stalls.c has checked. */
+    /* One bit for each Raft group that the last iteration left within an entry and
+     * without a frozen memtable. */
+    uint64_t unfrozen;
     /* Identifies the newest wake-up timer. Older timers are ignored. */
     uint64_t wake_number;
     uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */

@@ -287,6 +287,13 @@ void group_state_retry(struct server *s, struct group_state *gs);
 /* Marks the Raft group as active, so that the server's next periodic check (the sweep)
  * includes the group. The sweep skips groups without recent activity. */
 void group_state_watch(struct server *s, struct group_state *gs);
+/* Keeps the group's requests from timing out for a moment. Call this in each iteration in
+ * which they wait for the local replica to apply a large entry. */
+static inline void group_state_be_patient(const struct server *s, struct group_state *gs)
+{
+    if (gs->patient_until.ns < s->now.ns + SEC_NS)
+        gs->patient_until.ns = s->now.ns + SEC_NS;
+}
 /* Assigns an id to a storage job of the group and asks the host to run the job. */
 void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
 

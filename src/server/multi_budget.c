@@ -13,8 +13,10 @@ static bool may_send(void *ctx, struct server_id peer)
 static void worked(void *ctx, struct shard *shard)
 {
     struct server *s = ctx;
+    struct group_state *gs = server_group_state_find(s, shard_group(shard));
 
-    group_state_touch(s, server_group_state_find(s, shard_group(shard)));
+    if (site_budget_holds_requests(shard)) group_state_be_patient(s, gs);
+    group_state_touch(s, gs);
 }
 
 void multi_budget_begin(struct server *s)

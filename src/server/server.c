@@ -555,9 +555,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     const bool time_known = !clock_waits(clocks_own(s), s->now);
     const struct wall wall = time_known ? s->wall : (struct wall){0};
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
-    /* Requests that wait for a large entry do not time out while it is being applied. */
-    if (shard_is_applying(gs->shard) && gs->patient_until.ns < s->now.ns + SEC_NS)
-        gs->patient_until.ns = s->now.ns + SEC_NS;
+    if (shard_is_applying(gs->shard)) group_state_be_patient(s, gs);
     if (out.accused.v != 0)
         server_log(s, LOG_ERROR,
                    "lost log entries: server %s lacks entries of shard %u that it had "

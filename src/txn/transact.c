@@ -342,7 +342,7 @@ static bool know_terms(struct server *s, struct transaction *x, struct round *c)
     for (uint32_t i = 0; i < c->n; i++) {
         if (request_term(s, c->of[i].group, &c->of[i].term)) continue;
         request_ask_leader(s, c->of[i].group);
-        if (outage_lasts(s, server_group_state(s, c->of[i].group))) x->ends = s->now;
+        if (outage_lasts(s, server_group_state(s, c->of[i].group))) x->ends.ns = 0;
         known = false;
     }
     return known;
@@ -842,7 +842,9 @@ static bool start_attempt(struct server *s, struct transaction *x)
     if (x->reserver != NULL) return reserve(s, x);
     if (x->renews) x->ends.ns = s->now.ns + s->config.limits.request_timeout_ns / 2;
     x->renews = false;
-    if (s->now.ns >= x->ends.ns) return task_fail(t, x->last);
+    /* An outage sets `ends` to 0. Otherwise a busy server extends the time limit. */
+    if (x->ends.ns == 0 || server_is_overdue(s, x->ends, s->patient_until))
+        return task_fail(t, x->last);
     if (p->stale || p->made < s->meta.version_keyspaces ||
         (x->reserves && !p->lists_claims)) {
         p->lists_claims |= x->reserves;

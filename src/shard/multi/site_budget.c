@@ -124,3 +124,8 @@ bool site_budget_end_iteration(struct site_budget *b)
         if (can_work(s)) return true;
     return false;
 }
+
+bool site_budget_holds_requests(const struct shard *s)
+{
+    return site_is_applying(s);
+}

@@ -61,3 +61,6 @@ void site_budget_run(struct site_budget *b);
 /* Starts the budget of the next iteration. Returns true if a queued site can work, in
  * which case that iteration must start immediately. */
 bool site_budget_end_iteration(struct site_budget *b);
+/* Returns whether the site has used up its turn within an entry. Its requests wait until
+ * the rest of that entry is applied. */
+bool site_budget_holds_requests(const struct shard *s);

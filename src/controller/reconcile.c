@@ -170,6 +170,8 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_site_ignores_rules] = &c->bugs.ignores_rules,
         [MUTANT_site_hides_deletes] = &c->bugs.hides_deletes,
         [MUTANT_site_unbudgeted] = &c->bugs.unbudgeted,
+        [MUTANT_site_mass_unscanned] = &c->bugs.mass_unscanned,
+        [MUTANT_site_mass_unreset] = &c->bugs.mass_unreset,
         [MUTANT_site_unwaited] = &c->bugs.unwaited,
         [MUTANT_sites_window] = &c->causal.bug_window,
         [MUTANT_sites_asks_buffered] = &c->causal.bug_asks_buffered,

@@ -348,7 +348,42 @@ void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct am
     }
 }
 
+static bool is_partly_reset(const struct counter_row *row)
+{
+    return row->gone_n > 0 && !counter_row_is_empty(row);
+}
+
+uint32_t cell_count_resets(const struct cell *c)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < c->counter.n; i++)
+        n += is_partly_reset(&c->counter.at[i]);
+    return n;
+}
+
+void cell_see_resets(struct buf *seen, const struct cell *c, const struct write *w)
+{
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+        const struct tally gone = {row->all.writer, row->all.since, row->gone_n,
+                                   row->gone};
+
+        if (is_partly_reset(row)) put_row(seen, w, &gone);
+    }
+}
+
 /* ---- applying a write on every replica ---- */
+
+uint64_t write_reset_upto(const struct write *w, struct dot row)
+{
+    struct cursor in = cursor_of(w->seen);
+    struct name x = {0};
+
+    while (get_name(&in, w, &x))
+        if ((1 << x.kind & NAME_ROWS) != 0 && dot_equal(x.dot, row)) return x.row.n;
+    return 0;
+}
 
 bool write_names(const struct write *w, struct dot part)
 {

@@ -158,6 +158,13 @@ struct context {
 void cell_see(struct buf *seen, const struct cell *c, struct write *w, struct amount more,
               const struct context *context, int64_t now_ms);
 
+/* Returns the number of counter rows in `c` that are partly reset, which means that
+ * increments followed those that a delete had seen. */
+uint32_t cell_count_resets(const struct cell *c);
+/* Like cell_see() for the WRITE_REMOVE `w`, but lists only the portions of such rows that
+ * are already reset. The write repeats those resets (mass.h). */
+void cell_see_resets(struct buf *seen, const struct cell *c, const struct write *w);
+
 /* Describes the conflict that cell_write() found between a write and concurrent writes.
  *
  *    any    True if a WRITE_PUT or WRITE_REMOVE found a value that the writing replica
@@ -172,6 +179,9 @@ struct clash {
 /* Returns true if the write `w` lists `part` as seen by the writing replica. `part` is
  * the id of a written value or of one writer's sum of increments. */
 bool write_names(const struct write *w, struct dot part);
+/* Returns the sequence number of the last increment that the write `w` resets in the
+ * counter row with the id `row`, or 0 if `w` does not list that row. */
+uint64_t write_reset_upto(const struct write *w, struct dot row);
 /* Returns the id of the first value version that the write `w` lists as seen. The id has
  * n = 0 if there is none. */
 struct dot write_first_name(const struct write *w);

@@ -1,1 +1,3 @@
-core_sources += files('cell.c', 'counter.c', 'deadlines.c', 'dot.c', 'edits.c', 'reg.c')
+core_sources += files(
+    'cell.c', 'counter.c', 'deadlines.c', 'dot.c', 'edits.c', 'mass.c', 'reg.c',
+)

@@ -144,8 +144,8 @@ struct tree_finger;
 struct command_call;
 
 /* Maximum number of elements that one command in MODE multi may remove implicitly, as DEL
- * or LTRIM do. Each removal is a separate write, and all must fit in one log entry. The
- * text of ERROR_MANY_LARGE repeats this number. */
+ * or LTRIM do, below feature level 4. Older servers apply all removals in one event loop
+ * iteration. The text of ERROR_MANY_LARGE repeats this number. */
 enum { MANY_REMOVED_MAX = 50000 };
 
 /* The limits of one collection in MODE paxos, where a replica that has missed a write
@@ -174,6 +174,9 @@ struct view_many {
      * writes on other replicas. With MERGE_BITS, the command calls this function once for
      * each changed range of bits. For other rules, `bits` is NULL. */
     void (*merge_by)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
+    /* Returns whether all servers can remove a whole collection with one effect
+     * (crdt/mass.h). MANY_REMOVED_MAX then does not apply. */
+    bool (*has_mass_writes)(void *ctx);
 };
 
 /* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).

@@ -38,6 +38,7 @@ core_sources += files(
     'keys/object.c',
     'keys/scan.c',
     'multi/crdt_collection.c',
+    'multi/crdt_mass.c',
     'multi/merged.c',
     'multi/versions.c',
     'rdb/dump.c',

@@ -22,6 +22,7 @@ core_sources += files(
     'multi/site_info.c',
     'multi/site_intent.c',
     'multi/site_losses.c',
+    'multi/site_mass.c',
     'multi/site_remote.c',
     'multi/site_state.c',
     'multi/site_tombstones.c',

@@ -231,6 +231,10 @@ struct site_bugs {
     bool forgets_early;
     /* Bug: a replica applies a whole backlog in one event loop iteration. */
     bool unbudgeted;
+    /* Bug: a mass write from another replica also removes the concurrent elements. */
+    bool mass_unscanned;
+    /* Bug: the amount by which a mass write has reset a counter is never replicated. */
+    bool mass_unreset;
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool unwaited;
 };

@@ -104,6 +104,10 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(scored, "collection writes acknowledged in MODE multi")                         \
     MARK(merged, "writes with a merge rule")                                             \
     MARK(restored, "expired elements that a concurrent TTL extension restored")          \
+    MARK(mass_removals, "collections removed by one mass write")                         \
+    MARK(mass_hides, "expired collections hidden by one mass write")                     \
+    MARK(mass_scans, "reads during a scan for the survivors of a mass write")            \
+    MARK(mass_resets, "counters that waited for the amount of a reset")                  \
     MARK(extended, "merged values that outlived their first TTL")                        \
     MARK(clashes, "concurrent writes that conflicted")                                   \
     MARK(resumed, "sessions resumed on another server")                                  \

@@ -287,7 +287,6 @@ enum { DEAD_KEY_BYTES = 1 + 8 + 4 };
 
 void elements_bury(struct store *s, struct log_index index, struct bytes key)
 {
-    uint8_t at[PAGE_KEY_BYTES], dead[DEAD_KEY_BYTES] = {SYSTEM_DEAD};
     struct tree_id id;
     struct item item;
     bool has_pages;
@@ -295,7 +294,13 @@ void elements_bury(struct store *s, struct log_index index, struct bytes key)
     if (!find_at(s, key_place_of(key).v, key, &item) || !item_has_fields(item.type))
         return;
     check(collection_id(item.value, &id, &has_pages));
-    if (!has_pages) return;
+    if (has_pages) elements_bury_tree(s, index, id);
+}
+
+void elements_bury_tree(struct store *s, struct log_index index, struct tree_id id)
+{
+    uint8_t at[PAGE_KEY_BYTES], dead[DEAD_KEY_BYTES] = {SYSTEM_DEAD};
+
     page_key(at, id, 0);
     memcpy(dead + 1, at, sizeof dead - 1);
     s->may_be_dead = true;

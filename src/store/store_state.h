@@ -219,9 +219,6 @@ struct store {
     /* Sort position of the deleted collection that store_dead() found last, or 0. The
      * next search continues there. */
     struct key_place dead_at;
-    /* Whether the store may hold separate B+tree pages of collections: the cached result
-     * of store_may_have_pages(). */
-    enum { PAGES_UNKNOWN = 0, PAGES_NONE, PAGES_SOME } pages;
 
     struct memtable *memtable;
     struct memtable *frozen; /* The memtable that a checkpoint is writing, or NULL. */
@@ -411,6 +408,8 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
  * adds an uncommitted internal record (system item) that lists the collection as deleted,
  * so that the pages are removed later in batches. */
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
+/* Lists the tree `id` as deleted, as elements_bury() does for the tree of a key. */
+void elements_bury_tree(struct store *s, struct log_index index, struct tree_id id);
 /* Applies an EFFECT_RENAME, as an uncommitted change of log entry `index`. The collection's
  * B+tree pages stay unchanged, because they are stored under the collection's id and not
  * under its name. */

@@ -182,13 +182,3 @@ def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
     stopped = site("EVAL", "redis.call('DEL', KEYS[1]) while true do end", 1, "crdt:h")
     assert isinstance(stopped, Error)
     assert (shown(site, "crdt:l"), shown(site, "crdt:h")) == ("list a", "hash f 1")
-
-
-def test_a_large_collection_goes_by_its_deadline_and_not_by_del(site):
-    keys = site("DBSIZE")
-    for first in range(0, 51_000, 1000):
-        assert site("RPUSH", "crdt:large", *range(1000)) == first + 1000
-    for name, *rest in ["DEL"], ["SET", 1], ["LTRIM", 0, 9], ["EXPIRE", 0]:
-        assert "at most 50000 elements" in site(name, "crdt:large", *rest)
-    assert site("PEXPIRE", "crdt:large", 1) == 1
-    wait_until(lambda: site("DBSIZE") == keys, 120, "it is freed")

@@ -125,18 +125,9 @@ design rules out:
 - **An element has at most {size("data/multi/crdt_collection.h", "CRDT_COLLECTION_ELEMENT_MAX")}.**
   The concurrent versions from all replicas must fit in one record.
 
-Deleting a collection in MODE multi logs each of its elements. One command can therefore remove,
-replace or copy at most {count("data/item.h", "MANY_REMOVED_MAX")} elements. For LTRIM and the
-ZREMRANGE commands, this limit applies to the removed range. The following commands fail if any of
-their keys holds a larger collection:
-
-- DEL, UNLINK, RENAME, RENAMENX, COPY and RESTORE
-- SET and the other writes to strings, bitmaps and HyperLogLogs
-- SORT, GEORADIUS, GEORADIUSBYMEMBER and every command whose name ends in STORE
-- the EXPIRE commands, if the expiry time is in the past
-
-To delete a larger collection, remove its elements in batches. Alternatively, use `PEXPIRE key 1`,
-which frees the elements in the background.
+Deleting, overwriting or expiring a [large collection](../modes/multi.md#large-collections) takes
+constant time. Below feature level 4, one command can remove, replace or copy at most
+{count("data/item.h", "MANY_REMOVED_MAX")} elements.
 
 ## MODE paxos
 

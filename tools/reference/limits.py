@@ -61,8 +61,7 @@ run time limit.
      count("wire/frame.h", "FORWARD_ARGS_LEVEL_3_MAX")),
     ("Size of the log entry of a command or EXEC that writes to collections",
      size(BULK, "BULK_ENTRY_MAX")),
-    ("Elements that one write names, stores or pops in MODE multi", count(BULK, "BULK_MANY_MAX")),
-    ("Elements that one command removes, replaces or copies in MODE multi",
+    ("Elements that one command removes, replaces or copies in MODE multi below feature level 4",
      count("data/item.h", "MANY_REMOVED_MAX")),
     ("Total length of the key names that KEYS returns", size("route/fanout.c", "KEYS_BYTES_MAX")),
 )

@@ -17,13 +17,10 @@
 /* Maximum size of a log entry with writes to collections. Servers exchange an entry as
  * one message, whose limit is only slightly higher (peer/receive.c). */
 #define BULK_ENTRY_MAX (UINT64_C(1) << 30)
-/* Maximum number of elements that one command writes one by one in MODE multi, where each
- * element is a separate replicated write. ERROR_WRITES_MANY repeats this number. */
-enum { BULK_MANY_MAX = 1 << 18 };
 
 /* The size of a write, for bulk_refusal(). */
 struct bulk_size {
-    uint64_t elements, effects;
+    uint64_t effects;
     uint64_t bytes; /* Total size of the effects' fields and values. */
     bool frees;     /* The write only removes elements, and so may exceed --memory. */
 };

@@ -66,8 +66,7 @@ static bool may_batch(const struct elements *e, uint64_t n)
 
 enum error_code bulk_removal_refusal(const struct elements *e, uint64_t n, uint64_t bytes)
 {
-    const struct bulk_size size = {
-        .elements = n, .effects = n, .bytes = bytes, .frees = true};
+    const struct bulk_size size = {.effects = n, .bytes = bytes, .frees = true};
 
     return e->call->view->batches ? ERROR_NONE : bulk_refusal(e->call, e->key, size);
 }

@@ -10,6 +10,8 @@
 
 enum {
     EFFECT_HEAD_BYTES = 20, /* Encoded size of an effect without its byte strings. */
+    /* In MODE multi an effect also lists the versions that it replaces. */
+    MANY_META_BYTES = 32,
     /* A write needs this many times the size of its log entry in memory: for the entry,
      * the uncommitted pages and the committed pages. */
     MEMORY_TIMES = 4,
@@ -41,9 +43,10 @@ enum error_code bulk_refusal(const struct command_call *call, struct bytes key,
 {
     const struct view *view = call->view;
     const uint64_t earlier = view->entry_bytes != NULL ? view->entry_bytes(view->ctx) : 0;
-    const uint64_t bytes = size.bytes + size.effects * (key.len + EFFECT_HEAD_BYTES);
+    const uint64_t bytes = size.bytes +
+                           size.effects * (key.len + EFFECT_HEAD_BYTES +
+                                           (call->many_write ? MANY_META_BYTES : 0));
 
-    if (call->many_write && size.elements > BULK_MANY_MAX) return ERROR_WRITES_MANY;
     if (earlier + bytes > BULK_ENTRY_MAX) return ERROR_WRITE_LARGE;
     if (size.frees || has_memory(call, MEMORY_TIMES * bytes)) return ERROR_NONE;
     return ERROR_WRITE_MEMORY;
@@ -253,7 +256,7 @@ static bool may_batch(const struct gathered *g, enum item_type type)
 static enum error_code store_refusal(const struct gathered *g, struct bytes key,
                                      enum item_type type)
 {
-    struct bulk_size size = {.elements = g->n, .effects = g->n, .bytes = g->all.len};
+    struct bulk_size size = {.effects = g->n, .bytes = g->all.len};
 
     if (g->refusal != ERROR_NONE) return g->refusal;
     /* A hash field can have a second element for its TTL. */
@@ -262,7 +265,6 @@ static enum error_code store_refusal(const struct gathered *g, struct bytes key,
                                   ? eval_may_store(g->call, type, n)
                                   : ERROR_NONE;
     if (o != ERROR_NONE) return o;
-    if (type == ITEM_CHUNKS) size.elements = 0;
     if (may_batch(g, type)) {
         if (type == ITEM_ZSET) size.bytes *= 2;
         /* A large value ends a batch early, and has its own effect. */

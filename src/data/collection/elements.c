@@ -68,7 +68,7 @@ static NOT_INLINED enum error_code too_many(const struct command_call *call,
     enum { FIELD_BYTES = 16 }; /* Upper limit for what a tree key adds to a name. */
     const bool adds = (call->command->flags & CF_DENYOOM) != 0;
     const uint64_t words = call->n_args - 2;
-    struct bulk_size size = {.elements = words, .effects = words, .frees = !adds};
+    struct bulk_size size = {.effects = words, .frees = !adds};
 
     if (call->command->id == COMMAND_XADD) size.effects = 1;
     if (adds && (type == ITEM_HASH || type == ITEM_ZSET)) size.effects /= 2;
@@ -297,10 +297,33 @@ bool elements_remove(struct elements *e, struct bytes name)
     return true;
 }
 
-bool elements_may_cut(struct elements *e, uint64_t n)
+uint64_t elements_cut_bytes(const struct elements *e, uint64_t from, uint64_t to)
 {
-    if (!e->call->many_write || n <= MANY_REMOVED_MAX) return true;
-    eval_refuse(e->call, ERROR_MANY_LARGE);
+    struct tree_walk w;
+    struct element element;
+    uint64_t bytes = 0;
+
+    if (!e->call->many_write || from >= to || to - from == elements_count(e)) return 0;
+    tree_seek_rank(&w, &e->c.tree, from);
+    for (; from < to && tree_next(&w, &element); from++)
+        bytes += element.key.len;
+    tree_walk_end(&w);
+    return bytes;
+}
+
+bool elements_may_cut(struct elements *e, uint64_t n, uint64_t bytes)
+{
+    const struct view *view = e->call->view;
+    const struct bulk_size size = {.effects = n, .bytes = bytes, .frees = true};
+    enum error_code o = ERROR_NONE;
+
+    if (!e->call->many_write) return true;
+    if (n > MANY_REMOVED_MAX && !view->many->has_mass_writes(view->ctx))
+        o = ERROR_MANY_LARGE;
+    else if (n < elements_count(e))
+        o = bulk_refusal(e->call, e->key, size);
+    if (o == ERROR_NONE) return true;
+    eval_refuse(e->call, o);
     elements_close(e);
     return false;
 }
@@ -308,11 +331,7 @@ bool elements_may_cut(struct elements *e, uint64_t n)
 bool elements_may_pop(const struct elements *e, uint64_t n)
 {
     enum { WRITE_BYTES = 128 };
-    const struct bulk_size size = {
-        .elements = e->type == ITEM_ZSET && n < elements_count(e) ? n : 0,
-        .effects = n,
-        .bytes = n * WRITE_BYTES,
-        .frees = true};
+    const struct bulk_size size = {.effects = n, .bytes = n * WRITE_BYTES, .frees = true};
 
     if (LIKELY(!e->call->many_write)) return true;
     const enum error_code o = bulk_refusal(e->call, e->key, size);

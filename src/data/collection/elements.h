@@ -102,9 +102,12 @@ void elements_put_key(struct elements *e, struct bytes key, struct bytes value);
 /* Removes the element with the tree key `key`. It must not be the only element of a hash,
  * set, sorted set or list. */
 void elements_remove_key(struct elements *e, struct bytes key);
-/* Returns whether one command may remove `n` elements; only MODE multi limits this. If
- * not, replies with an error and closes `e`. */
-bool elements_may_cut(struct elements *e, uint64_t n);
+/* Returns the total size of the tree keys that the log needs to remove the ranks
+ * [from, to). Only MODE multi logs each element, and only if other elements remain. */
+uint64_t elements_cut_bytes(const struct elements *e, uint64_t from, uint64_t to);
+/* Returns whether one command may remove `n` elements that need `bytes` in the log; only
+ * MODE multi limits this. If not, replies with an error and closes `e`. */
+bool elements_may_cut(struct elements *e, uint64_t n, uint64_t bytes);
 /* Returns whether one command may pop `n` elements from an end of a list or sorted set.
  * If not, replies with an error. Only MODE multi limits this, because it logs one write
  * per element. */

@@ -247,7 +247,9 @@ void eval_ltrim(const struct command_call *call)
 
     if (!range_read(call, &first, &last) || !list_open(&e, call, 1)) return;
     range_bound(&e, first, last, &from, &to);
-    if (!elements_may_cut(&e, elements_count(&e) - (to - from))) return;
+    const uint64_t bytes = elements_cut_bytes(&e, 0, from) +
+                           elements_cut_bytes(&e, to, elements_count(&e));
+    if (!elements_may_cut(&e, elements_count(&e) - (to - from), bytes)) return;
     elements_cut(&e, to, elements_count(&e));
     elements_cut(&e, 0, from);
     reply_ok(call->reply);

@@ -401,7 +401,8 @@ static void answer(const struct sort *s, const struct text *results, size_t n)
 static bool suits_many(const struct command_call *call, const struct text *results,
                        size_t n)
 {
-    if (n > MANY_REMOVED_MAX) return eval_refused(call, ERROR_MANY_LARGE);
+    if (n > MANY_REMOVED_MAX && !call->view->many->has_mass_writes(call->view->ctx))
+        return eval_refused(call, ERROR_MANY_LARGE);
     for (size_t i = 0; i < n; i++)
         if (results[i].len > CRDT_COLLECTION_ELEMENT_MAX)
             return eval_refused(call, ERROR_MANY_VALUE);

@@ -472,9 +472,12 @@ void eval_zremrange(const struct command_call *call)
     if (!selection_open(&s, call, 1, by, false)) return;
     const struct spans spans = spans_in(&s.spans);
     const uint64_t n = count_members(spans);
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < spans.n; i++)
+        bytes += elements_cut_bytes(&s.set, spans.at[i].from, spans.at[i].to);
     /* If the command may not remove that many members, elements_may_cut() replies with an
      * error and closes the set. Only s.spans is then left to free. */
-    if (!elements_may_cut(&s.set, n)) {
+    if (!elements_may_cut(&s.set, n, bytes)) {
         buf_free(&s.spans);
         return;
     }

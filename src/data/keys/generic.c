@@ -117,15 +117,15 @@ bool eval_expire_applies(unsigned flags, int64_t now_ms, int64_t when_ms)
     return true;
 }
 
-/* Returns whether the key may be deleted in one step. In MODE multi a collection can be
- * too large for that; the function then replies with an error. */
+/* Returns whether the key may be deleted in one step. In MODE multi below feature level 4,
+ * a collection can be too large for that; the function then replies with an error. */
 static bool may_clear(const struct command_call *call, enum item_type type)
 {
     struct elements e;
 
     if (!call->many_write || type == ITEM_STRING) return true;
     if (!elements_open(&e, call, call->args[1], type)) return false;
-    if (!elements_may_cut(&e, elements_count(&e))) return false;
+    if (!elements_may_cut(&e, elements_count(&e), 0)) return false;
     elements_close(&e);
     return true;
 }

@@ -6,10 +6,14 @@
 #include <math.h>
 
 #include "base/check.h"
+#include "data/multi/crdt_mass.h"
 #include "data/multi/merged.h"
 
+enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { DUE_PART = 255, DUE_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - DUE_NAME_AT - 1 };
+/* In a stored cell, these bytes precede the number of the last mass write. */
+#define MASS_NUMBER_MARK BYTES_OF("\x80\0")
 
 /* ---- Encoding and decoding the item ---- */
 
@@ -45,6 +49,7 @@ struct stored_tree {
 struct stored {
     uint8_t string;
     struct stored_tree cells, types[CRDT_COLLECTION_TYPES];
+    struct cursor mass;
 };
 
 static struct stored stored_of(struct bytes value)
@@ -59,18 +64,18 @@ static struct stored stored_of(struct bytes value)
     for (struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++)
         check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
               get_blob(&in, &t->value));
+    s.mass = in;
     return s;
 }
 
-static void open_tree(struct crdt_collection *b, struct crdt_collection_tree *t,
-                      const struct stored_tree *s)
+void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t,
+                    struct bytes value)
 {
+    t->mem = b->mem;
     t->all = &b->pages;
     t->pages = (struct tree_pages){
         .find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
-    t->begun = (int64_t)s->begun;
-    t->until_ms = (int64_t)s->until_ms;
-    collection_open(&t->c, s->value, &t->pages, b->mem);
+    collection_open(&t->c, value, &t->pages, b->mem);
 }
 
 void crdt_collection_open(struct crdt_collection *b, struct bytes value,
@@ -80,39 +85,49 @@ void crdt_collection_open(struct crdt_collection *b, struct bytes value,
 
     *b = (struct crdt_collection){
         .mem = mem, .pages = *pages, .string = s.string, .key = buf_new(mem)};
-    open_tree(b, &b->cells, &s.cells);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        open_tree(b, &b->types[i], &s.types[i]);
+    crdt_tree_open(b, &b->cells, s.cells.value);
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
+        crdt_tree_open(b, &b->types[i], s.types[i].value);
+        b->types[i].begun = (int64_t)s.types[i].begun;
+        b->types[i].until_ms = (int64_t)s.types[i].until_ms;
+    }
+    crdt_mass_open(b, s.mass);
 }
 
-static void put_tree(const struct crdt_collection_tree *t, struct buf *room,
-                     struct buf *out)
+void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)
 {
-    room->len = 0;
-    if (t->c.tree.count > 0) collection_encode(&t->c, room);
-    buf_put_blob(out, buf_bytes(room));
+    struct buf room = buf_new(t->mem);
+
+    if (t->c.tree.count > 0) collection_encode(&t->c, &room);
+    buf_put_blob(out, buf_bytes(&room));
+    buf_free(&room);
 }
 
 void crdt_collection_encode(const struct crdt_collection *b, struct buf *out)
 {
-    struct buf room = buf_new(b->mem);
-
     if (b->cells.c.tree.count == 0) return;
     buf_put_u8(out, (uint8_t)b->string);
-    put_tree(&b->cells, &room, out);
+    crdt_tree_encode(&b->cells, out);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
         buf_put_varint(out, (uint64_t)b->types[i].begun);
         buf_put_varint(out, (uint64_t)b->types[i].until_ms);
-        put_tree(&b->types[i], &room, out);
+        crdt_tree_encode(&b->types[i], out);
     }
-    buf_free(&room);
+    crdt_mass_encode(b, out);
+}
+
+void crdt_tree_close(struct crdt_collection_tree *t)
+{
+    collection_close(&t->c);
+    if (t->spans != NULL) mem_free(t->mem, t->spans, t->spans_cap * sizeof *t->spans);
 }
 
 void crdt_collection_close(struct crdt_collection *b)
 {
-    collection_close(&b->cells.c);
+    crdt_tree_close(&b->cells);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        collection_close(&b->types[i].c);
+        crdt_tree_close(&b->types[i]);
+    crdt_mass_close(b);
     buf_free(&b->key);
 }
 
@@ -170,12 +185,12 @@ static struct cell_name name_of(const uint8_t *at, size_t len)
 }
 
 /* Copies a stored cell (the CRDT state of one element) into the buffer `room`, and points
- * *out at the copy. Returns the time at which the cell needs cleanup, such as tombstone
- * removal, or 0 for never. */
-static int64_t read_cell(const struct crdt_collection *b, const struct element *e,
-                         struct buf *room, struct cell_bytes *out)
+ * *out at the copy. */
+static void read_cell(const struct crdt_collection *b, const struct element *e,
+                      struct buf *room, struct cell_bytes *out)
 {
-    uint64_t due_ms;
+    const struct bytes mark = MASS_NUMBER_MARK;
+    uint64_t due_ms, last_mass = 0;
 
     room->len = 0;
     buf_put(room, e->key.at, e->key.len);
@@ -184,9 +199,15 @@ static int64_t read_cell(const struct crdt_collection *b, const struct element *
     else
         b->pages.read(b->pages.ctx, b->cells.c.id, e->apart, room);
     struct cursor in = {room->at + e->key.len, room->at + room->len};
+    if (UNLIKELY(bytes_equal((struct bytes){in.at, mark.len}, mark))) {
+        in.at += mark.len;
+        check(get_varint(&in, &last_mass));
+    }
     check(get_varint(&in, &due_ms) && get_blob(&in, &out->meta));
     out->value = (struct bytes){in.at, cursor_left(&in)};
-    return (int64_t)due_ms;
+    out->due_ms = (int64_t)due_ms;
+    const uint64_t behind = b->mass.count - last_mass;
+    out->behind = behind < b->mass.n_pending ? (uint32_t)behind : b->mass.n_pending;
 }
 
 bool crdt_collection_get(struct crdt_collection *b, struct cell_name name,
@@ -209,7 +230,7 @@ bool crdt_collection_at(const struct crdt_collection *b, uint64_t rank, struct b
 
     if (rank >= b->cells.c.tree.count) return false;
     tree_seek_rank(&w, &b->cells.c.tree, rank);
-    const bool found = tree_next(&w, &e) && e.key.at[0] < HIDDEN_PART;
+    const bool found = tree_next(&w, &e) && e.key.at[0] < RESET_PART;
     if (found) {
         read_cell(b, &e, room, out);
         *name = name_of(room->at, e.key.len);
@@ -288,6 +309,8 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     struct tree_walk w;
     struct element e;
 
+    /* A pending mass write has removed all elements that the index still lists. */
+    if (b->mass.n_pending > 0 && b->mass.hidden[type - ITEM_HASH].n == 0) return false;
     put_hidden_key(room, (struct cell_name){.type = type}, from_ms);
     tree_seek(&w, &b->cells.c.tree, buf_bytes(room));
     const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART &&
@@ -301,6 +324,16 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     }
     tree_walk_end(&w);
     return found;
+}
+
+uint64_t crdt_collection_count_hidden(const struct crdt_collection *b,
+                                      enum item_type type)
+{
+    const uint8_t from[] = {HIDDEN_PART, (uint8_t)type};
+    const uint8_t to[] = {HIDDEN_PART, (uint8_t)(type + 1)};
+
+    return tree_rank(&b->cells.c.tree, (struct bytes){to, sizeof to}) -
+           tree_rank(&b->cells.c.tree, (struct bytes){from, sizeof from});
 }
 
 bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
@@ -354,6 +387,51 @@ static void unlist_hidden(struct crdt_collection *b, struct cell_name name,
     cell_free(&c);
 }
 
+/* ---- Counter resets that must be replicated ---- */
+
+static struct bytes reset_key(struct crdt_collection *b, struct cell_name name)
+{
+    b->key.len = 0;
+    buf_put_u8(&b->key, RESET_PART);
+    buf_put_u8(&b->key, (uint8_t)name.type);
+    buf_put(&b->key, name.field.at, name.field.len);
+    return buf_bytes(&b->key);
+}
+
+void crdt_collection_note_reset(struct crdt_collection *b, struct cell_name name)
+{
+    tree_put(&b->cells.c.tree, reset_key(b, name), (struct bytes){NULL, 0});
+    b->mass.has_resets = true;
+}
+
+static void unlist_reset(struct crdt_collection *b, struct cell_name name)
+{
+    const uint8_t from = RESET_PART, to = RESET_PART + 1;
+    struct tree *cells = &b->cells.c.tree;
+
+    if (tree_remove(cells, reset_key(b, name)))
+        b->mass.has_resets = tree_rank(cells, (struct bytes){&to, 1}) >
+                             tree_rank(cells, (struct bytes){&from, 1});
+}
+
+bool crdt_collection_take_reset(struct crdt_collection *b, struct buf *room,
+                                struct cell_name *name)
+{
+    const uint8_t part = RESET_PART;
+    struct tree_walk w;
+    struct element e;
+
+    if (!b->mass.has_resets) return false;
+    tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
+    check(tree_next(&w, &e) && e.key.at[0] == RESET_PART);
+    room->len = 0;
+    buf_put(room, e.key.at + 1, e.key.len - 1);
+    tree_walk_end(&w);
+    *name = name_of(room->at, room->len);
+    unlist_reset(b, *name);
+    return true;
+}
+
 /* ---- Writing ---- */
 
 /* Reads the stored CRDT state (cell) with this name into *old. Removes the cell's entry
@@ -365,9 +443,9 @@ static bool unlist_due(struct crdt_collection *b, struct cell_name name, struct 
     struct element e = {0};
 
     if (!tree_find(&b->cells.c.tree, key_of(b, name, 0), &e)) return false;
-    const int64_t was_ms = read_cell(b, &e, room, old);
-    if (was_ms != 0) tree_remove(&b->cells.c.tree, key_of(b, name, was_ms));
-    return was_ms != 0;
+    read_cell(b, &e, room, old);
+    if (old->due_ms != 0) tree_remove(&b->cells.c.tree, key_of(b, name, old->due_ms));
+    return old->due_ms != 0;
 }
 
 /* Stores the CRDT state (cell) of one element. Unless `due_ms` is 0, also schedules the
@@ -385,6 +463,10 @@ static void put_cell(struct crdt_collection *b, struct cell_name name,
     struct buf room = buf_new(b->mem);
 
     if (due_ms != 0 && due_ms < b->now.ms) due_ms = b->now.ms;
+    if (UNLIKELY(b->mass.n_pending > 0)) {
+        buf_put(&room, MASS_NUMBER_MARK.at, MASS_NUMBER_MARK.len);
+        buf_put_varint(&room, b->mass.count);
+    }
     buf_put_varint(&room, (uint64_t)due_ms);
     buf_put_blob(&room, cell.meta);
     buf_put(&room, cell.value.at, cell.value.len);
@@ -421,32 +503,48 @@ static int64_t head_due_ms(const struct crdt_collection_tree *t)
     return t->until_ms == INT64_MAX ? 0 : t->until_ms;
 }
 
-/* Copies an element's current value from its CRDT state `c` to the ordinary collection
- * that commands read. If `c` has no visible value, removes the element from that
- * collection instead (B1 in crdt_collection.h). The CRDT state of an empty collection's
- * TTL needs cleanup, so if the collection becomes empty or non-empty, that cleanup is
- * also rescheduled (B3). */
-static void show_element(struct crdt_collection *b, struct cell_name name,
-                         const struct cell *c)
+void crdt_collection_reschedule(struct crdt_collection *b, enum item_type type,
+                                bool had_elements)
 {
-    struct crdt_collection_tree *t = &b->types[name.type - ITEM_HASH];
-    struct effect e = {.kind = EFFECT_REMOVE, .type = name.type, .field = name.field};
-    const struct cell_name head = {.type = name.type};
-    const int64_t was_due_ms = head_due_ms(t);
+    const struct crdt_collection_tree *t = crdt_collection_tree(b, type);
+    const struct cell_name head = {.type = type};
     struct buf room = buf_new(b->mem);
     struct cell_bytes bytes;
+
+    if (had_elements == (t->c.tree.count > 0) || t->until_ms == 0) return;
+    if (crdt_collection_get(b, head, &room, &bytes)) {
+        (void)unlist_due(b, head, &room, &bytes);
+        put_cell(b, head, bytes, head_due_ms(t));
+    }
+    buf_free(&room);
+}
+
+void crdt_tree_show(struct crdt_collection_tree *t, struct cell_name name,
+                    const struct cell *c)
+{
+    struct effect e = {.kind = EFFECT_REMOVE, .type = name.type, .field = name.field};
+    struct buf room = buf_new(t->mem);
     struct shown shown;
 
     if (cell_shown(c, CRDT_COLLECTION_NOW_MS, &shown)) {
         e.kind = EFFECT_PUT;
         e.value = merged_value(c, &shown, name.type, CRDT_COLLECTION_NOW_MS, &room);
     }
-    collection_apply(&t->c, name.type, &e);
-    if (head_due_ms(t) != was_due_ms && crdt_collection_get(b, head, &room, &bytes)) {
-        (void)unlist_due(b, head, &room, &bytes);
-        put_cell(b, head, bytes, head_due_ms(t));
-    }
+    if (e.kind == EFFECT_PUT || t->c.tree.count > 0)
+        collection_apply(&t->c, name.type, &e);
     buf_free(&room);
+}
+
+/* Copies an element's current value from its CRDT state `c` to the ordinary collection
+ * that commands read (B1 in crdt_collection.h). */
+static void show_element(struct crdt_collection *b, struct cell_name name,
+                         const struct cell *c)
+{
+    struct crdt_collection_tree *t = &b->types[name.type - ITEM_HASH];
+    const bool had_elements = t->c.tree.count > 0;
+
+    crdt_tree_show(t, name, c);
+    crdt_collection_reschedule(b, name.type, had_elements);
 }
 
 void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
@@ -474,8 +572,12 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
     } else if (name.type != ITEM_MARK) {
         show_element(b, name, c);
         list_hidden(b, name, c, true);
+        crdt_mass_note(b, name, c);
+        if (UNLIKELY(b->mass.has_resets) && cell_count_resets(c) == 0)
+            unlist_reset(b, name);
     }
-    put_cell(b, name, (struct cell_bytes){buf_bytes(&meta), value}, due_ms);
+    put_cell(b, name, (struct cell_bytes){.meta = buf_bytes(&meta), .value = value},
+             due_ms);
     buf_free(&meta);
     buf_free(&room);
 }
@@ -483,7 +585,8 @@ void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
 void crdt_collection_adopt(struct crdt_collection *b, const struct item *item)
 {
     b->string = item->type == ITEM_MARK ? STRING_MARK : STRING_VALUE;
-    put_cell(b, CELL_STRING, (struct cell_bytes){item->meta, item->value},
+    put_cell(b, CELL_STRING,
+             (struct cell_bytes){.meta = item->meta, .value = item->value},
              item->deadline_ms);
 }
 

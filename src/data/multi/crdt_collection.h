@@ -37,21 +37,29 @@
  *        elements.
  *    B4  A hidden element has one entry in an index of hidden elements for each expiry
  *        time in its cell (feature level 4).
+ *    B5  An element whose counter reset must still be replicated (crdt/mass.h) has an
+ *        entry in an index of resets (feature level 4).
+ *
+ * While a mass write is pending (crdt_mass.h), B1 refers to the cells as that write
+ * changes them, and B3 and B4 refer to the stored cells.
  *
  * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8
  * enum crdt_collection_string, the tree of cells as a blob, and for each type a varint
- * creation time, a varint expiry time and the ordinary collection as a blob. The tree of
- * cells also contains the two indexes:
+ * creation time, a varint expiry time and the ordinary collection as a blob. The state
+ * of mass writes may follow. The tree of cells also contains the indexes:
  *
  *    cell  u8 type, field -> varint cleanup time, blob meta, value (cell_encode())
+ *          A cell that is stored while mass writes are pending starts with the bytes 128
+ *          and 0, which are not a valid varint, and the varint number of the last one.
  *    B3    u8 255, u64be cleanup time, u8 type, field -> u64 log index when indexed
  *    B4    u8 254, u8 type, u64be expiry time, field -> u64 time of hiding in ms
+ *    B5    u8 253, u8 type, field -> nothing
  *
  * The item's value must stay valid until crdt_collection_close(). Functions with a `room`
  * parameter copy their results into that buffer. */
 #pragma once
 
-#include "crdt/cell.h"
+#include "crdt/mass.h"
 #include "data/collection/collection.h"
 
 /* Maximum size of an element in bytes. Every replica may write the element concurrently,
@@ -111,6 +119,10 @@ static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 /* The encoded CRDT state (cell) of one string or element, as input for cell_decode(). */
 struct cell_bytes {
     struct bytes meta, value;
+    /* The number of pending mass writes that the cell does not include. Apply them with
+     * crdt_mass_catch_up(). */
+    uint32_t behind;
+    int64_t due_ms; /* The time at which the cell needs cleanup, or 0 for never. */
 };
 
 /* Callbacks that load and store the nodes (pages) of the trees in a CRDT collection.
@@ -123,10 +135,19 @@ struct crdt_collection_pages {
     void (*put)(void *ctx, struct tree_id id, uint64_t number, enum item_type type,
                 struct bytes content);
     struct tree_id (*new_id)(void *ctx);
+    /* Schedules the removal of all pages of a tree. */
+    void (*bury)(void *ctx, struct tree_id id);
     void *ctx;
 };
 
+/* A range of one writer's sequence numbers. */
+struct writer_span {
+    struct dot first;
+    uint64_t last;
+};
+
 struct crdt_collection_tree {
+    struct mem *mem;
     struct collection c;
     struct tree_pages pages;
     const struct crdt_collection_pages *all;
@@ -134,6 +155,41 @@ struct crdt_collection_tree {
     /* Expiry time of the collection, or INT64_MAX for no TTL. The value is 0 if no CRDT
      * state for the TTL (the head cell) exists; the collection then has no TTL either. */
     int64_t until_ms;
+    /* Ranges that include the writes of all visible elements, one for each writer. */
+    struct writer_span *spans;
+    uint32_t n_spans, spans_cap;
+    bool lacks_spans; /* Some elements were stored before feature level 4. */
+};
+
+/* Collects the elements that stay visible after a mass write (crdt_mass.h). */
+struct survivor_scan {
+    enum item_type type;
+    struct mass_write write;
+    struct crdt_collection_tree survivors;
+    struct buf cursor; /* The next tree key to check in the ordinary collection. */
+    bool is_done;
+};
+
+/* The state of a key's mass writes. crdt_mass.h defines the terms. */
+struct crdt_mass {
+    /* The record may use feature level 4. A caller sets this before writing. */
+    bool is_allowed;
+    bool has_resets; /* The index B5 has entries. */
+    /* For each type, a version vector that includes all hidden parts. */
+    struct vector hidden[CRDT_COLLECTION_TYPES];
+    uint64_t count; /* The number of the last mass write. */
+    struct pending_mass {
+        enum item_type type;
+        struct mass_write write;
+    } * pending;
+    uint32_t n_pending, pending_cap;
+    /* The log index and time at which this replica applied the last mass write. */
+    struct log_index index;
+    struct wall arrived;
+    /* The value of `count` when the pass began, and the next key in the tree of cells. */
+    uint64_t pass_upto;
+    struct buf pass_cursor;
+    struct survivor_scan *scan; /* NULL if there is no scan. */
 };
 
 enum crdt_collection_string { STRING_NONE = 0, STRING_MARK, STRING_VALUE };
@@ -145,6 +201,7 @@ struct crdt_collection {
     struct crdt_collection_pages pages;
     enum crdt_collection_string string;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
+    struct crdt_mass mass;
     struct buf key;
     /* The time and log index of the write being applied. Both are needed to schedule
      * later cleanup, such as tombstone removal (the index B3 in the header of this file).
@@ -237,6 +294,9 @@ struct crdt_collection_hidden {
 bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_type type,
                                   int64_t from_ms, struct buf *room,
                                   struct crdt_collection_hidden *out);
+/* Returns the number of entries of this type in the index of hidden elements. */
+uint64_t crdt_collection_count_hidden(const struct crdt_collection *b,
+                                      enum item_type type);
 /* Finds the earliest expiry time at or after `from_ms` in the cell `c` of a hidden
  * (expired but still restorable) element. Sets out->until_ms to that time, and
  * out->hidden_ms to the time at which the element was hidden. Returns false if there is
@@ -253,6 +313,12 @@ bool crdt_collection_hidden_part(const struct cell *c, int64_t from_ms,
  * `b`. */
 void crdt_collection_put(struct crdt_collection *b, struct cell_name name,
                          const struct cell *c, struct writers *w);
+/* Adds a stored element to the index of resets (B5 in the header of this file). */
+void crdt_collection_note_reset(struct crdt_collection *b, struct cell_name name);
+/* Removes the first element from the index of resets, and sets *name to its name. Returns
+ * false if the index is empty. */
+bool crdt_collection_take_reset(struct crdt_collection *b, struct buf *room,
+                                struct cell_name *name);
 /* Moves a key's existing string or tombstone, `item`, into the new CRDT collection `b`.
  * The key keeps that state beside its elements, because replicas can concurrently give
  * one key different types. The item's whole value must be in memory. */

@@ -71,7 +71,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved,
     site->shown = buf_new(mem);
     site->intent.ranges = site->intent.encoded = buf_new(mem);
     site->to_restore = site->to_restore_joined = site->extensions = buf_new(mem);
-    site->said = buf_new(mem);
+    site->said = site->remote.mass = buf_new(mem);
     site->script = buf_new(mem);
     site->back.bytes = buf_new(mem);
     return site;
@@ -503,10 +503,11 @@ bool site_expire(struct shard *s, struct wall now)
     struct settled settled = causal_settled(s->site->causal);
     uint32_t steps = FORGET_STEPS, n = 0;
 
+    settled.time_ms -= s->config.clock_skew_ms;
+    const bool worked = may_forget(s) && site_mass_work(s, settled);
     site_extend_queued(s);
     if (site_restore_queued(s) || (s->site->extensions.len > 0 && site_may_log(s)))
         return true;
-    settled.time_ms -= s->config.clock_skew_ms;
     for (; n < FORGET_PER_ENTRY && site_may_log(s); n++) {
         const bool first = n == 0;
 
@@ -520,7 +521,7 @@ bool site_expire(struct shard *s, struct wall now)
         end_forget(s);
         if (!forget_crdt_collection(s, now, settled, &steps)) break;
     }
-    return n >= FORGET_PER_ENTRY || steps == 0;
+    return worked || n >= FORGET_PER_ENTRY || steps == 0;
 }
 
 /* ---- messages between replicas ---- */

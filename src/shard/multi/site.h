@@ -64,6 +64,7 @@ struct site_remote {
     const uint8_t *checked, *checked_upto;
     bool is_offered; /* The core has delivered that entry again. */
     bool has_malformed;
+    struct buf mass;   /* The mass writes that the validation has found, as effects. */
     uint64_t buffered; /* This replica's part of site_budget.buffered. */
 };
 
@@ -191,6 +192,11 @@ struct site {
         struct buf field;
     } search;
 
+    /* The entry whose mass write may scan for survivors (site_mass.c), and the time of the
+     * last step. */
+    struct dot scanner;
+    struct instant scanned;
+
     /* ---- the log entry that is being built ---- */
     struct wall now;
     struct stamp stamp;
@@ -199,6 +205,8 @@ struct site {
      * memtable instead of the store's overlay of uncommitted changes. */
     bool stands;
     uint32_t changes; /* Number of this replica's writes in the entry so far. */
+    /* Number of elements that the entry has removed one by one to clear collections. */
+    uint64_t removed;
     struct site_intent intent;
 
     /* ---- reusable buffers ---- */
@@ -275,6 +283,8 @@ enum { SITE_ONLY_SEEN = 0x80 };
  * instead of removing the element. The time follows the type byte as i64. EFFECT_DEADLINE
  * cannot serve this purpose, because it cannot name an element. */
 enum { SITE_EXPIRY = 0x40 };
+/* Flag in the same byte that marks the effects of site_mass.c (feature level 4). */
+enum { SITE_MASS = 0x20 };
 /* Returns which part of a key the effect `e` writes: an element, the record with the
  * collection's TTL (head), or the string value. Fills in the fields of `w` that are
  * encoded in e->meta. */
@@ -288,6 +298,9 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
                           struct write w, bool records);
 /* Records a conflict if concurrent writes have given the key several data types. */
 void site_check_types(struct shard *s, struct store_crdt_collection *sb);
+/* Opens `key` as a CRDT collection, to be changed by log entry `index`. */
+void site_collection_open(struct shard *s, struct store_crdt_collection *sb,
+                          struct bytes key, struct log_index index);
 /* Decodes and returns the CRDT state of one part of a key, such as an element. `name`
  * selects the part. The state is stored in site->cell for a string value, and otherwise
  * in site->element. */
@@ -296,7 +309,8 @@ struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
 /* Removes one element as background cleanup, not for a client. */
 void site_collection_sweep(struct shard *s, struct store_crdt_collection *sb,
                            struct cell_name name);
-/* Removes at most `most` elements of an expired collection as background cleanup. */
+/* Removes an expired collection as background cleanup: a large one completely, and of any
+ * other at most `most` elements. */
 void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *sb,
                                 enum item_type type, uint64_t most);
 
@@ -306,6 +320,42 @@ void site_collection_sweep_type(struct shard *s, struct store_crdt_collection *s
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
                                   const struct crdt_collection_hidden *x,
                                   enum effect_kind kind);
+
+/* ---- site_mass.c: removing or hiding all elements with one effect ---- */
+
+/* Returns whether `e` is a mass write (crdt/mass.h), or a local step of applying one. */
+bool site_is_mass(const struct effect *e);
+/* Decodes the mass write `e` into the initialized `out`. Returns false if `e` is
+ * malformed. */
+MUST_USE bool site_mass_decode(const struct effect *e, struct mass_write *out);
+/* Returns whether the mass write `e` from another replica is well formed. */
+MUST_USE bool site_mass_takes(struct shard *s, const struct effect *e,
+                              const struct stamp *stamp);
+/* Returns whether `count` elements of `b` are too many to remove one by one. */
+bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t count);
+struct site_mass_options {
+    int64_t until_ms;     /* Hide the elements with this expiry time; 0 removes them. */
+    bool includes_hidden; /* Also remove the elements that are already hidden. */
+};
+/* Logs and applies a mass write for all visible elements of one type. Returns false, with
+ * nothing changed, if a mass write cannot describe those elements. */
+MUST_USE bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
+                              enum item_type type, struct site_mass_options options);
+/* Returns whether another replica's entry can be applied quickly. `writes` has the entry's
+ * mass writes. If not, makes one step towards that goal and charges it to the budget. */
+bool site_mass_prepare(struct shard *s, struct dot entry, struct cursor writes);
+/* Does the same for the mass write `e` in the new store that a state transfer is
+ * building. Returns the units of work spent, or 0 if `e` can be applied. */
+uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index,
+                                  const struct effect *e);
+/* Applies the mass write `e` of a replicated entry to the open collection. */
+void site_mass_join(struct shard *s, struct store_crdt_collection *sb,
+                    const struct effect *e);
+/* Replays a logged step during startup. */
+void site_mass_replay(struct shard *s, struct log_index index, const struct effect *e);
+/* Makes one step of the background work that mass writes leave. Returns false if there is
+ * none. */
+bool site_mass_work(struct shard *s, struct settled settled);
 
 /* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
 
@@ -322,6 +372,10 @@ void site_restore_later(struct shard *s, struct store_crdt_collection *sb,
  * visible again if another replica has extended their TTL. Each key gets its own log
  * entry. Returns true if more keys are queued. */
 bool site_restore_queued(struct shard *s);
+/* Returns the creation time for a new version of the collection's head. While elements
+ * remain to be restored, that is the creation time of their collection, so that the new
+ * TTL covers them too. */
+int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type type);
 /* Removes the key's hidden elements: those of an expired collection that were kept in
  * case another replica has extended the TTL. Called when a client deletes or overwrites
  * the key. */

@@ -54,7 +54,8 @@ static enum use use_of(const struct command *c)
     return USE_REFUSED;
 }
 
-/* Returns whether the command could remove more than MANY_REMOVED_MAX elements of `key`.
+/* Returns whether the command could remove more than MANY_REMOVED_MAX elements of `key`,
+ * which is refused below feature level 4.
  * Concurrent writes may give a key collections of several types, of which clients see
  * only one. The others do not count here, because no command could shrink them below the
  * limit. */
@@ -114,7 +115,7 @@ enum error_code site_admit(void *ctx, const struct command_call *call)
     begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
         if (call->args[i].len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;
-    if (use == USE_NO_KEY || !store_may_have_pages(s->store)) return ERROR_NONE;
+    if (use == USE_NO_KEY || LIKELY(site_may_merge(s))) return ERROR_NONE;
     if (restores_more(call)) use = USE_ELEMENTS;
     while ((at = command_next_key(call->command, at, call->args, call->n_args)) != 0)
         if (removes_too_much(s, call->args[at], use)) return ERROR_MANY_LARGE;

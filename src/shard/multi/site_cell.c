@@ -25,7 +25,7 @@ static void decode(struct shard *s, struct bytes key, struct item *item)
 
     site->has_found = false;
     if (item->meta.len == 0) site_read(s, key, &item->value);
-    struct cell_bytes bytes = {item->meta, item->value};
+    struct cell_bytes bytes = {.meta = item->meta, .value = item->value};
     if (UNLIKELY(meta_is_crdt_collection(item->meta)))
         (void)store_cell(s->store, key, CELL_STRING, &site->whole, &bytes);
     check(

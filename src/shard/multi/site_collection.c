@@ -7,15 +7,16 @@
  *    element's expiry   REMOVE with the field and SITE_EXPIRY (site_expiry.c)
  *    collection head    PUT of ITEM_MARK, or REMOVE, without a field
  *    DEL tombstone      REMOVE without a field
+ *    all elements       REMOVE without a field, with SITE_MASS (site_mass.c)
  *
  * An effect's meta is a u8 type, optionally with SITE_ONLY_SEEN, followed by the versions
  * that the write has seen (crdt/cell.h).
  *
- * DEL therefore lists every element. A single effect with the site's version vector is
- * not enough, because a vector does not say how much of a counter was seen. For the same
- * reason an expired collection is removed by writes. Under last-writer-wins, DEL also
- * leaves a timestamped tombstone, which later removes the older elements that the DEL had
- * not seen (site_tombstones.c). */
+ * DEL of a small collection lists every element, which resets counters immediately and
+ * lets sites report conflicts. A large collection gets one mass write instead. An expired
+ * collection is removed in the same ways. Under last-writer-wins, DEL also leaves a
+ * timestamped tombstone, which later removes the older elements that the DEL had not seen
+ * (site_tombstones.c). */
 #include "data/eval.h"
 #include "shard/multi/site.h"
 
@@ -42,7 +43,8 @@ struct cell_name site_cell_name(const struct effect *e, struct write *w)
         w->kind = WRITE_DEADLINE;
         w->deadline_ms = (int64_t)load_u64le(e->meta.at + 1);
     }
-    return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY), e->field};
+    return (struct cell_name){type & ~(SITE_ONLY_SEEN | SITE_EXPIRY | SITE_MASS),
+                              e->field};
 }
 
 bool site_collection_takes(const struct effect *e, struct write w, bool lww)
@@ -51,6 +53,13 @@ bool site_collection_takes(const struct effect *e, struct write w, bool lww)
     if ((e->meta.at[0] & SITE_EXPIRY) != 0 && e->kind != EFFECT_REMOVE) return false;
     const struct cell_name name = site_cell_name(e, &w);
     return crdt_collection_takes_write(name, &w, lww);
+}
+
+void site_collection_open(struct shard *s, struct store_crdt_collection *sb,
+                          struct bytes key, struct log_index index)
+{
+    store_crdt_collection_open(sb, s->store, key, index, s->site->now);
+    sb->crdt.mass.is_allowed |= site_may_merge(s);
 }
 
 struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
@@ -63,6 +72,7 @@ struct cell *site_collection_load(struct site *site, struct crdt_collection *b,
     c->reg.lww = cell_name_is_lww(name, site->lww);
     (void)crdt_collection_get(b, name, &site->packed, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
+    if (UNLIKELY(bytes.behind > 0)) (void)crdt_mass_catch_up(b, name, &bytes, c);
     return c;
 }
 
@@ -96,8 +106,14 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
     struct store_crdt_collection sb;
     struct clash clash;
 
-    store_crdt_collection_open(&sb, s->store, e->key, index, s->site->now);
+    site_collection_open(s, &sb, e->key, index);
+    if (UNLIKELY(site_is_mass(e))) {
+        site_mass_join(s, &sb, e);
+        store_crdt_collection_stage(&sb);
+        return;
+    }
     struct cell *c = site_collection_load(s->site, &sb.crdt, name);
+    const uint32_t resets = cell_count_resets(c);
     if (s->config.bugs.removes_all && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (s->config.bugs.sweeps_by_time) w.only_seen = false;
     /* The write cannot fail, because site_collection_takes() validated it on arrival. */
@@ -106,6 +122,11 @@ void site_collection_join(struct shard *s, struct log_index index, const struct 
     if (records) site_check_write(s, &at, &w, &clash);
     site_note_delete(s, &at, &w, false);
     crdt_collection_put(&sb.crdt, name, c, causal_writers(s->site->causal));
+    /* The increment continues a row that was reset here. Its writer may know that reset
+     * only as a mass write, which does not give the amount (crdt/mass.h). */
+    if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_resets(c) > resets &&
+        sb.crdt.mass.is_allowed)
+        crdt_collection_note_reset(&sb.crdt, name);
     if (records && w.kind == WRITE_PUT && name.field.len == 0) site_check_types(s, &sb);
     if (cell_name_is_head(name)) site_restore_later(s, &sb, name.type);
     store_crdt_collection_stage(&sb);
@@ -168,8 +189,8 @@ static void write_head(struct shard *s, struct store_crdt_collection *sb,
         .value = {value, begins ? sizeof deadline_ms : sizeof value}};
 
     store_u64le(value, (uint64_t)deadline_ms);
-    store_u64le(value + sizeof deadline_ms,
-                (uint64_t)crdt_collection_tree(&sb->crdt, type)->begun);
+    if (!begins)
+        store_u64le(value + sizeof deadline_ms, (uint64_t)site_begun(s, &sb->crdt, type));
     write_cell(s, sb, (struct cell_name){.type = type}, e);
 }
 
@@ -183,16 +204,26 @@ struct removal {
     bool hides;
 };
 
+/* Returns the expiry time with which the removal hides the elements, or 0 if it removes
+ * them. */
+static int64_t hides_until(const struct shard *s, const struct crdt_collection *b,
+                           enum item_type type, struct removal how)
+{
+    const int64_t until_ms = crdt_collection_tree(b, type)->until_ms;
+
+    return how.hides && until_ms < s->site->now.ms ? until_ms : 0;
+}
+
 /* Removes the elements in the range that an EFFECT_CUT describes. */
 static void remove_range(struct shard *s, struct store_crdt_collection *sb,
                          enum item_type type, const struct effect *cut,
                          struct removal how)
 {
-    const int64_t until_ms = crdt_collection_tree(&sb->crdt, type)->until_ms;
+    const int64_t until_ms = hides_until(s, &sb->crdt, type, how);
     struct buf field = buf_new(s->config.mem);
     struct effect e = {.kind = EFFECT_REMOVE, .flags = how.asked ? 0 : EFFECT_EXPIRED};
 
-    if (how.hides && until_ms != 0 && until_ms < s->site->now.ms)
+    if (until_ms != 0)
         e = (struct effect){.kind = EFFECT_DEADLINE, .deadline_ms = until_ms};
     while (how.most-- > 0 &&
            crdt_collection_first(&sb->crdt, type, cut->field, cut->value, &field))
@@ -207,9 +238,14 @@ static void remove_type(struct shard *s, struct store_crdt_collection *sb,
                         enum item_type type, struct removal how)
 {
     const struct crdt_collection *b = &sb->crdt;
+    const uint64_t count = crdt_collection_count(b, type);
+    const struct site_mass_options mass = {.until_ms = hides_until(s, b, type, how)};
 
-    if (crdt_collection_count(b, type) > 0)
+    if (count > 0 &&
+        !(site_is_large(s, b, count) && site_mass_write(s, sb, type, mass))) {
         remove_range(s, sb, type, &(struct effect){0}, how);
+        s->site->removed += count - crdt_collection_count(b, type);
+    }
     if (crdt_collection_count(b, type) == 0 &&
         crdt_collection_tree(b, type)->until_ms != 0)
         write_cell(s, sb, (struct cell_name){.type = type},
@@ -235,17 +271,16 @@ static void pass_hidden(struct shard *s, struct crdt_collection *b, uint8_t *num
 {
     const bool left = s->site->intent.pushes_left;
     struct buf room = buf_new(s->config.mem);
-    struct crdt_collection_hidden hidden;
     struct cell_name end;
     struct cell_bytes bytes;
 
-    if (!s->site->intent.overwrites &&
-        crdt_collection_first_hidden(b, ITEM_LIST, 0, &room, &hidden)) {
+    if (!s->site->intent.overwrites && b->mass.hidden[ITEM_LIST - ITEM_HASH].n > 0) {
         const uint64_t rank =
             left ? crdt_collection_rank(b, (struct cell_name){ITEM_LIST, BYTES_OF("\0")})
                  : crdt_collection_rank(b, (struct cell_name){.type = ITEM_LIST + 1}) - 1;
-        check(crdt_collection_at(b, rank, &room, &end, &bytes));
-        store_u64be(number, load_u64be(end.field.at + 1) + (left ? UINT64_MAX : 1));
+        if (crdt_collection_at(b, rank, &room, &end, &bytes) && end.type == ITEM_LIST &&
+            end.field.len > 0)
+            store_u64be(number, load_u64be(end.field.at + 1) + (left ? UINT64_MAX : 1));
     }
     buf_free(&room);
 }
@@ -294,13 +329,13 @@ bool site_collection_emit(struct shard *s, const struct effect *e,
     const bool overwrites = s->site->intent.overwrites;
     struct store_crdt_collection sb;
 
-    store_crdt_collection_open(&sb, s->store, e->key, s->next_index, s->site->now);
+    site_collection_open(s, &sb, e->key, s->next_index);
     /* Before setting a TTL, restore the elements that became invisible when the
      * collection expired but whose TTL another replica has extended (site_expiry.c). The
-     * new TTL replaces all earlier ones, including that extension, so the elements could
-     * not be restored afterwards. */
+     * new TTL replaces all earlier ones, including that extension. site_begun() handles
+     * the elements that remain. */
     if (e->kind == EFFECT_DEADLINE && shown != ITEM_STRING)
-        (void)site_restore(s, &sb, MANY_REMOVED_MAX);
+        (void)site_restore(s, &sb, (uint32_t)site_budget_step(s));
     if (clears ? !e->emptied : overwrites && (begins || type == ITEM_STRING))
         site_discard_hidden(s, &sb);
     remove_but(s, &sb, clears || begins ? ITEM_NONE : type,

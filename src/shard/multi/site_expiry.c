@@ -17,7 +17,9 @@
  * element, a write removes the element permanently.
  *
  * Both decisions are ordinary writes to the element's cell. So the sites converge even if
- * they decide differently, and several sites may safely restore the same element. */
+ * they decide differently, and several sites may safely restore the same element.
+ *
+ * A large collection is hidden by one mass write (site_mass.c), and restored in steps. */
 #include "shard/multi/site.h"
 
 enum {
@@ -67,7 +69,14 @@ static bool find_covered(struct shard *s, struct crdt_collection *b, enum item_t
 static void restore(struct shard *s, struct store_crdt_collection *sb,
                     const struct crdt_collection_hidden *x)
 {
-    site_collection_write_hidden(s, sb, x, EFFECT_DEADLINE);
+    const struct cell *c = site_collection_load(s->site, &sb->crdt, x->name);
+    struct crdt_collection_hidden part;
+    /* A pending mass write may have removed the part that the index lists. The removal
+     * below then affects nothing, and only updates the index. */
+    const bool exists = crdt_collection_hidden_part(c, x->until_ms, &part) &&
+                        part.until_ms == x->until_ms;
+
+    site_collection_write_hidden(s, sb, x, exists ? EFFECT_DEADLINE : EFFECT_REMOVE);
     if (notifications_is_tracked(s))
         notifications_note(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
 }
@@ -85,17 +94,59 @@ uint32_t site_restore(struct shard *s, struct store_crdt_collection *sb, uint32_
     return n;
 }
 
-void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
+/* Returns whether this version of the head covers an element that is still hidden, or
+ * that a pending mass write hides. */
+static bool covers_any(struct shard *s, const struct crdt_collection *b,
+                       enum item_type type, const struct version *head)
 {
+    const int64_t begun_ms = crdt_collection_head_of(head).begun / 1000;
     struct buf room = buf_new(s->config.mem);
     struct crdt_collection_hidden x;
-    uint32_t n = 0;
+    bool any = crdt_collection_first_hidden(b, type, begun_ms, &room, &x) &&
+               covers(s, head, &x);
 
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        while (n++ < MANY_REMOVED_MAX &&
-               crdt_collection_first_hidden(&sb->crdt, type, 0, &room, &x))
-            site_collection_write_hidden(s, sb, &x, EFFECT_REMOVE);
+    for (uint32_t i = 0; !any && crdt_mass_hides(b, type, i, &x); i++)
+        any = covers(s, head, &x);
     buf_free(&room);
+    return any;
+}
+
+int64_t site_begun(struct shard *s, struct crdt_collection *b, enum item_type type)
+{
+    int64_t begun = crdt_collection_tree(b, type)->begun;
+
+    if (LIKELY(b->mass.hidden[type - ITEM_HASH].n == 0)) return begun;
+    const struct reg *head = load_head(s, b, type);
+    for (uint32_t i = 0; i < head->n; i++) {
+        const int64_t other = crdt_collection_head_of(&head->at[i]).begun;
+
+        if (other < begun && covers_any(s, b, type, &head->at[i])) begun = other;
+    }
+    return begun;
+}
+
+static void discard_type(struct shard *s, struct store_crdt_collection *sb,
+                         enum item_type type)
+{
+    const struct crdt_collection *b = &sb->crdt;
+    struct buf room = buf_new(s->config.mem);
+    struct crdt_collection_hidden x;
+
+    if (LIKELY(b->mass.hidden[type - ITEM_HASH].n == 0)) return;
+    /* The index lacks the elements that a pending mass write hides. */
+    if ((b->mass.n_pending > 0 ||
+         site_is_large(s, b, crdt_collection_count_hidden(b, type))) &&
+        site_mass_write(s, sb, type, (struct site_mass_options){.includes_hidden = true}))
+        return;
+    for (; crdt_collection_first_hidden(b, type, 0, &room, &x); s->site->removed++)
+        site_collection_write_hidden(s, sb, &x, EFFECT_REMOVE);
+    buf_free(&room);
+}
+
+void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
+{
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+        discard_type(s, sb, type);
 }
 
 bool site_resolve_hidden(struct shard *s, struct store_crdt_collection *sb,
@@ -181,7 +232,7 @@ bool site_restore_queued(struct shard *s)
 {
     struct site *site = s->site;
     struct buf *queue = &site->to_restore;
-    uint32_t left = MANY_REMOVED_MAX;
+    uint32_t left = (uint32_t)site_budget_step(s);
 
     if (queue->len == 0 && site->receiver == NULL && site->to_restore_joined.len > 0)
         queue = &site->to_restore_joined;

@@ -58,7 +58,8 @@ struct shard_site_info shard_site_info(struct shard *s, struct wall now,
 
     if (!store_next_deadline(s->store, &due) || due.ms > now.ms) return info;
     info.to_forget = store_count_due(s->store, now, count_most);
-    info.to_forget_ms = (uint64_t)(now.ms - due.ms);
+    /* The cleanup time of a key that needs background work is not a point in time. */
+    if (due.ms > CRDT_WORK_NONE) info.to_forget_ms = (uint64_t)(now.ms - due.ms);
     info.waits_for = causal_waits_for(site->causal);
     return info;
 }

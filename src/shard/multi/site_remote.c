@@ -30,6 +30,10 @@ enum verdict { VERDICT_SOUND = 1, VERDICT_MALFORMED, VERDICT_UNFINISHED };
 static bool is_sound(struct shard *s, const struct effect *e, const struct stamp *stamp)
 {
     if ((e->flags & EFFECT_SYSTEM) != 0) return true;
+    if (UNLIKELY(site_is_mass(e))) {
+        effect_encode(&s->site->remote.mass, e);
+        return site_mass_takes(s, e, stamp);
+    }
     const struct write w = site_write_of(e, stamp);
     if (w.kind == 0) return false;
     return site_is_collection_key(e) ? site_collection_takes(e, w, s->site->lww)
@@ -44,7 +48,8 @@ static void end_validation(struct site_remote *r)
 
 /* Checks that every effect of the entry is well formed. This is done first, because the
  * entry must be applied completely or not at all (W3 in site.h). An entry in a block is
- * checked in steps. For any other entry, also prefetches the keys into the CPU cache. */
+ * checked in steps. For any other entry, also prefetches the keys into the CPU cache.
+ * The check stays unfinished until the entry's mass writes are prepared. */
 static enum verdict validate(struct shard *s, const struct causal_entry *entry)
 {
     struct site_remote *r = &s->site->remote;
@@ -55,7 +60,10 @@ static enum verdict validate(struct shard *s, const struct causal_entry *entry)
     struct effect e;
     uint64_t n = 0;
 
-    if (r->checked_block != NULL) in.at = r->checked_upto;
+    if (r->checked_block != NULL)
+        in.at = r->checked_upto;
+    else
+        r->mass.len = 0;
     for (; n < most && (got = effect_decode(&in, &e)) == EFFECT_OK; n++) {
         if (!is_sound(s, &e, &entry->stamp)) break;
         if (!is_large && (e.flags & EFFECT_SYSTEM) == 0)
@@ -64,7 +72,12 @@ static enum verdict validate(struct shard *s, const struct causal_entry *entry)
     store_expected(s->store);
     end_validation(r);
     if (is_large) site_budget_spend(s, n / CHECKS_PER_UNIT);
-    if (n < most) return got == EFFECT_END ? VERDICT_SOUND : VERDICT_MALFORMED;
+    if (n < most && got != EFFECT_END) return VERDICT_MALFORMED;
+    if (n < most &&
+        (LIKELY(r->mass.len == 0) ||
+         site_mass_prepare(s, entry->stamp.dot, cursor_of(buf_bytes(&r->mass)))))
+        return VERDICT_SOUND;
+    if (!is_large) return VERDICT_UNFINISHED;
     r->checked_block = block_ref(entry->block);
     r->checked = entry->payload.at;
     r->checked_upto = in.at;
@@ -232,6 +245,7 @@ void site_remote_on_iteration(struct shard *s, struct shard_out *out)
 void site_remote_free(struct shard *s)
 {
     end_validation(&s->site->remote);
+    buf_free(&s->site->remote.mass);
     if (!site_is_applying(s)) return;
     block_unref(s->entry_block);
     s->entry_block = NULL;

@@ -80,6 +80,7 @@ struct site_sender {
     struct server_id to;
     uint64_t number;
     struct store *store;
+    struct cells *cells; /* Has the checkpoint's table of writers. */
     /* Positions in the scan over the checkpoint at which the next message starts (`at`)
      * and at which the last message started (`before`). */
     struct cell_walk at, before;
@@ -96,6 +97,7 @@ struct site_sender {
 static void sender_end(struct shard *s, struct site_sender *g)
 {
     store_free(g->store);
+    cells_free(g->cells);
     buf_free(&g->part);
     mem_free(s->config.mem, g, sizeof *g);
     s->site->sender = NULL;
@@ -139,8 +141,11 @@ static void fill_part(struct shard *s, struct site_sender *g)
             g->fills = false;
             break;
         }
-        put_item(&g->part, &cell);
         site_budget_spend(s, 1 + cell.bytes.value.len / SITE_UNIT_BYTES);
+        store_cell_catch_up(g->store, &cell,
+                            (struct cell_format){&g->cells->writers, s->site->lww},
+                            &room);
+        put_item(&g->part, &cell);
         g->elements += cell.name.type != ITEM_STRING;
         g->given++;
         g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
@@ -159,6 +164,8 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to,
     g->number = number;
     g->part = buf_new(s->config.mem);
     g->store = open_store(s, 0, &found);
+    const struct store_base base = store_base(g->store);
+    g->cells = site_cells(s, &base);
     return g;
 }
 
@@ -356,7 +363,11 @@ static void put_in_crdt_collection(struct shard *s, struct site_receiver *t,
 
     store_crdt_collection_open(&sb, t->next, at->key, t->applied, s->wall);
     const bool is_first = !is_element || crdt_collection_count(&sb.crdt, type) == 0;
+    sb.crdt.mass.is_allowed |= site_may_merge(s);
     crdt_collection_put(&sb.crdt, at->name, at->cell, causal_writers(t->joined));
+    /* Other replicas may know this reset only as a mass write (crdt/mass.h). */
+    if (is_element && sb.crdt.mass.is_allowed && cell_count_resets(at->cell) > 0)
+        crdt_collection_note_reset(&sb.crdt, at->name);
     if (is_element && at->cell->reg.deadlines.n + at->cell->row_times.n > 0)
         site_restore_later(s, &sb, type);
     if (is_first && cell_is_key(at->cell) && t->new_key == hash64(at->key)) {
@@ -403,6 +414,14 @@ static bool join_cell(struct shard *s, struct site_receiver *t,
     return true;
 }
 
+/* Applies the pending mass writes to a cell of this replica's checkpoint. */
+static void catch_up(struct shard *s, struct site_receiver *t, struct cell_found *our)
+{
+    store_cell_catch_up(t->own, our,
+                        (struct cell_format){causal_writers(t->ours), s->site->lww},
+                        &t->whole);
+}
+
 static bool take_item(struct shard *s, struct site_receiver *t, struct cursor *in)
 {
     struct cell_found our = {0};
@@ -417,6 +436,7 @@ static bool take_item(struct shard *s, struct site_receiver *t, struct cursor *i
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
     if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
     (void)store_cell(t->own, our.key, our.name, &t->whole, &our.bytes);
+    catch_up(s, t, &our);
     t->taken++;
     site_budget_spend(s, join_units(their));
     return join_cell(s, t, &our, their);
@@ -601,6 +621,7 @@ static void add_own(struct shard *s, struct site_receiver *t)
         }
         site_budget_spend(s, join_units(our.bytes));
         if (s->config.bugs.own_elements_lost && our.name.field.len > 0) continue;
+        catch_up(s, t, &our);
         if (!store_cell(t->next, our.key, our.name, &t->room, &there))
             check(join_cell(s, t, &our, (struct cell_bytes){0}));
     }
@@ -627,7 +648,8 @@ static void add_system(struct shard *s, struct site_receiver *t)
             .key = key,
             .value = item.value,
         };
-        store_apply(t->next, store_base(t->own).index, &e);
+        /* The new store has no pages of deleted trees, and may reuse their ids. */
+        if (key.at[0] != SYSTEM_DEAD) store_apply(t->next, store_base(t->own).index, &e);
         site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);
         t->system_skip = place.v == t->system_from.v ? t->system_skip + 1 : 1;
         t->system_from = place;

@@ -5,7 +5,7 @@
  *
  *  - Tombstones of elements are removed locally. The entry has no stamp, and each REMOVE
  *    effect has the meta u8 type, i64 stable time.
- *  - An expired collection is removed by replicated writes.
+ *  - An expired collection is removed by replicated writes, or by one mass write.
  *  - Hidden elements are restored or removed by replicated writes (site_expiry.c).
  *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable,
  *    all older elements have arrived. Those that the DEL had not seen are removed by
@@ -165,6 +165,11 @@ bool site_collection_forget(struct shard *s, struct bytes key, struct settled se
     struct crdt_collection_due due;
 
     store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
+    /* The indexes are out of date until the key's mass writes have reached all cells. */
+    if (crdt_mass_work(&sb.crdt) != CRDT_WORK_NONE) {
+        crdt_collection_close(&sb.crdt);
+        return false;
+    }
     if (site_restore(s, &sb, FORGET_CELLS) > 0 ||
         resolve_hidden(s, &sb, settled, &room)) {
         store_crdt_collection_stage(&sb);

@@ -343,5 +343,10 @@ void site_conflicts_free(struct shard *s)
     mem_free(s->config.mem, c->at, SITE_CONFLICTS * sizeof *c->at);
 }
 
-const struct view_many site_many = {versions, may_replace, conflicts, site_admit,
-                                    site_merge_by};
+static bool has_mass_writes(void *ctx)
+{
+    return site_may_merge(ctx);
+}
+
+const struct view_many site_many = {versions,   may_replace,   conflicts,
+                                    site_admit, site_merge_by, has_mass_writes};

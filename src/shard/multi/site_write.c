@@ -11,6 +11,7 @@ void site_begin(struct shard *s, struct wall now)
     s->site->now = now;
     s->site->stamped = s->site->stays_here = s->site->has_found = false;
     s->site->changes = 0;
+    s->site->removed = 0;
 }
 
 void site_stays_here(struct shard *s)
@@ -187,6 +188,8 @@ struct joined {
      * uncommitted changes. This is allowed if the overlay is empty and no checkpoint is
      * waiting. */
     bool direct;
+    /* The store is the new one of a state transfer, where a mass write may need steps. */
+    bool prepares;
 };
 
 static int8_t more_noted(const struct effect *e)
@@ -300,9 +303,18 @@ static uint64_t join_some(const struct joined *j, struct log_index index,
     struct effect e;
 
     while (cursor_left(in) > 0 && (n == 0 || spent < units)) {
-        uint8_t *flags = (uint8_t *)(uintptr_t)in->at + 1;
+        const uint8_t *const start = in->at;
+        uint8_t *flags = (uint8_t *)(uintptr_t)start + 1;
         const enum effect_result got = effect_decode(in, &e);
         check(got == EFFECT_OK);
+        if (UNLIKELY(j->prepares) && site_is_mass(&e)) {
+            const uint64_t step = site_mass_prepare_joined(j->s, index, &e);
+
+            if (step > 0) {
+                in->at = start;
+                return spent + step;
+            }
+        }
         join_effect(j, index, &e, flags);
         spent = ++n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
         if (j->s->config.bugs.halves && !j->again) in->at = in->end;
@@ -336,7 +348,9 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
 
     if (meta.len == 0) {
         while (effect_decode(&in, &e) == EFFECT_OK) {
-            if (e.kind == EFFECT_REMOVE)
+            if (site_is_mass(&e))
+                site_mass_replay(s, entry->index, &e);
+            else if (e.kind == EFFECT_REMOVE)
                 site_collection_forget_again(s, entry->index, &e);
             else
                 to_store(&(struct joined){.s = s, .direct = true}, entry->index, &e);
@@ -385,8 +399,12 @@ uint64_t site_replay_joined(struct shard *s, const struct raft_entry *entry, siz
         return 0;
     else
         causal_logged(site->causal, entry->index, &stamp);
-    const struct joined j = {
-        .s = s, .stamp = &stamp, .block = entry->block, .again = true, .direct = true};
+    const struct joined j = {.s = s,
+                             .stamp = &stamp,
+                             .block = entry->block,
+                             .again = true,
+                             .direct = true,
+                             .prepares = true};
     const uint64_t spent = join_some(&j, entry->index, &in, units);
     *done = cursor_left(&in) > 0 ? (size_t)(in.at - entry->payload.at) : 0;
     return spent;

@@ -139,7 +139,8 @@ static void check_level(struct sites *s, uint32_t machine, uint32_t entry,
         too_early = too_early || s->world->machines[i].feature < META_FEATURE_MERGE;
     if (!too_early) return;
     const struct write *w = sites_write_of(s, entry, e);
-    if (write_rule(w).len > 0 || (w->kind == WRITE_DEADLINE && e->field.len > 0) ||
+    if (site_is_mass(e) || write_rule(w).len > 0 ||
+        (w->kind == WRITE_DEADLINE && e->field.len > 0) ||
         (w->kind == WRITE_ADD &&
          (e->value.len > 0 || write_kept_rows(w, kept, &follows) > 0 || follows.n > 0)))
         world_fail(s->world, "s%" PRIu32 " has used feature level 4 too early (Y15)",

@@ -30,7 +30,10 @@
  *        site has extended or may still extend.
  *   Y14  A site records a conflict when it receives the removal of an element that
  *        survives the removal.
- *   Y15  No write uses feature level 4 while a server supports only level 3. */
+ *   Y15  No write uses feature level 4 while a server supports only level 3.
+ *   Y16  In the quiet period, every site has reset the increments that a mass removal
+ *        had seen, unless the removing site has lost data.
+ *   Y17  In the quiet period, the pages of replaced collections are freed. */
 #pragma once
 
 #include "sim/checkers/oracle.h"

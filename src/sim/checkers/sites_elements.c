@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks MODE multi collections (rules Y3 and Y12 to Y14 of sites.h). A site is one
+/* Checks MODE multi collections (rules Y3, Y12 to Y14, Y16 and Y17 of sites.h). A site is one
  * server's replica. A head is the record that holds a collection's type and TTL.
  *
  * The checker stores each write together with the writes that the writing replica had
@@ -11,10 +11,12 @@
  * tombstones. A write can list earlier writes by their dots (writer, sequence number).
  * This model reads that list only for writes that target individual earlier writes: to
  * mark them as expired, to restore or remove them, or to keep a counter row (one writer's
- * run of increments). */
+ * run of increments). A mass write (crdt/mass.h) is recorded as a write to each element.
+ * The model ignores its version vector, and reads only its lower limit. */
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/text.h"
 #include "crdt/rows.h"
 #include "data/collection/collection.h"
@@ -39,6 +41,9 @@ struct element_write {
     /* If the write changes only the collection's TTL, this is the creation time of the
      * collection, which the write carries. Otherwise -1. */
     int64_t begun_us;
+    const struct mass_write *mass; /* NULL unless this is a mass write. */
+    /* For a mass write, the elements of the array that its replica had seen. */
+    bool *saw;
 };
 
 struct site_element {
@@ -83,7 +88,69 @@ static struct site_element *element_written(struct sites *s, const struct effect
 
 static bool names(const struct site_element *x, uint32_t write, uint32_t named)
 {
-    return write_names(x->at[write].write, x->at[x->at[named].part].write->dot);
+    const struct element_write *w = &x->at[write];
+    const uint32_t part = x->at[named].part;
+
+    if (w->mass == NULL) return write_names(w->write, x->at[part].write->dot);
+    return part < write && w->saw[part] &&
+           !vector_sees(&w->mass->after, x->at[part].write->dot);
+}
+
+/* Returns the sequence number up to which the write `w` resets the row of x->at[i]. */
+static uint64_t reset_upto(const struct site_element *x, const struct write *w,
+                           uint32_t i)
+{
+    if (w->kind != WRITE_PUT && w->kind != WRITE_REMOVE) return 0;
+    return write_reset_upto(w, x->at[x->at[i].part].write->dot);
+}
+
+/* Returns whether the removal `w` in the entry `entry` only repeats an earlier reset of
+ * the row of x->at[i]. Such a write omits increments that its replica had seen. The model
+ * ignores the write, so it must not reset more than the earlier removal did. */
+static bool repeats_reset(const struct oracle *o, const struct site_element *x,
+                          uint32_t entry, const struct write *w, uint32_t i)
+{
+    const uint64_t upto = x->at[i].kind == EFFECT_ADD ? reset_upto(x, w, i) : 0;
+
+    for (uint32_t k = 0; upto > 0 && k < x->n; k++)
+        if (x->at[k].part == x->at[i].part && x->at[k].write->dot.n > upto &&
+            oracle_sees(o, oracle_write(o, entry)->past, x->at[k].entry))
+            return true;
+    return false;
+}
+
+static void tell_mass(struct sites *s, uint32_t entry, const struct effect *e)
+{
+    struct mem *mem = &s->world->mem;
+    struct mass_write *mass = mem_alloc(mem, sizeof *mass);
+    struct write *write = mem_alloc(mem, sizeof *write);
+    const enum item_type type = site_cell_name(e, write).type;
+    const uint32_t key = sites_key(s, e->key);
+
+    *mass = mass_new(mem);
+    check(site_mass_decode(e, mass));
+    *write = (struct write){.dot = mass->dot, .time = mass->time};
+    write->deadline_ms = mass->until_ms;
+    s->world->report.marks[mass->until_ms != 0 ? MARK_mass_hides : MARK_mass_removals]++;
+    for (uint32_t k = 0; k < s->keys[key].n_elements; k++) {
+        struct site_element *x = &s->keys[key].elements[k];
+
+        if (x->type != type || x->field.len == 0) continue;
+        const struct element_write w = {.entry = entry,
+                                        .kind = mass->until_ms != 0 ? EFFECT_DEADLINE
+                                                                    : EFFECT_REMOVE,
+                                        .only_seen = true,
+                                        .write = write,
+                                        .part = x->n,
+                                        .mass = mass,
+                                        .saw = mem_alloc(mem, x->n * sizeof *w.saw)};
+        for (uint32_t i = 0; i < x->n; i++)
+            w.saw[i] = x->at[i].entry == entry ||
+                       oracle_sees(s->oracle, oracle_write(s->oracle, entry)->past,
+                                   x->at[i].entry);
+        x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
+        x->at[x->n - 1] = w;
+    }
 }
 
 static uint32_t part_of(const struct site_element *x, const struct write *w)
@@ -96,7 +163,7 @@ static uint32_t part_of(const struct site_element *x, const struct write *w)
     return x->n;
 }
 
-void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
+static void tell_write(struct sites *s, uint32_t entry, const struct effect *e)
 {
     struct mem *mem = &s->world->mem;
     struct site_element *x = element_written(s, e);
@@ -125,6 +192,14 @@ void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
         buf_put(&w.text, e->value.at, e->value.len);
     x->at = rows_open(mem, x->at, &x->n, &x->cap, x->n, sizeof w);
     x->at[x->n - 1] = w;
+}
+
+void sites_tell_element(struct sites *s, uint32_t entry, const struct effect *e)
+{
+    if (site_is_mass(e))
+        tell_mass(s, entry, e);
+    else
+        tell_write(s, entry, e);
 }
 
 /* ---- computing the expected state ---- */
@@ -168,7 +243,9 @@ static bool counts(const struct look *l, const struct site_element *x, uint32_t 
             if (replaces_row(x, k, i)) return false;
             continue;
         }
-        if (x->at[k].only_seen && !names(x, k, i)) continue;
+        if (x->at[k].only_seen &&
+            (!names(x, k, i) || repeats_reset(o, x, other, x->at[k].write, i)))
+            continue;
         if (other == entry ? k > i
             : by_time && !x->at[k].only_seen
                 ? oracle_is_later(o, other, entry)
@@ -213,6 +290,34 @@ static const struct write *hidden_by(const struct look *l, const struct site_ele
             longest = x->at[k].write;
     }
     return longest;
+}
+
+/* Returns a mass removal whose reset the replica may not know yet, or NULL. That is the
+ * case if the removal had seen only some increments of a row, and the replica has no
+ * ordinary write that resets those increments. */
+static const struct element_write *unsent_reset(const struct look *l,
+                                                const struct site_element *x)
+{
+    const struct sight *seen = &l->s->logs[l->machine].seen;
+
+    for (uint32_t i = 0; i < x->n; i++) {
+        const struct element_write *removal = NULL;
+        bool has_grown = false, is_known = false;
+
+        if (x->at[i].kind != EFFECT_ADD || counts(l, x, i)) continue;
+        for (uint32_t k = i + 1; k < x->n; k++) {
+            const struct element_write *w = &x->at[k];
+
+            if (!oracle_sees(l->s->oracle, seen, w->entry)) continue;
+            has_grown = has_grown || (w->part == x->at[i].part && counts(l, x, k));
+            is_known = is_known || reset_upto(x, w->write, i) >= x->at[i].write->dot.n;
+            if (w->mass != NULL && w->kind == EFFECT_REMOVE && w->saw[i] &&
+                names(x, k, i))
+                removal = w;
+        }
+        if (removal != NULL && has_grown && !is_known) return removal;
+    }
+    return NULL;
 }
 
 /* Stores the element's expected value in l->s->text. Returns false if the element is
@@ -280,7 +385,7 @@ void sites_check_sweep(struct sites *s, uint32_t machine, uint32_t entry,
          * was extended. Skip that check under last-writer-wins, where the cleanup also
          * removes elements that are older than a DEL of the key, whatever their TTL. */
         if (hides != NULL && write_names(w, x->at[x->at[i].part].write->dot) && !s->lww &&
-            is_extended(&l, x->type, hides))
+            !repeats_reset(s->oracle, x, entry, w, i) && is_extended(&l, x->type, hides))
             world_fail(s->world,
                        "s%" PRIu32
                        " removes an element of %s whose TTL was extended (Y13)",
@@ -371,7 +476,87 @@ void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key)
     }
 }
 
+void sites_check_resets(struct sites *s, uint32_t machine, uint32_t key)
+{
+    const struct look l = {s, &s->keys[key], machine, NULL};
+
+    for (uint32_t e = 0; e < l.key->n_elements; e++) {
+        const struct element_write *removal = unsent_reset(&l, &l.key->elements[e]);
+
+        if (removal == NULL) continue;
+        /* The removing replica may have been the only one that knew the amount. */
+        const struct site_log *log = &s->logs[s->entries[removal->entry].machine];
+        if (!log->forgot && !log->given_up && !log->put_back)
+            world_fail(s->world, "at s%" PRIu32 " a counter of %s is never reset (Y16)",
+                       machine + 1, l.key->name);
+    }
+}
+
+/* Returns a hash of the tree id in the key of a page. */
+static uint64_t hash_page(const uint8_t key[PAGE_KEY_BYTES])
+{
+    return hash64((struct bytes){key, PAGE_KEY_BYTES - sizeof(uint64_t)});
+}
+
+static uint64_t hash_tree(struct tree_id id)
+{
+    uint8_t key[PAGE_KEY_BYTES];
+
+    page_key(key, id, 0);
+    return hash_page(key);
+}
+
+static void list_trees(struct store *store, const struct item *item, struct hmap *live)
+{
+    struct store_crdt_collection sb;
+
+    store_crdt_collection_read(&sb, store, item);
+    (void)hmap_put(live, hash_tree(sb.crdt.cells.c.id), live);
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        (void)hmap_put(live, hash_tree(sb.crdt.types[i].c.id), live);
+    if (sb.crdt.mass.scan != NULL)
+        (void)hmap_put(live, hash_tree(sb.crdt.mass.scan->survivors.c.id), live);
+    crdt_collection_close(&sb.crdt);
+}
+
+void sites_check_pages(struct sites *s, uint32_t machine, struct store *store)
+{
+    static const enum place_kind kinds[] = {PLACE_KEY, PLACE_PAGE};
+    struct hmap live = hmap_new(&s->world->mem);
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t i = 0; i < 2; i++) {
+        struct key_place from = {(uint64_t)kinds[i] << KEY_PLACE_BITS}, at;
+
+        for (uint32_t skip = 0; store_walk_all(store, from, skip, &at, &key, &item);
+             from = at) {
+            skip = at.v == from.v ? skip + 1 : 1;
+            if (kinds[i] == PLACE_KEY && meta_is_crdt_collection(item.meta))
+                list_trees(store, &item, &live);
+            if (kinds[i] == PLACE_PAGE && hmap_find(&live, hash_page(key.at)) == NULL)
+                world_fail(s->world, "s%" PRIu32 " has a page of a deleted tree (Y17)",
+                           machine + 1);
+        }
+    }
+    hmap_free(&live);
+}
+
 /* ---- checking the replica's replies ---- */
+
+static bool is_scanning(struct store *store, const char *key)
+{
+    struct store_crdt_collection sb;
+    struct item item;
+
+    if (!store_find(store, bytes_of_str(key), &item) ||
+        !meta_is_crdt_collection(item.meta))
+        return false;
+    store_crdt_collection_read(&sb, store, &item);
+    const bool scans = sb.crdt.mass.scan != NULL;
+    crdt_collection_close(&sb.crdt);
+    return scans;
+}
 
 static void expect_text(const struct look *l, enum command_id id, struct bytes arg)
 {
@@ -405,6 +590,7 @@ bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *sha
     struct bytes arg = {NULL, 0};
     char rank[I64_TEXT_MAX];
 
+    s->world->report.marks[MARK_mass_scans] += is_scanning(shard->store, l.key->name);
     expect_number(&l, COMMAND_PEXPIRETIME, arg, t.until_ms);
     expect_number(&l, reads[t.type].count, arg, t.count);
     for (uint32_t e = 0, n = 0; e < l.key->n_elements; e++) {
@@ -415,6 +601,10 @@ bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *sha
             arg = (struct bytes){(const uint8_t *)rank, format_i64(rank, n++)};
         else if (t.type != ITEM_STRING)
             arg = part_member(buf_bytes(&x->field));
+        if (unsent_reset(&l, x) != NULL) {
+            s->world->report.marks[MARK_mass_resets]++;
+            continue;
+        }
         if (t.type == ITEM_SET) buf_put_u8(&s->text, '1');
         expect_text(&l, reads[t.type].get, arg);
     }

@@ -196,6 +196,7 @@ void sites_check(struct world *w)
             struct oracle_item item;
             sites_look_at(s, i, shard, k);
             if (s->keys[k].has_elements) sites_check_cleared(s, i, k);
+            if (s->keys[k].has_elements) sites_check_resets(s, i, k);
             if (s->keys[k].has_rules) sites_check_merges(s, i, k);
             there += s->keys[k].has_rules ? sites_look_at_merges(s, i, shard, k)
                      : s->keys[k].has_elements
@@ -207,6 +208,7 @@ void sites_check(struct world *w)
             world_fail(w,
                        "s%" PRIu32 " counts %" PRIu64 " keys and has %" PRIu64 " (Y10)",
                        i + 1, store_count(shard_store(shard)), there);
+        sites_check_pages(s, i, shard_store(shard));
         check_answers(w, i);
     }
 }

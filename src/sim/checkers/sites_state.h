@@ -5,7 +5,7 @@
  *   sites.c           follows the log of each site: Y1, Y2, Y6, Y9, Y11, Y15
  *   sites_requests.c  matches client writes and checks sessions: Y4, Y5, Y7, Y8
  *   sites_replies.c   compares the replies of sites with the oracle: Y3, Y10
- *   sites_elements.c  checks collections: Y3, Y12, Y13, Y14
+ *   sites_elements.c  checks collections: Y3, Y12 to Y14, Y16, Y17
  *   sites_merges.c    checks keys whose writes have merge rules: Y3, Y10 */
 #pragma once
 
@@ -193,6 +193,12 @@ bool sites_is_overruled(struct sites *s, uint32_t machine, uint32_t entry,
 /* Checks that no element of the collection is older than a DEL of the key that the
  * replica has seen (rule Y12 in sites.h). */
 void sites_check_cleared(struct sites *s, uint32_t machine, uint32_t key);
+/* Checks that the replica knows the amount of every counter reset by a mass write (rule
+ * Y16 in sites.h). Call this only at the end of a run. */
+void sites_check_resets(struct sites *s, uint32_t machine, uint32_t key);
+/* Checks that every page in the replica's store belongs to a key (rule Y17 in sites.h).
+ * Call this only at the end of a run. */
+void sites_check_pages(struct sites *s, uint32_t machine, struct store *store);
 /* Reads a collection from the machine's replica and checks the replies against the model.
  * Returns whether the key exists there. */
 bool sites_look_at_elements(struct sites *s, uint32_t machine, struct shard *shard,

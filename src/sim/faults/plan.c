@@ -1525,6 +1525,23 @@ const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
+        .name = "multi-mass",
+        .about = "MODE multi where a few elements make a collection large, so that one "
+                 "mass write deletes or hides it, during partitions and kills",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .crdt_clients = true, .merges = true,
+        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS | PLAN_HALVES,
+        .multi_work_max = 4,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_CUT_BOTH, 3, 6, 1000, 6000, 0, 0}, {FAULT_KILL, 0, 2, 100, 4000, 0, 0},
+            {FAULT_POWER, 0, 2, 50, 2000, 0, 0}, {FAULT_KILL_HALVED, 0, 2, 50, 1000, 0, 1},
+        },
+        .marks = {MARK_mass_removals, MARK_mass_hides, MARK_mass_scans, MARK_mass_resets,
+                  MARK_states},
+        .n_marks = 5,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
         .name = "multi-forwarded",
         .about = "MODE multi through servers without a replica, while replicas are "
                  "partitioned, killed and drained",

@@ -4,6 +4,7 @@
 #include "store/multi/cells.h"
 
 #include "base/hash.h"
+#include "data/multi/crdt_mass.h"
 
 struct cells *cells_new(struct mem *mem, bool lww, const struct writers *writers)
 {
@@ -91,7 +92,7 @@ void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *rea
                 uint32_t gen, const struct data_key *at, const struct record *r)
 {
     struct source from = {ops, reader, gen};
-    struct cell_bytes bytes = {r->meta, {r->value.at, r->length}};
+    struct cell_bytes bytes = {.meta = r->meta, .value = {r->value.at, r->length}};
     struct crdt_collection b;
 
     if (meta_is_crdt_collection(r->meta)) {
@@ -128,6 +129,7 @@ uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reade
             continue;
         c->element.reg.lww = cell_name_is_lww(name, c->cell.reg.lww);
         check(cell_decode(bytes.meta, bytes.value, &c->writers, &c->element));
+        (void)crdt_mass_catch_up(&b, name, &bytes, &c->element);
         const uint64_t h = cell_digest(&c->element, d);
         if (h != 0) sum += hash64_seed(name.field, h + name.type);
     }

@@ -28,7 +28,6 @@ static void put_page(void *ctx, struct tree_id id, uint64_t number, enum item_ty
     const struct bytes key = {name, sizeof name};
 
     page_key(name, id, number);
-    sb->store->pages = PAGES_SOME;
     stage_node(sb->store, &(struct node_content){
                               .what = type != ITEM_NONE ? NODE_RECORD : NODE_GONE,
                               .place = page_place_of(key).v,
@@ -46,15 +45,11 @@ static struct tree_id new_id(void *ctx)
     return elements_new_id(sb->store, sb->crdt.index);
 }
 
-bool store_may_have_pages(struct store *s)
+static void bury(void *ctx, struct tree_id id)
 {
-    struct key_place at = {(uint64_t)PLACE_PAGE << KEY_PLACE_BITS};
-    struct bytes key;
-    struct item item;
+    const struct store_crdt_collection *sb = ctx;
 
-    if (UNLIKELY(s->pages == PAGES_UNKNOWN))
-        s->pages = store_walk(s, at, 0, &at, &key, &item) ? PAGES_SOME : PAGES_NONE;
-    return s->pages == PAGES_SOME;
+    elements_bury_tree(sb->store, sb->crdt.index, id);
 }
 
 /* ---- opening and staging a CRDT collection ---- */
@@ -62,8 +57,8 @@ bool store_may_have_pages(struct store *s)
 void store_crdt_collection_read(struct store_crdt_collection *sb, struct store *s,
                                 const struct item *item)
 {
-    const struct crdt_collection_pages pages = {find_page, read_page, put_page, new_id,
-                                                sb};
+    const struct crdt_collection_pages pages = {find_page, read_page, put_page,
+                                                new_id,    bury,      sb};
 
     sb->store = s;
     crdt_collection_open(&sb->crdt, item->value, &pages, s->config.mem);
@@ -103,6 +98,7 @@ void store_crdt_collection_stage(struct store_crdt_collection *sb)
     struct crdt_collection *b = &sb->crdt;
     struct buf value = buf_new(b->mem);
     const bool is_key = crdt_collection_is_key(b);
+    const enum crdt_work work = crdt_mass_work(b);
     struct crdt_collection_due first;
     struct node_content node = {
         .what = NODE_GONE,
@@ -113,7 +109,10 @@ void store_crdt_collection_stage(struct store_crdt_collection *sb)
         .change = b->index,
     };
 
-    if (crdt_collection_due(b, &value, &first)) node.deadline_ms = first.ms;
+    if (UNLIKELY(work != CRDT_WORK_NONE))
+        node.deadline_ms = work;
+    else if (crdt_collection_due(b, &value, &first))
+        node.deadline_ms = first.ms > CRDT_WORK_NONE ? first.ms : CRDT_WORK_NONE;
     value.len = 0;
     crdt_collection_encode(b, &value);
     crdt_collection_close(b);
@@ -139,7 +138,8 @@ bool store_cell(struct store *s, struct bytes key, struct cell_name name,
     if (!store_find(s, key, &item)) return false;
     if (!meta_is_crdt_collection(item.meta)) {
         if (name.type != ITEM_STRING) return false;
-        *out = (struct cell_bytes){item.meta, whole_value(s, key, &item, room)};
+        *out = (struct cell_bytes){.meta = item.meta,
+                                   .value = whole_value(s, key, &item, room)};
         return true;
     }
     store_crdt_collection_read(&sb, s, &item);
@@ -159,8 +159,8 @@ bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
         if (place.v != w->place.v) *w = (struct cell_walk){.place = place};
         if (!meta_is_crdt_collection(item.meta)) {
             out->name = CELL_STRING;
-            out->bytes.meta = item.meta;
-            out->bytes.value = whole_value(s, out->key, &item, room);
+            out->bytes = (struct cell_bytes){
+                .meta = item.meta, .value = whole_value(s, out->key, &item, room)};
             w->skip++;
             return true;
         }
@@ -173,4 +173,32 @@ bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
         w->rank = 0;
     }
     return false;
+}
+
+void store_cell_catch_up(struct store *s, struct cell_found *cell,
+                         struct cell_format format, struct buf *room)
+{
+    struct store_crdt_collection sb;
+    struct item item;
+
+    if (LIKELY(cell->bytes.behind == 0) || cell->name.field.len == 0) return;
+    struct cell c = cell_new(s->config.mem, format.lww);
+    struct buf meta = buf_new(s->config.mem), packed = buf_new(s->config.mem);
+    check(store_find(s, cell->key, &item));
+    check(cell_decode(cell->bytes.meta, cell->bytes.value, format.writers, &c));
+    store_crdt_collection_read(&sb, s, &item);
+    (void)crdt_mass_catch_up(&sb.crdt, cell->name, &cell->bytes, &c);
+    crdt_collection_close(&sb.crdt);
+
+    const struct bytes value = cell_encode(&meta, &packed, &c, format.writers);
+    const size_t meta_len = meta.len;
+    buf_put(&meta, value.at, value.len);
+    buf_put(&meta, cell->name.field.at, cell->name.field.len);
+    buf_free(room);
+    *room = meta;
+    cell->bytes = (struct cell_bytes){.meta = {room->at, meta_len},
+                                      .value = {room->at + meta_len, value.len}};
+    cell->name.field.at = room->at + meta_len + value.len;
+    buf_free(&packed);
+    cell_free(&c);
 }

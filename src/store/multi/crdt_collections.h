@@ -9,13 +9,13 @@
  *
  * The store holds a CRDT collection as an item of type ITEM_STRING while the key is
  * visible to clients, and otherwise as ITEM_MARK (a tombstone). The item's expiry time is
- * the earliest time at which a cell needs cleanup, such as tombstone removal. A
- * checkpoint that uses several transactions writes all CRDT collections in the last one.
+ * the earliest time at which a cell needs cleanup, such as tombstone removal, or an
+ * enum crdt_work. A checkpoint that uses several transactions writes all CRDT collections in the last one.
  * Log replay after a restart therefore finds each of them in exactly the state to which
  * the entries were first applied. */
 #pragma once
 
-#include "data/multi/crdt_collection.h"
+#include "data/multi/crdt_mass.h"
 #include "store/store.h"
 
 struct store_crdt_collection {
@@ -62,7 +62,7 @@ struct cell_found {
  * the end. A large value is copied into the buffer `room`. */
 bool store_next_cell(struct store *s, struct cell_walk *w, struct buf *room,
                      struct cell_found *out);
-
-/* Returns true if the store may hold separate B+tree pages of CRDT collections. False
- * means that every such collection fits into its key's own record. */
-bool store_may_have_pages(struct store *s);
+/* Applies the key's pending mass writes (data/multi/crdt_mass.h) to a cell that
+ * store_cell() or store_next_cell() has read into `room`. */
+void store_cell_catch_up(struct store *s, struct cell_found *cell,
+                         struct cell_format format, struct buf *room);

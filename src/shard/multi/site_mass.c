@@ -1,0 +1,380 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Removes or hides a large collection with one effect at a site (one server's replica of
+ * a MODE multi shard). crdt/mass.h defines such a mass write, and data/multi/crdt_mass.h
+ * the scan and the pass that apply it in steps. This needs feature level 4.
+ *
+ * A collection is large if it exceeds the "threshold", which is the work of one step in
+ * site_budget.h. The elements that the same entry has already removed count too.
+ *
+ * A site that has concurrent writes to the collection declines the entry until its scan
+ * has collected the survivors. So the entry still takes effect atomically, but later
+ * entries of the same writer wait too.
+ *
+ * All effects of this file are REMOVE effects without a field. Their meta is u8 type with
+ * the flag SITE_MASS, and then:
+ *
+ *    replicated entry   mass_encode(), the mass write
+ *    local entry        varint cells, then mass_encode() for a step of that write's scan
+ *    local entry        varint cells, then i64 stable time for a step of the pass; the
+ *                       type is 0 */
+#include "data/multi/crdt_mass.h"
+#include "shard/multi/site.h"
+
+enum {
+    /* One background step handles this fraction of the threshold. */
+    STEP_PART = 4,
+    /* A collection below this fraction of the threshold never gets a mass write. */
+    SMALL_PART = 32,
+    /* Each of these many pending writes adds the threshold once more for a key. This
+     * slows down a client that fills and deletes a key faster than the pass proceeds. */
+    PENDING_PER_RAISE = 8,
+    /* An entry that has not been offered for this long loses its turn to scan. */
+    SCAN_TURN_MS = 5000,
+    SWEEP_UNITS = 100, /* The cost of one EFFECT_SWEEP in units of site_budget.h. */
+    /* Maximum size of a mass write's meta. A step of its scan adds a varint. */
+    META_BYTES_MAX = ITEM_META_MAX - VARINT_MAX,
+};
+
+static struct cell_format format_of(const struct shard *s)
+{
+    return (struct cell_format){causal_writers(s->site->causal), s->site->lww};
+}
+
+static uint64_t step_cells(const struct shard *s)
+{
+    return site_budget_step(s) / STEP_PART + 1;
+}
+
+/* ---- effects ---- */
+
+bool site_is_mass(const struct effect *e)
+{
+    return e->kind == EFFECT_REMOVE && e->meta.len > 0 &&
+           (e->meta.at[0] & SITE_MASS) != 0;
+}
+
+static enum item_type type_of(const struct effect *e)
+{
+    return (enum item_type)(e->meta.at[0] & ~SITE_MASS);
+}
+
+static struct cursor body_of(const struct effect *e)
+{
+    return cursor_of((struct bytes){e->meta.at + 1, e->meta.len - 1});
+}
+
+bool site_mass_decode(const struct effect *e, struct mass_write *out)
+{
+    struct cursor in = body_of(e);
+
+    return e->field.len == 0 && crdt_collection_has_type(type_of(e)) &&
+           mass_decode(&in, out) && cursor_left(&in) == 0;
+}
+
+bool site_mass_takes(struct shard *s, const struct effect *e, const struct stamp *stamp)
+{
+    struct mass_write w = mass_new(s->config.mem);
+    const bool ok = site_mass_decode(e, &w) && e->meta.len <= META_BYTES_MAX &&
+                    dot_equal(w.dot, stamp->dot) && w.time == stamp->time;
+
+    mass_free(&w);
+    return ok;
+}
+
+void site_mass_join(struct shard *s, struct store_crdt_collection *sb,
+                    const struct effect *e)
+{
+    struct mass_write w = mass_new(s->config.mem);
+
+    check(site_mass_decode(e, &w));
+    crdt_mass_apply(&sb->crdt, type_of(e), &w, s->config.bugs.mass_unscanned,
+                    format_of(s));
+    mass_free(&w);
+}
+
+/* ---- local mass writes ---- */
+
+bool site_is_large(struct shard *s, const struct crdt_collection *b, uint64_t count)
+{
+    const uint64_t most = site_budget_step(s);
+
+    return count > most / SMALL_PART && site_may_merge(s) &&
+           count + s->site->removed > most * (1 + b->mass.n_pending / PENDING_PER_RAISE);
+}
+
+bool site_mass_write(struct shard *s, struct store_crdt_collection *sb,
+                     enum item_type type, struct site_mass_options options)
+{
+    struct crdt_collection *b = &sb->crdt;
+    struct site *site = s->site;
+    struct mass_write w = mass_new(s->config.mem);
+
+    site_put_stamp(s);
+    w.dot = site->stamp.dot;
+    w.time = site->stamp.time;
+    w.until_ms = options.until_ms;
+    if (!options.includes_hidden)
+        vector_join(&w.after, &b->mass.hidden[type - ITEM_HASH]);
+    vector_join(&w.upto, causal_vector(site->causal));
+    /* A removal includes the earlier writes of its own entry. An expired collection has
+     * no such writes, and the hidden range must not include the new elements. */
+    if (w.until_ms == 0) vector_raise(&w.upto, w.dot);
+    site->seen.len = 0;
+    buf_put_u8(&site->seen, (uint8_t)type | SITE_MASS);
+    mass_encode(&site->seen, &w);
+
+    /* The range fails to cover the visible elements if some of them were restored while
+     * others are still hidden. */
+    const bool possible = site->seen.len <= META_BYTES_MAX &&
+                          (crdt_collection_tree(b, type)->lacks_spans
+                               ? w.after.n == 0
+                               : crdt_mass_covers(b, type, &w));
+    if (possible) {
+        site->changes++;
+        site->has_found = false;
+        shard_log(s, &(struct effect){.kind = EFFECT_REMOVE,
+                                      .key = sb->key,
+                                      .meta = buf_bytes(&site->seen)});
+        crdt_mass_apply(b, type, &w, true, format_of(s));
+    }
+    mass_free(&w);
+    return possible;
+}
+
+/* ---- steps ---- */
+
+/* Returns the effect for one step on `key`, and stores its meta in site->seen. */
+static struct effect step_of(struct shard *s, struct bytes key, enum item_type type,
+                             struct bytes rest)
+{
+    struct buf *meta = &s->site->seen;
+
+    meta->len = 0;
+    buf_put_u8(meta, (uint8_t)type | SITE_MASS);
+    buf_put_varint(meta, step_cells(s));
+    buf_put(meta, rest.at, rest.len);
+    return (struct effect){.kind = EFFECT_REMOVE, .key = key, .meta = buf_bytes(meta)};
+}
+
+static struct effect scan_step_of(struct shard *s, const struct effect *mass)
+{
+    return step_of(s, mass->key, type_of(mass),
+                   (struct bytes){mass->meta.at + 1, mass->meta.len - 1});
+}
+
+static bool scans_for(const struct crdt_collection *b, struct dot entry)
+{
+    return b->mass.scan != NULL && dot_equal(b->mass.scan->write.dot, entry);
+}
+
+static void apply_step(struct shard *s, struct log_index index, const struct effect *e)
+{
+    struct store_crdt_collection sb;
+    struct mass_write w = mass_new(s->config.mem);
+    struct cursor in = body_of(e);
+    uint64_t cells, stable_ms;
+
+    s->site->has_found = false;
+    site_collection_open(s, &sb, e->key, index);
+    check(get_varint(&in, &cells));
+    if (type_of(e) == ITEM_NONE) {
+        check(get_u64(&in, &stable_ms));
+        crdt_mass_pass(&sb.crdt, cells, (int64_t)stable_ms, format_of(s));
+    } else {
+        check(mass_decode(&in, &w));
+        if (!scans_for(&sb.crdt, w.dot)) crdt_mass_begin_scan(&sb.crdt, type_of(e), &w);
+        crdt_mass_scan(&sb.crdt, cells, format_of(s));
+    }
+    store_crdt_collection_stage(&sb);
+    mass_free(&w);
+}
+
+void site_mass_replay(struct shard *s, struct log_index index, const struct effect *e)
+{
+    apply_step(s, index, e);
+    store_commit(s->store, index);
+}
+
+static void log_step(struct shard *s, struct effect e)
+{
+    struct shard_reply_condition condition;
+
+    evaluation_begin(s, s->wall);
+    shard_log(s, &e);
+    apply_step(s, s->next_index, &e);
+    evaluation_end(s, READ_ANY, &condition);
+}
+
+/* ---- entries that wait for a scan ---- */
+
+/* Returns whether the mass write `e` must wait for steps of a scan. Small collections are
+ * scanned while the entry is applied, and *budget limits the sum of their elements. */
+static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget)
+{
+    struct store_crdt_collection sb;
+    struct mass_write w = mass_new(s->config.mem);
+    struct item item;
+    bool needs = false;
+
+    if (s->config.bugs.mass_unscanned) return false;
+    if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta))
+        return false;
+    check(site_mass_decode(e, &w));
+    store_crdt_collection_read(&sb, s->store, &item);
+    if (!crdt_mass_covers(&sb.crdt, type_of(e), &w)) {
+        const uint64_t count = crdt_collection_count(&sb.crdt, type_of(e));
+
+        if (scans_for(&sb.crdt, w.dot))
+            needs = !sb.crdt.mass.scan->is_done;
+        else if (count > *budget)
+            needs = true;
+        else
+            *budget -= count;
+    }
+    crdt_collection_close(&sb.crdt);
+    mass_free(&w);
+    return needs;
+}
+
+/* Returns whether the entry `dot` may scan. A key has one scan, so entries take turns.
+ * Otherwise two entries could replace each other's scans forever. */
+static bool takes_turn(struct shard *s, struct dot dot)
+{
+    struct site *site = s->site;
+
+    if (!dot_equal(site->scanner, dot) &&
+        !vector_sees(causal_vector(site->causal), site->scanner) &&
+        s->now.ns < site->scanned.ns + SCAN_TURN_MS * MS_NS)
+        return false;
+    site->scanner = dot;
+    site->scanned = s->now;
+    return true;
+}
+
+bool site_mass_prepare(struct shard *s, struct dot entry, struct cursor writes)
+{
+    uint64_t budget = site_budget_step(s);
+    struct effect e;
+
+    evaluation_close(s);
+    while (effect_decode(&writes, &e) == EFFECT_OK) {
+        if (!needs_scan(s, &e, &budget)) continue;
+        const bool has_turn = takes_turn(s, entry);
+        if (has_turn) log_step(s, scan_step_of(s, &e));
+        site_budget_spend(s, has_turn ? step_cells(s) : 1);
+        return false;
+    }
+    site_budget_spend(s, site_budget_step(s) - budget);
+    return true;
+}
+
+/* The new store has no log of its own. The steps count as changes of the entry. */
+uint64_t site_mass_prepare_joined(struct shard *s, struct log_index index,
+                                  const struct effect *e)
+{
+    uint64_t budget = 0;
+
+    if (!needs_scan(s, e, &budget)) return 0;
+    const struct effect step = scan_step_of(s, e);
+    site_mass_replay(s, index, &step);
+    return step_cells(s);
+}
+
+/* ---- background work ---- */
+
+/* Replicates the resets of some counter rows that have grown since, because other sites
+ * may know only a mass write (crdt/mass.h). */
+static void repeat_resets(struct shard *s, struct bytes key)
+{
+    struct shard_reply_condition condition;
+    struct store_crdt_collection sb;
+    struct buf room = buf_new(s->config.mem);
+    struct site *site = s->site;
+    struct cell_name name;
+
+    evaluation_begin(s, s->wall);
+    site_put_stamp(s);
+    site_collection_open(s, &sb, key, s->next_index);
+    for (uint64_t n = step_cells(s);
+         n > 0 && crdt_collection_take_reset(&sb.crdt, &room, &name); n--) {
+        const struct write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
+        const struct cell *c = site_collection_load(site, &sb.crdt, name);
+
+        site->seen.len = 0;
+        buf_put_u8(&site->seen, (uint8_t)name.type | SITE_ONLY_SEEN);
+        if (!s->config.bugs.mass_unreset) cell_see_resets(&site->seen, c, &w);
+        site->changes++;
+        shard_log(s, &(struct effect){.kind = EFFECT_REMOVE,
+                                      .key = key,
+                                      .field = name.field,
+                                      .meta = buf_bytes(&site->seen)});
+    }
+    store_crdt_collection_stage(&sb);
+    evaluation_end(s, READ_ANY, &condition);
+    buf_free(&room);
+}
+
+/* Makes one step of the key's pass. Hidden elements that the pass has reached may have to
+ * be restored. */
+static void advance_pass(struct shard *s, struct bytes key, struct settled settled)
+{
+    struct store_crdt_collection sb;
+    uint8_t stable_ms[sizeof settled.time_ms];
+
+    site_collection_open(s, &sb, key, s->next_index);
+    const bool is_stable = sb.crdt.mass.index.v <= settled.index.v &&
+                           sb.crdt.mass.arrived.ms < settled.time_ms;
+    crdt_collection_close(&sb.crdt);
+    store_u64le(stable_ms, is_stable ? (uint64_t)settled.time_ms : 0);
+    log_step(s, step_of(s, key, ITEM_NONE, (struct bytes){stable_ms, sizeof stable_ms}));
+
+    site_collection_open(s, &sb, key, s->next_index);
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+        site_restore_later(s, &sb, type);
+    crdt_collection_close(&sb.crdt);
+}
+
+/* Frees some pages of the ordinary collections that mass writes have replaced. */
+static bool free_pages(struct shard *s)
+{
+    struct shard_reply_condition condition;
+    uint8_t copy[SYSTEM_KEY_MAX];
+    struct bytes key;
+
+    if (!site_may_log(s) || !store_dead(s->store, &key)) return false;
+    key.at = memcpy(copy, key.at, key.len);
+    evaluation_begin(s, s->wall);
+    site_stays_here(s);
+    shard_emit(
+        s, &(struct effect){.kind = EFFECT_SWEEP, .flags = EFFECT_SYSTEM, .key = key});
+    evaluation_end(s, READ_ANY, &condition);
+    s->tidying = s->next_index;
+    s->config.budget->cleaned += SWEEP_UNITS;
+    return true;
+}
+
+bool site_mass_work(struct shard *s, struct settled settled)
+{
+    enum { SEARCH_STEPS = 512 };
+    uint32_t steps = SEARCH_STEPS;
+    struct bytes found;
+    struct item item;
+
+    const bool freed = free_pages(s);
+    if (!site_may_log(s)) return freed;
+    evaluation_close(s);
+    if (!store_due(s->store, (struct wall){CRDT_WORK_NONE - 1}, &steps, &found))
+        return freed || steps == 0;
+    struct buf key = buf_new(s->config.mem);
+    buf_put(&key, found.at, found.len);
+    const bool works = store_find(s->store, buf_bytes(&key), &item) &&
+                       meta_is_crdt_collection(item.meta) &&
+                       (item.deadline_ms != CRDT_WORK_RESETS || s->site->ready);
+    if (works && item.deadline_ms == CRDT_WORK_RESETS)
+        repeat_resets(s, buf_bytes(&key));
+    else if (works)
+        advance_pass(s, buf_bytes(&key), settled);
+    if (works) s->config.budget->cleaned += step_cells(s);
+    buf_free(&key);
+    return freed || works;
+}

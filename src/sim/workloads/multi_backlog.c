@@ -19,12 +19,12 @@
 
 enum {
     SETS = 4,
-    MEMBERS = 24, /* The number of members in each SADD. */
-    STRINGS = 200,
-    STRING_BYTES = 6000,
+    MEMBERS = 60, /* The number of members in each SADD. */
+    STRINGS = 40,
+    STRING_BYTES = 20000,
     /* A step may exceed its size by one change, and by the cost of logging an entry. */
     STEP_SLACK_UNITS = STRING_BYTES / 1024 + 4,
-    ENTRY_BYTES_MAX = 32 << 10,
+    ENTRY_BYTES_MAX = 96 << 10,
     /* The clients start this long after KEYSPACE CREATE. Messages to a replica that does
      * not exist yet are lost. */
     START_MS = 1000,
@@ -137,6 +137,6 @@ const struct workload workload_multi_backlog = {
     .state_bytes = sizeof(struct backlog),
     .ask = ask,
     .told = told,
-    .pause_ms = 5,
+    .pause_ms = 40,
     .stuck = "a replica lacks acknowledged members although all faults have ended (MB5)",
 };

@@ -191,9 +191,9 @@ static struct transaction *transaction_of(struct task *t)
     return (struct transaction *)(void *)t;
 }
 
-static uint64_t ms_left(const struct server *s, const struct transaction *x)
+static uint64_t ms_until(const struct server *s, uint64_t ns)
 {
-    return x->ends.ns > s->now.ns ? (x->ends.ns - s->now.ns) / MS_NS : 0;
+    return ns > s->now.ns ? (ns - s->now.ns) / MS_NS : 0;
 }
 
 /* Returns how long a PREPARE may wait for locked keys in this shard. Transactions avoid
@@ -203,7 +203,7 @@ static uint64_t claim_wait_ms(const struct server *s, const struct transaction *
                               uint32_t group)
 {
     if (!x->in_turn || x->reserver != NULL) return 0;
-    return group < x->round->first.v ? OUT_OF_ORDER_MS : ms_left(s, x);
+    return group < x->round->first.v ? OUT_OF_ORDER_MS : ms_until(s, x->ends.ns);
 }
 
 static void put_watches(struct request *r, const struct transaction *x, uint32_t i)
@@ -713,7 +713,8 @@ static bool refused(struct server *s, struct transaction *x, const struct call *
     if (x->round->kind == FORWARD_EXEC && reply.len > 0 && reply.at[0] != '-') {
         /* The second read of a read-only transaction found that a key has changed since
          * the first read, so the transaction is retried. */
-        x->reads++;
+        x->renews |= x->plan->level_4 && !x->conflicted;
+        if (++x->reads == READS_MAX && x->plan->level_4) note_conflict(x);
         return retry(s, x, ERROR_TXNABORT);
     }
     if (votes && reply.at[0] == TXN_CHANGED) return is_changed(s, x);
@@ -811,8 +812,13 @@ static bool has_earlier(const struct pending_reply *own)
  * true if the transaction has failed. */
 static bool reserve(struct server *s, struct transaction *x)
 {
+    /* A reservation may wait for the whole request timeout. Unlike a PREPARE, it leaves no
+     * doubt about the outcome if its reply comes too late. */
+    const uint64_t wait_ms = ms_until(s, x->ends.ns +
+                                             s->config.limits.request_timeout_ns / 2);
+
     for (;;) {
-        switch (reserver_step(x->reserver, ms_left(s, x), evaluation_limit_ms(x))) {
+        switch (reserver_step(x->reserver, wait_ms, evaluation_limit_ms(x))) {
         case RESERVE_WAITS: return false;
         case RESERVE_DONE: begin(s, x); return false;
         case RESERVE_CLAIMED: return retry(s, x, ERROR_TXNABORT);

@@ -155,7 +155,7 @@ def test_the_commands_that_fetch_data_check_their_arguments(cluster):
 
 @pytest.mark.long
 def test_a_million_elements_are_selected_and_moved(cluster):
-    with cluster[0].conn() as c:
+    with cluster[0].conn(timeout=120) as c:
         c("FLUSHALL")
         for at in range(0, 1000000, 10000):
             assert c("ZADD", "a:1", *(n for n in range(at, at + 10000) for _ in range(2))) == 10000

@@ -25,9 +25,10 @@ def use_all_shards(cluster, keys):
         return [word for key in keys for word in (key, value)]
 
     def overwrite(i):
-        with cluster[i].conn() as c:
-            return c("MSET", *pairs(i)), len(set(c("MGET", *keys)))
-    with cluster[1].conn() as c:
+        with cluster[i].conn(timeout=60) as c:
+            written, values = c("MSET", *pairs(i)), c("MGET", *keys)
+        return written, len(set(values)) if isinstance(values, list) else values
+    with cluster[1].conn(timeout=60) as c:
         assert c("MSETNX", *pairs("new")) == 1
         assert c("MSETNX", *pairs("again")) == 0
         assert c("MGET", *keys) == [b"new"] * len(keys)

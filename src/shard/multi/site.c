@@ -17,7 +17,7 @@ enum {
     BACK_KEPT_MS = 1000, /* Entries from the WAL are freed if unused for this long. */
     /* An entry of tombstone removals costs FORGET_UNITS of work (site_budget.h), plus one
      * unit for each FORGET_UNIT_BYTES of the entry. */
-    FORGET_UNITS = 16,
+    FORGET_UNITS = 32,
     FORGET_UNIT_BYTES = 32,
 };
 

@@ -38,7 +38,8 @@ enum {
     GIVE_UP_MS = 20000,
     /* Merging a cell searches two stores and writes to one, and so costs this many units
      * of work (site_budget.h). */
-    JOIN_UNITS = 3,
+    JOIN_UNITS = 6,
+    SEND_UNITS = 2, /* The cost of reading a cell for another replica. */
     /* At the memory limit, the new store's memtable is written to disk at this size. */
     TIGHT_TABLE_BYTES = 1 << 20,
 };
@@ -141,7 +142,7 @@ static void fill_part(struct shard *s, struct site_sender *g)
             g->fills = false;
             break;
         }
-        site_budget_spend(s, 1 + cell.bytes.value.len / SITE_UNIT_BYTES);
+        site_budget_spend(s, SEND_UNITS + cell.bytes.value.len / SITE_UNIT_BYTES);
         store_cell_catch_up(g->store, &cell,
                             (struct cell_format){&g->cells->writers, s->site->lww},
                             &room);

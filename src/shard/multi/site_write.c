@@ -298,6 +298,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
 static uint64_t join_some(const struct joined *j, struct log_index index,
                           struct cursor *in, uint64_t units)
 {
+    enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
     const uint8_t *const from = in->at;
     uint64_t n = 0, spent = 0;
     struct effect e;
@@ -316,7 +317,8 @@ static uint64_t join_some(const struct joined *j, struct log_index index,
             }
         }
         join_effect(j, index, &e, flags);
-        spent = ++n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
+        n += e.field.len > 0 ? ELEMENT_UNITS : 1;
+        spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
         if (j->s->config.bugs.halves && !j->again) in->at = in->end;
     }
     if (j->direct && store_has_staged(j->s->store)) store_commit(j->s->store, index);

@@ -29,6 +29,9 @@
 enum {
     RECEIVE_BYTES = 64 * 1024,
     SPACE_MIN_BYTES = 16 * 1024,
+    /* The host reads several times before it learns of a pause. It gets this much space
+     * for each of those reads. */
+    SPACE_PAUSED_BYTES = 256,
     /* If at most this many bytes of a large argument are still to arrive, the input
      * buffer reserves space for all of them immediately. */
     SPACE_WHOLE_BYTES = 16 << 20,
@@ -142,6 +145,7 @@ static void client_remove(struct server *s, struct client *c)
     request_queues_client_gone(&c->client_ctx);
     buffers_leave(s, c);
     pacing_leave(s, c);
+    input_turn_end(s, c);
     resp_parser_free(&c->parser);
     buf_free(&c->in);
     buf_free(&c->queue);
@@ -405,7 +409,22 @@ static bool may_parse(const struct client *c)
 {
     return !(c->client_ctx.held || c->client_ctx.draining || c->early || c->postponed ||
              c->client_ctx.choked || c->closing || c->dropped || c->client_ctx.gone ||
-             c->steps != NULL);
+             c->throttled || c->steps != NULL);
+}
+
+static bool has_many_unsent(const struct server *s, const struct client *c,
+                            uint32_t halves)
+{
+    return c->client_ctx.owed_bytes >
+           s->config.limits.client_output_pause_bytes / 2 * halves;
+}
+
+/* Returns whether the client waits for memory, so that more input would only pile up. */
+static bool awaits_memory(const struct server *s, const struct client *c)
+{
+    return c->turn.waits || c->throttled ||
+           (c->client_ctx.choked && unread(c) > 0 && !c->client_ctx.send_blocked &&
+            !has_many_unsent(s, c, 1) && throttle_is_backed_up(s, 1));
 }
 
 bool client_awaits_input(const struct client *c)
@@ -432,15 +451,12 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
 
     if (s->client->receive == NULL) s->client->receive = mem_alloc(s->mem, RECEIVE_BYTES);
     s->client->receiving = c;
-    *room = RECEIVE_BYTES;
+    *room = c != NULL && c->turn.waits ? SPACE_PAUSED_BYTES : RECEIVE_BYTES;
     if (c == NULL || c->closing || c->dropped || unread(c) == 0)
         return s->client->receive;
 
-    const size_t more = space_wanted(c);
-    if (more > RECEIVE_BYTES && !mem_room(s->mem, more)) {
-        fail_and_close(s, c, error_row(ERROR_FULL_MEMORY)->text);
-        return s->client->receive;
-    }
+    const bool waits = awaits_memory(s, c);
+    const size_t more = waits ? SPACE_PAUSED_BYTES : space_wanted(c);
     s->client->receiving = NULL;
     /* Compact the buffer only when the copy is cheap compared with the bytes consumed or
      * expected. Otherwise a long backlog would be moved again and again. */
@@ -449,7 +465,7 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
         c->in_at = 0;
     }
     buf_reserve(&c->in, more);
-    *room = c->in.cap - c->in.len;
+    *room = waits ? more : c->in.cap - c->in.len;
     return c->in.at + c->in.len;
 }
 
@@ -481,11 +497,13 @@ static struct resp_limits limits_of(const struct server *s, const struct client 
     return (struct resp_limits){most, FORWARD_ARGS_MAX, 64 * 1024};
 }
 
-static bool has_many_unsent(const struct server *s, const struct client *c,
-                            uint32_t halves)
+/* Returns whether the client's last command may have added data. */
+static bool is_writer(const struct client *c)
 {
-    return c->client_ctx.owed_bytes >
-           s->config.limits.client_output_pause_bytes / 2 * halves;
+    const struct command *last = c->client_ctx.last_command;
+
+    return last != NULL && ((last->flags & CF_DENYOOM) != 0 || last->id == COMMAND_EXEC ||
+                            command_is_script(last));
 }
 
 /* Returns whether the client's running requests or unsent replies exceed their limits
@@ -496,7 +514,9 @@ static bool exceeds_limits(const struct server *s, const struct client *c,
 {
     return has_many_unsent(s, c, halves) ||
            c->client_ctx.n_filling >= FILLING_MAX / 2 * halves ||
-           c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves;
+           c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves ||
+           (c->client_ctx.asked_bytes > 0 && throttle_is_backed_up(s, halves) &&
+            is_writer(c));
 }
 
 static void note_asked(struct client *c, size_t len)
@@ -540,7 +560,8 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs, u
 /* Returns whether the command cannot start yet. If so, sets the client's flag for the
  * reason, and the command is parsed again later. */
 static inline bool must_wait(struct server *s, struct client *c,
-                             const struct command *command, uint32_t n_args)
+                             const struct command *command, const struct bytes *args,
+                             uint32_t n_args)
 {
     if ((UNLIKELY(c->client_ctx.deferred.len > 0) &&
          publish_blocks(s, &c->client_ctx, command)) ||
@@ -551,6 +572,9 @@ static inline bool must_wait(struct server *s, struct client *c,
     else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
              pause_postpones(s, c, command, n_args))
         c->postponed = true;
+    else if (UNLIKELY(s->route->throttle.holds_any || c->throttled_at.ns != 0) &&
+             cross_shard_waits(s, c, command, args, n_args))
+        c->throttled = true;
     else
         return false;
     return true;
@@ -584,7 +608,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         const struct command *container;
         const struct command *command = command_find(parsed.args, parsed.n_args,
                                                      &container);
-        if (must_wait(s, c, command, parsed.n_args)) return at;
+        if (must_wait(s, c, command, parsed.args, parsed.n_args)) return at;
         at += parsed.used;
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
@@ -642,6 +666,17 @@ static void in_run(struct server *s, struct client *c)
     if (c->in.cap > IN_KEPT_BYTES) buf_free(&c->in);
 }
 
+/* Requests memory for large input, and skips a command that can never fit. */
+static void admit_input(struct server *s, struct client *c)
+{
+    if (LIKELY(c->turn.bytes == 0 && c->queue.len + c->want <= INPUT_LARGE_BYTES)) return;
+    while (!input_turn_update(s, c)) {
+        c->in_at += resp_skip(&c->parser);
+        c->want = 0;
+        in_run(s, c);
+    }
+}
+
 static void received(struct server *s, struct client *c, struct bytes run)
 {
     if (UNLIKELY(is_tls_hello(c, run))) {
@@ -671,6 +706,7 @@ void server_client_data(struct server *s, struct conn_id conn, size_t len)
         c->in.len += len;
         in_run(s, c);
     }
+    admit_input(s, c);
     if (unread(c) > s->config.limits.client_input_bytes_max)
         client_drop(s, c, "a command is longer than client-query-buffer-limit");
     if (!may_parse(c)) client_ctx_touch(s, &c->client_ctx);
@@ -875,7 +911,7 @@ static void reading_adjust(struct server *s, struct client *c)
     const bool reads = c->client_ctx.choked &&
                        (c->client_ctx.send_blocked || has_many_unsent(s, c, 1));
     const bool full = reads ? !may_keep(s, c) : waits && unread(c) >= RECEIVE_BYTES;
-    const bool pause = c->closing || full;
+    const bool pause = c->closing || full || awaits_memory(s, c);
 
     if (pause == c->paused) return;
     c->paused = pause;
@@ -945,6 +981,7 @@ void clients_go_on(struct server *s)
             client_remove(s, c);
         } else {
             in_run(s, c);
+            admit_input(s, c);
             client_ctx_touch(s, &c->client_ctx);
         }
         c = next;
@@ -980,7 +1017,9 @@ bool clients_end_iteration(struct server *s)
 
     client_memory_configure(s, s->client->n);
     clients_early(s);
+    if (UNLIKELY(s->client->any_throttled)) cross_shard_resume(s);
     clients_go_on(s);
+    input_turns_on_iteration(s);
     reports_on_iteration(s);
     tasks_on_iteration(s);
     if (UNLIKELY(s->client->pause != PAUSE_NONE)) pause_on_iteration(s);

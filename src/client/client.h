@@ -20,6 +20,7 @@
 #include "admin/admin.h"
 #include "client/buffers.h"
 #include "client/fanout_pacing.h"
+#include "client/input_turn.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
 #include "txn/move.h"
@@ -45,6 +46,10 @@ struct client {
     /* Why the connection is being dropped, for the log. Valid if `dropped` is set. */
     const char *why;
     size_t want; /* The parser needs at least this many unparsed bytes to continue. */
+    struct input_turn turn;
+    /* The next command spans shards, and has waited for memory since `throttled_at`. */
+    bool throttled;
+    struct instant throttled_at;
     bool reply_skip_next;
     bool no_touch;
     struct instant born, active;
@@ -67,6 +72,7 @@ struct client {
     uint32_t n_queued;
     uint32_t n_unrouted; /* Number of queued commands that need no shard, such as INFO. */
     bool queue_writes;
+    bool queue_grows;      /* A queued command may add data. */
     bool queue_has_effect; /* A queued command writes or publishes. */
     /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
      * several steps (exec_steps.c). */
@@ -145,6 +151,10 @@ struct clients {
     /* Reading from some client was paused for lack of memory. clients_sweep() checks
      * again periodically. */
     bool want_memory;
+    struct input_turns turns;
+    /* Some client is `throttled`, and was last checked at this throttle.changes. */
+    bool any_throttled;
+    uint64_t throttle_changes;
     /* The receive buffer that all clients without unparsed input share. */
     uint8_t *receive;
     /* The client whose input is being read into the shared buffer `receive`, or was read
@@ -220,6 +230,14 @@ bool pause_postpones(const struct server *s, const struct client *c,
                      const struct command *command, uint32_t n_args);
 /* Ends the current pause if its time is over, or schedules a wake-up for that time. */
 void pause_on_iteration(struct server *s);
+
+/* ---- cross_shard_wait.c ---- */
+/* Returns whether the command is a cross-shard write that must wait for memory. */
+bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
+                       const struct bytes *args, uint32_t n_args);
+/* Resumes the clients that cross_shard_waits() has stopped, if the throttle has
+ * changed. */
+void cross_shard_resume(struct server *s);
 
 /* ---- shutdown.c ---- */
 /* Executes SHUTDOWN. */

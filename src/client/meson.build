@@ -1,11 +1,13 @@
 core_sources += files(
     'buffers.c',
     'client.c',
+    'cross_shard_wait.c',
     'cut_off.c',
     'database.c',
     'exec_order.c',
     'exec_steps.c',
     'fanout_pacing.c',
+    'input_turn.c',
     'multi.c',
     'observe.c',
     'pause.c',

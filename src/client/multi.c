@@ -19,7 +19,7 @@ void multi_reset(struct client *c)
 {
     c->multi = c->client_ctx.failed = false;
     c->queue_writes = c->queue_has_effect = c->queue_keys = c->queue_apart = false;
-    c->queue_has_steps = false;
+    c->queue_has_steps = c->queue_grows = false;
     c->n_queued = c->n_unrouted = 0;
     c->client_ctx.dedup_len = 0;
     c->queue.len = 0;
@@ -40,7 +40,8 @@ bool multi_joins_group(const struct client *c, struct group_id group)
 }
 
 const char *multi_size_error(const struct server *s, const struct client *c,
-                             const struct bytes *args, uint32_t n_args, uint32_t flags)
+                             const struct bytes *args, uint32_t n_args,
+                             const struct command *command)
 {
     enum { BEFORE_ARG = 16, FREE_BYTES = 1 << 20 };
     const uint64_t before = c->queue.len + c->watches.len;
@@ -50,9 +51,12 @@ const char *multi_size_error(const struct server *s, const struct client *c,
         bytes += args[i].len + BEFORE_ARG;
     if (before + bytes > s->config.limits.client_input_bytes_max)
         return "ERR watched keys and queued commands exceed client-query-buffer-limit";
-    const bool needs_room = (flags & CF_DENYOOM) != 0 || before + bytes > FREE_BYTES;
-    if (needs_room && !mem_room(s->mem, bytes)) return error_row(ERROR_FULL_MEMORY)->text;
-    return NULL;
+    /* Queued commands wait for memory (input_turn.h). Watched keys cannot wait, because a
+     * client may keep them for any time. */
+    const bool grows = c->queue_grows || command_may_grow(command, args, n_args);
+    const bool fits = c->multi ? throttle_fits(s, before + bytes, grows)
+                               : before + bytes <= FREE_BYTES || mem_room(s->mem, bytes);
+    return fits ? NULL : error_row(ERROR_FULL_MEMORY)->text;
 }
 
 /* Returns the shard for a queued command that has no keys. That is the shard of the other
@@ -126,6 +130,7 @@ enum error_code multi_append(struct server *s, struct client *c,
     c->n_queued++;
     if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
+    c->queue_grows |= command_may_grow(command, args, n_args);
     c->queue_has_effect |= command_has_effect(command);
     c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
     return ERROR_NONE;
@@ -153,7 +158,7 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
         refuse_in_multi(s, c, command);
         return;
     }
-    const char *why = multi_size_error(s, c, args, n_args, command->flags);
+    const char *why = multi_size_error(s, c, args, n_args, command);
     if (c->n_queued == FORWARD_COMMANDS_MAX)
         why = "ERR too many commands are queued: at most 1048576; split the transaction";
     if (why != NULL) {

@@ -39,10 +39,10 @@ bool multi_may_span_shards(const struct server *s);
 /* Returns whether all keys that are queued or watched so far are in `group`. */
 bool multi_joins_group(const struct client *c, struct group_id group);
 /* Returns an error text if adding `args` to the MULTI queue or the watched keys would
- * exceed the client's buffer limit or the free memory. Otherwise returns NULL. `flags`
- * are those of the command. */
+ * exceed the client's buffer limit or the memory limit. Otherwise returns NULL. */
 const char *multi_size_error(const struct server *s, const struct client *c,
-                             const struct bytes *args, uint32_t n_args, uint32_t flags);
+                             const struct bytes *args, uint32_t n_args,
+                             const struct command *command);
 
 /* ---- exec_steps.c ---- */
 

@@ -118,7 +118,7 @@ void watch_command(struct server *s, struct client *c, const struct command *com
                          "ERR too many keys are watched: at most 1048576");
         return;
     }
-    const char *why = multi_size_error(s, c, args + 1, n_args - 1, command->flags);
+    const char *why = multi_size_error(s, c, args + 1, n_args - 1, command);
     if (why != NULL) {
         client_ctx_error(s, &c->client_ctx, why);
         return;

@@ -86,3 +86,27 @@ bool command_arity_ok(const struct command *c, uint32_t n_args)
     if (c->arity >= 0) return n_args == (uint32_t)c->arity;
     return n_args >= (uint32_t)-c->arity;
 }
+
+static bool has_word(const struct bytes *args, uint32_t n_args, const char *word)
+{
+    for (uint32_t i = 2; i < n_args; i++)
+        if (bytes_equal_nocase(args[i], word)) return true;
+    return false;
+}
+
+bool command_may_grow(const struct command *c, const struct bytes *args, uint32_t n_args)
+{
+    switch ((int)c->id) {
+    case COMMAND_SORT:
+    case COMMAND_GEORADIUS:
+    case COMMAND_GEORADIUSBYMEMBER:
+        return has_word(args, n_args, "store") || has_word(args, n_args, "storedist");
+    case COMMAND_BITFIELD:
+        return has_word(args, n_args, "set") || has_word(args, n_args, "incrby");
+    case COMMAND_HEXPIRE:
+    case COMMAND_HPEXPIRE:
+    case COMMAND_HEXPIREAT:
+    case COMMAND_HPEXPIREAT: return false;
+    default: return (c->flags & CF_DENYOOM) != 0;
+    }
+}

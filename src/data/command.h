@@ -145,6 +145,11 @@ static inline bool command_reaches_keys(const struct command *c)
     return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
 }
 
+/* Returns whether the command may add data when called with these arguments, so that it
+ * waits for memory and is refused on a full disk. The result is false for a script,
+ * whose commands are checked separately. */
+bool command_may_grow(const struct command *c, const struct bytes *args, uint32_t n_args);
+
 /* Returns the index of the next key argument after args[after], or 0 if there is none.
  * The caller must have checked the arity. To visit all keys, start at 0:
  *

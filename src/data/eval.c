@@ -112,13 +112,26 @@ static bool reply_too_long(const struct command_call *call, uint64_t bytes)
     return len > REPLY_BYTES_MAX || bytes > REPLY_BYTES_MAX - len;
 }
 
+bool eval_awaits_memory(const struct command_call *call, bool throttled)
+{
+    const struct view *view = call->view;
+
+    if (view == NULL || view->await_memory == NULL || call->stopped == NULL ||
+        !view->await_memory(view->ctx, throttled))
+        return false;
+    *call->stopped = true;
+    return true;
+}
+
 enum error_code eval_reply_room(const struct command_call *call, uint64_t bytes)
 {
     if (reply_too_long(call, bytes)) return ERROR_REPLY_LONG;
-    if (reply_len(call) + bytes > REPLY_BYTES_FREE &&
-        !mem_room(call->reply->out->mem, bytes))
-        return ERROR_REPLY_MEMORY;
-    return ERROR_NONE;
+    /* In a script, reply_len() starts above 0 in order to lower the length limit. */
+    const uint64_t len = call->written != NULL ? call->reply->out->len : reply_len(call);
+    if (len + bytes <= REPLY_BYTES_FREE || mem_room(call->reply->out->mem, bytes))
+        return ERROR_NONE;
+    (void)eval_awaits_memory(call, false);
+    return ERROR_REPLY_MEMORY;
 }
 
 static bool may_be_far(const struct command_call *call, const struct item *item)
@@ -263,6 +276,8 @@ void eval_key_deadline(const struct command_call *call, struct bytes key,
 
 void eval_refuse(const struct command_call *call, enum error_code o)
 {
+    if (o == ERROR_FULL_MEMORY || o == ERROR_REPLY_MEMORY)
+        (void)eval_awaits_memory(call, false);
     const struct view *view = call->view;
     struct error_keyspace keyspace = {NULL, NULL};
     char text[ERROR_FORMAT_MAX];
@@ -377,7 +392,11 @@ bool eval_knows_absence(const struct command_call *call)
 
 bool eval_room(const struct command_call *call, uint64_t bytes)
 {
-    if (mem_room(call->reply->out->mem, bytes)) return true;
+    const struct mem *mem = call->reply->out->mem;
+
+    /* The write throttle has already allowed for a small amount. */
+    if (mem_room(mem, bytes) || (bytes <= REPLY_BYTES_FREE && bytes < mem->limit / 16))
+        return true;
     eval_refuse(call, ERROR_FULL_MEMORY);
     return false;
 }

@@ -119,6 +119,9 @@ enum error_code eval_mpop_read(const struct bytes *args, uint32_t n_args,
 /* Returns true if the server can allocate `bytes` more within its memory limit. Otherwise
  * replies with a FULL error and returns false. */
 bool eval_room(const struct command_call *call, uint64_t bytes);
+/* Stops the request and returns true if the request can wait for memory and be retried.
+ * `throttled` is passed to view.await_memory. */
+bool eval_awaits_memory(const struct command_call *call, bool throttled);
 
 enum {
     /* The work that eval_spend() charges to a script's limit for handling one collection

@@ -241,6 +241,9 @@ struct view {
     /* Called when a script or SORT accesses a key that is not among the request's
      * arguments. Returns ERROR_NONE, or the reason why the command must stop. */
     enum error_code (*touch)(void *ctx, struct bytes key, bool writes);
+    /* Called when a command lacks memory, or with `throttled` when a script would add
+     * data. Returns true if the request will be undone and retried. May be NULL. */
+    bool (*await_memory)(void *ctx, bool throttled);
     /* Called before a script lists the keys that match a glob pattern, or any keys if
      * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. Sets [*begin, *end)
      * to the range of the shard's iteration order that holds all matching keys. If this

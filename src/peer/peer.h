@@ -100,6 +100,13 @@ bool peer_is_congested(const struct server *s, struct server_id to);
  * returned, at which the value belongs. */
 void peer_said_around(struct server *s, struct server_id to, size_t start,
                       const struct far *far);
+struct peer_unsent {
+    uint64_t small_bytes, large_bytes; /* Large messages are sent in pieces. */
+};
+/* Returns the size of the messages that wait to be sent to server `id`. Stops counting
+ * large messages above `most` bytes. */
+struct peer_unsent peer_unsent(const struct server *s, struct server_id id,
+                               uint64_t most);
 /* Returns whether a large message to or from server `id` is in transit. */
 bool peer_is_moving(const struct server *s, struct server_id id);
 

@@ -6,6 +6,8 @@
 
 enum {
     PEER_OUT_MAX = 64 << 20,
+    /* An empty output buffer keeps at most 1/KEPT_PART of the memory limit. */
+    KEPT_PART = 32,
     BATCH_FRAME_BYTES = 512 * 1024,
     /* Pieces of large messages are added to a connection's output only below this size,
      * because a heartbeat waits for all output before it. */
@@ -104,6 +106,19 @@ void peer_said_around(struct server *s, struct server_id to, size_t start,
     block_ref(far->block);
 }
 
+struct peer_unsent peer_unsent(const struct server *s, struct server_id id, uint64_t most)
+{
+    const struct peer *p = peer_find(s, id);
+    struct peer_unsent unsent = {0};
+
+    if (p == NULL || p->way == NULL) return unsent;
+    unsent.small_bytes = p->way->out.len + p->batch.len;
+    for (const struct bulk *b = p->way->bulk; b != NULL && unsent.large_bytes <= most;
+         b = b->next)
+        unsent.large_bytes += b->bytes.len - b->skip + b->far.len - b->sent;
+    return unsent;
+}
+
 /* Returns the next contiguous unsent bytes of a large message, as far as they are
  * loaded. */
 static struct bytes bulk_next(const struct bulk *b)
@@ -158,7 +173,9 @@ void peer_sent(struct server *s, struct conn_id conn, size_t taken)
     if (c == NULL) return;
     const bool all = taken == c->out.len;
     buf_cut_front(&c->out, taken);
-    if (all) c->send_busy = false;
+    if (!all) return;
+    c->send_busy = false;
+    if (s->mem->limit != 0 && c->out.cap > s->mem->limit / KEPT_PART) buf_free(&c->out);
 }
 
 void peer_writable(struct server *s, struct conn_id conn)

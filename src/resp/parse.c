@@ -228,6 +228,47 @@ static enum resp_result bulks_read(struct resp_parser *p,
     return finish(p, out, p->looked);
 }
 
+/* ---- skipping a command ---- */
+
+struct bytes resp_partial_name(const struct resp_parser *p, struct bytes in)
+{
+    if (p->args_left <= 0 || p->n_args == 0) return (struct bytes){0};
+    return (struct bytes){in.at + (uintptr_t)p->args[0].at, p->args[0].len};
+}
+
+size_t resp_skip(struct resp_parser *p)
+{
+    const size_t used = p->looked;
+
+    check(p->args_left > 0);
+    p->skips = true;
+    p->looked = 0;
+    p->n_args = 0;
+    if (p->bulk_len >= 0) p->bulk_len += 2;
+    return used;
+}
+
+/* Consumes a length line or a part of an argument. While a command is skipped, `bulk_len`
+ * counts the missing bytes of the argument and its CRLF. */
+static enum resp_result skip_read(struct resp_parser *p, const struct resp_limits *limits,
+                                  struct bytes in, struct resp_parsed *out)
+{
+    if (p->bulk_len < 0) {
+        const enum resp_result r = bulk_len_read(p, limits, in, out);
+        if (r != RESP_COMMAND) return r;
+        out->used = resp_skip(p);
+        return RESP_NOTHING;
+    }
+    if (in.len == 0) return more(out, 1);
+    out->used = in.len < (uint64_t)p->bulk_len ? in.len : (size_t)p->bulk_len;
+    p->bulk_len -= (int64_t)out->used;
+    if (p->bulk_len > 0) return RESP_NOTHING;
+    p->bulk_len = -1;
+    p->skips = --p->args_left > 0;
+    if (!p->skips) p->args_left = -1;
+    return RESP_NOTHING;
+}
+
 /* ---- inline commands ---- */
 
 static bool is_space(uint8_t c)
@@ -358,6 +399,8 @@ enum resp_result resp_parse(struct resp_parser *p, const struct resp_limits *lim
 
         const enum resp_result r = count_read(p, limits, in, out);
         if (r != RESP_COMMAND) return r;
+    } else if (p->skips) {
+        return skip_read(p, limits, in, out);
     }
     return bulks_read(p, limits, in, out);
 }

@@ -52,6 +52,7 @@ struct resp_parser {
      * complete, each `at` is an offset, because the input buffer may move. */
     struct bytes *args;
     uint32_t n_args, args_cap;
+    bool skips;      /* The rest of the current command is being discarded. */
     struct buf line; /* Storage for the unquoted arguments of an inline command. */
     char error[48];  /* Storage for an error text that quotes a byte of the input. */
     struct mem *mem;
@@ -77,6 +78,14 @@ struct resp_peeked {
  * Returns 0 if the command is incomplete, has no key, or is not a RESP array with short
  * length lines. */
 size_t resp_peek(struct bytes in, struct resp_peeked *out);
+
+/* Returns the name of the incomplete command at the start of `in`, or empty bytes if the
+ * name has not been parsed yet. */
+struct bytes resp_partial_name(const struct resp_parser *p, struct bytes in);
+/* Discards the incomplete command, which must be an array with arguments left. Returns
+ * the number of input bytes to drop. resp_parse() returns RESP_NOTHING for the rest of
+ * the command, and needs no buffer for it. */
+size_t resp_skip(struct resp_parser *p);
 
 /* Initializes a parser that allocates from `mem`. */
 void resp_parser_init(struct resp_parser *p, struct mem *mem);

@@ -22,6 +22,8 @@ core_sources += files(
     'script_cache.c',
     'seen.c',
     'task.c',
+    'throttle.c',
+    'throttle_peers.c',
     'blocking/blocked.c',
     'blocking/disconnect_undo.c',
     'blocking/waiters.c',

@@ -124,6 +124,8 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     case SHARD_BEHIND:
     case SHARD_CLAIMED:
     case SHARD_PARKED:
+    case SHARD_THROTTLED:
+    case SHARD_AWAITS_MEMORY:
     case SHARD_BUSY: break;
     }
     return ERROR_NONE;
@@ -160,7 +162,9 @@ static void limit_wait_at_site(struct server *s, struct request *r)
  * was finished. Returns false if the request should wait and be retried. */
 static bool is_refused(struct server *s, struct request *r, enum shard_refusal refusal)
 {
-    const enum error_code o = request_refusal_error(s, refusal);
+    const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY;
+    const enum error_code o = throttled ? throttle_wait(s, r, refusal)
+                                        : request_refusal_error(s, refusal);
 
     r->stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
@@ -233,7 +237,8 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         }
         if (*refusal == SHARD_PARKED) park(s, gs, r);
         if (r->logged && r->reads_only &&
-            request_refusal_error(s, *refusal) != ERROR_NONE) {
+            (*refusal == SHARD_THROTTLED ||
+             request_refusal_error(s, *refusal) != ERROR_NONE)) {
             /* The shard refused to replicate this read like a write, for example because
              * the log is full. Retry it as an ordinary read, which needs no log space. */
             r->logged = false;
@@ -249,6 +254,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     }
     if (r->origin == FROM_PEER && s->config.mutant != MUTANT_site_reply_uncovered)
         shard_cover_reply(gs->shard, &r->position, s->wal_full != 0, &condition);
+    if (r->throttled) gs->route->throttle.since.ns = 0;
     group_state_touch(s, gs);
     if (r->state != 0) request_leave(s, r);
     if (a->request == NULL) {
@@ -347,6 +353,14 @@ bool request_target_still_leads(struct server *s, struct group_state *gs,
            term.v == r->term.v;
 }
 
+/* Moves the request's body into a reference-counted block, unless it is in one. */
+static void share_body(struct request *r)
+{
+    if (r->shared != NULL) return;
+    r->shared = block_take(&r->body);
+    r->body = r->shared->bytes;
+}
+
 /* Appends the request's body to a peer message and sends the message. For a large body,
  * only the header that changes with each attempt is copied; the rest is sent by
  * reference. */
@@ -362,10 +376,7 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
         peer_said(s, r->target, start);
         return;
     }
-    if (r->shared == NULL) {
-        r->shared = block_take(&r->body);
-        r->body = r->shared->bytes;
-    }
+    share_body(r);
     const struct far rest = {
         .block = r->shared,
         .from = FORWARD_ADDRESS_BYTES,
@@ -586,6 +597,8 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
         return false;
     }
     if (r->read != READ_LINEARIZABLE || !replica_can_read(gs)) return false;
+    /* A server above its memory limit receives few entries, so the read would wait. */
+    if (s->route->throttle.is_over) return false;
     /* If this server is the leader but not ready yet, wait. The code below is for
      * followers only: a leader numbers its ReadIndex rounds differently. */
     if (shard_leader(gs->shard).v == s->identity.server.v) return false;
@@ -740,6 +753,28 @@ static bool fail_if_term_ended(struct server *s, struct group_state *gs,
     return true;
 }
 
+/* Evaluates a request from its stored body. The shard may keep a large value in that body
+ * instead of copying it, unless the body is still being sent to another server. */
+static bool evaluate_body(struct server *s, struct group_state *gs, struct request *r,
+                          enum shard_refusal *refusal)
+{
+    struct block *const lent = s->route->lent;
+    const size_t lent_at = s->route->lent_at;
+    struct forward f;
+
+    if (r->kind == FORWARD_COMMANDS && r->writes && r->body.len >= BLOCK_BYTES_MIN) {
+        share_body(r);
+        s->route->lent = r->shared->refs == 1 ? r->shared : NULL;
+        s->route->lent_at = 0;
+    }
+    const bool ok = forward_decode(buf_bytes(&r->body), &f);
+    check(ok);
+    const bool ended = request_evaluate(s, gs, r, f, refusal);
+    s->route->lent = lent;
+    s->route->lent_at = lent_at;
+    return ended;
+}
+
 bool request_go(struct server *s, struct group_state *gs, struct request *r)
 {
     if (fail_if_term_ended(s, gs, r, SHARD_TAKEN)) return true;
@@ -760,12 +795,8 @@ bool request_go(struct server *s, struct group_state *gs, struct request *r)
     if (group_state_leads(gs)) {
         const struct way way = request_way_here(s, gs, r->reads_only && !r->logged);
         if (!request_queue_may_go(request_queue_of_request(r), r, way)) return false;
-        struct forward f;
-        const bool ok = forward_decode(buf_bytes(&r->body), &f);
-        check(ok);
         enum shard_refusal refusal;
-        if (request_evaluate(s, gs, r, f, &refusal) ||
-            fail_if_term_ended(s, gs, r, refusal))
+        if (evaluate_body(s, gs, r, &refusal) || fail_if_term_ended(s, gs, r, refusal))
             return true;
         r->closed = refusal == SHARD_CLOSED;
         if (!r->closed || r->origin != FROM_PEER) return false;

@@ -78,7 +78,7 @@ struct request {
     /* The request in forward_encode() format. The id and term are filled in on
      * sending. */
     struct buf body;
-    /* Owns the memory of `body` once a large request has been sent. */
+    /* Owns the memory of `body` once a large request has been sent or evaluated. */
     struct block *shared;
     enum forward_kind kind;
     uint8_t resp;
@@ -138,6 +138,8 @@ struct request {
     uint64_t reply_bytes, reserved_bytes;
     bool has_reserved;
     struct forward_flow flow;
+    bool throttled;          /* The request has waited for the write throttle. */
+    uint64_t queued_bytes;   /* The request's part of throttle.queued_bytes. */
     enum error_code refusal; /* REQUEST_REFUSED: the error to send. */
     struct instant born;
     /* An earlier deadline that replaces the normal one while the shard has an outage, so

@@ -118,7 +118,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,
         .far = a->far.block == NULL ? &a->far : NULL,
-        .memory_full = !request_has_room(s, call->args, call->n_args),
+        .pressure = request_pressure(s, gs),
         .log_full = s->wal_full != 0,
         .log_low = s->wal_low,
         .log_behind = !wal_room(s->wal),

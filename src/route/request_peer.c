@@ -5,14 +5,28 @@
 #include "route/reply_flow.h"
 #include "route/request_internal.h"
 
-static void take_forwarded(struct server *s, struct server_id from, struct group_id group,
-                           struct forward *f, struct block *block)
+/* Stores the body of a forwarded request that must wait. A large body stays in the
+ * receive buffer. */
+static void keep_received(struct request *r, const struct heard *heard,
+                          const struct forward *f)
 {
+    if (heard->block == NULL || r->body.len > 0 || f->kind == FORWARD_META) {
+        request_keep_body(r, f);
+        return;
+    }
+    r->shared = block_ref(heard->block);
+    r->body.at = r->shared->bytes.at + (heard->body.at - r->shared->bytes.at);
+    r->body.len = r->body.cap = heard->body.len;
+}
+
+static void take_forwarded(struct server *s, const struct heard *heard, struct forward *f)
+{
+    const struct group_id group = heard->group;
     struct group_state *gs = server_group_state(s, group);
     struct request *r = request_new(s, f->kind, group, f->resp);
     s->route->forwarded_at = s->now;
     r->origin = FROM_PEER;
-    r->peer = from;
+    r->peer = heard->from;
     r->peer_id = f->id;
     r->database = f->database;
     r->term = f->term;
@@ -33,7 +47,7 @@ static void take_forwarded(struct server *s, struct server_id from, struct group
             return;
         }
         enum shard_refusal refusal = SHARD_BUSY;
-        s->route->lent = block;
+        s->route->lent = heard->block;
         s->route->lent_at = 0;
         const bool taken = !request_queue_waits(s, r) &&
                            request_evaluate(s, gs, r, *f, &refusal);
@@ -45,7 +59,7 @@ static void take_forwarded(struct server *s, struct server_id from, struct group
             return;
         }
     }
-    request_keep_body(r, f);
+    keep_received(r, heard, f);
     request_enter(s, r, REQUEST_WAITING);
     group_state_touch(s, gs);
 }
@@ -55,7 +69,7 @@ bool request_forwarded(struct server *s, const struct heard *heard)
     struct forward f;
 
     if (!forward_decode(heard->body, &f)) return false;
-    take_forwarded(s, heard->from, heard->group, &f, heard->block);
+    take_forwarded(s, heard, &f);
     return true;
 }
 

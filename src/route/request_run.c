@@ -132,14 +132,6 @@ const struct policy *policy_of_group(const struct server *s, struct group_id gro
     return k == NULL ? NULL : &k->policy;
 }
 
-bool request_has_room(const struct server *s, const struct bytes *args, uint32_t n_args)
-{
-    uint64_t bytes = 0;
-    for (uint32_t i = 0; s->route->lent == NULL && i < n_args; i++)
-        if (args[i].len >= BLOCK_BYTES_MIN) bytes += args[i].len;
-    return mem_room(s->mem, bytes);
-}
-
 static struct notifications_writer writer_of(const struct request *r)
 {
     if (r->origin == FROM_CLIENT)
@@ -170,7 +162,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,
-        .memory_full = !request_has_room(s, d->flat, d->n_flat),
+        .pressure = request_pressure(s, server_group_state(s, r->group)),
         .log_full = s->wal_full != 0,
         .log_low = s->wal_low,
         .log_behind = !wal_room(s->wal),

@@ -55,9 +55,6 @@ static inline enum error_code request_no_locks(const struct server *s,
     if (p == NULL || p->mode != MODE_RAFT) return ERROR_NEEDS_RAFT;
     return s->meta.cluster.feature < META_FEATURE_LOCK ? ERROR_LOCK_VERSION : ERROR_NONE;
 }
-/* Returns whether the memory limit leaves enough space to copy the large arguments among
- * `args`. */
-bool request_has_room(const struct server *s, const struct bytes *args, uint32_t n_args);
 /* Returns the input (struct shard_request) that the shard needs to execute request `r` at
  * the current time. `d` holds the request's decoded commands. */
 struct shard_request shard_request_of(struct server *s, const struct decoded *d,

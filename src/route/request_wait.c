@@ -145,8 +145,18 @@ void request_leave(struct server *s, struct request *r)
     request_queue_comes_back(s, r, state == REQUEST_SENT && goes_alone(r));
 }
 
+/* Sets whether the memory of `r` counts as queued (throttle.h). */
+static void count_queued(struct server *s, struct request *r, bool queued)
+{
+    const uint64_t bytes = queued ? sizeof *r + r->body.cap : 0;
+
+    s->route->throttle.queued_bytes += bytes - r->queued_bytes;
+    r->queued_bytes = bytes;
+}
+
 void request_free(struct server *s, struct request *r)
 {
+    count_queued(s, r, false);
     request_queue_leave(s, r);
     heap_remove(&s->route->timers, &r->timer);
     if (r->shared != NULL)
@@ -202,6 +212,9 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     set_timer(s, r);
     if (state == REQUEST_SENT || state == REQUEST_ASKS || state == REQUEST_AWAITING)
         reply_flow_reserve(s, r);
+    count_queued(s, r,
+                 r->writes && !r->waits && r->kind != FORWARD_BLOCK &&
+                     (state == REQUEST_WAITING || state == REQUEST_SENT));
     switch (state) {
     case REQUEST_WAITING:
         outage_look(s, gs);
@@ -636,6 +649,10 @@ void request_timeout(struct server *s, struct request *r)
     }
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
+    if (throttle_extends(s, gs, r)) {
+        set_timer(s, r);
+        return;
+    }
     if (waits_for_busy_server(s, gs, r)) return;
 
     /* The timeout is extended while large transfers delay the reply. Such transfers may

@@ -21,12 +21,14 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
     r->timers = heap_new(s->mem);
     r->dirty_end = &r->dirty;
     r->said = buf_new(s->mem);
+    r->throttle.peers = buf_new(s->mem);
     tasks_begin(&r->tasks);
     blocked_begin(s);
     peers_listen(s, MESSAGE_FORWARD, request_forwarded);
     peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
     peers_listen(s, MESSAGE_REPORT, report_message);
     peers_listen(s, MESSAGE_COPIES, copies_message);
+    peers_listen(s, MESSAGE_THROTTLE, throttle_message);
     script_cache_begin(s);
 }
 
@@ -67,5 +69,6 @@ void route_free(struct server *s)
     hmap_free(&s->route->peer_request_queues);
     hmap_free(&s->route->told);
     buf_free(&s->route->said);
+    buf_free(&s->route->throttle.peers);
     mem_free(s->mem, s->route, sizeof *s->route);
 }

@@ -9,6 +9,7 @@
  *    blocking/blocked.h  blocking commands such as BLPOP
  *    fanout.c            commands that visit every shard: SCAN, KEYS, DBSIZE, FLUSHALL
  *    outage.h            shards without a leader
+ *    throttle.h          writes that wait for memory
  *    stats/report.h      each server's report on its own replicas
  *    stats/calls.h       command statistics and latency */
 #pragma once
@@ -19,6 +20,7 @@
 #include "route/request_queue.h"
 #include "route/stats/calls.h"
 #include "route/task.h"
+#include "route/throttle.h"
 
 struct gather;
 struct digests;
@@ -50,6 +52,7 @@ struct route_group {
     /* MODE multi: a position that covers all data that the local replica had when it
      * stopped serving clients. The index is 0 if the replica has not stopped. */
     struct shard_position site_left;
+    struct throttle_group throttle;
     /* List of pending replies whose reply condition is not met yet. */
     struct pending_reply *awaiting, **awaiting_end;
     /* List of request queues that have a waiting request. */
@@ -107,6 +110,7 @@ struct route {
     /* The open runs of other servers' clients (reply_flow.h), as the keys of their request
      * queues. */
     uint64_t reply_runs[REPLY_RUNS];
+    struct throttle throttle;
     struct tasks tasks;
     struct blocked_room blocked;
     struct waiters waiters;
@@ -142,6 +146,25 @@ struct route {
      * produced, to their subscribers. */
     void (*publish)(struct server *s, struct bytes said);
 };
+
+/* Returns the bits of enum shard_pressure for a request to the group. */
+static inline uint8_t request_pressure(const struct server *s,
+                                       const struct group_state *gs)
+{
+    const struct throttle *t = &s->route->throttle;
+
+    return LIKELY(s->mem->used < t->ceiling + s->mem->spare) ? t->pressure
+                                                             : throttle_pressure(s, gs);
+}
+
+/* Returns whether the waiting and forwarded writes take so much memory that each writer
+ * may have only one of them. With `halves` = 1 instead of 2, tests half of that amount. */
+static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves)
+{
+    const struct throttle *t = &s->route->throttle;
+
+    return t->wanted_bytes > 0 || t->queued_bytes > throttle_share(s, 32) * halves;
+}
 
 /* Allocates s->route and registers the module's handlers for peer messages. */
 void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_command);

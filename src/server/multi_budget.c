@@ -4,6 +4,7 @@
 #include "server/multi_budget.h"
 
 #include "peer/peer.h"
+#include "route/route.h"
 
 static bool may_send(void *ctx, struct server_id peer)
 {
@@ -32,7 +33,8 @@ void multi_budget_begin(struct server *s)
 
 void multi_budget_check_log(struct server *s)
 {
-    s->site_budget.log_has_room = s->wal_full == 0 && wal_room(s->wal);
+    s->site_budget.log_has_room = s->wal_full == 0 && wal_room(s->wal) &&
+                                  !s->route->throttle.is_over;
 }
 
 void multi_budget_on_iteration(struct server *s)

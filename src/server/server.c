@@ -270,6 +270,8 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     if (s->phase == PHASE_ENDED) return;
     if (s->n_jobs > 0) s->n_jobs--;
     latency_end(s, LATENCY_JOB, job->id);
+    throttle_job_done(s);
+    s->lifecycle->trim_in_vain = 0;
     if (recover_job_done(s, job, error)) return;
     if (start_owns_job(s, job)) {
         start_job_done(s, error);
@@ -476,6 +478,7 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
     for (uint32_t i = 0; i < out->n_letters; i++) {
         const struct causal_msg *m = &out->letters[i];
         size_t start;
+        if (shard_is_acceptor(gs->shard) && throttle_is_clogged(s, m->to)) continue;
         struct buf *body = peer_say(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
         if (body == NULL) continue;
         buf_put(body, m->body.at, m->body.len);
@@ -492,7 +495,8 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
 static bool on_multi_message(struct server *s, const struct heard *heard)
 {
     struct group_state *gs = server_group_state_find(s, heard->group);
-    const bool has_room = s->wal_full == 0 && wal_room(s->wal) && mem_room(s->mem, 0);
+    const bool has_room = s->wal_full == 0 && wal_room(s->wal) &&
+                          !s->route->throttle.is_over;
 
     /* Ignore the message if this server has no replica of the shard. */
     if (gs == NULL || gs->shard == NULL) return true;
@@ -554,6 +558,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     char name[META_LABEL_MAX];
     const bool time_known = !clock_waits(clocks_own(s), s->now);
     const struct wall wall = time_known ? s->wall : (struct wall){0};
+    throttle_pause_followers(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     if (shard_is_applying(gs->shard)) group_state_be_patient(s, gs);
     if (out.accused.v != 0)
@@ -621,8 +626,10 @@ static bool step_dirty_groups(struct server *s)
             s->stepping[i] = gs;
         }
         s->n_dirty = 0;
-        for (uint32_t i = 0; i < n; i++)
+        for (uint32_t i = 0; i < n; i++) {
             group_state_step(s, s->stepping[i]);
+            throttle_count(s, s->stepping[i]);
+        }
     }
     return s->n_dirty > 0;
 }
@@ -700,7 +707,8 @@ static void sweep_group(struct server *s, struct group_state *gs)
  * quarter leaves space for other uses while the cache shrinks. */
 static void update_read_cache_limit(struct server *s)
 {
-    const uint64_t others = s->mem->used - s->kept.bytes;
+    const uint64_t others = s->mem->used - s->kept.bytes +
+                            s->route->throttle.wanted_bytes;
     const uint64_t limit = s->mem->limit == 0 ? UINT64_MAX : s->mem->limit;
     const uint64_t room = limit > others ? (limit - others) / 4 * 3 : 0;
     const uint64_t most = s->config.limits.kept_bytes_max;
@@ -756,7 +764,6 @@ static void sweep_on_iteration(struct server *s)
         sweep_group(s, s->stepping[i]);
     clocks_on_iteration(s);
     store_room_on_iteration(s);
-    update_read_cache_limit(s);
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
     blocked_sweep(s);
@@ -869,11 +876,14 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         more = closings_on_iteration(s) || s->n_dirty > 0 || more;
         checkpoints_on_iteration(s);
         sweep_on_iteration(s);
+        update_read_cache_limit(s);
         more = read_cache_on_iteration(s) || more;
         struct wal_out wal;
         wal_end_iteration(s->wal, s->now, &wal);
         server_take_wal(s, &wal);
         more = multi_budget_end_iteration(s) || more;
+        throttle_on_iteration(s);
+        more = more || s->n_dirty > 0 || s->route->throttle.retries;
     }
     if (s->phase == PHASE_JOINING) start_join_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);

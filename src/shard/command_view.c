@@ -341,6 +341,21 @@ static enum error_code view_touch(void *ctx, struct bytes key, bool writes)
     return s->refused == SHARD_TAKEN ? ERROR_NONE : ERROR_CLAIMED;
 }
 
+/* Makes the running request wait if the memory that it lacks will become free. A request
+ * that may have overwritten its receive buffer cannot be retried. */
+static bool view_await_memory(void *ctx, bool throttled)
+{
+    struct shard *s = ctx;
+    const struct shard_request *q = s->request;
+
+    if (q == NULL || q->claims || q->log_full || s->disk_full) return false;
+    if (s->lent != NULL && s->entry_block != NULL) return false;
+    if (throttled ? (q->pressure & PRESSURE_FULL) != 0 : !(q->pressure & PRESSURE_DRAINS))
+        return false;
+    s->refused = throttled ? SHARD_THROTTLED : SHARD_AWAITS_MEMORY;
+    return true;
+}
+
 static uint64_t view_entry_bytes(void *ctx)
 {
     const struct shard *s = ctx;
@@ -365,6 +380,7 @@ void evaluation_open(struct shard *s)
         .keyspace = view_keyspace,
         .lock = lock_run,
         .touch = view_touch,
+        .await_memory = view_await_memory,
         .may_list = listing_check,
         .entry_bytes = view_entry_bytes,
         .bugs = s->config.data_bugs,

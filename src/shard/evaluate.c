@@ -11,10 +11,6 @@ enum {
      * plus STAGED_TIMES times the uncommitted log bytes. */
     STAGED_BYTES = 64 << 20,
     STAGED_TIMES = 4,
-    MEMORY_WAIT_MS = 2000,
-    /* When memory is full, a write waits for a checkpoint to free the memtable only if
-     * the memtable exceeds 1/16 of the memory limit. */
-    MEMORY_WORTH_PART = 16,
     /* Interval at which the leader samples its applied index, so that shard_unchanged()
      * can tell how long a key has been unchanged. Most cross-shard reads take less time
      * than this. */
@@ -50,13 +46,28 @@ static bool stages_too_much(const struct shard *s)
            bytes - STAGED_BYTES > STAGED_TIMES * raft_uncommitted_bytes(s->raft);
 }
 
-/* Returns whether a write should wait for memory instead of failing. Full memory triggers
- * a checkpoint, which frees the memtable. A write waits at most MEMORY_WAIT_MS for
- * that. */
-static bool frees_memory_soon(const struct shard *s, const struct shard_request *q)
+static bool may_grow(const struct shard_request *q)
 {
-    if (q->since.ns != 0 && q->at.ns > q->since.ns + MEMORY_WAIT_MS * MS_NS) return false;
-    return store_memtable_bytes(s->store) > s->config.mem->limit / MEMORY_WORTH_PART;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (command_may_grow(q->commands[i], q->args[i], q->n_args[i])) return true;
+    return false;
+}
+
+/* Decides on a write while memory or the disk is scarce. A part of a cross-shard
+ * transaction never waits here, because its other parts hold locks. Such a transaction
+ * waits before it starts. */
+static enum shard_refusal may_write_scarce(const struct shard *s,
+                                           const struct shard_request *q)
+{
+    const bool grows = may_grow(q);
+
+    if (grows && (q->log_full || s->disk_full)) return SHARD_NO_ROOM;
+    if (grows && (q->pressure & PRESSURE_FULL)) return SHARD_NO_MEMORY;
+    if (q->claims) return SHARD_TAKEN;
+    if (q->log_behind) return q->log_full ? SHARD_FULL : SHARD_THROTTLED;
+    if (grows && (q->pressure & PRESSURE_HOLDS_GROWTH)) return SHARD_THROTTLED;
+    const bool commits = s->open || raft_uncommitted_bytes(s->raft) > 0;
+    return commits && (q->pressure & PRESSURE_HOLDS_ALL) ? SHARD_THROTTLED : SHARD_TAKEN;
 }
 
 static enum shard_refusal may_write(const struct shard *s, const struct shard_request *q)
@@ -67,21 +78,15 @@ static enum shard_refusal may_write(const struct shard *s, const struct shard_re
     case RAFT_TRANSFERRING: return SHARD_BUSY;
     /* If the followers are responding but slow, delay the write instead of refusing
      * it. */
-    case RAFT_FULL: return raft_is_answered(s->raft) ? SHARD_BUSY : SHARD_FULL;
+    case RAFT_FULL: return raft_is_answered(s->raft) ? SHARD_THROTTLED : SHARD_FULL;
     case RAFT_LONELY: return SHARD_LONELY;
     }
-    if (UNLIKELY(stages_too_much(s))) return SHARD_BUSY;
+    if (UNLIKELY(stages_too_much(s))) return SHARD_THROTTLED;
     if (q->clock_off && s->site != NULL && s->site->lww) return SHARD_CLOCK_OFF;
-    const bool no_room = q->log_full || s->disk_full;
-    if (q->log_full && !q->log_low) return SHARD_NO_ROOM;
-    if (q->log_behind) return SHARD_FULL;
-    if (!q->memory_full && !no_room) return SHARD_TAKEN;
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (q->commands[i]->flags & CF_DENYOOM)
-            return no_room                   ? SHARD_NO_ROOM
-                   : frees_memory_soon(s, q) ? SHARD_BUSY
-                                             : SHARD_NO_MEMORY;
-    return SHARD_TAKEN;
+    if (LIKELY((q->pressure & ~PRESSURE_DRAINS) == 0 && !q->log_full && !q->log_behind &&
+               !s->disk_full))
+        return SHARD_TAKEN;
+    return q->log_full && !q->log_low ? SHARD_NO_ROOM : may_write_scarce(s, q);
 }
 
 enum shard_refusal shard_may_write(const struct shard *s, const struct shard_request *q)
@@ -177,7 +182,9 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
 static enum error_code full_error(const struct shard *s, const struct shard_request *q)
 {
     if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
-    return q->memory_full ? ERROR_FULL_MEMORY : ERROR_NONE;
+    if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_HOLDS_GROWTH)) == 0))
+        return ERROR_NONE;
+    return q->claims && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
@@ -214,7 +221,12 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
         s->reads_at.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
         if (UNLIKELY(s->events != NULL)) event_next_command(s->events);
         command_run(&call);
-        if (UNLIKELY(stopped)) undo(s, q, reply->out, start, at);
+        /* A command in a shared entry stops only to wait for memory, and has then changed
+         * nothing. The entry's other requests must not be undone. */
+        if (UNLIKELY(stopped) && s->shares)
+            reply->out->len = start;
+        else if (UNLIKELY(stopped))
+            undo(s, q, reply->out, start, at);
     }
     if (UNLIKELY(s->acceptor != NULL) && !stopped && acceptor_exceeds_limits(s)) {
         const size_t at = reply->out->len;
@@ -407,6 +419,7 @@ static bool may_share(struct shard *s, const struct shard_request *q)
 {
     if (q->lent != NULL || q->n_watches > 0) return false;
     if (s->site == NULL) return is_plain(q);
+    if (q->exec && q->pressure != 0) return false; /* It may be undone to await memory. */
     return !reaches_keys(q) && lock_fences(s, q) == ERROR_NONE &&
            (!site_names_versions(q) || s->config.bugs.one_dot);
 }
@@ -423,7 +436,9 @@ static void run_shared(struct shard *s, const struct shard_request *q,
     const size_t before = s->entry.len;
     notifications_begin(s);
     if (s->site != NULL) s->site->stands = true;
+    s->shares = true;
     (void)evaluation_run_commands(s, q, reply, may_write_now);
+    s->shares = false;
     if (s->site != NULL) s->site->stands = false;
     *condition = (struct shard_reply_condition){.term = s->lead_term};
     const bool wrote = s->entry.len != before || s->entry_block != NULL;
@@ -625,7 +640,9 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     if (lock_parks(s, q)) return SHARD_PARKED;
     if (may_share(s, q)) {
         run_shared(s, q, reply, condition, may_write_now);
-        return SHARD_TAKEN;
+        refusal = s->refused;
+        s->refused = SHARD_TAKEN;
+        return refusal;
     }
     evaluation_begin(s, q->now);
     /* A large write may overwrite the request's receive buffer to build its log entry

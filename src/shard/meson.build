@@ -7,6 +7,7 @@ core_sources += files(
     'expiry.c',
     'follower_read.c',
     'listing.c',
+    'memory_use.c',
     'notifications.c',
     'position.c',
     'received.c',

@@ -84,6 +84,14 @@ struct shard_reply_condition {
 
 enum shard_condition_state { CONDITION_MET = 1, CONDITION_PENDING, CONDITION_LOST };
 
+/* The state of the server's memory (route/throttle.h). */
+enum shard_pressure {
+    PRESSURE_FULL = 1 << 0,         /* Refuse the commands that may add data. */
+    PRESSURE_HOLDS_GROWTH = 1 << 1, /* The commands that may add data wait. */
+    PRESSURE_HOLDS_ALL = 1 << 2,    /* Every write waits for the previous commit. */
+    PRESSURE_DRAINS = 1 << 3,       /* More memory will become free. */
+};
+
 /* The reason why a shard does not execute a request now. A refused request changes
  * nothing. */
 enum shard_refusal {
@@ -95,14 +103,19 @@ enum shard_refusal {
     /* A temporary obstacle, such as a leader transfer or lagging followers. Retry
      * later. */
     SHARD_BUSY,
+    /* The write waits for memory, the disk or the followers. Retry later, without counting
+     * the time toward the request's timeout. */
+    SHARD_THROTTLED,
+    /* Like SHARD_THROTTLED, but a command needs more memory than is free. */
+    SHARD_AWAITS_MEMORY,
     /* Too many log bytes are uncommitted or unwritten. The client gets NOQUORUM. */
     SHARD_FULL,
     /* Too few followers are reachable for the keyspace's ACK level. The client gets
      * NOQUORUM. */
     SHARD_LONELY,
     SHARD_NO_ROOM, /* The disk is full. The client gets FULL. */
-    /* Memory is full and a command of the request may need more memory (CF_DENYOOM). The
-     * client gets the error FULL. */
+    /* A command may add data, and waiting would not free memory for it. The client gets
+     * the error FULL. */
     SHARD_NO_MEMORY,
     /* This replica is the group's only voter, and its log is corrupt or incomplete. The
      * client gets the error READONLY. */
@@ -421,13 +434,12 @@ struct shard_request {
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */
     bool exec;
-    /* Memory is full: refuse commands that may need more memory (CF_DENYOOM). */
-    bool memory_full;
-    bool log_full; /* The disk has no space for the WAL: refuse all writes. */
+    uint8_t pressure; /* Bits of enum shard_pressure. */
+    bool log_full;    /* The disk has no space for the WAL: refuse all writes. */
     /* Applies only if `log_full` is set: a little disk space is left, so refuse only
      * commands that may add data (CF_DENYOOM). */
     bool log_low;
-    bool log_behind; /* Too much of the WAL is waiting for the disk: refuse all writes. */
+    bool log_behind; /* Too much of the WAL is waiting for the disk: all writes wait. */
     bool clock_off;  /* This server's clock is wrong: refuse last-writer-wins writes. */
     /* MODE paxos: run this read as a write that changes nothing, which makes a majority
      * agree on the state that is read. This is needed, for example, when the other

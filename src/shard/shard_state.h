@@ -222,6 +222,7 @@ struct shard {
     /* The current entry is not yet proposed, and more requests may add effects to it
      * (run_shared()). */
     bool open;
+    bool shares; /* The running request shares its log entry with other requests. */
     /* Encoded changes (effects) of the log entry that is being built. */
     struct buf entry;
     /* Once the log entry that is being built contains a large value, this

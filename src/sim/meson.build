@@ -44,6 +44,7 @@ sim_sources = files(
     'workloads/cross_shard.c',
     'workloads/databases.c',
     'workloads/expiry.c',
+    'workloads/fast_writers.c',
     'workloads/functions.c',
     'workloads/heavy.c',
     'workloads/job_queues.c',

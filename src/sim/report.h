@@ -35,6 +35,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(rebooted, "replicas that lost power with unsynced writes")                      \
     MARK(discarded, "times that entries were saved in rollback/")                        \
     MARK(held, "writes that WAIT or WAITAOF confirmed")                                  \
+    MARK(short_of_memory, "times that a server was near its memory limit")               \
     MARK(refusals, "probes rejected for lack of a leader or majority")                   \
     MARK(counted_none, "times that WAIT returned 0 after UNCERTAIN")                     \
     MARK(wait_lost, "times that WAIT reported a lost write")                             \

@@ -183,6 +183,17 @@ void grave_on_iteration(struct store *s)
     count_unused(s, s->grave.bytes > enough ? s->grave.bytes - enough : 0);
 }
 
+void store_free_buffers(struct store *s)
+{
+    if (s->first_staged == NULL && s->staging.bytes > 0) {
+        arena_release_all(&s->staging);
+        overlay_clear(&s->overlay);
+    }
+    grave_empty(&s->grave, GRAVE_CHUNKS_A_CALL * GRAVE_PART);
+    grave_empty(&s->grave_small, GRAVE_CHUNKS_A_CALL * GRAVE_PART);
+    grave_on_iteration(s);
+}
+
 void store_renew(struct store *s)
 {
     grave_on_iteration(s);

@@ -135,6 +135,8 @@ bool store_trim(struct store *s);
 /* Frees some of the memory that is reserved for future writes. Call this while the shard
  * is idle. Returns true when nothing is left to free. */
 bool store_rest(struct store *s);
+/* Frees the memory that the store keeps only for reuse. */
+void store_free_buffers(struct store *s);
 /* Checks the invariants in store_state.h and compares memory with the storage engine. The
  * time is proportional to the size of the store. */
 void store_verify(const struct store *s);
@@ -261,6 +263,9 @@ uint64_t store_count_due(struct store *s, struct wall now, uint64_t most);
 /* ---- checkpoint ---- */
 /* Returns the size of the memtable plus the frozen memtable, without the read cache. */
 uint64_t store_memtable_bytes(const struct store *s);
+/* Estimates the memory that the storage engine needs to write the memtable that is not
+ * frozen. The estimate omits the part that several transactions can limit. */
+uint64_t store_checkpoint_bytes(const struct store *s);
 /* Returns the bytes of the memtable that are not worth caching after a checkpoint: list
  * and stream elements, large elements of any collection, and deletion markers. */
 uint64_t store_evict_first_bytes(const struct store *s);

@@ -15,8 +15,8 @@
 #include "wal/wal_state.h"
 
 /* An emptied batch frees its buffer if the buffer has grown to more than this multiple of
- * `batch_bytes_max`. */
-enum { BATCH_SLACK = 4 };
+ * `batch_bytes_max`, or to more than 1/KEPT_PART of the memory limit. */
+enum { BATCH_SLACK = 4, KEPT_PART = 32 };
 /* wal.syncing and wal.unsynced hold copies of records that await a sync. When no records
  * are waiting, their buffers are freed if larger than this size. */
 enum { IDLE_BYTES = 1 << 20 };
@@ -33,7 +33,8 @@ void wal_batch_empty(struct wal *wal, struct wal_batch *batch)
     batch->n_parts = 0;
     batch->sync = false;
     batch->bytes.len = 0;
-    if (batch->bytes.cap / BATCH_SLACK > wal->config.batch_bytes_max)
+    if (batch->bytes.cap / BATCH_SLACK > wal->config.batch_bytes_max ||
+        (wal->mem->limit != 0 && batch->bytes.cap > wal->mem->limit / KEPT_PART))
         buf_free(&batch->bytes);
 }
 

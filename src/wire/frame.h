@@ -132,6 +132,8 @@ enum message_kind {
     /* Asks or reports whether a replica has received a given write
      * (src/route/replica_count.h). Since feature level 4. */
     MESSAGE_COPIES,
+    /* The sender is short of memory (src/route/throttle.h). Since feature level 4. */
+    MESSAGE_THROTTLE,
     MESSAGE_KIND_END,
 };
 

@@ -107,6 +107,7 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_LINKS:          /* Decoded in src/peer/links.c. */
         case MESSAGE_ABSENCE:        /* Decoded in src/controller/absence.c. */
         case MESSAGE_COPIES:         /* Decoded in src/route/replica_count.c. */
+        case MESSAGE_THROTTLE:       /* The body is one byte. */
         case MESSAGE_WAITER:         /* Decoded in src/route/blocking/waiters.c. */
         case MESSAGE_CHANNEL: break; /* Decoded in src/pubsub/peer_messages.c. */
         case MESSAGE_KIND_END: check(false);

@@ -10,7 +10,7 @@ import pytest
 
 from cluster import Server, wait_until
 from load import Load
-from wire import Closed, Conn, Error
+from wire import Conn, Error
 
 NEEDS_ROOT = "mounting a small file system needs root"
 
@@ -175,28 +175,6 @@ def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, smal
     load.check(third)
 
 
-def test_memory_is_bounded_and_told(make_cluster):
-    cluster = make_cluster(1, args=["--memory", "128mb"])
-    s = cluster[0]
-    refused, most = 0, 0
-    c = Conn(s.port, timeout=60)
-    for i in range(600):
-        try:
-            reply = c("SET", f"m{i}", b"x" * 1000000)
-            assert reply == "OK" or reply.code in ("FULL", "NOQUORUM"), reply
-        except (OSError, Closed):  # closed in the middle of a request that had no room
-            reply = None
-            c = Conn(s.port, timeout=60)
-        refused += reply != "OK"
-        most = max(most, s.rss_bytes())
-    c.close()
-    print(f"{refused} of 600 MB refused; {most >> 20} MB resident at most")
-    assert s.is_running
-    assert most < 300 << 20
-    wait_until(lambda: s.ask("SET", "after", "1") == "OK", 20)
-    assert int(s.info()["used_memory"]) < 200 << 20
-
-
 @pytest.mark.parametrize("memory_mb,shards,nodes", [(64, 1, 1), (64, 1, 3), (256, 8, 1)])
 def test_what_is_written_over_and_over_never_fills_memory(make_cluster, memory_mb, shards, nodes):
     """Logs and tables hold what was written, not only what there is."""
@@ -219,22 +197,14 @@ def test_data_larger_than_memory_is_all_there(make_cluster):
     def value(i):
         return b"%010d" % i * 100
 
-    taken = []
-
-    def write(sets):
-        """It waits for the checkpoints, and is refused only if one takes seconds."""
-        taken.append(set(c.pipeline(sets)) == {"OK"})
-        return taken[-1]
-
     with s.conn(timeout=60) as c:
         for batch in batches:
-            wait_until(lambda: write([("SET", f"k{i}", value(i)) for i in batch]))
-        assert taken.count(False) < 5
+            assert set(c.pipeline([("SET", f"k{i}", value(i)) for i in batch])) == {"OK"}
         for batch in batches:
             assert c.pipeline([("GET", f"k{i}") for i in batch]) == [value(i) for i in batch]
         # Most keys have left the index: they are not new for that.
         for batch in batches[::10]:
-            wait_until(lambda: write([("SET", f"k{i}", "again") for i in batch]))
+            assert set(c.pipeline([("SET", f"k{i}", "again") for i in batch])) == {"OK"}
         assert c("DBSIZE") == 200000
     wait_until(lambda: int(s.info()["used_memory"]) < 64 << 20)
 
@@ -247,16 +217,3 @@ def test_what_writes_to_a_collection_staged_is_given_back(make_cluster):
             adds = [("ZADD", "z", i * 7919 % 1000003, f"m{i}") for i in range(first, first + 10000)]
             assert set(c.pipeline(adds)) == {1}
     wait_until(lambda: int(s.info()["used_memory"]) < 100 << 20, 20)
-
-
-def test_a_value_larger_than_memory_is_refused_not_fatal(make_cluster):
-    s = make_cluster(1, args=["--memory", "64mb"])[0]
-    with Conn(s.port, timeout=30) as c:
-        try:
-            c.send("SET", "large", b"x" * (100 << 20))
-            reply = c.read()
-            assert isinstance(reply, Error) and reply.code == "FULL", reply
-        except (ConnectionResetError, BrokenPipeError):
-            pass  # closed while we were still sending
-    time.sleep(0.2)
-    assert s.ask("SET", "small", "1") == "OK"

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from cluster import wait_until
-from wire import Closed, Conn, Error
+from wire import Closed, Conn
 
 MB = 1 << 20
 LONG_S = 300  # a machine on which other tests run
@@ -155,8 +155,7 @@ def test_what_follows_a_large_request_does_not_pass_it(make_cluster):
     cluster.wait_equal_digests()
 
 
-def test_more_large_values_than_memory_are_refused(make_cluster):
-    """Each client is told, by an error or in the middle of sending; the server lives on."""
+def test_more_large_values_than_memory_wait(make_cluster):
     s = make_cluster(1, args=["--memory", "512mb"])[0]
     value = large(100)
     replies, most = [], []
@@ -174,20 +173,8 @@ def test_more_large_values_than_memory_are_refused(make_cluster):
         most.append(s.rss_bytes())
         time.sleep(0.05)
     assert s.is_running
-    assert len(replies) == 12
-    for reply in replies:
-        assert reply in ("OK", "closed") or (isinstance(reply, Error) and reply.code == "FULL")
-    assert replies.count("OK") < 12, replies
+    assert replies == ["OK"] * 12
     assert max(most) < 1500 * MB
-    wait_until(lambda: s.ask("SET", "small", "1") == "OK", 30)
-
-    def is_taken():  # as soon as a checkpoint has made room
-        try:
-            with Conn(s.port, timeout=LONG_S) as c:
-                return c("SET", "large", value) == "OK"
-        except (OSError, Closed):
-            return False
-    wait_until(is_taken, 30)
 
 
 def test_a_new_server_gets_a_large_value_in_its_snapshot(make_cluster):

@@ -147,9 +147,8 @@ connection more slowly.
 buffers such input up to half of `client-query-buffer-limit`, and up to a third of the memory that
 is free under `--memory`. Beyond that, the client must read replies before it can send more.
 
-**Large transactions.** Once the watched keys and queued commands of a MULTI exceed
-{size("client/multi.c", "FREE_BYTES")}, they must also fit under `--memory`. Otherwise the command
-fails with FULL.
+**Large transactions.** A command or MULTI that is larger than `--memory` fails with FULL. Watched
+keys beyond {size("client/multi.c", "FREE_BYTES")} must fit in the memory that is free.
 
 **Extra connections.** The server accepts {count("route/pending_reply.h", "CLIENTS_EXTRA_MAX")}
 connections beyond `maxclients`, so that an operator can always connect. A data command or PING on
@@ -168,7 +167,7 @@ UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"],
     ("A memory limit per keyspace (MAXMEMORY)",
      "The option fails with BADPOLICY. Limit the whole server with `--memory`."),
     ("Eviction of keys (EVICT lru)",
-     "The option fails with BADPOLICY. A server at its memory limit refuses writes."),
+     "The option fails with BADPOLICY. A server keeps all keys on its disk."),
     ("Moving existing keys into a new keyspace (ADOPT)",
      "The option fails with BADPOLICY. Move or delete the keys that have the new prefix first."),
     ("TLS", "Connections to clients and between servers are not encrypted."),

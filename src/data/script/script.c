@@ -176,15 +176,16 @@ static bool take_keys(const struct command_call *call, struct script_run *r)
 }
 
 /* Applies the flags that a script declares, such as no-writes. A script that may write is
- * refused if the call is read-only or if the server is out of memory or disk space, so
- * that the script does not fail halfway. Returns false after replying with that error. */
+ * refused if the call is read-only, and this function then replies and returns false. If
+ * the server is out of memory or disk space, such a script is undone when it tries to add
+ * data, so that it does not fail halfway. */
 static bool take_flags(struct script_run *r, uint8_t flags)
 {
     r->reads_only |= (flags & SCRIPT_NO_WRITES) != 0;
     if (flags & (SCRIPT_NO_WRITES | SCRIPT_UNDECLARED)) return true;
-    if (!r->reads_only && (r->call->full == ERROR_NONE || (flags & SCRIPT_ALLOW_OOM)))
-        return true;
-    eval_refuse(r->call, r->reads_only ? ERROR_LUA_MAY_WRITE : r->call->full);
+    r->stops_if_full = (flags & SCRIPT_ALLOW_OOM) == 0;
+    if (!r->reads_only) return true;
+    eval_refuse(r->call, ERROR_LUA_MAY_WRITE);
     return false;
 }
 

@@ -36,6 +36,8 @@ struct script_run {
     uint32_t n_keys, n_args;
     uint32_t last_key; /* Index in `keys` of the key that a command used last. */
     bool reads_only;
+    /* A command that fails with FULL stops and undoes the script. */
+    bool stops_if_full;
     uint8_t resp; /* The RESP version of the replies that the script receives. */
     uint64_t random;
     /* The size of the request's writes and pub/sub messages (script_output_bytes()) when

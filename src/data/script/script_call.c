@@ -112,7 +112,8 @@ static enum error_code refusal(const struct script_run *r, const struct command 
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->reads_only && ((c->flags & CF_WRITE) || publishes))
         return ERROR_LUA_READS_ONLY;
-    if (r->call->full != ERROR_NONE && (c->flags & CF_DENYOOM)) return r->call->full;
+    if (r->call->full != ERROR_NONE && command_may_grow(c, args, n_args))
+        return r->call->full;
     if ((c->id == COMMAND_XREAD || c->id == COMMAND_XREADGROUP) &&
         has_block_option(args, n_args))
         return ERROR_LUA_BLOCK;
@@ -224,6 +225,11 @@ static void call_command(lua_State *L, struct script_run *r)
         c = command_find(args, (uint32_t)n, &container);
         o = refusal(r, c, args, (uint32_t)n);
     }
+    if (o != ERROR_NONE && o == r->call->full &&
+        (eval_awaits_memory(r->call, true) || r->stops_if_full)) {
+        r->refused = o;
+        sandbox_stop(L, "the script is undone");
+    }
     if (o != ERROR_NONE) {
         struct reply reply = {&r->heard, 2};
         if (o == ERROR_LUA_BLOCK)
@@ -236,8 +242,7 @@ static void call_command(lua_State *L, struct script_run *r)
     check_keys(L, r, c, args, (uint32_t)n);
     show_to_monitors(r, args, (uint32_t)n);
     sandbox_count(L, run(L, r, c, args, (uint32_t)n));
-    if (*r->call->stopped)
-        sandbox_stop(L, "a key that SORT reads is locked by a transaction");
+    if (*r->call->stopped) sandbox_stop(L, "a command must wait for a key or for memory");
     check_limits(L, r);
 }
 

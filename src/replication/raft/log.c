@@ -436,6 +436,14 @@ bool log_rest(struct log *log)
     return true;
 }
 
+void log_free_spares(struct log *log)
+{
+    if (log->bytes <= LOG_REST_BYTES && log->oldest != NULL &&
+        (log->oldest->cap > LOG_REST_BYTES || log->entries_cap >= LOG_PIECE))
+        repack(log);
+    spare_free(log);
+}
+
 void log_compact(struct log *log, struct log_index base)
 {
     check(base.v >= log->base.v);

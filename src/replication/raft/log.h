@@ -111,6 +111,8 @@ void log_evict(struct log *log, struct log_index upto, uint64_t bytes_max);
  * time, one call evicts about LOG_REST_STEP bytes. Returns false if another call is
  * needed. */
 MUST_USE bool log_rest(struct log *log);
+/* Frees the payload buffers that hold no entries, and shrinks a nearly empty log. */
+void log_free_spares(struct log *log);
 /* Removes all entries up to and including index `base`, which must be between log->base
  * and log->last. */
 void log_compact(struct log *log, struct log_index base);

@@ -6,6 +6,7 @@ core_sources += files(
     'idle.c',
     'log.c',
     'membership.c',
+    'memory.c',
     'message.c',
     'raft.c',
     'read.c',

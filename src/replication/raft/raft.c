@@ -636,10 +636,11 @@ static void tell_role(struct raft *raft, struct raft_out *out)
 /* Returns the number of bytes of log entries that this group may keep in memory. Applied
  * entries are only a cache that saves disk reads for lagging followers, so they should
  * not take memory that other uses need. Each group gets a fraction of the memory that is
- * currently free, which leaves some memory free for any number of groups. */
+ * free below half of the limit, which leaves the other half for any number of groups. */
 static uint64_t log_bytes_max(const struct raft *raft)
 {
-    const uint64_t share = mem_left(raft->mem) / LOG_ROOM_PART;
+    const uint64_t left = mem_left(raft->mem), half = raft->mem->limit / 2;
+    const uint64_t share = left > half ? (left - half) / LOG_ROOM_PART : 0;
     const uint64_t most = raft->settings.log_bytes_max;
 
     if (share < LOG_REST_BYTES) return LOG_REST_BYTES;

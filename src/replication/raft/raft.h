@@ -529,6 +529,19 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
  * raft_out. The group must be idle. Returns false if more remains to be freed; call again
  * soon in that case. */
 MUST_USE bool raft_rest(struct raft *raft);
+/* Frees the buffers that any group keeps only for reuse, which invalidates the last
+ * raft_out. */
+void raft_free_buffers(struct raft *raft);
+
+/* The entries that a leader withholds from a follower: none, those above
+ * append_bytes_max, or nearly all (memory.c). */
+enum raft_pause { RAFT_PAUSE_NONE = 0, RAFT_PAUSE_LARGE, RAFT_PAUSE_ALL };
+typedef enum raft_pause raft_pause_fn(void *ctx, struct server_id follower);
+/* Sets each follower's pause to the result of `pause_of`. Returns true if this replica
+ * leads and some follower is paused. */
+bool raft_pause_followers(struct raft *raft, raft_pause_fn *pause_of, void *ctx);
+/* Returns whether `pause_of` would relax the pause of a follower that lacks entries. */
+bool raft_may_resume(const struct raft *raft, raft_pause_fn *pause_of, void *ctx);
 
 enum raft_propose_result {
     RAFT_PROPOSED = 0,

@@ -118,6 +118,7 @@ struct raft_progress {
     struct log_index match, next;
     struct log_index told;  /* The highest commit index sent to the peer. */
     struct instant noticed; /* When the last append without entries was sent. */
+    enum raft_pause pause;
     bool probe_sent;
     bool send_now; /* Send an append in this iteration even if there are no entries. */
     /* A ring buffer of unacknowledged appends, which grows on demand up to
@@ -669,3 +670,9 @@ void raft_read_confirm(struct raft *raft);
 void raft_read_send(struct raft *raft);
 /* Moves this iteration's ReadIndex results to `out`. */
 void raft_read_give(struct raft *raft, struct raft_out *out);
+
+/* ---- memory.c ---- */
+/* Returns whether the follower's pause allows an append of its next `n_entries` entries,
+ * which have a size of `bytes`. */
+bool raft_pause_allows(const struct raft *raft, const struct raft_progress *peer,
+                       uint32_t n_entries, uint64_t bytes);

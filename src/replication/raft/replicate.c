@@ -432,7 +432,7 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     const struct raft_entry *entries = sendable(raft, peer->next, &n);
     uint32_t taken = entries != NULL ? take(raft, entries, n, &bytes) : 0;
 
-    if (is_large(raft, bytes)) taken = 0;
+    if (is_large(raft, bytes) || !raft_pause_allows(raft, peer, taken, bytes)) taken = 0;
     emit_append(raft, peer, prev, entries, taken);
     peer->probe_sent = true;
 }
@@ -452,7 +452,7 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
         uint64_t n, bytes;
         const struct raft_entry *entries = sendable(raft, peer->next, &n);
         if (entries == NULL || n == 0) {
-            ask_load(raft, peer);
+            if (peer->pause == RAFT_PAUSE_NONE) ask_load(raft, peer);
             return;
         }
         if (raft->iteration_bytes > RAFT_ITERATION_BYTES) {
@@ -461,7 +461,9 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
         }
         const struct log_index prev = {peer->next.v - 1};
         const uint32_t taken = take(raft, entries, n, &bytes);
-        if (!may_follow(raft, peer, bytes)) return;
+        if (!may_follow(raft, peer, bytes) ||
+            !raft_pause_allows(raft, peer, taken, bytes))
+            return;
         if (entries[0].block == NULL) raft->iteration_bytes += bytes;
         emit_append(raft, peer, prev, entries, taken);
         peer->next.v += taken;

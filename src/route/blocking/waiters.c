@@ -17,7 +17,7 @@ enum {
     LEASE_MS = 5 * WAITERS_RENEW_MS,
     /* A blocking command with more than this many keys is queued only if the memory limit
      * leaves space for its queues. */
-    FEW_KEYS = 64,
+    FEW_KEYS = 4096,
 };
 
 /* The leader's queues of blocked commands, such as BLPOP, for one shard during one Raft

@@ -84,16 +84,22 @@ static const char *refusal_here(const struct server *s, const struct group_state
                                        {(const uint8_t *)"v", 1}};
     const struct command *container;
     const struct command *const command = command_find(set, 3, &container);
+    const struct bytes *const args = set;
+    const uint32_t n_args = 3;
     const struct shard_request write = {
         .commands = &command,
+        .args = &args,
+        .n_args = &n_args,
         .n_commands = 1,
-        .memory_full = !request_has_room(s, set, 3),
+        .pressure = s->route->throttle.pressure & PRESSURE_FULL,
         .log_full = s->wal_full,
         .log_behind = !wal_room(s->wal),
         .clock_off = clocks_off(s, s->identity.server),
     };
     const enum shard_refusal refusal = shard_may_write(gs->shard, &write);
 
+    if (refusal == SHARD_THROTTLED && write.log_behind)
+        return refusal_report_text(SHARD_FULL, s->meta.cluster.feature);
     if (refusal == SHARD_DAMAGED && s->meta.n_servers > 1) return NULL;
     if (refusal == SHARD_NOT_READY && shard_is_site(gs->shard))
         return "the replica has just started and is not ready yet";

@@ -8,6 +8,7 @@ enum {
     WINDOW_BYTES_MIN = 16 << 10,
     WINDOW_BYTES_MAX = 8 << 20,
     HEADROOM_PART = 8,
+    DRAINING_BYTES = 1 << 20, /* Smaller memtables are not worth waiting for. */
 };
 
 /* ---- memory ---- */
@@ -29,9 +30,12 @@ bool site_budget_has_room(const struct shard *s)
 {
     const struct site_budget *b = s->config.budget;
     const struct mem *mem = s->config.mem;
+    /* Waiting helps only if checkpoints can free memory. */
+    const bool drains = s->config.kept == NULL ||
+                        s->config.kept->changed > DRAINING_BYTES;
 
-    return b->log_has_room &&
-           (mem->limit == 0 || mem->used <= mem->limit + mem->limit / HEADROOM_PART +
+    return b->log_has_room && (mem->limit == 0 || !drains ||
+                               mem->used <= mem->limit + mem->limit / HEADROOM_PART +
                                                 mem->spare + b->buffered);
 }
 

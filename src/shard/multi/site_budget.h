@@ -27,7 +27,7 @@ struct shard;
 struct site_budget {
     /* ---- set by the server ---- */
     uint32_t work_max;
-    bool log_has_room; /* The write-ahead log can take more entries. */
+    bool log_has_room; /* The write-ahead log and the memory can take more entries. */
     bool announces;    /* All servers understand WINDOW messages. */
     /* Returns whether the connection to `peer` can take more entries. May be NULL. */
     bool (*may_send)(void *ctx, struct server_id peer);

@@ -614,6 +614,19 @@ const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "low-memory",
+        .about = "clients write large values faster than slow disks store them, with "
+                 "little memory",
+        .machines = 4, .shards = 2, .faults_ms = 3000, .workload = &workload_fast_writers,
+        .traits = PLAN_ANY_POLICY, .memory_bytes = 8 << 20,
+        .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 2000, .sync_us_high = 30000,
+        .faults = {{FAULT_DISK_SLOW, 1, 3, 300, 2000, 2, 8}},
+        .marks = {MARK_short_of_memory},
+        .n_marks = 1,
+        .policies = {"MODE raft", "MODE primary ACK async", "MODE multi", "MODE paxos",
+                     "MODE primary ACK all DURABILITY memory"},
+    },
+    {
         .name = "waitaof",
         .about = "writes under DURABILITY memory are followed by WAITAOF, and all "
                  "machines lose power",

@@ -98,6 +98,8 @@ extern const struct workload workload_multi_backlog;
 extern const struct workload workload_key_lists;
 /* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */
 extern const struct workload workload_synced_writes;
+/* Tests that writers wait at the memory limit. See fast_writers.c. */
+extern const struct workload workload_fast_writers;
 /* Tests transactions that the server splits into steps. See exec_steps.c. */
 extern const struct workload workload_exec_steps;
 /* Tests cross-shard transactions that compete for the same keys. See contention.c. */

@@ -8,6 +8,12 @@
 /* Maximum number of obsolete storage engine keys that one background cleanup (sweep) job
  * deletes. Deleting this many keys takes a few milliseconds. */
 enum { SWEEP_STEPS = 4096 };
+/* A transaction keeps a copy of each engine page that it changes, and every key may be on
+ * another page. The engine keeps at most ENGINE_PAGES_MAX copies. */
+enum { ENGINE_PAGE_BYTES = 4096, ENGINE_PAGES_MAX = 1 << 17 };
+/* The page copies of one part of a checkpoint take at most 1/PART_MEMORY_PART of the
+ * memory limit, but a part has at least PART_KEYS_LEAST keys. */
+enum { PART_MEMORY_PART = 8, PART_KEYS_LEAST = 256 };
 
 bool store_busy(const struct store *s)
 {
@@ -122,6 +128,24 @@ void store_freeze(struct store *s, const struct store_base *base)
     s->frozen_root.system = s->count.system;
 }
 
+uint64_t store_checkpoint_bytes(const struct store *s)
+{
+    const uint64_t pages = s->memtable->n_late;
+
+    return memtable_bytes(s->memtable) +
+           (pages < ENGINE_PAGES_MAX ? pages : ENGINE_PAGES_MAX) * ENGINE_PAGE_BYTES;
+}
+
+/* Returns how many keys one transaction of a checkpoint writes, or 0 for all. */
+static uint32_t part_keys(const struct store *s)
+{
+    uint64_t fit = s->config.mem->limit / PART_MEMORY_PART / ENGINE_PAGE_BYTES;
+
+    if (s->config.mem->limit == 0) return s->config.part_keys;
+    if (fit < PART_KEYS_LEAST) fit = PART_KEYS_LEAST;
+    return fit < s->config.part_keys ? (uint32_t)fit : s->config.part_keys;
+}
+
 bool store_is_frozen(const struct store *s)
 {
     return s->frozen != NULL;
@@ -133,7 +157,7 @@ bool store_is_frozen(const struct store *s)
 bool store_wants_parts(const struct store *s)
 {
     return s->frozen != NULL && s->config.part_keys > 0 && s->root.gen != 0 &&
-           !s->frozen->wiped && s->frozen->n > s->config.part_keys;
+           !s->frozen->wiped && s->frozen->n > part_keys(s);
 }
 
 struct log_index store_mixed(const struct store *s, struct term *term)
@@ -152,7 +176,7 @@ struct kv_job *store_checkpoint(struct store *s, const struct store_base *base)
     root_copy(&s->job.root, s->config.mem, &s->frozen_root);
     if (!store_wants_parts(s)) return kv;
     s->job.from = s->frozen_next;
-    s->job.keys_max = s->config.part_keys;
+    s->job.keys_max = part_keys(s);
     root_copy(&s->job.before, s->config.mem, &s->root);
     s->job.before.towards = s->frozen_root.index;
     s->job.before.towards_term = s->frozen_root.term;

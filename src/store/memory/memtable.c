@@ -118,6 +118,7 @@ void memtable_put(struct memtable *t, struct node *n)
         t->piece[piece] = mem_alloc(t->mem, piece_size(piece));
     }
     n->number = t->n++;
+    t->n_late += n->late;
     *place_of(t, n->number) = n;
     count(t, n);
     tail_put(t, n);

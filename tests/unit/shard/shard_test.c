@@ -381,13 +381,14 @@ static void writes_are_refused_when_too_much_waits_for_the_disk(void **state)
     }
     /* The group's own limit would allow several hundred writes. */
     assert_in_range(taken, 10, 100);
-    assert_int_equal(shards_ask(w, 1, "SET a 1"), SHARD_FULL);
+    assert_int_equal(shards_ask(w, 1, "SET a 1"), SHARD_THROTTLED);
     assert_int_equal(shards_ask(w, 1, "GET a"), SHARD_TAKEN);
     assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','a') 0"), SHARD_TAKEN);
     /* A read of an expired key is refused, because the read would have to log the
      * expiry. */
-    assert_int_equal(shards_ask(w, 1, "GET due"), SHARD_FULL);
-    assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','due') 0"), SHARD_FULL);
+    assert_int_equal(shards_ask(w, 1, "GET due"), SHARD_THROTTLED);
+    assert_int_equal(shards_ask(w, 1, "EVAL_RO redis.call('GET','due') 0"),
+                     SHARD_THROTTLED);
     assert_string_equal((const char *)w->reply.at, "");
     w->at[1].disk_held = false;
     shards_run(w, 5);

@@ -138,10 +138,11 @@ static void flags_decide_whether_a_function_begins(void **state)
     assert_true(function_load(n->scripts, code, &n->scripts->functions, &why));
     expect(n, "FCALL plain 1 a INCR", ":1", "add a 1 1 new");
     n->full = true;
-    expect(n, "FCALL plain 1 a GET", full, "");
+    expect(n, "FCALL plain 1 a GET", "$1 1", "");
+    assert_false(n->stopped);
     expect(n, "FCALL reads 1 a GET", "$1 1", "");
     expect(n, "FCALL frees 1 a INCR", full, "");
-    expect(n, "FCALL frees 1 a DEL", ":1", "clear a");
+    expect(n, "FCALL plain 1 a DEL", ":1", "clear a");
 }
 
 static void an_answer_too_long_is_refused(void **state)

@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies the write throttle (route/throttle.h) to writes that span several shards. Such
+ * a write waits before it starts. If it waited at one of its shards, its locks in the
+ * other shards would delay other clients' reads and deletes. */
+#include "client/multi.h"
+
+/* Returns whether `since`, the start of a hold or 0, is before the client began to wait.
+ * Later holds do not count, or busy servers could take turns holding the client. */
+static bool holds(const struct server *s, const struct client *c, struct instant since)
+{
+    const struct instant began = c->throttled_at.ns != 0 ? c->throttled_at : s->now;
+
+    return since.ns != 0 && since.ns <= began.ns &&
+           s->now.ns < began.ns + THROTTLE_STUCK_MS * MS_NS;
+}
+
+static bool spans_shards(struct server *s, const struct client *c,
+                         const struct command *command, const struct bytes *args,
+                         uint32_t n_args)
+{
+    struct group_state *gs;
+    const struct meta_keyspace *keyspace;
+    enum error_code o;
+
+    if (c->multi)
+        return command->id == COMMAND_EXEC && c->queue_grows &&
+               multi_sole_group(c).v == 0;
+    return (command->flags & CF_SHARD) != 0 && command_arity_ok(command, n_args) &&
+           command_may_grow(command, args, n_args) &&
+           !request_route(s, c->client_ctx.database, command, args, n_args, &gs,
+                          &keyspace, &o) &&
+           o == ERROR_CROSSSLOT;
+}
+
+bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
+                       const struct bytes *args, uint32_t n_args)
+{
+    const bool held = holds(s, c, s->route->throttle.held_since) ||
+                      holds(s, c, throttle_signalled_since(s, SIGNAL_DRAINING));
+
+    if (!held || command == NULL || !spans_shards(s, c, command, args, n_args)) {
+        c->throttled_at.ns = 0;
+        return false;
+    }
+    if (c->throttled_at.ns == 0) c->throttled_at = s->now;
+    s->client->any_throttled = true;
+    return true;
+}
+
+void cross_shard_resume(struct server *s)
+{
+    if (s->client->throttle_changes == s->route->throttle.changes) return;
+    s->client->throttle_changes = s->route->throttle.changes;
+    s->client->any_throttled = false;
+    for (struct client *c = s->client->first; c != NULL; c = c->next) {
+        if (!c->throttled) continue;
+        c->throttled = false;
+        client_ctx_resume(s, &c->client_ctx);
+    }
+}

@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Admits large input in turn, so that half-received commands cannot fill the memory.
+ *
+ * A client's input is its incomplete command plus its MULTI queue. Large input needs a
+ * "grant" of memory, and the server does not read from a client that lacks one. The
+ * clients with large input are in a list, oldest first.
+ *
+ *  I1  Shared grants take at most a quarter of --memory together. Growing writes get them
+ *      only while the write throttle (route/throttle.h) has memory to spare.
+ *  I2  The oldest client has the "turn". It gets a grant of any size, if necessary after
+ *      all other writers have waited for memory to drain. So one command always
+ *      completes, even though the size of a command is not known in advance.
+ *  I3  A client that stops sending loses the turn. It is disconnected if it continues to
+ *      hold memory that the next client needs.
+ *  I4  A command that can never fit gets FULL immediately, and its bytes are skipped. */
+#pragma once
+
+#include "base/chain.h"
+#include "context/context.h"
+
+struct client;
+
+enum { INPUT_LARGE_BYTES = 16 << 10 };
+
+/* The state of one client. */
+struct input_turn {
+    struct chain_link link; /* In input_turns.all, if `bytes` is not 0. */
+    uint64_t bytes;         /* The known size of the large input, or 0. */
+    uint64_t granted;
+    uint64_t shared;  /* The part of `granted` that counts toward I1. */
+    uint64_t command; /* The client's command count at the last update. */
+    bool grows, waits;
+    struct instant moved; /* When the client last sent bytes or received a grant. */
+};
+
+/* The state of all clients. */
+struct input_turns {
+    struct chain all;
+    uint64_t shared;
+    uint32_t n_waiting;
+};
+
+/* Requests, extends or returns the client's grant after its input has been parsed.
+ * Returns false if the incomplete command was refused, and must now be skipped. */
+bool input_turn_update(struct server *s, struct client *c);
+/* Returns the client's grant, and removes the client from the list. */
+void input_turn_end(struct server *s, struct client *c);
+/* Gives grants to the waiting clients, as far as memory allows. */
+void input_turns_on_iteration(struct server *s);

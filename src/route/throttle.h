@@ -1,0 +1,149 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The write throttle keeps a server within --memory by making writers wait.
+ *
+ * A write occupies memory only until a checkpoint has stored it. So a server that is
+ * short of memory need not refuse writes: it can wait for the disk.
+ *
+ * Terms. A write is "growing" if it may add data (command_may_grow()). "Draining" memory
+ * is released without any client's help: memtables, uncommitted log entries and the WAL
+ * backlog. "Queued" memory holds writes that are waiting or have been forwarded.
+ *
+ *  T1  Growing writes wait while more than 3/4 of the limit is in use and memory is
+ *      draining. The last quarter is for reads, deletes and replication.
+ *  T2  If almost nothing is draining, waiting would not help, so writes run. A write
+ *      therefore fails with FULL only if it can never fit or the disk is full.
+ *  T3  Log entries are copied for the WAL and the followers after a write has run. So
+ *      uncommitted entries, and the growth in one event loop iteration, are each limited
+ *      to 1/16 of the limit.
+ *  T4  The storage engine copies every page that a checkpoint changes. Growing writes
+ *      wait while a memtable's checkpoint would need too much memory for that.
+ *  T5  Above the limit, the other writes wait too, but only for the previous commit.
+ *  T6  A server signals its state to the other servers (throttle_peers.c). A leader makes
+ *      growing writes wait for a replica that is short of memory, and stops sending log
+ *      entries to a replica that is above its limit.
+ *  T7  The time that a request waits for the throttle does not count toward its timeout.
+ *
+ * client/input_turn.h limits the input that has not become a request yet. */
+#pragma once
+
+#include "route/request.h"
+
+/* If a shard has run no throttled write for this long, a disk is stuck, and the writes
+ * that have waited this long fail. */
+enum { THROTTLE_STUCK_MS = 30000 };
+
+/* The bits of MESSAGE_THROTTLE, which describe the sender. */
+enum throttle_signal {
+    SIGNAL_SHORT = 1 << 0,    /* The sender is short of memory (T1, T4). */
+    SIGNAL_DRAINING = 1 << 1, /* The sender is short, and its disk makes progress. */
+    SIGNAL_OVER = 1 << 2,     /* The sender has no memory for more log entries. */
+    SIGNAL_WAITERS = 1 << 3,  /* Writes are waiting at the sender. */
+};
+
+/* The last signal of another server. */
+struct throttle_peer {
+    struct server_id id;
+    uint8_t signal; /* Reset to 0 if the server does not repeat the signal. */
+    struct instant heard;
+    struct instant since;      /* When the signal last changed. */
+    struct instant waiters_at; /* When SIGNAL_WAITERS last arrived. */
+};
+
+/* The throttle's state for one Raft group. */
+struct throttle_group {
+    uint64_t memtable_bytes, uncommitted_bytes; /* The group's part of the totals. */
+    bool waits;  /* A request was throttled since the last retry. */
+    bool paused; /* This server sends fewer log entries to some follower. */
+    /* When a request was last throttled, and since when no throttled request has run. */
+    struct instant last, since;
+};
+
+struct throttle {
+    /* While the needed memory is at most `ceiling`, `pressure` applies to all shards. */
+    uint64_t ceiling;
+    uint8_t pressure;       /* Bits of enum shard_pressure. */
+    uint64_t iteration_max; /* Growing writes wait above this needed memory (T3). */
+    uint64_t memtable_bytes, uncommitted_bytes, queued_bytes;
+    /* Memory that the large input whose turn it is (client/input_turn.h) waits for. */
+    uint64_t wanted_bytes;
+    uint64_t base_bytes;     /* The least memory that the running server has needed. */
+    struct group_id largest; /* The group whose next checkpoint needs the most memory. */
+    bool is_short, is_over;
+    bool holds_any;         /* This server or another one holds growing writes. */
+    bool drains_all;        /* A command waits until nothing is draining. */
+    bool wants_checkpoints; /* Check which shards should start a checkpoint. */
+    bool has_waiters, retries;
+    uint32_t retry_from; /* The index in server.all_groups at which a retry starts. */
+    /* Increases periodically, and when `pressure` or a peer's signal changes. */
+    uint64_t changes;
+    struct instant held_since;  /* Since when growing writes wait here, or 0. */
+    struct instant progress_at; /* The last storage job, or the start of the shortage. */
+    struct instant throttled_at, swept_at;
+
+    uint8_t signal; /* The last signal that was sent. */
+    bool any_paused;
+    uint32_t n_signals; /* Number of peers that are short or over. */
+    struct buf peers;   /* An array of struct throttle_peer. */
+};
+
+/* Returns the memory in use that counts against the limit. */
+static inline uint64_t throttle_needed(const struct server *s)
+{
+    return s->mem->used > s->mem->spare ? s->mem->used - s->mem->spare : 0;
+}
+
+/* Returns the memory limit divided by `parts`. Without a limit, the result is too large
+ * to be reached. */
+static inline uint64_t throttle_share(const struct server *s, uint32_t parts)
+{
+    enum { LEAST_BYTES = 1 << 20 };
+    const uint64_t limit = s->mem->limit;
+
+    if (limit == 0 || limit > UINT64_C(1) << 60) return (UINT64_C(1) << 60) / parts;
+    return (limit > LEAST_BYTES ? limit : LEAST_BYTES) / parts;
+}
+
+/* ---- throttle.c ---- */
+
+/* Returns the bits of enum shard_pressure for a request to the group. Callers use
+ * request_pressure(), which avoids this call while memory is plentiful. */
+uint8_t throttle_pressure(const struct server *s, const struct group_state *gs);
+/* Returns whether input of `bytes` could fit if the server did nothing else. Input that
+ * does not grow the data is allowed a minimum size under any limit. */
+bool throttle_fits(const struct server *s, uint64_t bytes, bool grows);
+/* Returns whether a client must wait before it sends `bytes` of growing writes. */
+bool throttle_delays_input(const struct server *s, uint64_t bytes);
+/* Records that the shard has made `r` wait. Returns the error with which `r` must fail
+ * instead, or ERROR_NONE. */
+enum error_code throttle_wait(struct server *s, struct request *r,
+                              enum shard_refusal refusal);
+/* Moves the deadline of `r` and returns true if the throttle has delayed `r` (T7). */
+bool throttle_extends(struct server *s, struct group_state *gs, struct request *r);
+/* Updates the totals after the group has produced its output, and frees the group's spare
+ * buffers if memory is scarce. */
+void throttle_count(struct server *s, struct group_state *gs);
+/* Records that a storage job has finished. */
+void throttle_job_done(struct server *s);
+/* Decides which writes wait in the next event loop iteration, requests checkpoints, and
+ * retries the requests that may run now. */
+void throttle_on_iteration(struct server *s);
+
+/* ---- throttle_peers.c ---- */
+
+heard_fn throttle_message; /* Handles MESSAGE_THROTTLE. */
+/* Sends `signal` to the other servers if it has changed. With `periodic`, also repeats
+ * the signal and drops the signals that other servers have not repeated. */
+void throttle_signal(struct server *s, uint8_t signal, bool periodic);
+/* Returns whether the group's other replicas need its growing writes to wait. */
+bool throttle_replicas_hold(const struct server *s, const struct group_state *gs);
+/* Returns the earliest time since which a server has been sending one of the bits of
+ * `signal`, or 0 if no server sends them. */
+struct instant throttle_signalled_since(const struct server *s, uint8_t signal);
+/* Returns when server `id` last reported waiting writes, or 0. */
+struct instant throttle_waiters_at(const struct server *s, struct server_id id);
+/* Pauses or resumes the replication to each follower of a group that this server leads.
+ * Call this before the group produces its output. */
+void throttle_pause_followers(struct server *s, struct group_state *gs);
+/* Returns whether messages for server `id` only pile up, because it has stopped
+ * reading. */
+bool throttle_is_clogged(const struct server *s, struct server_id id);

@@ -1,0 +1,43 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports and reduces the memory that a shard replica uses. See memory_use.h. */
+#include "shard/memory_use.h"
+
+#include "shard/shard_internal.h"
+
+struct shard_memory_use shard_memory_use(const struct shard *s)
+{
+    struct shard_memory_use use = {
+        .uncommitted_bytes = s->lead_term.v != 0 ? raft_uncommitted_bytes(s->raft) : 0,
+    };
+
+    /* A replica writes no checkpoint while it receives a snapshot. Writers must not wait
+     * for its memtable, because the transfer may take hours. */
+    if (s->install.active || s->applied.v == store_base(s->store).index.v) return use;
+    use.memtable_bytes = store_memtable_bytes(s->store);
+    use.checkpoint_bytes = store_checkpoint_bytes(s->store);
+    return use;
+}
+
+bool shard_hasten_checkpoint(struct shard *s)
+{
+    if (s->want_checkpoint || store_is_frozen(s->store)) return false;
+    s->want_checkpoint = true;
+    return true;
+}
+
+void shard_free_buffers(struct shard *s)
+{
+    if (!s->open) buf_free(&s->entry);
+    raft_free_buffers(s->raft);
+    store_free_buffers(s->store);
+}
+
+bool shard_pause_followers(struct shard *s, raft_pause_fn *pause_of, void *ctx)
+{
+    return raft_pause_followers(s->raft, pause_of, ctx);
+}
+
+bool shard_may_resume(const struct shard *s, raft_pause_fn *pause_of, void *ctx)
+{
+    return raft_may_resume(s->raft, pause_of, ctx);
+}

@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports and reduces the memory that a shard replica uses. The server's write throttle
+ * (route/throttle.h) calls these functions. */
+#pragma once
+
+#include "shard/shard.h"
+
+struct shard_memory_use {
+    uint64_t memtable_bytes; /* The memory that checkpoints can free. */
+    uint64_t uncommitted_bytes;
+    /* The memory that the storage engine will need for the next checkpoint. */
+    uint64_t checkpoint_bytes;
+};
+
+/* Returns the replica's memory that commits and checkpoints will release. */
+struct shard_memory_use shard_memory_use(const struct shard *s);
+/* Requests a checkpoint unless one is running or requested. Returns true if the replica
+ * has new work. */
+bool shard_hasten_checkpoint(struct shard *s);
+/* Frees the buffers that the replica keeps only for reuse. The last shard_out becomes
+ * invalid. */
+void shard_free_buffers(struct shard *s);
+/* These two functions call raft_pause_followers() and raft_may_resume(). */
+bool shard_pause_followers(struct shard *s, raft_pause_fn *pause_of, void *ctx);
+bool shard_may_resume(const struct shard *s, raft_pause_fn *pause_of, void *ctx);

@@ -74,13 +74,14 @@ static const struct machine *hung_alone(const struct world *w)
 
 static void check_checkpoint(struct machine *m, struct shard *s)
 {
-    uint64_t *unfrozen = &m->process->unfrozen;
-    const uint64_t bit = UINT64_C(1) << shard_group(s).v % 64;
+    struct log_index *unfrozen =
+        &m->process->unfrozen[shard_group(s).v % WORK_GROUPS_MAX];
     const bool is_frozen = store_is_frozen(shard_store(s));
+    const uint64_t within = shard_is_applying(s) ? shard_applied(s).v + 1 : 0;
 
-    if (shard_is_applying(s) && is_frozen && (*unfrozen & bit) != 0)
+    if (within != 0 && is_frozen && unfrozen->v == within)
         world_fail(m->world, "%s begins a checkpoint within an entry (ST4)", m->name);
-    *unfrozen = shard_is_applying(s) && !is_frozen ? *unfrozen | bit : *unfrozen & ~bit;
+    unfrozen->v = is_frozen ? 0 : within;
 }
 
 void stalls_after_iteration(struct machine *m)

@@ -170,7 +170,8 @@ static void draw_limits(struct world *w, struct machine *m)
         if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * SEC_NS;
         if (prng_chance(&once, 300)) l->dedup_max = 100;
     }
-    m->one_input_at_once = (uint32_t)prng_chance(&p, 150);
+    /* If iterations take time, one input for each would never catch up with a backlog. */
+    m->one_input_at_once = prng_chance(&p, 150) && w->plan->work_us == 0;
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
     if ((w->plan->traits & PLAN_WILD_CLOCKS) != 0)
         m->wall_offset_ms = (int64_t)prng_below(&p, 7200000) - 3600000;

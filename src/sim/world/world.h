@@ -104,6 +104,8 @@ struct input {
     const char *why;
 };
 
+enum { WORK_GROUPS_MAX = 8 }; /* Raft groups in a plan that charges time for work. */
+
 /* The parts of an event loop iteration. The process may be busy after the first two. */
 enum iteration_part { ITERATION_INPUTS = 0, ITERATION_END, ITERATION_ACTIONS };
 
@@ -131,9 +133,9 @@ struct process {
     uint64_t charged;          /* The units of work that have been charged. */
     struct hmap notices;       /* Maps connection ids to busy notices. */
     struct shard_work checked; /* The work that checkers/stalls.c has checked. */
-    /* One bit for each Raft group that the last iteration left within an entry and
-     * without a frozen memtable. */
-    uint64_t unfrozen;
+    /* For each Raft group, the entry that the last iteration left partly applied and
+     * without a frozen memtable, or 0. */
+    struct log_index unfrozen[WORK_GROUPS_MAX];
     /* Identifies the newest wake-up timer. Older timers are ignored. */
     uint64_t wake_number;
     uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */

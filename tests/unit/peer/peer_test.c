@@ -36,8 +36,9 @@ struct lone {
     char end[300];              /* The server's exit message. */
     struct buf sent[CONNS_MAX]; /* Bytes that the server has sent, by connection id. */
     bool closed[CONNS_MAX];
-    struct conn_id dialed; /* The connection that the server dialed most recently. */
-    char log[400];         /* The last warning or error that the server logged. */
+    bool has_notice[CONNS_MAX]; /* The server has prepared a busy notice. */
+    struct conn_id dialed;      /* The connection that the server dialed most recently. */
+    char log[400];              /* The last warning or error that the server logged. */
 };
 
 static void mac_for_test(struct bytes secret, struct bytes message, uint8_t out[32])
@@ -100,6 +101,7 @@ static void obey(struct lone *l, const struct server_action *a)
         snprintf(l->end, sizeof l->end, "%s", a->text);
         break;
     case SERVER_READY: l->ready = true; break;
+    case SERVER_BUSY_NOTICE: l->has_notice[a->conn.v % CONNS_MAX] = true; break;
     case SERVER_ROLLBACK:
     case SERVER_DIAL: l->dialed = a->conn; break;
     case SERVER_PAUSE:
@@ -1010,7 +1012,7 @@ static void a_large_request_goes_on_as_it_began(void **state)
     turn(l);
     assert_in_range(bytes_in_pieces(l, 3), 1, LARGE - 1);
     dial_comes_through(l);
-    for (uint32_t i = 0; i < 4; i++) {
+    for (uint32_t i = 0; i < LARGE / PIECE_BYTES; i++) {
         give_append(l, 3, &head, 99, term);
         turn(l);
     }
@@ -1115,6 +1117,39 @@ static void what_moves_puts_an_end_off_and_not_away(void **state)
 
 /* A clock message with unknown flags, an out-of-range time or a wrong length is refused
  * as malformed. The largest valid values are accepted. */
+static void busy_notices_need_their_feature_level(void **state)
+{
+    (void)state;
+    for (uint32_t level = META_FEATURE_BUSY - 1; level <= META_FEATURE_BUSY; level++) {
+        struct lone *l = lone_of("", level);
+        connect_as_peer(l, 1);
+        assert_int_equal(l->has_notice[1], level == META_FEATURE_BUSY);
+        lone_free(l);
+    }
+}
+
+static void busy_notices_keep_a_connection_until_the_limit(void **state)
+{
+    struct lone *l = lone_new("");
+    const struct frame head = head_of(l, FRAME_BUSY);
+    const uint64_t limit_s = server_limits_default().busy_timeout_ns / SEC_NS;
+    const uint8_t id[4] = {2};
+    uint64_t seconds = 0;
+    (void)state;
+
+    connect_as_peer(l, 1);
+    for (; !l->closed[1] && seconds < 2 * limit_s; seconds++) {
+        give_frame(l, 1, &head, (struct bytes){id, sizeof id});
+        l->now.ns += SEC_NS;
+        run(l, 1);
+    }
+    assert_in_range(seconds, limit_s, limit_s + 10);
+    connect_as_peer(l, 3);
+    give_frame(l, 3, &head, (struct bytes){id, sizeof id - 1});
+    expect_refused(l, 3, "malformed busy notice");
+    lone_free(l);
+}
+
 static void words_about_clocks_are_checked(void **state)
 {
     static const struct {
@@ -1343,6 +1378,8 @@ int main(void)
         cmocka_unit_test(a_large_request_goes_on_as_it_began),
         cmocka_unit_test(who_dials_again_has_given_up_the_connection_before),
         cmocka_unit_test(what_moves_puts_an_end_off_and_not_away),
+        cmocka_unit_test(busy_notices_need_their_feature_level),
+        cmocka_unit_test(busy_notices_keep_a_connection_until_the_limit),
         cmocka_unit_test(words_about_clocks_are_checked),
         cmocka_unit_test(a_relay_forwards_a_message_or_replies_close),
         cmocka_unit_test(a_tunnel_replaces_direct_connections_and_ends_at_a_gap),

@@ -6,12 +6,16 @@
  * apply a whole slot. Once the caller reports that the budget of this iteration is spent
  * (paxos_log.is_busy), these messages wait in a queue, the backlog. Other messages pass
  * the backlog, so reads and writes of slots that are up to date are not delayed. This is
- * safe, because the protocol tolerates late and reordered messages. */
+ * safe, because the protocol tolerates late and reordered messages.
+ *
+ * The backlog has two parts. Messages that carry a state come first. The others, called
+ * requests here, make some server send a state. A member therefore asks for more states
+ * only when it has applied those that it has. */
 #include "replication/paxos/paxos_state.h"
 
-/* If the backlog is larger than this, its oldest messages are handled regardless of the
- * budget. Dropping them would only make the sender encode them again. */
-enum { BACKLOG_BYTES_MAX = 16 << 20 };
+/* Above this size, further requests are dropped, and their senders repeat them. States are
+ * instead applied regardless of the budget, because they are expensive to send again. */
+enum { REQUEST_BYTES_MAX = 4 << 20, STATE_BYTES_MAX = 16 << 20 };
 
 struct paxos_postponed {
     struct paxos_postponed *next;
@@ -27,10 +31,12 @@ static size_t size_of(const struct paxos_heard *m)
 
 bool paxos_postpones(struct paxos *p, const struct paxos_heard *m)
 {
-    struct paxos_backlog *b = &p->backlog;
+    const bool is_state = m->kind == SAY_FILL || m->kind == SAY_FETCHED;
+    struct paxos_backlog *b = is_state ? &p->states : &p->requests;
 
-    if (m->postponed || (b->first == NULL && !p->config.log->is_busy(p->config.ctx)))
+    if (m->postponed || (!paxos_has_backlog(p) && !p->config.log->is_busy(p->config.ctx)))
         return false;
+    if (!is_state && b->bytes > REQUEST_BYTES_MAX) return true;
     struct paxos_postponed *q = mem_alloc(p->mem, size_of(m));
     *q = (struct paxos_postponed){.from = p->members[m->from].id, .message = *m};
     if (m->body.len > 0) memcpy(q->body, m->body.at, m->body.len);
@@ -43,37 +49,36 @@ bool paxos_postpones(struct paxos *p, const struct paxos_heard *m)
     return true;
 }
 
-static void remove_first(struct paxos *p)
+static void remove_first(struct paxos *p, struct paxos_backlog *b)
 {
-    struct paxos_postponed *q = p->backlog.first;
+    struct paxos_postponed *q = b->first;
     const size_t size = size_of(&q->message);
 
-    p->backlog.first = q->next;
-    p->backlog.bytes -= size;
+    b->first = q->next;
+    b->bytes -= size;
     mem_free(p->mem, q, size);
 }
 
 void paxos_backlog_resume(struct paxos *p)
 {
-    struct paxos_backlog *b = &p->backlog;
-
-    while (b->first != NULL &&
-           (b->bytes > BACKLOG_BYTES_MAX || !p->config.log->is_busy(p->config.ctx))) {
+    while (paxos_has_backlog(p) && (p->states.bytes > STATE_BYTES_MAX ||
+                                    !p->config.log->is_busy(p->config.ctx))) {
+        struct paxos_backlog *b = p->states.first != NULL ? &p->states : &p->requests;
         struct paxos_heard *m = &b->first->message;
         /* The member list may have changed since the message arrived. */
         m->from = paxos_place(p, b->first->from);
         if (m->from < p->n_members) (void)paxos_dispatch(p, m);
-        remove_first(p);
+        remove_first(p, b);
     }
 }
 
 bool paxos_has_backlog(const struct paxos *p)
 {
-    return p->backlog.first != NULL;
+    return p->states.first != NULL || p->requests.first != NULL;
 }
 
 void paxos_backlog_free(struct paxos *p)
 {
-    while (p->backlog.first != NULL)
-        remove_first(p);
+    while (paxos_has_backlog(p))
+        remove_first(p, p->states.first != NULL ? &p->states : &p->requests);
 }

@@ -250,7 +250,7 @@ struct paxos {
     struct paxos_backlog {
         struct paxos_postponed *first, *last;
         size_t bytes;
-    } backlog;
+    } states, requests;
 
     struct hmap tickets;
     uint64_t last_ticket;

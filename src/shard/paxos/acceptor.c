@@ -99,7 +99,14 @@ bool shard_is_acceptor(const struct shard *s)
 void shard_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
                    uint32_t n, const struct server_id *old, uint32_t n_old)
 {
-    paxos_members(s->acceptor->core, epoch, ids, n, old, n_old);
+    struct acceptor *a = s->acceptor;
+
+    paxos_members(a->core, epoch, ids, n, old, n_old);
+    /* A change ends as soon as a majority has all data. The other replicas, usually the
+     * new one, must fetch the rest themselves, because no hash slot has an owner now. */
+    if (a->members_change && n_old == 0 && acceptor_has_surveys(s))
+        (void)shard_has_caught_up(s, s->now);
+    a->members_change = n_old > 0;
 }
 
 uint32_t shard_members_now(const struct shard *s, struct server_id ids[PAXOS_MEMBERS_MAX])

@@ -107,6 +107,7 @@ struct acceptor {
 
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
+    bool members_change; /* A membership change is in progress. */
     struct buf scratch;
     struct causal_msg *letters;
     uint32_t letters_cap;

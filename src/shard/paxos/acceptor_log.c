@@ -124,9 +124,10 @@ void acceptor_replay(struct shard *s, const struct raft_entry *entry)
     while (effect_decode(&in, &e) == EFFECT_OK) {
         e.block = entry->block;
         e = marked(s, &e);
-        store_apply(s->store, entry->index, &e);
+        store_stage_final(s->store, entry->index, &e);
         close_note(s, &e);
     }
+    store_commit(s->store, entry->index);
     if (!a->stamped) return;
     note(s, entry->index, key, &e);
     store_apply(s->store, entry->index, &e);

@@ -146,6 +146,7 @@ static void client_remove(struct server *s, struct client *c)
     buffers_leave(s, c);
     pacing_leave(s, c);
     input_turn_end(s, c);
+    wide_reads_leave(s, c);
     resp_parser_free(&c->parser);
     buf_free(&c->in);
     buf_free(&c->queue);
@@ -204,7 +205,7 @@ void clients_add_up(const struct server *s, struct clients_figures *out)
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         out->blocked += c->client_ctx.held || c->client_ctx.draining || c->postponed;
-        out->awaiting_space += c->client_ctx.awaits_space;
+        out->awaiting_space += c->client_ctx.awaits_space || c->wide.waits;
         if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
         if (c->client_ctx.owed_bytes > out->out_most)
             out->out_most = c->client_ctx.owed_bytes;
@@ -409,7 +410,7 @@ static bool may_parse(const struct client *c)
 {
     return !(c->client_ctx.held || c->client_ctx.draining || c->early || c->postponed ||
              c->client_ctx.choked || c->closing || c->dropped || c->client_ctx.gone ||
-             c->throttled || c->steps != NULL);
+             c->throttled || c->wide.waits || c->steps != NULL);
 }
 
 static bool has_many_unsent(const struct server *s, const struct client *c,
@@ -609,6 +610,9 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         const struct command *command = command_find(parsed.args, parsed.n_args,
                                                      &container);
         if (must_wait(s, c, command, parsed.args, parsed.n_args)) return at;
+        if (UNLIKELY(s->client->wide.is_limited) &&
+            wide_read_waits(s, c, command, parsed.args, parsed.n_args))
+            return at;
         at += parsed.used;
         if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
         if (s->route->lent != NULL)
@@ -621,6 +625,7 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         c->lookup = LOOKUP_NONE;
         calls_note(s, &c->client_ctx, parsed.args, parsed.n_args);
         note_asked(c, parsed.used);
+        if (UNLIKELY(c->client_ctx.held)) wide_read_started(s, c);
         if (UNLIKELY(memory->pushed_bytes > 0)) pacing_published(s, c);
         if (UNLIKELY(exceeds_limits(s, c, 2)) ||
             (UNLIKELY(memory->bytes > memory->limit / 2) && buffers_pause_parsing(s, c)))
@@ -926,6 +931,7 @@ void clients_sweep(struct server *s)
     cut_off_sweep(s);
     calls_sweep(s);
     buffers_sweep(s);
+    wide_reads_sweep(s);
     if (!s->client->want_memory) return;
     s->client->want_memory = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next)
@@ -974,6 +980,8 @@ void clients_go_on(struct server *s)
     while (c != NULL) {
         struct client *next = client_of(c->client_ctx.going_next);
         c->client_ctx.going_on = false;
+        if (UNLIKELY(c->wide.charge_bytes > 0) && !c->client_ctx.held)
+            wide_read_ended(s, c);
         if (UNLIKELY(c->steps != NULL)) exec_steps_continue(s, c);
         if (c->client_ctx.gone) {
             client_release(s, c);
@@ -1022,6 +1030,7 @@ bool clients_end_iteration(struct server *s)
     input_turns_on_iteration(s);
     reports_on_iteration(s);
     tasks_on_iteration(s);
+    wide_reads_end_iteration(s);
     if (UNLIKELY(s->client->pause != PAUSE_NONE)) pause_on_iteration(s);
     backups_on_iteration(s);
     calls_end_iteration(s);

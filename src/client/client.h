@@ -21,6 +21,7 @@
 #include "client/buffers.h"
 #include "client/fanout_pacing.h"
 #include "client/input_turn.h"
+#include "client/wide_reads.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
 #include "txn/move.h"
@@ -103,6 +104,7 @@ struct client {
     bool send_busy;
     struct client_buffers buffers;
     struct client_pacing pacing;
+    struct client_wide_reads wide;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 
@@ -162,6 +164,7 @@ struct clients {
     struct client *receiving;
     struct buffers buffers;
     struct pacing pacing;
+    struct wide_reads wide;
     enum pause_mode pause;
     struct instant pause_until;
     enum stop_cause stop; /* Why the server is stopping. See shutdown.c. */

@@ -19,4 +19,5 @@ core_sources += files(
     'unknown.c',
     'wait.c',
     'watch.c',
+    'wide_reads.c',
 )

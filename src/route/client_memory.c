@@ -64,7 +64,7 @@ bool client_memory_admits(struct server *s, const struct client_ctx *c,
      * each other without end, their memory would never be released. */
     if (is_next && is_late && c->owed_bytes > m->share) return true;
 
-    const bool is_only = is_next && a->next == NULL && !c->has_input;
+    const bool is_only = is_next && a != NULL && a->next == NULL && !c->has_input;
     const uint64_t most = m->limit / 8 * (is_only ? 7 : is_next && is_late ? 5 : 4);
     const uint64_t usage = usage_with(m, bytes, own);
     if (usage <= most) return true;

@@ -182,8 +182,9 @@ struct client_ctx {
     /* The space that is reserved for the replies to forwarded requests, and the size that
      * the next such reply is expected to have (reply_flow.h). */
     uint64_t reserved_bytes, recent_reply_bytes;
-    bool awaits_space; /* A request waits until its reply fits (reply_flow.h). */
-    bool has_input;    /* Further commands have arrived and await parsing. */
+    uint64_t task_reply_bytes; /* The size of the reply to the last task (task.h). */
+    bool awaits_space;         /* A request waits until its reply fits (reply_flow.h). */
+    bool has_input;            /* Further commands have arrived and await parsing. */
     bool send_blocked; /* The socket accepts no more bytes until the client reads. */
     bool no_evict;     /* CLIENT NO-EVICT is on. */
 

@@ -167,6 +167,7 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
 {
     const uint64_t far_bytes = client_memory_far_bytes(&s->route->memory, &reply->far);
 
+    reply_flow_unreserve(s, r);
     if (s->route->said.len > 0 || !must_withhold(s, r, reply->bytes.len + far_bytes))
         return false;
     if (r->state != 0) request_leave(s, r);
@@ -238,6 +239,7 @@ void reply_flow_reserve(struct server *s, struct request *r)
     struct client_ctx *c = request_client_ctx(r);
 
     if (c == NULL) return;
+    if (r->state == REQUEST_ROUND) r->reserved_bytes = r->reply_bytes;
     if (r->state == REQUEST_SENT && r->queue != NULL) r->queue->deferred = false;
     r->has_reserved = true;
     c->reserved_bytes += r->reserved_bytes;

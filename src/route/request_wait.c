@@ -210,7 +210,8 @@ void request_enter(struct server *s, struct request *r, enum request_state state
     r->state = state;
     group_state_watch(s, gs);
     set_timer(s, r);
-    if (state == REQUEST_SENT || state == REQUEST_ASKS || state == REQUEST_AWAITING)
+    if (state == REQUEST_SENT || state == REQUEST_ROUND || state == REQUEST_ASKS ||
+        state == REQUEST_AWAITING)
         reply_flow_reserve(s, r);
     count_queued(s, r,
                  r->writes && !r->waits && r->kind != FORWARD_BLOCK &&

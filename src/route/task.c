@@ -88,6 +88,7 @@ static void task_end(struct server *s, struct task *t)
     if (a->client_ctx != NULL) {
         if (is_uncertain_write(a, failure)) client_ctx_note_uncertain(a->client_ctx);
         a->client_ctx->held = false;
+        a->client_ctx->task_reply_bytes = answer_len(a);
         client_ctx_resume(s, a->client_ctx);
     }
     if (failure != ERROR_NONE)

@@ -122,6 +122,18 @@ def test_clients_that_read_get_all_replies_in_order(servers, connect, role, clie
     assert (number(servers["leader"], "deferred_requests") > 0) >= (role == "forwarder")
 
 
+@pytest.mark.parametrize("clients", [80, long(300)])
+def test_reads_of_several_shards_wait_for_memory(servers, connect, clients):
+    s, value = servers["forwarder"], VALUE[:400000]
+    keys = ["far:part", "part"]
+    assert [s.ask("SET", key, value) for key in keys] == ["OK", "OK"]
+    expected = dict.fromkeys([connect(s) for _ in range(clients)], encode(value, value))
+    for c in expected:
+        c.send("MGET", *keys)
+    read_all(expected, servers)
+    assert_memory_is_limited(servers)
+
+
 @pytest.mark.long
 def test_a_client_that_reads_slowly_is_not_evicted(servers, connect):
     s = servers["leader"]

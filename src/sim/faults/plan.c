@@ -462,7 +462,7 @@ const struct plan plans[] = {
         .about = "clients that read large replies late, with little memory for client "
                  "buffers: kills and broken connections",
         .machines = 4, .shards = 1, .faults_ms = 4000, .workload = &workload_slow_readers,
-        .client_memory_bytes = 256 << 10,
+        .client_memory_bytes = 128 << 10,
         .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {{FAULT_KILL, 0, 1, 50, 1000, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0}},
         .marks = {MARK_awaited_space, MARK_replies_deferred, MARK_clients_evicted},

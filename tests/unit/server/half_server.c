@@ -184,6 +184,22 @@ void reply_flow_end_iteration(struct server *s)
     (void)s;
 }
 
+/* No command of these tests has keys in several shards. */
+bool request_route(struct server *s, uint8_t database, const struct command *command,
+                   const struct bytes *args, uint32_t n_args, struct group_state **gs,
+                   const struct meta_keyspace **keyspace, enum error_code *o)
+{
+    (void)s;
+    (void)database;
+    (void)command;
+    (void)args;
+    (void)n_args;
+    *gs = NULL;
+    *keyspace = NULL;
+    *o = ERROR_NOLEADER;
+    return false;
+}
+
 void lines_end(struct server *s, struct group_state *gs)
 {
     (void)s;

@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Limits the memory of "wide reads": KEYS, and reads whose keys are in several shards.
+ *
+ * A wide read collects its reply from the shards, so the server cannot withhold the reply
+ * as route/reply_flow.h does. Instead, a wide read waits before it starts. The reads that
+ * run concurrently have a budget of half of maxmemory-clients. Each is charged by the size
+ * of its client's last such reply, and generously if that size is unknown. */
+#pragma once
+
+#include "base/chain.h"
+#include "data/command.h"
+
+struct client;
+struct server;
+
+/* The state of one client. */
+struct client_wide_reads {
+    struct chain_link link; /* Link in wide_reads.queue. */
+    bool waits;             /* The client's next command is a wide read that must wait. */
+    bool has_turn; /* The client has left the queue, and need not enter it again. */
+    struct instant since; /* When the command began to wait, or 0. */
+    /* The charge of the running read or 0, and the wide_reads.period in which it began. */
+    uint64_t charge_bytes, period;
+    uint64_t reply_bytes; /* The size of the client's last reply, or 0 if unknown. */
+};
+
+/* The state of the server. */
+struct wide_reads {
+    bool is_limited;    /* If false, no wide read has to wait. */
+    struct chain queue; /* The clients that wait for the budget. */
+    uint64_t charged_bytes;
+    /* The size of the last reply of any client, for clients that have had none. */
+    uint64_t reply_bytes;
+    /* Charges lapse after a second or less, at the end of a period, so that reads which
+     * wait for an unavailable shard do not stop the others. */
+    uint64_t period;
+    uint32_t checks; /* The number of periodic checks in this period. */
+};
+
+/* Returns whether the command is a wide read that must wait. The client is then resumed
+ * later. */
+bool wide_read_waits(struct server *s, struct client *c, const struct command *command,
+                     const struct bytes *args, uint32_t n_args);
+/* Charges the command that has just paused its client, if it is a wide read. */
+void wide_read_started(struct server *s, struct client *c);
+/* Releases the charge of a client whose wide read has ended. */
+void wide_read_ended(struct server *s, struct client *c);
+/* Removes a disconnected client. */
+void wide_reads_leave(struct server *s, struct client *c);
+/* Resumes as many waiting clients as the budget allows. */
+void wide_reads_end_iteration(struct server *s);
+/* Runs the periodic check, which lets the clients that wait for memory try again. */
+void wide_reads_sweep(struct server *s);

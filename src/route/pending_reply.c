@@ -16,6 +16,9 @@ enum {
     /* One pending reply can hold the replies to several commands. Once it has reached
      * this size, further replies go into a new pending reply. */
     ANSWER_EXTEND_BYTES_MAX = 256 * 1024,
+    /* A buffer is trimmed only after it has grown by this much at once. Otherwise small
+     * replies would make it grow and shrink again and again. */
+    TRIM_AFTER_BYTES = 16 * 1024,
 };
 
 /* ---- allocation ---- */
@@ -127,11 +130,11 @@ void pending_reply_trim(struct pending_reply *a)
 
 /* Counts a reply whose buffers have changed in the total of all client buffers. A buffer
  * can be twice as large as its content, which matters once memory gets short. */
-static void charge(struct pending_reply *a)
+static void charge(struct pending_reply *a, bool grew_much)
 {
     struct server *s = a->client_ctx->server;
 
-    if (UNLIKELY(a->bytes.len >= ANSWER_EXTEND_BYTES_MAX) &&
+    if (UNLIKELY(grew_much) &&
         s->route->memory.bytes + a->bytes.cap > s->route->memory.limit / 4)
         pending_reply_trim(a);
     client_memory_charge(s, a);
@@ -146,8 +149,9 @@ static void count(struct pending_reply *a)
     }
     a->client_ctx->owed_bytes += answer_len(a);
     a->client_ctx->owed_bytes -= a->counted;
+    if (client_memory_is_stale(a))
+        charge(a, answer_len(a) >= a->counted + TRIM_AFTER_BYTES);
     a->counted = answer_len(a);
-    if (client_memory_is_stale(a)) charge(a);
 }
 
 /* Called when `a` gets its content. Removes `a` from the client's counters of unanswered

@@ -46,7 +46,7 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
  * false if the request must wait. */
 bool reply_flow_may_forward(struct server *s, struct request *r,
                             const struct request_queue *queue);
-/* These two functions reserve and release the space for a client's reply that is not among the client's pending replies yet: the request was forwarded, or holds its reply itself until a majority confirms it (MODE paxos). */
+/* These two functions reserve and release the space for a client's reply that is not among the client's pending replies yet: the request was forwarded, waits to be read again at a follower, or holds its reply itself until a majority confirms it (MODE paxos). */
 void reply_flow_reserve(struct server *s, struct request *r);
 void reply_flow_unreserve(struct server *s, struct request *r);
 /* Learns the size of the client's replies from the leader's reply to `r`. */

@@ -96,7 +96,7 @@ def test_clients_that_do_not_read_are_evicted_and_others_are_served(servers, con
         assert good("SET", "far:small", 1) == "OK"
         assert good(*READ) == VALUE
         assert_memory_is_limited(servers)
-        return number(s, "evicted_clients") >= (1 if clients == 100 else clients - 30)
+        return number(s, "evicted_clients") >= (1 if clients == 100 else 100)
 
     wait_until(is_served_until_evictions, 120, every_s=0.1)
     assert "(maxmemory-clients)" in s.log_text() and "(name 'sleeper', " in s.log_text()

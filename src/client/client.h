@@ -176,7 +176,8 @@ struct clients {
 void client_drop(struct server *s, struct client *c, const char *why);
 /* Closes the connection and removes the client. `why` must be a string literal. */
 void client_disconnect(struct server *s, struct client *c, const char *why);
-/* Returns whether the server is ready to receive and execute the client's next command. */
+/* Returns whether the server is ready to receive and execute the client's next
+ * command. */
 bool client_awaits_input(const struct client *c);
 /* Starts sending the client's replies that are ready, unless a send is in progress. */
 void client_flush(struct server *s, struct client *c);

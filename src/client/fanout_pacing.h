@@ -34,7 +34,8 @@ struct pacing {
 
 /* Adds the push messages that the client's last command has produced to its account. */
 void pacing_published(struct server *s, struct client *c);
-/* Returns whether the client's next command must wait for the delivery of its messages. */
+/* Returns whether the client's next command must wait for the delivery of its
+ * messages. */
 bool pacing_pauses(const struct client *c);
 /* Returns whether a subscriber may send now. If not, queues the subscriber. */
 bool pacing_may_send(struct server *s, struct client *c);

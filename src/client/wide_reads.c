@@ -110,8 +110,8 @@ void wide_reads_end_iteration(struct server *s)
     const struct client_memory *m = &s->route->memory;
     uint64_t bytes = all->charged_bytes;
 
-    /* The flag stays set until the next periodic check, which resumes the clients that wait
-     * outside the queue. */
+    /* The flag stays set until the next periodic check, which resumes the clients that
+     * wait outside the queue. */
     all->is_limited |= m->bytes > m->limit / 2;
     while (all->queue.first != NULL && bytes < budget_bytes(s)) {
         struct client *c = OWNER_OF(all->queue.first, struct client, wide.link);

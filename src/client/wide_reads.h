@@ -3,8 +3,8 @@
  *
  * A wide read collects its reply from the shards, so the server cannot withhold the reply
  * as route/reply_flow.h does. Instead, a wide read waits before it starts. The reads that
- * run concurrently have a budget of half of maxmemory-clients. Each is charged by the size
- * of its client's last such reply, and generously if that size is unknown. */
+ * run concurrently have a budget of half of maxmemory-clients. Each is charged by the
+ * size of its client's last such reply, and generously if that size is unknown. */
 #pragma once
 
 #include "base/chain.h"
@@ -19,7 +19,8 @@ struct client_wide_reads {
     bool waits;             /* The client's next command is a wide read that must wait. */
     bool has_turn; /* The client has left the queue, and need not enter it again. */
     struct instant since; /* When the command began to wait, or 0. */
-    /* The charge of the running read or 0, and the wide_reads.period in which it began. */
+    /* The charge of the running read or 0, and the wide_reads.period in which it
+     * began. */
     uint64_t charge_bytes, period;
     uint64_t reply_bytes; /* The size of the client's last reply, or 0 if unknown. */
 };

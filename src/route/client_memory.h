@@ -58,7 +58,8 @@ void client_memory_configure(struct server *s, uint32_t n_clients);
 /* Returns the usage, as defined at the top of this file. */
 uint64_t client_memory_usage(const struct client_memory *m);
 /* Returns whether the client may get `bytes` more output now, for the reply `a` to a
- * command that arrived at the time `since`. `a` is NULL if the command has not started. */
+ * command that arrived at the time `since`. `a` is NULL if the command has not
+ * started. */
 bool client_memory_admits(struct server *s, const struct client_ctx *c,
                           const struct pending_reply *a, struct instant since,
                           uint64_t bytes);

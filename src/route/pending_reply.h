@@ -63,8 +63,8 @@ struct pending_reply {
     /* Number of bytes that this reply has added to client_ctx.owed_bytes, the total size
      * of the client's unsent replies. */
     uint64_t counted;
-    /* The memory and the block with which this reply is counted in the total of all client
-     * buffers (client_memory.h). */
+    /* The memory and the block with which this reply is counted in the total of all
+     * client buffers (client_memory.h). */
     uint64_t charged_bytes;
     const struct block *charged_block;
     /* Size in bytes of the command that this reply belongs to. The size counts toward

@@ -148,8 +148,8 @@ uint64_t reply_flow_withhold_new(struct server *s, struct group_state *gs,
     return bytes;
 }
 
-/* Records that the reply to a client's request needs `bytes`, and makes the client wait if
- * they do not fit. Returns whether the reply must be withheld. */
+/* Records that the reply to a client's request needs `bytes`, and makes the client wait
+ * if they do not fit. Returns whether the reply must be withheld. */
 static bool must_withhold(struct server *s, struct request *r, uint64_t bytes)
 {
     const struct client_ctx *c = request_client_ctx(r);

@@ -46,7 +46,10 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
  * false if the request must wait. */
 bool reply_flow_may_forward(struct server *s, struct request *r,
                             const struct request_queue *queue);
-/* These two functions reserve and release the space for a client's reply that is not among the client's pending replies yet: the request was forwarded, waits to be read again at a follower, or holds its reply itself until a majority confirms it (MODE paxos). */
+/* These two functions reserve and release the space for a client's reply that is not
+ * among the client's pending replies yet: the request was forwarded, waits to be read
+ * again at a follower, or holds its reply itself until a majority confirms it (MODE
+ * paxos). */
 void reply_flow_reserve(struct server *s, struct request *r);
 void reply_flow_unreserve(struct server *s, struct request *r);
 /* Learns the size of the client's replies from the leader's reply to `r`. */
@@ -54,8 +57,8 @@ void reply_flow_replied(struct request *r, const struct forward_reply *reply);
 /* Handles FORWARD_DEFERRED. The request waits, and is then sent again. */
 void reply_flow_deferred(struct server *s, struct request *r,
                          const struct forward_reply *reply);
-/* Moves the deadline of a request whose queue has awaited space (RF2). Returns whether the
- * deadline has changed. */
+/* Moves the deadline of a request whose queue has awaited space (RF2). Returns whether
+ * the deadline has changed. */
 bool reply_flow_extend_deadline(const struct server *s, struct request *r);
 /* Retries the requests of a client that awaits space, if it has few unsent replies. */
 void reply_flow_retry_client(struct server *s, const struct client_ctx *c);

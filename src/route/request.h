@@ -134,7 +134,10 @@ struct request {
     /* The request waits for a leader until its deadline. Without this flag, a request may
      * fail early when the shard is known to have an outage (outage.h). */
     bool patient;
-    /* Flow control (reply_flow.h). `reply_bytes` is the size of the reply that was withheld, or 0. `reserved_bytes` is the space for the reply, which counts in the client buffers while `has_reserved` is set. `flow` is sent with the request, or was received with it. */
+    /* Flow control (reply_flow.h). `reply_bytes` is the size of the reply that was
+     * withheld, or 0. `reserved_bytes` is the space for the reply, which counts in the
+     * client buffers while `has_reserved` is set. `flow` is sent with the request, or was
+     * received with it. */
     uint64_t reply_bytes, reserved_bytes;
     bool has_reserved;
     struct forward_flow flow;

@@ -95,8 +95,8 @@ struct request_queue {
  * for that group. */
 struct request_queue *request_queue_find(const struct client_ctx *c,
                                          struct group_id group);
-/* Returns the nonzero hash key for the queue of another server's client. A collision makes
- * two clients share a queue, which can only delay their requests. */
+/* Returns the nonzero hash key for the queue of another server's client. A collision
+ * makes two clients share a queue, which can only delay their requests. */
 uint64_t request_queue_peer_key(const struct request *r);
 /* Returns whether `r` may be sent now without overtaking an earlier request in `queue`.
  * Requests may be in flight together only if they use the same `way`: the same leader,

@@ -107,8 +107,8 @@ struct route {
     struct pending_reply *free_answers;
     uint32_t n_free_answers;
     struct client_memory memory;
-    /* The open runs of other servers' clients (reply_flow.h), as the keys of their request
-     * queues. */
+    /* The open runs of other servers' clients (reply_flow.h), as the keys of their
+     * request queues. */
     uint64_t reply_runs[REPLY_RUNS];
     struct throttle throttle;
     struct tasks tasks;

@@ -284,8 +284,7 @@ struct forward_position {
 struct forward_flow {
     /* The reply limit: 0 for none, 1 to 14 for 1 KiB to 8 MiB, or FORWARD_UNLIMITED. */
     uint8_t limit;
-    bool
-        follows; /* An earlier request of the client was in flight at the time of sending. */
+    bool follows; /* An earlier request of the client was still in flight. */
 };
 enum { FORWARD_UNLIMITED = 15 };
 /* Returns the size that a reply limit stands for. */

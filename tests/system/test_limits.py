@@ -167,6 +167,7 @@ def test_what_is_watched_and_queued_is_bounded(make_cluster):
         assert c("WATCH", "{a}1") == "OK"
         assert c.transaction(("GET", "{a}1"),) == [None]
     assert s.ask("CONFIG", "SET", "client-query-buffer-limit", 1024 * MB) == "OK"
+    assert s.ask("CONFIG", "SET", "maxmemory-clients", 0) == "OK"
     conns = [s.conn(timeout=60) for _ in range(4)]
     codes = set()
     for c in conns:

@@ -63,7 +63,8 @@ void conn_clear_deadline(struct host_conn *c)
 
 /* Reports to the core if a client whose socket is full has read some of its output. The
  * socket becomes writable only after the client has read a third of the send queue, which
- * may hold megabytes. Until then, a slow client would look like one that does not read. */
+ * may hold megabytes. Until then, a slow client would look like one that does not
+ * read. */
 static void check_blocked_client(struct host_conn *c)
 {
     int queued = 0;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for the limit on client buffers (src/route/client_memory.h).
- * All clients use one server, which depending on the seed is the leader, a follower or has
- * no replica. Each client pipelines pairs of a large read and a write: an MGET of a long
- * value and the client's counter, and an INCR of that counter. The replies to one pipeline
- * exceed the limit. Before it reads them, a client may stall briefly or for seconds.
+ * All clients use one server, which depending on the seed is the leader, a follower or
+ * has no replica. Each client pipelines pairs of a large read and a write: an MGET of a
+ * long value and the client's counter, and an INCR of that counter. The replies to one
+ * pipeline exceed the limit. Before it reads them, a client may stall briefly or for
+ * seconds.
  *
  *   SR1  A server's unsent replies, apart from those of its largest client, stay within
  *        the limit.

@@ -94,7 +94,9 @@ static enum error_code too_long(const struct command_call *call, struct bytes ke
         const enum error_code o = too_many(call, type);
         if (o != ERROR_NONE) return o;
     }
-    if ((call->command->flags & writes) != writes || type == ITEM_STREAM)
+    /* The argument of RESTORE is a payload, whose elements undump() has checked. */
+    if ((call->command->flags & writes) != writes || type == ITEM_STREAM ||
+        call->command->id == COMMAND_RESTORE)
         return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);

@@ -410,7 +410,7 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
 void elements_bury(struct store *s, struct log_index index, struct bytes key);
 /* Lists the tree `id` as deleted, as elements_bury() does for the tree of a key. */
 void elements_bury_tree(struct store *s, struct log_index index, struct tree_id id);
-/* Applies an EFFECT_RENAME, as an uncommitted change of log entry `index`. The collection's
+/* Renames a collection, as an uncommitted change of log entry `index`. The collection's
  * B+tree pages stay unchanged, because they are stored under the collection's id and not
  * under its name. */
 void elements_rename(struct store *s, struct log_index index, const struct effect *e);

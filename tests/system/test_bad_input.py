@@ -38,7 +38,7 @@ def first_reply(c):
 @pytest.mark.parametrize("data,error", [
     (b"*x\r\n", "ERR Protocol error: invalid multibulk length"),
     (b"*99999999999\r\n", "ERR Protocol error: invalid multibulk length"),
-    (b"*10000000\r\n", "ERR Protocol error: invalid multibulk length"),
+    (b"*20000000\r\n", "ERR Protocol error: invalid multibulk length"),
     (b"*3\r\n$-1\r\n", "ERR Protocol error: invalid bulk length"),
     (b"*3\r\n$x\r\n", "ERR Protocol error: invalid bulk length"),
     (b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$9999999999\r\n",

@@ -169,11 +169,11 @@ def test_a_damaged_payload_changes_nothing(one):
 def test_a_small_payload_cannot_make_much(make_cluster):
     with make_cluster(1, args=("--memory", "256m"))[0].conn(timeout=60) as c:
         assert c("RESTORE", "k", 0, sealed(b"\0\xc3\2" + length(500 << 20) + b"\0a")).code == "FULL"
-        assert "payload too large" in c("RESTORE", "k" * 60000, 0, sealed(list_of_ones(100)))
         assert "65520 bytes" in c("RESTORE", "k", 0, sealed(b"\2\1" + ones(300)))
         assert "1000 bytes" in c("RESTORE", "k", 0, sealed(stream(owners=((b"c" * 1001, [1]),))))
-        assert "payload too large" in c("RESTORE", "k", 0, sealed(list_of_ones(8000)))
+        assert c("RESTORE", "k", 0, sealed(list_of_ones(60000))).code == "FULL"
         assert c("DBSIZE") == 0
+        assert c("RESTORE", "k" * 60000, 0, sealed(list_of_ones(100))) == "OK"
         assert c("RESTORE", "k", 0, sealed(list_of_ones(1))) == "OK"
         assert c("LLEN", "k") == 133
         assert c("KEYSPACE", "CREATE", "m", "MODE", "multi") == "OK"

@@ -285,9 +285,8 @@ static enum error_code restore(const struct command_call *call, struct undumped 
     if (options.is_part && u->type == ITEM_STRING) return ERROR_DUMP_DATA;
     if (options.is_part && (found || (options.at > 0 && !u->timed))) {
         if (old.type != u->type || old.deadline_ms != deadline_ms) return ERROR_BUSYKEY;
-        o = bulk_refusal(
-            call, call->args[1],
-            (struct bulk_size){u->elements, u->elements, u->value.len, false});
+        o = bulk_refusal(call, call->args[1],
+                         (struct bulk_size){u->elements, u->value.len, false});
         if (o == ERROR_NONE) put_part(call, u, (uint64_t)options.at);
         return o;
     }

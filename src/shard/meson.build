@@ -38,5 +38,6 @@ core_sources += files(
     'txn/dedup.c',
     'txn/lock.c',
     'txn/lock_carry.c',
+    'txn/reservation.c',
     'txn/txn.c',
 )

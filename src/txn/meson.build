@@ -1,5 +1,4 @@
 core_sources += files(
-    '../shard/txn/reservation.c',
     'compute.c',
     'in_doubt.c',
     'move.c',

@@ -154,6 +154,7 @@ run_model() {
         /usr/bin/python3 $model/exhaustive.py --length "$model_length"
     expect "random MODE multi histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
+    expect "one write removes or hides a collection" /usr/bin/python3 $model/mass.py
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
     expect "the exhaustive search of transactions passes" \

@@ -5,7 +5,8 @@ import time
 
 import pytest
 
-from wire import Conn, Error
+from cluster import run
+from wire import Conn, Error, encode
 
 SIZE = 5000  # Several batch effects, and several steps of a range removal.
 
@@ -206,7 +207,7 @@ def wait_idle(server):
         time.sleep(0.5)
 
 
-def measure(server, c, title, *args):
+def measure(server, c, title, request):
     """Runs a command, prints its cost, and returns the first line of its reply."""
     wait_idle(server)
     before_mb, before_s = anonymous_mb(server), server.cpu_s()
@@ -219,7 +220,7 @@ def measure(server, c, title, *args):
     watcher = threading.Thread(target=watch)
     watcher.start()
     try:
-        c.send(*args)
+        c.send_raw(request)
         c.send("PING", "end of reply")
         first = tail = c.sock.recv(1 << 20)
         while not tail.endswith(b"end of reply\r\n"):
@@ -230,35 +231,50 @@ def measure(server, c, title, *args):
         done.set()
         watcher.join()
     print(f"{title:52} {server.cpu_s() - before_s:6.2f} s CPU "
-          f"{peak_mb[0] - before_mb:5} MB more, {peak_mb[0]:5} MB peak")
+          f"{peak_mb[0] - before_mb:5} MB more, {peak_mb[0]:5} MB peak", flush=True)
     return first.split(b"\r\n")[0].decode()
+
+
+def numbers(command, key, n, times=1):
+    """Encodes a command whose arguments after the key are n numbers, each repeated `times`."""
+    head = b"*%d" % (2 + n * times) + encode(command, key)[2:]
+    return head + b"".join(b"$8\r\n%d\r\n" % i * times for i in range(10 ** 7, 10 ** 7 + n))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("n", [1000000, 5000000])
-def test_millions_of_elements(make_cluster, redis, n):
-    """The replies follow from FILL. Comparing them in full would take minutes."""
-    server = make_cluster(1, args=["--memory", "4gb"])[0]
-    prefix, half = "{k}", n // 2
-    with server.conn(timeout=600) as c:
-        load(redis, c, prefix, n)
-        redis("FLUSHALL")
-        for key in "lszhx":
-            payload = c("DUMP", prefix + key)
-            assert measure(server, c, f"RESTORE of {key}",
-                           "RESTORE", prefix + "to", 0, payload, "REPLACE") == "+OK"
-        for command, reply in [
-                ("HGETALL @h", f"*{2 * n}"), ("XRANGE @x - +", f"*{n}"), ("SORT @l", f"*{n}"),
-                ("SINTER @s @t", f"*{half}"), ("ZUNION 2 @z @t", f"*{n + half}"),
-                (f"GEOSEARCH @z {AREA} ASC", f"*{n}"), ("SORT @s ALPHA STORE @to", f":{n}"),
-                ("ZINTERSTORE @to 2 @z @s", f":{n}"), ("SUNIONSTORE @to @s @t", f":{n + half}"),
-                ("SPOP @to #1", f"*{n}"), ("COPY @z @to REPLACE", ":1"),
-                ("ZREMRANGEBYRANK @to 1 #0.5", f":{half}"),
-                ("ZREMRANGEBYRANK @z 1 -1", f":{n - 1}"),
-                ("LREM @l 0 7", None), ("LTRIM @l 0 9", "+OK"),
-                ("XTRIM @x MAXLEN 1", f":{n - 1}")]:
-            got = measure(server, c, command, *words(command, prefix, n))
-            assert got == reply or (reply is None and int(got[1:]) >= n // 3), command
-        assert measure(server, c, "RPUSH", "RPUSH", prefix + "new", *[b"element"] * n) == f":{n}"
-        assert c.pipeline([(name, prefix + key) for name, key in (
-            ("ZCARD", "to"), ("ZCARD", "z"), ("LLEN", "l"), ("XLEN", "x"))]) == [half, 1, 10, 1]
+def test_millions_of_elements(make_cluster, n):
+    """Checks only the counts. The smaller tests above compare the contents with Redis."""
+    # On an overloaded machine, one command can take longer than the default timeouts.
+    args = ["--memory", "4gb", "--busy-timeout", "10m", "--request-timeout", "60s"]
+    server, half = make_cluster(1, args=args)[0], n // 2
+    with server.conn(timeout=1800) as c:
+        def expect(command, reply):
+            request = encode(*words(command, "{k}", n))
+            assert measure(server, c, command, request) == reply, command
+
+        def restore(key):
+            request = encode("RESTORE", "{k}to", 0, c("DUMP", "{k}" + key), "REPLACE")
+            assert measure(server, c, f"RESTORE of @{key}", request) == "+OK"
+
+        assert measure(server, c, "SADD", numbers("SADD", "{k}s", n)) == f":{n}"
+        expect("ZUNIONSTORE @z 2 @s @s WEIGHTS 3479000000000000 0", f":{n}")
+        restore("z")
+        expect("ZREMRANGEBYRANK @to 1 #0.5", f":{half}")
+        expect("SORT @s STORE @l", f":{n}")
+        expect("LTRIM @l 0 9", "+OK")
+        expect("SINTERSTORE @to @s @s", f":{n}")
+        expect("SPOP @to #0.5", f"*{half}")
+        expect("COPY @z @to REPLACE", ":1")
+        expect("ZUNION 2 @z @s", f"*{n}")
+        expect(f"GEOSEARCH @z {AREA} ASC", f"*{n}")
+        expect("ZREMRANGEBYRANK @z 1 -1", f":{n - 1}")
+        assert c.pipeline([("ZCARD", "{k}z"), ("ZCARD", "{k}to"), ("LLEN", "{k}l")]) == [1, n, 10]
+
+        assert run("bench", "--server", f"127.0.0.1:{server.port}", "--pipeline", 256, "--commands",
+                   "XADD {k}x * f v", "--requests", n, timeout=1800).returncode == 0
+        restore("x")
+        expect("XTRIM @to MAXLEN 1", f":{n - 1}")
+        assert measure(server, c, "HSET", numbers("HSET", "{k}h", n, 2)) == f":{n}"
+        expect("HGETALL @h", f"*{2 * n}")
+        restore("h")

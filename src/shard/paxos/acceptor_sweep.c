@@ -28,8 +28,7 @@ static uint64_t prove(struct shard *s, const struct acceptor_swept *b)
     const struct bytes nothing = {NULL, 0};
     struct paxos *core = s->acceptor->core;
 
-    const bool writes = s->config.paxos.without != RULE_SWEEP_WRITES;
-    if (writes && (b->differs || !paxos_is_empty(core, b->bucket)))
+    if (b->differs || !paxos_is_empty(core, b->bucket))
         return write_nothing(s, b->bucket);
     return paxos_read(core, b->bucket, nothing, s->now);
 }
@@ -41,6 +40,7 @@ static bool go_on(struct shard *s, struct acceptor_swept *b)
 
     if (b->ticket == 0) {
         if (!paxos_owns(core, b->bucket, s->now)) return false;
+        if (s->config.paxos.without == RULE_SWEEP_WRITES) return true;
         b->ticket = prove(s, b);
     }
     const enum paxos_outcome outcome = paxos_outcome(core, b->ticket);

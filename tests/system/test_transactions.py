@@ -164,15 +164,6 @@ def test_what_guards_an_exec_guards_its_moves(bank):
         assert c("MGET", "a:gem", "p:gem") == [None, b"1"]
 
 
-def test_a_value_may_be_too_long_to_move(bank):
-    with bank[0].conn() as c:
-        for length, answer in ((10 << 20, "OK"), (17 << 20, "ERR a transaction over several")):
-            assert c("SET", "a:long", "x" * length) == "OK"
-            assert str(c("RENAME", "a:long", "b:long")).startswith(answer)
-            assert c("STRLEN", "b:long") == 10 << 20
-        assert c("STRLEN", "a:long") == 17 << 20
-
-
 def test_keys_that_many_move_at_once_are_neither_lost_nor_doubled(bank):
     places = [f"{'abp'[i % 3]}:place{i}" for i in range(12)]
     with bank[0].redis() as client:

@@ -193,7 +193,11 @@ static void draw_limits(struct world *w, struct machine *m)
 
 uint32_t world_first_feature(const struct world *w)
 {
-    return w->plan->first_feature != 0 ? w->plan->first_feature : META_FEATURE;
+    if (w->plan->first_feature != 0) return w->plan->first_feature;
+    /* Below level 4, a cross-shard transaction is retried by a different protocol. Test
+     * each protocol with half of the seeds. */
+    const bool old = (w->plan->traits & PLAN_CROSS_SHARD) != 0 && w->seed % 2 == 0;
+    return old ? META_FEATURE_TXN : META_FEATURE;
 }
 
 static void machine_init(struct world *w, uint32_t index)

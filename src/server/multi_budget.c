@@ -1,10 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects the budget of MODE multi replication (shard/multi/site_budget.h) to the
- * server's settings, write-ahead log, connections and event loop iteration. */
+ * server's settings, write-ahead log, connections and event loop iteration.
+ *
+ * Local writers wait at 3/4 of the memory limit (route/throttle.h), but received entries
+ * are applied up to the limit. Replication therefore has priority, and the replicas do not
+ * drift apart under memory pressure. A fast remote writer could then keep the local writers
+ * waiting indefinitely. So once they have waited for WRITERS_WAIT_MS, replication pauses
+ * until checkpoints have made space for them. */
 #include "server/multi_budget.h"
 
 #include "peer/peer.h"
 #include "route/route.h"
+
+enum { WRITERS_WAIT_MS = 250 };
 
 static bool may_send(void *ctx, struct server_id peer)
 {
@@ -31,10 +39,18 @@ void multi_budget_begin(struct server *s)
     (void)site_budget_size_window(&s->site_budget, s->mem);
 }
 
+static bool writers_starve(const struct server *s)
+{
+    const struct throttle *t = &s->route->throttle;
+
+    return t->is_short && t->has_waiters &&
+           s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * MS_NS;
+}
+
 void multi_budget_check_log(struct server *s)
 {
     s->site_budget.log_has_room = s->wal_full == 0 && wal_room(s->wal) &&
-                                  !s->route->throttle.is_over;
+                                  !s->route->throttle.is_over && !writers_starve(s);
 }
 
 void multi_budget_on_iteration(struct server *s)

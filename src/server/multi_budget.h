@@ -7,7 +7,7 @@
 
 /* Initializes s->site_budget. */
 void multi_budget_begin(struct server *s);
-/* Records in the budget whether the write-ahead log can take more entries. */
+/* Records in the budget whether the write-ahead log and the memory can take more entries. */
 void multi_budget_check_log(struct server *s);
 /* Updates the windows, and lets the replicas that have a backlog work on it. Must be
  * called before the groups are stepped. */

@@ -881,8 +881,8 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         struct wal_out wal;
         wal_end_iteration(s->wal, s->now, &wal);
         server_take_wal(s, &wal);
-        more = multi_budget_end_iteration(s) || more;
         throttle_on_iteration(s);
+        more = multi_budget_end_iteration(s) || more;
         more = more || s->n_dirty > 0 || s->route->throttle.retries;
     }
     if (s->phase == PHASE_JOINING) start_join_on_iteration(s);

@@ -7,8 +7,6 @@ enum {
     WINDOWS_PART = 16,
     WINDOW_BYTES_MIN = 16 << 10,
     WINDOW_BYTES_MAX = 8 << 20,
-    HEADROOM_PART = 8,
-    DRAINING_BYTES = 1 << 20, /* Smaller memtables are not worth waiting for. */
 };
 
 /* ---- memory ---- */
@@ -25,18 +23,9 @@ bool site_budget_size_window(struct site_budget *b, const struct mem *mem)
     return b->window != before;
 }
 
-/* The buffered entries do not count, because only applying them frees their memory. */
 bool site_budget_has_room(const struct shard *s)
 {
-    const struct site_budget *b = s->config.budget;
-    const struct mem *mem = s->config.mem;
-    /* Waiting helps only if checkpoints can free memory. */
-    const bool drains = s->config.kept == NULL ||
-                        s->config.kept->changed > DRAINING_BYTES;
-
-    return b->log_has_room && (mem->limit == 0 || !drains ||
-                               mem->used <= mem->limit + mem->limit / HEADROOM_PART +
-                                                mem->spare + b->buffered);
+    return s->config.budget->log_has_room;
 }
 
 /* ---- time ---- */

@@ -3,8 +3,8 @@
  * of the server share one struct site_budget. A site is one server's replica of a MODE
  * multi shard.
  *
- * Time. Work is counted in units: one for each merged change or transferred element, and
- * one for each KiB. An event loop iteration starts no further work after `work_max`
+ * Time. Work is counted in units: one for each change of a string, a few for each element
+ * of a collection, and one for each KiB. An event loop iteration starts no further work after `work_max`
  * units. Work is done in steps of about half that amount, so an iteration exceeds the
  * limit by at most one step. A site with work left joins a queue, and the queued sites
  * take turns in the next iterations. Tombstone removal has a second budget of the same
@@ -14,9 +14,8 @@
  * links share 1/16 of the memory limit equally. A link's share is its window: the bytes
  * of unacknowledged entries that the peer may send (replication/multi/send.c).
  *
- * Clients must stop writing at the memory limit, but received entries are applied until
- * memory exceeds the limit by 1/8. Replication therefore has priority over local writers,
- * and the replicas do not drift apart under memory pressure. */
+ * The server decides when memory is too short to apply entries
+ * (server/multi_budget.c). */
 #pragma once
 
 #include "base/ids.h"

@@ -134,6 +134,18 @@ static void shrink_buffer(struct server *s, struct client *c)
     c->in_at = 0;
 }
 
+/* Replies FULL to the incomplete command, and makes a surrounding MULTI fail. */
+static void refuse(struct server *s, struct client *c)
+{
+    const char *text = error_row(ERROR_FULL_MEMORY)->text;
+    struct reply reply = pending_reply_now(&c->client_ctx);
+
+    reply_error(&reply, text);
+    pending_reply_now_done(s, &c->client_ctx);
+    calls_failed(s, text, 1);
+    c->client_ctx.failed = true;
+}
+
 bool input_turn_update(struct server *s, struct client *c)
 {
     struct input_turn *t = &c->turn;
@@ -155,8 +167,7 @@ bool input_turn_update(struct server *s, struct client *c)
     if (!throttle_fits(s, bytes, grows) && c->want > 0 && c->parser.args_left > 0 &&
         !c->parser.skips) {
         if (!c->multi) input_turn_end(s, c);
-        client_ctx_error_code(s, &c->client_ctx, ERROR_FULL_MEMORY);
-        calls_failed(s, error_row(ERROR_FULL_MEMORY)->text, 1);
+        refuse(s, c);
         return false;
     }
     if (t->bytes == 0) chain_add(&s->client->turns.all, &t->link);

@@ -192,6 +192,21 @@ static void request_checkpoints(struct server *s)
     }
 }
 
+/* Moves the deadlines of the replies whose commit may wait for a follower that is paused
+ * for lack of memory (T7). */
+static void extend_commits(struct server *s, const struct group_state *gs)
+{
+    const uint64_t end_ns = s->now.ns + s->config.limits.request_timeout_ns;
+
+    if (!gs->route->throttle.paused || !throttle_replicas_hold(s, gs)) return;
+    for (struct pending_reply *a = gs->route->awaiting; a != NULL;
+         a = a->condition_next) {
+        if (!is_within(s, a->awaiting_at, THROTTLE_STUCK_MS)) continue;
+        if (a->deadline.ns < end_ns) a->deadline.ns = end_ns;
+        s->route->throttle.throttled_at = s->now;
+    }
+}
+
 /* Counts the groups that hold draining memory again, because a replica that is removed
  * produces no further output. */
 static void sweep(struct server *s)
@@ -206,6 +221,8 @@ static void sweep(struct server *s)
         t->base_bytes = throttle_needed(s);
     for (uint32_t i = 0; t->held_since.ns != 0 && i < s->n_slots; i++)
         throttle_count(s, s->all_groups[i]);
+    for (uint32_t i = 0; t->n_signals > 0 && i < s->n_slots; i++)
+        extend_commits(s, s->all_groups[i]);
 }
 
 /* ---- the decision for the next event loop iteration ---- */

@@ -161,7 +161,9 @@ bool throttle_replicas_hold(const struct server *s, const struct group_state *gs
     }
     for (uint32_t i = 0; i < shard->n_voters; i++)
         n_short += (signal_of(s, shard->voters[i]) & SIGNAL_SHORT) != 0;
-    return n_short > 0 && 2 * n_short >= shard->n_voters;
+    /* The other replicas may be down or lagging, so wait until they have committed. */
+    return n_short > 0 &&
+           (2 * n_short >= shard->n_voters || gs->route->throttle.uncommitted_bytes > 0);
 }
 
 struct instant throttle_signalled_since(const struct server *s, uint8_t signal)

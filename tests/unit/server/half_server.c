@@ -371,3 +371,33 @@ void route_publish(struct server *s)
 {
     check(s->route->said.len == 0);
 }
+
+/* ---- the write throttle, which never makes a client wait ---- */
+
+bool throttle_fits(const struct server *s, uint64_t bytes, bool grows)
+{
+    return !grows || s->mem->limit == 0 || bytes <= s->mem->limit;
+}
+
+bool throttle_delays_input(const struct server *s, uint64_t bytes)
+{
+    (void)s;
+    (void)bytes;
+    return false;
+}
+
+bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
+                       const struct bytes *args, uint32_t n_args)
+{
+    (void)s;
+    (void)c;
+    (void)command;
+    (void)args;
+    (void)n_args;
+    return false;
+}
+
+void cross_shard_resume(struct server *s)
+{
+    (void)s;
+}

@@ -2,7 +2,7 @@
 /* Reports and reduces the memory that a shard replica uses. See memory_use.h. */
 #include "shard/memory_use.h"
 
-#include "shard/shard_internal.h"
+#include "shard/multi/site.h"
 
 struct shard_memory_use shard_memory_use(const struct shard *s)
 {
@@ -27,6 +27,8 @@ bool shard_hasten_checkpoint(struct shard *s)
 
 void shard_free_buffers(struct shard *s)
 {
+    /* A MODE multi entry stays in the buffer while it is applied in several steps. */
+    if (s->site != NULL && site_is_applying(s)) return;
     if (!s->open) buf_free(&s->entry);
     raft_free_buffers(s->raft);
     store_free_buffers(s->store);

@@ -67,6 +67,11 @@ static const char *const merge_lines[] = {
     "PFADD r.s n n",   "SETBIT r.o b 1", "SETBIT r.b f 0", "SETBIT r.b f 1",
     "ZADD r.z GT n a", "PEXPIRE k t",    "PEXPIRE k t",    "PEXPIRE k 9000"};
 
+/* Additional templates for such tests with a small work budget, where a hash with a few
+ * fields is large. They make a mass write (crdt/mass.h) race with increments. */
+static const char *const mass_lines[] = {"HINCRBY k a n", "HINCRBY k a n",
+                                         "HINCRBY k a n", "HSET k x n y n z n", "DEL k"};
+
 static void put_word(struct crdt_clients *all, char letter, uint64_t kind)
 {
     const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->asked / KEY_ASKS;
@@ -93,10 +98,14 @@ static void ask(struct crdt_clients *all, struct crdt_client *s)
     const uint64_t type = prng_below(prng, KINDS - 1), how = prng_below(prng, 10);
     const char *line = lines[how == 0 ? KINDS - 1 : type][prng_below(prng, 8)];
     const bool merges = s->caller.world->plan->merges && prng_chance(prng, 400);
-    const uint64_t kind = !merges && (how == 1 || how == 2) ? KINDS - 1 : type;
+    uint64_t kind = !merges && (how == 1 || how == 2) ? KINDS - 1 : type;
 
     if (merges)
         line = merge_lines[prng_below(prng, sizeof merge_lines / sizeof *merge_lines)];
+    if (merges && s->caller.world->plan->multi_work_max > 0 && prng_chance(prng, 400)) {
+        line = mass_lines[prng_below(prng, sizeof mass_lines / sizeof *mass_lines)];
+        kind = 0;
+    }
     all->line.len = 0;
     for (char before = ' '; *line != 0; before = *line++) {
         if (before == '.')

@@ -40,9 +40,8 @@ NOTES = f"""
 - **`--password-file` and `--cluster-secret-file`:** The whole first line is the secret, including
   any quotes, spaces and `#` characters.
 - **`--memory`:** The flag must be 0 or at least
-  {size("host/config/config.h", "CONFIG_MEMORY_LEAST")}. At the memory limit, a write waits up to
-  {constant("shard/evaluate.c", "MEMORY_WAIT_MS") // 1000} seconds for a checkpoint to free memory,
-  and then fails with FULL.
+  {size("host/config/config.h", "CONFIG_MEMORY_LEAST")}. Near the memory limit, writers
+  [wait](../operations/sizing.md#at-the-limit) for a checkpoint to free memory.
 - **`--maxclients`:** If the process may not open enough files, the server lowers this limit and
   logs the new value. Operators can still connect [at the limit](limits.md#client-connections).
 - **`--request-timeout`:** If the server already knows that no leader or majority is available, a

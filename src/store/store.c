@@ -120,6 +120,7 @@ void store_free(struct store *s)
     frozen_drop(s);
     read_cache_forget(s);
     read_cache_release(s);
+    index_clear(&s->old_index);
     memtable_free(s->memtable);
     overlay_clear(&s->overlay);
     arena_release_all(&s->staging);
@@ -175,12 +176,15 @@ uint64_t store_memtable_bytes(const struct store *s)
 void grave_on_iteration(struct store *s)
 {
     const uint64_t enough = s->kept.nodes.bytes / GRAVE_PART;
+    const uint64_t old_index_bytes =
+        s->old_index.sets > 0 ? index_free_some(&s->old_index, OLD_INDEX_SETS_A_CALL) : 0;
 
     if (s->grave.bytes > enough) grave_empty(&s->grave, GRAVE_CHUNKS_A_CALL);
     if (s->grave_small.bytes > GRAVE_SMALL_BYTES ||
         s->grave_small.bytes > mem_left(s->config.mem) / GRAVE_LEFT_PART)
         grave_empty(&s->grave_small, GRAVE_CHUNKS_A_CALL);
-    count_unused(s, s->grave.bytes > enough ? s->grave.bytes - enough : 0);
+    count_unused(s, old_index_bytes +
+                        (s->grave.bytes > enough ? s->grave.bytes - enough : 0));
 }
 
 void store_free_buffers(struct store *s)

@@ -199,6 +199,9 @@ struct at_hand {
     uint64_t record;
 };
 
+/* The number of hash buckets of store.old_index that one step frees. */
+enum { OLD_INDEX_SETS_A_CALL = 8192 };
+
 struct store {
     struct store_config config;
     struct kv_reader *reader;
@@ -236,11 +239,14 @@ struct store {
     /* The pool of free memory chunks for uncommitted changes and for the memtable's
      * expiry times. */
     struct grave grave_small;
-    /* Bytes in the free chunk pool `grave` that exceed what the store keeps for reuse.
-     * They are also counted in config.kept->unused. */
+    /* Bytes in the free chunk pool `grave` that exceed what the store keeps for reuse,
+     * and in `old_index`. They are also counted in config.kept->unused. */
     uint64_t unused;
 
     struct index index;
+    /* The rest of the index that a flush has replaced. grave_on_iteration() frees this
+     * index in steps. */
+    struct index old_index;
     struct at_hand at_hand;
     /* The sort position, hash index entry and key version that the last committed_find()
      * found. The pointers may be stale and are used only for prefetching. */

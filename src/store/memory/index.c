@@ -111,13 +111,23 @@ static void set_free(struct index *x, uint64_t *set)
     }
 }
 
+uint64_t index_free_some(struct index *x, uint64_t most)
+{
+    for (; most > 0 && x->sets > 0; most--)
+        set_free(x, set_at(x, --x->sets));
+    for (uint32_t i = 0; i < INDEX_PIECES; i++) {
+        const uint64_t first = i == 0 ? 0 : UINT64_C(1) << (i - 1);
+        if (x->piece[i] == NULL || first < x->sets) continue;
+        mem_free(x->mem, x->piece[i], piece_size(i));
+        x->piece[i] = NULL;
+    }
+    x->used = 0;
+    return x->sets * SET;
+}
+
 void index_clear(struct index *x)
 {
-    for (uint64_t i = 0; i < x->sets; i++)
-        set_free(x, set_at(x, i));
-    for (uint32_t i = 0; i < INDEX_PIECES && x->piece[i] != NULL; i++)
-        mem_free(x->mem, x->piece[i], piece_size(i));
-    *x = (struct index){.mem = x->mem};
+    (void)index_free_some(x, UINT64_MAX);
 }
 
 static void set_put(struct index *x, uint64_t *set, uint64_t entry)

@@ -23,6 +23,9 @@ struct index {
 
 /* Removes all entries and frees the index's memory. */
 void index_clear(struct index *x);
+/* Frees up to `most` hash buckets of an index that is no longer used for lookups. Returns
+ * the bytes of the remaining buckets. At 0, the index is as after index_clear(). */
+uint64_t index_free_some(struct index *x, uint64_t most);
 /* Returns the key's hash index entry, or NULL. `place` is the key's sort position. The
  * pointer is valid until the index changes. */
 uint64_t *index_find(const struct index *x, uint64_t place, struct bytes key);

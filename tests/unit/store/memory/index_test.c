@@ -78,6 +78,10 @@ static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
         arena_rewind(&probes);
     }
 
+    /* Freeing in steps returns memory before the last step. */
+    const uint64_t before = own.used;
+    assert_true(index_free_some(&index, index.sets - 1000) > 0);
+    assert_in_range(own.used, 1, before / 50);
     index_clear(&index);
     assert_null(find(&index, version_new(&probes, 0, 0)));
     arena_release_all(&arena);

@@ -487,7 +487,7 @@ static void applied_entries_give_way_when_memory_is_short(void **state)
     rig_turn(&rig);
     const uint64_t before = rig_info(&rig).log_bytes;
     assert_true(before > 50000);
-    rig.mem.limit = rig.mem.used + 320000;
+    rig.mem.limit = 2 * (rig.mem.used + 320000); /* Only the lower half is for caching. */
     rig_turn(&rig);
     assert_in_range(rig_info(&rig).log_bytes, 5000, 15000);
     rig.mem.limit = 1;

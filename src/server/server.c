@@ -502,8 +502,8 @@ static bool on_multi_message(struct server *s, const struct heard *heard)
     if (gs == NULL || gs->shard == NULL) return true;
     group_state_touch(s, gs);
     multi_budget_check_log(s);
-    return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room,
-                      s->now);
+    return shard_hear(gs->shard, heard->from, heard->body, heard->block, has_room, s->now,
+                      s->wall);
 }
 
 /* Lets the write-ahead log drop the entries that the group no longer needs. Waits while

@@ -706,7 +706,8 @@ bool shard_sites_ready(const struct shard *s, const struct server_id *ids, uint3
  * the message is malformed. `has_room` says whether the WAL and memory have space for
  * other servers' writes. */
 MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
-                         struct block *block, bool has_room, struct instant now);
+                         struct block *block, bool has_room, struct instant now,
+                         struct wall wall);
 
 /* Gets the replication status of the i-th other replica of a MODE multi shard. Returns
  * false if there is no such replica. */

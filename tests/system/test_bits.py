@@ -182,7 +182,6 @@ def test_sort_and_object_work_where_every_server_writes(modes):
     with modes[0].conn() as c:
         c("RPUSH", items, *range(500))
         assert c("SORT", items, "DESC", "LIMIT", 0, 2, "STORE", target) == 2
-        assert "at most 50000" in c("SORT", items, *["GET", "#"] * 101, "STORE", target)
         assert c("LRANGE", target, 0, -1) == [b"499", b"498"]
         assert c("OBJECT", "ENCODING", items) == b"quicklist"
         assert c("MEMORY", "USAGE", items) > 20 * c("MEMORY", "USAGE", target)

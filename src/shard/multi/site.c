@@ -533,7 +533,7 @@ void site_peer(struct shard *s, struct server_id peer, bool lost, bool up)
 }
 
 bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
-                struct block *block, bool has_room, struct instant now)
+                struct block *block, bool has_room, struct instant now, struct wall wall)
 {
     s->now = now;
     if (s->acceptor != NULL) return acceptor_receive(s, from, body, block, has_room);
@@ -546,7 +546,10 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
         if (site_state_can_work(s)) site_budget_queue(s);
         return sound;
     }
-    const bool sound = causal_receive(s->site->causal, from, body, block, now, s->wall);
+    /* s->wall is from the last iteration. If a long command has run since, timestamps
+     * would seem to lie in the future. */
+    const bool sound = causal_receive(s->site->causal, from, body, block, now,
+                                      s->wall.ms != 0 ? wall : s->wall);
     site_remote_delivered(s);
     return sound;
 }

@@ -252,7 +252,7 @@ static void deliver(struct shards *w, struct packet *p)
 
     if (to->shard != NULL && !w->cut[p->from][p->to] && p->letter) {
         assert_true(shard_hear(to->shard, (struct server_id){p->from},
-                               buf_bytes(&p->bytes), NULL, true, w->now));
+                               buf_bytes(&p->bytes), NULL, true, w->now, wall_of(w, to)));
     } else if (to->shard != NULL && !w->cut[p->from][p->to]) {
         assert_true(raft_msg_decode(buf_bytes(&p->bytes), &m, entries, 128));
         if (w->passes != NULL) times = w->passes(w, p->from, &m);

@@ -13,9 +13,9 @@ void runs_free(struct runs *r)
 {
     for (uint32_t i = 0; i < r->n; i++)
         mem_free(r->mem, r->run[i].at, r->run[i].n * sizeof(struct runs_item));
-    if (r->run != NULL) mem_free(r->mem, r->run, RUNS_MAX * sizeof *r->run);
+    if (r->run != NULL) mem_free(r->mem, r->run, r->cap * sizeof *r->run);
     r->run = NULL;
-    r->n = 0;
+    r->n = r->cap = 0;
     r->bytes = 0;
 }
 
@@ -108,9 +108,15 @@ static bool should_merge(const struct runs *r)
 
 void runs_add(struct runs *r, struct runs_item *items, uint32_t n)
 {
+    enum { RUNS_GROWTH = 4 }; /* Most memtables are small, and there may be thousands. */
+
     if (n == 0) return;
     check(r->n < RUNS_MAX);
-    if (r->run == NULL) r->run = mem_zero(r->mem, RUNS_MAX * sizeof *r->run);
+    if (r->n == r->cap) {
+        r->cap += RUNS_GROWTH;
+        r->run = mem_resize(r->mem, r->run, r->n * sizeof *r->run,
+                            r->cap * sizeof *r->run);
+    }
 
     struct run *run = &r->run[r->n++];
     *run = (struct run){mem_alloc(r->mem, n * sizeof *items), n};

@@ -30,12 +30,12 @@ struct runs {
     /* Orders two items with equal keys, given their numbers. Returns < 0, 0 or > 0. */
     int (*tie)(const void *ctx, uint32_t a, uint32_t b);
     const void *ctx;
-    /* An array of RUNS_MAX runs, longest first, or NULL while there are no items. */
+    /* An array with space for `cap` runs, longest first, or NULL while there are no items. */
     struct run {
         struct runs_item *at;
         uint32_t n;
     } * run;
-    uint32_t n;
+    uint32_t n, cap;
     uint64_t bytes;
 };
 

@@ -90,7 +90,9 @@ def commands(body):
 
 
 def matches(expected, actual):
-    """Compares output, ignoring the amount of white space."""
+    """Compares output, ignoring the amount of white space, and the duration that redis-cli prints
+    after a slow command."""
+    actual = re.sub(r"(?m)^\(\d+\.\d+s\)\s*$", "", actual)
     pieces = (re.escape(" ".join(piece.split())) for piece in expected.split("..."))
     return re.fullmatch(".*".join(pieces), " ".join(actual.split())) is not None
 

@@ -102,6 +102,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     m->waits = --c->replies_left[m->number] > 0;
     if (m->waits) return;
     w->report.marks[MARK_answered]++;
+    w->report.marks[MARK_transactions] += c->filled == SHARDS;
     if (c->filled < SHARDS) c->filled++;
     if (!c->counts) return;
     check_lengths(w, reply);

@@ -226,7 +226,13 @@ void request_enter(struct server *s, struct request *r, enum request_state state
         return;
     case REQUEST_AWAITING: heap_remove(&s->route->timers, &r->timer); /* fall through */
     case REQUEST_REFUSED: request_queue_leave(s, r); return;
-    case REQUEST_SENT: hmap_put(&s->route->sent, r->id, r); break;
+    case REQUEST_SENT:
+        /* During an outage, the time for trying a replica is part of the short wait. */
+        if (UNLIKELY(gs->route->leaderless.ns != 0) && r->hurried.ns == 0 &&
+            outage_lasts(s, gs))
+            r->hurried.ns = s->now.ns + OUTAGE_WAIT_MS * MS_NS;
+        hmap_put(&s->route->sent, r->id, r);
+        break;
     case REQUEST_ASKS: break;
     case REQUEST_ROUND:
     case REQUEST_COPIES:

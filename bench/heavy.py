@@ -20,6 +20,7 @@ SOURCE, TARGET = f"{KEYSPACE}:source", f"{KEYSPACE}:target"
 FILL_STEP = 1000
 TIMEOUT_S = 300
 BYSTANDER_PAUSE_S = 0.005
+BALANCING_S = 6
 
 Command = tuple[str | bytes, ...]
 
@@ -97,8 +98,16 @@ def terms(cluster: Cluster) -> int:
         for keyspace in ("default", KEYSPACE):
             rows = [{text(k): v for k, v in zip(row[::2], row[1::2])}
                     for row in c.execute_command("SHARD", "LIST", keyspace)]
-            total += max(row["term"] or 0 for row in rows)
+            total += max(row.get("term") or 0 for row in rows)
     return total
+
+
+def wait_for_balancing(cluster: Cluster) -> None:
+    """Waits until leader balancing has ended, because its transfers would count as elections."""
+    before = 0
+    while (now := terms(cluster)) != before:
+        before = now
+        time.sleep(BALANCING_S)
 
 
 def write_beside(server: Server, done: threading.Event, waits: list[float],
@@ -165,6 +174,7 @@ def measure(cluster: Cluster, operation: Operation, n: int) -> dict[str, float]:
     for server in cluster.servers:
         server.wait_ready()
     cluster.wait_whole()
+    wait_for_balancing(cluster)
     leader = cluster.wait_leader()
     if operation.fill:
         execute(leader, encode(fill_commands(operation.fill, n)))

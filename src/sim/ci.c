@@ -9,7 +9,7 @@
 
 #include "sim/run.h"
 
-enum { PLANS_MAX = 128, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
+enum { PLANS_MAX = 192, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
 
 struct tally {
     const struct ci_options *order;

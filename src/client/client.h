@@ -181,6 +181,15 @@ void client_disconnect(struct server *s, struct client *c, const char *why);
 bool client_awaits_input(const struct client *c);
 /* Starts sending the client's replies that are ready, unless a send is in progress. */
 void client_flush(struct server *s, struct client *c);
+/* Returns whether the client's oldest unsent reply is an outage error for which
+ * --disconnect-on-outage closes the connection instead. All earlier replies have been
+ * sent by then, so the client retries as few commands as possible. */
+bool client_must_hang_up(const struct client *c);
+/* Returns the client of a connection, or NULL if there is none or it has disconnected. */
+struct client *client_find(const struct server *s, struct conn_id conn);
+/* Frees a disconnected client once no send is in progress and no list refers to the
+ * client (invariant C2 in client.h). */
+void client_release(struct server *s, struct client *c);
 /* Continues parsing for the clients that were resumed with client_ctx_resume(). */
 void clients_go_on(struct server *s);
 /* Continues parsing for resumed clients, advances cluster-wide queries, multi-step

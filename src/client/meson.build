@@ -11,6 +11,7 @@ core_sources += files(
     'multi.c',
     'observe.c',
     'pause.c',
+    'send.c',
     'session.c',
     'session_client.c',
     'session_tracking.c',

@@ -20,7 +20,8 @@ SOURCE, TARGET = f"{KEYSPACE}:source", f"{KEYSPACE}:target"
 FILL_STEP = 1000
 TIMEOUT_S = 300
 BYSTANDER_PAUSE_S = 0.005
-BALANCING_S = 6
+# Leader balancing ends within this time after a restart. Its transfers would count as elections.
+BALANCING_S = 7
 
 Command = tuple[str | bytes, ...]
 
@@ -102,14 +103,6 @@ def terms(cluster: Cluster) -> int:
     return total
 
 
-def wait_for_balancing(cluster: Cluster) -> None:
-    """Waits until leader balancing has ended, because its transfers would count as elections."""
-    before = 0
-    while (now := terms(cluster)) != before:
-        before = now
-        time.sleep(BALANCING_S)
-
-
 def write_beside(server: Server, done: threading.Event, waits: list[float],
                  errors: list[Exception]) -> None:
     with redis_client(server, TIMEOUT_S) as c:
@@ -174,11 +167,12 @@ def measure(cluster: Cluster, operation: Operation, n: int) -> dict[str, float]:
     for server in cluster.servers:
         server.wait_ready()
     cluster.wait_whole()
-    wait_for_balancing(cluster)
+    balanced = time.monotonic() + (BALANCING_S if isinstance(cluster, Sennit) else 0)
     leader = cluster.wait_leader()
     if operation.fill:
         execute(leader, encode(fill_commands(operation.fill, n)))
     request = encode(operation.commands(leader, n))
+    time.sleep(max(0, balanced - time.monotonic()))
     cluster.wait_idle()
     figures: dict[str, float] = {}
     with observed(cluster, figures):

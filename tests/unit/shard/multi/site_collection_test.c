@@ -114,12 +114,14 @@ static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
 static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf *shown)
 {
     struct shards *w = sites_under(conflict);
+    /* A quick run plays every fifth case, which still includes every state and write. */
+    const uint32_t step = unit_is_quick() ? 5 : 1;
 
-    for (uint32_t k = 0; k < KEYS; k++)
+    for (uint32_t k = 0; k < KEYS; k += step)
         write_nth(w, 3, k, k / WRITES / WRITES);
     part(w, true);
     for (uint32_t id = 1; id <= 2; id++) {
-        for (uint32_t k = 0; k < KEYS; k++)
+        for (uint32_t k = 0; k < KEYS; k += step)
             write_nth(w, id, k, (id == 1 ? k : k / WRITES) % WRITES);
         shards_run(w, 500);
     }
@@ -130,7 +132,7 @@ static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf 
     for (uint32_t id = 1; id <= w->n; id++) {
         assert_int_equal(w->at[id].counts.snapshots_installed > 0, by_state);
         assert_string_equal(ask(w, id, "HLEN much"), by_state ? ":800\r\n" : ":0\r\n");
-        for (uint32_t k = 0; k < KEYS; k++) {
+        for (uint32_t k = 0; k < KEYS; k += step) {
             ask(w, id, "DUMP k%u", k);
             buf_put(&shown[id - 1], w->reply.at, w->reply.len);
         }

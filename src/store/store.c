@@ -109,6 +109,17 @@ static void count_unused(struct store *s, uint64_t bytes)
     s->unused = bytes;
 }
 
+/* Frees up to `most` hash buckets of s->old_index, and returns the bytes that remain. */
+static uint64_t free_old_index(struct store *s, uint64_t most)
+{
+    if (s->old_index == NULL) return 0;
+    const uint64_t left_bytes = index_free_some(s->old_index, most);
+    if (left_bytes > 0) return left_bytes;
+    mem_free(s->config.mem, s->old_index, sizeof *s->old_index);
+    s->old_index = NULL;
+    return 0;
+}
+
 void store_free(struct store *s)
 {
     struct mem *mem = s->config.mem;
@@ -120,7 +131,7 @@ void store_free(struct store *s)
     frozen_drop(s);
     read_cache_forget(s);
     read_cache_release(s);
-    index_clear(&s->old_index);
+    (void)free_old_index(s, UINT64_MAX);
     memtable_free(s->memtable);
     overlay_clear(&s->overlay);
     arena_release_all(&s->staging);
@@ -176,8 +187,7 @@ uint64_t store_memtable_bytes(const struct store *s)
 void grave_on_iteration(struct store *s)
 {
     const uint64_t enough = s->kept.nodes.bytes / GRAVE_PART;
-    const uint64_t old_index_bytes =
-        s->old_index.sets > 0 ? index_free_some(&s->old_index, OLD_INDEX_SETS_A_CALL) : 0;
+    const uint64_t old_index_bytes = free_old_index(s, OLD_INDEX_SETS_A_CALL);
 
     if (s->grave.bytes > enough) grave_empty(&s->grave, GRAVE_CHUNKS_A_CALL);
     if (s->grave_small.bytes > GRAVE_SMALL_BYTES ||

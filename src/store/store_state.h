@@ -244,9 +244,9 @@ struct store {
     uint64_t unused;
 
     struct index index;
-    /* The rest of the index that a flush has replaced. grave_on_iteration() frees this
-     * index in steps. */
-    struct index old_index;
+    /* The rest of the index that a flush has replaced, or NULL. grave_on_iteration()
+     * frees this index in steps. */
+    struct index *old_index;
     struct at_hand at_hand;
     /* The sort position, hash index entry and key version that the last committed_find()
      * found. The pointers may be stale and are used only for prefetching. */

@@ -165,8 +165,9 @@ void read_cache_forget(struct store *s)
 {
     if (s->kept.used > 0) s->kept.whole = false;
     hand_forget(&s->at_hand);
-    if (s->index.sets > OLD_INDEX_SETS_A_CALL && s->old_index.sets == 0) {
-        s->old_index = s->index;
+    if (s->index.sets > OLD_INDEX_SETS_A_CALL && s->old_index == NULL) {
+        s->old_index = mem_alloc(s->config.mem, sizeof *s->old_index);
+        *s->old_index = s->index;
         s->index = (struct index){.mem = s->config.mem};
     }
     index_clear(&s->index);

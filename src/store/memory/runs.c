@@ -98,7 +98,7 @@ static void merge(struct runs *r)
  * its size is limited. The limit grows with the number of runs, which slow down walks. */
 static bool should_merge(const struct runs *r)
 {
-    enum { MERGED_ITEMS = 256 * 1024, RUNS_PER_DOUBLING = 8 };
+    enum { MERGED_ITEMS = 256 * 1024, RUNS_PER_DOUBLING = 4 };
 
     if (r->n < 2) return false;
     const uint32_t a = r->run[r->n - 2].n, b = r->run[r->n - 1].n;

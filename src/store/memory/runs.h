@@ -23,7 +23,7 @@ struct runs_item {
 /* Maximum number of runs (sorted arrays). Normally each run is more than twice as long as
  * the next, except that long runs are not merged further. At this limit, runs are merged
  * whatever their lengths. */
-enum { RUNS_MAX = 40 };
+enum { RUNS_MAX = 16 };
 
 struct runs {
     struct mem *mem;

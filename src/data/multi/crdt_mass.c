@@ -43,8 +43,11 @@ static void span_part(struct crdt_collection_tree *t, const struct deadlines *d,
 
 static void span_cell(struct crdt_collection_tree *t, const struct cell *c)
 {
-    for (const struct version *v = c->reg.at; v < c->reg.at + c->reg.n; v++)
+    for (uint32_t i = 0; i < c->reg.n; i++) {
+        const struct version *v = &c->reg.at[i];
+
         if (!v->gone) span_part(t, &c->reg.deadlines, v->dot, v->dot.n);
+    }
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 

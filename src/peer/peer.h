@@ -92,8 +92,8 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
                      enum message_kind kind, size_t *start);
 /* Finishes the message that peer_say() started. */
 void peer_said(struct server *s, struct server_id to, size_t start);
-/* Returns whether the connection to the server has so much unsent data that messages
- * which can wait should wait. */
+/* Returns whether the connection to server `to` is congested with unsent data. The caller
+ * should then postpone messages that are not urgent. */
 bool peer_is_congested(const struct server *s, struct server_id to);
 /* Finishes the message that peer_say() started, and includes the large value `far` by
  * reference instead of copying it. far->at is the offset, in the buffer that peer_say()

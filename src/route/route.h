@@ -157,8 +157,9 @@ static inline uint8_t request_pressure(const struct server *s,
                                                              : throttle_pressure(s, gs);
 }
 
-/* Returns whether the waiting and forwarded writes take so much memory that each writer
- * may have only one of them. With `halves` = 1 instead of 2, tests half of that amount. */
+/* Returns whether waiting and forwarded writes exceed their memory limit. Each writer may
+ * then have only one unfinished write. `halves` is 2 to test the whole limit, or 1 to
+ * test half of the limit. */
 static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves)
 {
     const struct throttle *t = &s->route->throttle;

@@ -70,7 +70,7 @@ static void put_aside(struct causal *c, struct causal_peer *p,
 {
     const uint64_t key = key_of(e->stamp.dot);
 
-    /* The buffered entries may be waiting for this one, so they must give way. */
+    /* The buffered entries may depend on `e`, so discard them to make space for `e`. */
     if (is_full(c, p) && may_come(c, &e->stamp)) causal_discard(c, p->id);
     if (is_full(c, p) || hmap_find(&c->aside, key) != NULL) {
         c->dropped++;

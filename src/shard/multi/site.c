@@ -546,8 +546,8 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
         if (site_state_can_work(s)) site_budget_queue(s);
         return sound;
     }
-    /* s->wall is from the last iteration. If a long command has run since, timestamps
-     * would seem to lie in the future. */
+    /* Use the current time. s->wall is from the last iteration, so after a long command
+     * the received timestamps would be rejected as future timestamps. */
     const bool sound = causal_receive(s->site->causal, from, body, block, now,
                                       s->wall.ms != 0 ? wall : s->wall);
     site_remote_delivered(s);

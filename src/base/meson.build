@@ -8,9 +8,11 @@ core_sources += files(
     'heap.c',
     'hex.c',
     'hmap.c',
+    'json.c',
     'mem.c',
     'omap.c',
     'prng.c',
     'sort.c',
     'text.c',
+    'utf8.c',
 )

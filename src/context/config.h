@@ -126,6 +126,8 @@ struct server_config {
     struct bytes name;
     /* The "host:port" addresses that clients and other servers connect to. */
     struct bytes advertise_client, advertise_peer;
+    /* The "host:port" address of the HTTP endpoint, or empty if there is none. */
+    struct bytes advertise_http;
     struct bytes zone;
     /* Peer address ("host:port") of a server of the cluster to join. If empty, a new
      * server creates a new cluster. */

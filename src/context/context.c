@@ -194,7 +194,7 @@ static void copy_texts(struct server *s)
 {
     struct server_config *c = &s->config;
     struct bytes *all[] = {
-        &c->name, &c->advertise_client, &c->advertise_peer, &c->zone,
+        &c->name, &c->advertise_client, &c->advertise_peer, &c->advertise_http, &c->zone,
         &c->join, &c->password,         &c->secret,         &c->config_file};
     size_t total = 1;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)

@@ -252,6 +252,7 @@ struct server {
     struct controller *controller;
     struct admin *admin;
     struct clients *client;
+    struct http *http;
     struct lifecycle *lifecycle;
 };
 

@@ -117,7 +117,18 @@ void endpoint_text(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT])
 {
     const char *format = strchr(e->host, ':') != NULL ? "[%s]:%u" : "%s:%u";
 
-    snprintf(text, CONFIG_ENDPOINT_TEXT, format, e->host, (unsigned)e->port);
+    if (e->port == 0)
+        snprintf(text, CONFIG_ENDPOINT_TEXT, "%s", e->host);
+    else
+        snprintf(text, CONFIG_ENDPOINT_TEXT, format, e->host, (unsigned)e->port);
+}
+
+bool endpoint_default_http(const struct endpoint *client, struct endpoint *out)
+{
+    if (client->port > UINT16_MAX - CONFIG_HTTP_OFFSET) return false;
+    *out = *client;
+    out->port = (uint16_t)(client->port + CONFIG_HTTP_OFFSET);
+    return true;
 }
 
 /* A host that starts with "127." must be numeric, because "127.example.org" is an

@@ -24,6 +24,7 @@ enum {
     CONFIG_ENDPOINT_TEXT = CONFIG_HOST_MAX + 9,
     CONFIG_ERROR_MAX = 1024,
     CONFIG_PEER_OFFSET = 10000,
+    CONFIG_HTTP_OFFSET = 2000,
 };
 #define CONFIG_MEMORY_LEAST (UINT64_C(64) << 20)
 /* The default of --memory, which stands for half of the machine's memory. */
@@ -32,7 +33,7 @@ enum {
 struct endpoint {
     /* Host name or address, without brackets. Empty if not set. */
     char host[CONFIG_HOST_MAX + 1];
-    uint16_t port;
+    uint16_t port; /* In the CLI, 0 means that `host` is the path of a Unix socket. */
 };
 
 struct config {
@@ -45,7 +46,7 @@ struct config {
     struct endpoint client, peer, http, join, advertise_client, advertise_peer;
     /* Host name of this machine, or empty if unknown. This is not a setting. */
     char machine[CONFIG_HOST_MAX + 1];
-    bool http_off; /* `--http off` was given. An empty `http` also means off. */
+    bool http_off; /* `--http off` was given. An empty `http` means the default. */
     bool insecure, cross_shard, hang_up, redis_compatibility;
     uint64_t memory_bytes; /* Memory limit. 0 means unlimited. */
     uint64_t clients_max;
@@ -77,6 +78,9 @@ struct config_error {
 MUST_USE bool endpoint_parse(struct bytes text, struct endpoint *out);
 /* Formats an endpoint as "host:port", with brackets around an IPv6 address. */
 void endpoint_text(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT]);
+/* Sets *out to the default HTTP address for a client address. Returns false if the port
+ * would exceed 65535. */
+MUST_USE bool endpoint_default_http(const struct endpoint *client, struct endpoint *out);
 /* Returns whether the host is "localhost", ::1 or an address in 127.0.0.0/8. */
 bool endpoint_is_loopback(const struct endpoint *e);
 /* Returns whether the host is a wildcard address, such as 0.0.0.0 or ::. */

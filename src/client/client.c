@@ -371,12 +371,12 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
     c->local = is_local_socket;
     if (len > 0) memcpy(c->client_ctx.address, address.at, len);
     c->client_ctx.resp = 2;
-    c->client_ctx.authenticated = s->config.password.len == 0;
+    c->client_ctx.authenticated = c->local || s->config.password.len == 0;
     c->born = c->active = s->now;
     client_link(s, c);
     s->stats.connections++;
 
-    if (s->client->n - s->client->n_extra > s->config.limits.clients_max)
+    if (!c->local && s->client->n - s->client->n_extra > s->config.limits.clients_max)
         extra_begin(s, c);
 }
 

@@ -8,7 +8,8 @@
 
 struct server;
 
-/* Registers a new client connection. `address` is the remote address as text. */
+/* Registers a new client connection. `address` is the remote address as text. A client
+ * on the admin socket (`is_local_socket`) needs no password and ignores maxclients. */
 void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
                         bool is_local_socket);
 /* Lowers maxclients to `most`, because the process cannot open more files. */

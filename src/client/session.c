@@ -9,6 +9,7 @@
 
 #include "base/text.h"
 #include "client/multi.h"
+#include "context/password.h"
 #include "route/publish.h"
 
 static void wrong_arity(struct server *s, struct client *c, const struct command *command)
@@ -21,25 +22,10 @@ static void wrong_arity(struct server *s, struct client *c, const struct command
 
 /* ---- AUTH, HELLO ---- */
 
-/* Compares a password with the secret in constant time, so that the duration reveals
- * nothing about the secret. */
-static bool secrets_equal(struct bytes given, struct bytes secret)
-{
-    uint32_t differ = given.len != secret.len;
-
-    for (size_t i = 0; i < given.len; i++)
-        differ |= (uint32_t)(given.at[i] ^
-                             (secret.len > 0 ? secret.at[i % secret.len] : 0));
-    return differ == 0;
-}
-
 static bool authenticate(struct server *s, struct client *c, struct bytes user,
                          struct bytes password)
 {
-    const struct bytes secret = s->config.password;
-    const bool right = secret.len == 0 || secrets_equal(password, secret);
-
-    if (!right || !bytes_equal(user, BYTES_OF("default"))) {
+    if (!password_matches(s, user, password)) {
         notice_event(
             s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
             "authentication failed for client %llu at %s: wrong user or password",
@@ -148,7 +134,7 @@ void session_reset(struct server *s, struct client *c)
     backup_end(s, &c->client_ctx);
     c->client_ctx.resp = 2;
     c->client_ctx.database = 0;
-    c->client_ctx.authenticated = s->config.password.len == 0;
+    c->client_ctx.authenticated = c->local || s->config.password.len == 0;
     c->client_ctx.reply_off = c->reply_skip_next = false;
     c->client_ctx.no_evict = c->no_touch = false;
     c->client_ctx.shown = SHOWN_NOTHING;

@@ -5,6 +5,7 @@ core_sources += files(
     'log_repeats.c',
     'out_of_space.c',
     'output_limits.c',
+    'password.c',
     'setting.c',
     'tombstone.c',
 )

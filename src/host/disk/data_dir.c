@@ -133,9 +133,9 @@ static void hide_from_git(const char *path)
     close(fd);
 }
 
-/* Returns whether the directory is empty, apart from hidden files, lost+found, and the
- * files that an interrupted first start may have created before it wrote the FORMAT
- * file. */
+/* Returns whether the directory is empty, apart from hidden files, lost+found, a stale
+ * admin socket, and the files that an interrupted first start may have created before it
+ * wrote the FORMAT file. */
 static bool is_fresh(DIR *dir)
 {
     bool fresh = true;
@@ -143,6 +143,7 @@ static bool is_fresh(DIR *dir)
     for (struct dirent *e; fresh && (e = readdir(dir)) != NULL;)
         fresh = e->d_name[0] == '.' || strcmp(e->d_name, "LOCK") == 0 ||
                 strcmp(e->d_name, "FORMAT.new") == 0 ||
+                strcmp(e->d_name, "admin.sock") == 0 ||
                 strcmp(e->d_name, "lost+found") == 0;
     return fresh;
 }
@@ -232,6 +233,7 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
     snprintf(d->wal, sizeof d->wal, "%s/wal", path);
     snprintf(d->store, sizeof d->store, "%s/store", path);
     snprintf(d->rollback, sizeof d->rollback, "%s/rollback", path);
+    snprintf(d->admin_socket, sizeof d->admin_socket, "%s/admin.sock", path);
 
     if (make_top(path, why) && lock(d, path, why) && check_format(d, path, why) &&
         make_dir(d->wal, why) && make_dir(d->store, why) && list_wal(d, why)) {

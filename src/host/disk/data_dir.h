@@ -4,6 +4,7 @@
  *      DIR/FORMAT       "sennit 1\n", the version of this layout
  *      DIR/LOCK         locked (flock) by the server, and contains its process id
  *      DIR/.gitignore   makes git ignore the whole directory
+ *      DIR/admin.sock   the admin socket, while the server runs (net/admin_socket.c)
  *      DIR/wal/         WAL segments (wal-%08x) and the reserve file (wal_file.h)
  *      DIR/store/       the files of the storage engine
  *      DIR/rollback/    writes discarded after a change of leader; created on demand
@@ -20,6 +21,7 @@ enum { DATA_DIR_FORMAT = 1, DATA_DIR_ERROR_MAX = 5000, DATA_DIR_PATH_MAX = 4200 
 struct data_dir {
     char path[DATA_DIR_PATH_MAX]; /* Absolute path of the directory. */
     char wal[DATA_DIR_PATH_MAX], store[DATA_DIR_PATH_MAX], rollback[DATA_DIR_PATH_MAX];
+    char admin_socket[DATA_DIR_PATH_MAX];
     int lock_fd;
     /* The directory was just created or was empty, so it has no earlier server state. */
     bool is_new;

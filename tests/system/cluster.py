@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Servers as processes: start them, join them, hurt them, and always end them."""
+import base64
+import collections
+import http.client
 import os
 import random
 import shutil
@@ -20,6 +23,8 @@ SENNIT = os.path.abspath(os.environ.get("SENNIT", os.path.join(ROOT, "build", "s
 # Answers that say that nothing was applied and the same may be sent again.
 RETRYABLE = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN")
 VOTING = ("leader", "follower", "site", "acceptor")  # roles in SHARD LIST
+
+Response = collections.namedtuple("Response", "status headers text")
 
 live = []  # clusters that a failing test should show the logs of
 
@@ -71,15 +76,22 @@ def run(*args, timeout=30, **kwargs):
                           timeout=timeout, check=False, **kwargs)
 
 
+def copy_data(source, target):
+    """Copies a data directory without its admin socket, on which copytree() would fail."""
+    shutil.copytree(source, target, ignore=shutil.ignore_patterns("admin.sock"))
+
+
 class Server:
     """One process, or the place of one: ports, data directory, log."""
 
-    def __init__(self, name, directory, zone=None, args=(), network=None, binary=SENNIT):
+    def __init__(self, name, directory, zone=None, args=(), network=None, binary=SENNIT,
+                 http=False):
         self.name = name
         self.binary = binary
         self.host = network.host(name) if network is not None else "127.0.0.1"
         self.port = free_port()
         self.peer_port = free_port()
+        self.http_port = free_port() if http else None
         self.proxy_port = free_port() if network is not None and network.is_proxy else None
         self.data = os.path.join(directory, name)
         self.log = os.path.join(directory, name + ".log")
@@ -99,7 +111,8 @@ class Server:
     def command(self, join=None):
         command = [self.binary, "server", "--name", self.name, "--data", self.data,
                    "--client", f"{self.host}:{self.port}",
-                   "--peer", f"{self.host}:{self.peer_port}", "--http", "off"]
+                   "--peer", f"{self.host}:{self.peer_port}",
+                   "--http", f"{self.host}:{self.http_port}" if self.http_port else "off"]
         if self.proxy_port is not None:
             command += ["--advertise-peer", self.advertised]
         if self.zone is not None:
@@ -166,6 +179,24 @@ class Server:
         with self.conn() as c:
             return c(*args)
 
+    @property
+    def http_url(self):
+        return f"http://{self.host}:{self.http_port}"
+
+    def http_get(self, path, password=None, headers=None, method="GET"):
+        """Returns the Response to one HTTP request, whatever its status is."""
+        headers = dict(headers or {})
+        if password is not None:
+            credentials = base64.b64encode(f"default:{password}".encode()).decode()
+            headers["Authorization"] = f"Basic {credentials}"
+        conn = http.client.HTTPConnection(self.host, self.http_port, timeout=15)
+        try:
+            conn.request(method, path, headers=headers)
+            response = conn.getresponse()
+            return Response(response.status, response.headers, response.read().decode())
+        finally:
+            conn.close()
+
     # ---- what the system says about it ----
 
     def rss_bytes(self):
@@ -207,11 +238,12 @@ class Cluster:
     """n servers that have joined each other.  Use it as a context."""
 
     def __init__(self, n=1, zones=None, args=(), partitions=False, directory=None,
-                 password=None, network=None, binary=SENNIT):
+                 password=None, network=None, binary=SENNIT, http=False):
         self.own_directory = directory is None
         self.directory = directory or tempfile.mkdtemp(prefix="sennit-test-")
         self.args = list(args)
         self.password = password
+        self.http = http
         self.binary = binary
         self.network = network or (Network() if partitions else None)
         self.servers = []
@@ -255,7 +287,8 @@ class Cluster:
 
     def new_server(self, zone=None, args=None, name=None):
         s = Server(name or f"s{len(self.servers) + 1}", self.directory, zone,
-                   self.args if args is None else args, self.network, self.binary)
+                   self.args if args is None else args, self.network, self.binary,
+                   self.http)
         self.servers.append(s)
         return s
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from cluster import Cluster, free_port, wait_until
+from cluster import Cluster, copy_data, free_port, wait_until
 from load import Load
 from wire import Error
 
@@ -209,7 +209,7 @@ def test_a_member_of_another_cluster_is_refused(make_cluster, tmp_path):
         victim = cluster[2]
         assert victim.terminate() == 0
         shutil.move(victim.data, victim.data + ".ours")
-        shutil.copytree(other[0].data, victim.data)
+        copy_data(other[0].data, victim.data)
         victim.name = "s1"
         victim.start()
         deadline = time.monotonic() + 5

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from cluster import SENNIT, free_port, run, wait_until
+from cluster import SENNIT, copy_data, free_port, run, wait_until
 from load import Load
 from wire import Closed, Error, table, text
 
@@ -461,7 +461,7 @@ def test_a_copied_data_directory_does_not_run_twice(make_cluster, tmp_path):
     copy = cluster.new_server(name=original.name)
     copy.data = str(tmp_path / "copy")
     copy.log = str(tmp_path / "copy.log")
-    shutil.copytree(original.data, copy.data)
+    copy_data(original.data, copy.data)
     cluster.restart(original)
     cluster.servers.remove(copy)
     cluster.wait_ready()

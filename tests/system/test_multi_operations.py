@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from cluster import Cluster, run, wait_until
+from cluster import Cluster, copy_data, run, wait_until
 from load import Workers, fill
 from test_members import lose_disk, servers, told_command
 from wire import Closed, Error, text
@@ -257,14 +257,14 @@ def test_an_old_copy_of_a_disk_is_put_back(make_cluster, tmp_path):
     with Work([s], "m") as work:
         work.go_on(300)
     assert s.terminate() == 0
-    shutil.copytree(s.data, tmp_path / "copy")
+    copy_data(s.data, tmp_path / "copy")
     c.restart(s)
     with Work([s], "m:w") as later:
         later.go_on(300)
     wait_equal(c, "m")
     assert s.terminate() == 0
     shutil.rmtree(s.data)
-    shutil.copytree(tmp_path / "copy", s.data)
+    copy_data(tmp_path / "copy", s.data)
     c.restart(s)
     with Work([s], "m:x") as last:
         last.go_on(300)

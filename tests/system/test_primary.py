@@ -8,7 +8,7 @@ import time
 import pytest
 import redis
 
-from cluster import wait_until
+from cluster import copy_data, wait_until
 from load import Load, rolled_back, seconds_until_write
 from wire import Closed, Error, table
 
@@ -381,7 +381,7 @@ def test_an_old_copy_of_a_disk_does_not_win(make_cluster):
     old, full = cluster.others(primary)
     assert primary.ask("SET", "p:first", "1") == "OK"
     assert old.terminate() == 0
-    shutil.copytree(old.data, old.data + ".copy")
+    copy_data(old.data, old.data + ".copy")
     cluster.restart(old)
     cluster.wait_ready()
     with Load([cluster.wait_leader("p")], threads=3, prefix="p:w") as load:

@@ -21,8 +21,8 @@ def refuses(code, words, *args):
 
 
 def places(tmp_path):
-    return ["--data", tmp_path / "data", "--client", f"127.0.0.1:{free_port()}",
-            "--peer", f"127.0.0.1:{free_port()}"]
+    return ["--data", tmp_path / "data", "--http", "off",
+            "--client", f"127.0.0.1:{free_port()}", "--peer", f"127.0.0.1:{free_port()}"]
 
 
 @pytest.mark.parametrize("args,words", [
@@ -327,7 +327,7 @@ def test_a_signal_while_it_cannot_join_yet_ends_it(make_cluster, number):
 def test_two_starts_at_once_on_a_new_directory(tmp_path):
     """One of them has it; the other says so."""
     def args():
-        return [SENNIT, "server", "--data", str(tmp_path / "data"),
+        return [SENNIT, "server", "--data", str(tmp_path / "data"), "--http", "off",
                 "--client", f"127.0.0.1:{free_port()}", "--peer", f"127.0.0.1:{free_port()}"]
     both = [subprocess.Popen(args(), stderr=subprocess.PIPE) for _ in range(2)]
     try:

@@ -36,6 +36,7 @@ struct admin {
     struct backup *backups;
     uint32_t n_backups; /* Number of clients with a backup in progress. */
     clients_figures_fn *clients;
+    struct status *status; /* See status.h. */
 };
 
 /* ---- admin.c ---- */
@@ -173,6 +174,8 @@ void admin_sentinel(struct server *s, const struct command *command,
 /* Executes a LATENCY subcommand (latency.c). */
 void admin_latency(struct server *s, const struct command *command,
                    const struct bytes *args, uint32_t n_args, struct reply *r);
+/* Returns a server's state as SERVER LIST shows it. `held` comes from meta_held(). */
+const char *admin_server_state(const struct meta_server *server, uint32_t held);
 /* Executes SERVER LIST (servers.c). */
 void admin_servers(struct server *s, struct reply *r);
 

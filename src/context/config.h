@@ -142,6 +142,9 @@ struct server_config {
      * servers is broken. The simulator sets this field to test such partial
      * partitions. */
     bool without_relay;
+    /* Disables the health checks and event messages of admin/status.h. The simulator sets
+     * this field in most plans, so that their recorded seeds keep their meaning. */
+    bool without_timeline;
     struct bytes config_file; /* Path of the config file for INFO; may be empty. */
     uint32_t process_id;
     uint16_t client_port;

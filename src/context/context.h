@@ -181,6 +181,7 @@ struct server {
     struct server_stats stats;
     struct latency latencies[LATENCY_EVENTS];
     struct notice notices[NOTICES_MAX];
+    struct event_log *event_log; /* NULL until the first event (event_log.h). */
 
     struct wal *wal;
     bool wal_open;

@@ -2,16 +2,19 @@
 # SPDX-License-Identifier: Apache-2.0
 # Lists and installs the Debian 12 packages that sennit needs.
 #
-#   deps.sh [build|test|bench]...          install missing packages (default: all three groups)
-#   deps.sh --list [build|test|bench]...   only print the package names
+#   deps.sh [GROUP]...          install missing packages (default: build, test and bench)
+#   deps.sh --list [GROUP]...   only print the package names
+#
+# The groups are server (to compile only the server), build (to compile and try everything), test,
+# long (for the long tests, in addition to test) and bench.
 set -euo pipefail
 
-build_packages=(
-    gcc libc6-dev meson ninja-build pkg-config
+server_packages=(
+    gcc libc6-dev meson ninja-build pkg-config python3
     libuv1-dev liburing-dev liblmdb-dev libxxhash-dev libssl-dev liblua5.1-0-dev lua-bitop-dev
-    libcmocka-dev
-    redis-tools
+    libhttp-parser-dev
 )
+build_packages=("${server_packages[@]}" libcmocka-dev redis-tools)
 test_packages=(
     clang clang-tidy clang-format libclang-rt-14-dev lld
     redis-server
@@ -20,6 +23,10 @@ test_packages=(
     flake8 mypy python3-typeshed # typeshed has the type stubs for python3-redis.
     nodejs npm
     iproute2 iptables procps btrfs-progs lmdb-utils
+    systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
+)
+long_packages=(
+    debootstrap systemd-container buildah git
 )
 bench_packages=(
     redis-server redis-tools
@@ -29,7 +36,7 @@ bench_packages=(
 )
 
 usage() {
-    echo "usage: $0 [--list] [build|test|bench]..." >&2
+    echo "usage: $0 [--list] [server|build|test|long|bench]..." >&2
     exit 2
 }
 
@@ -42,8 +49,10 @@ fi
 wanted=()
 for group; do
     case "$group" in
+    server) wanted+=("${server_packages[@]}") ;;
     build) wanted+=("${build_packages[@]}") ;;
     test) wanted+=("${test_packages[@]}") ;;
+    long) wanted+=("${long_packages[@]}") ;;
     bench) wanted+=("${bench_packages[@]}") ;;
     *) usage ;;
     esac

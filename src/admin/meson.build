@@ -1,5 +1,6 @@
 core_sources += files(
     'admin.c',
+    'availability.c',
     'backup.c',
     'cluster.c',
     'config.c',
@@ -8,6 +9,7 @@ core_sources += files(
     'info.c',
     'latency.c',
     'presentation.c',
+    'quorum.c',
     'report.c',
     'sentinel.c',
     'servers.c',

@@ -38,6 +38,14 @@ struct server_id links_relay(const struct server *s, struct server_id a,
     return relay.v != 0 ? relay : relay_from(s, b, a);
 }
 
+bool links_any_broken(const struct server *s, struct server_id id)
+{
+    const struct peer *p = peer_find(s, id);
+
+    if (id.v == s->identity.server.v) return s->peer->links_len > 0;
+    return p != NULL && p->links.len > 0;
+}
+
 uint64_t links_relayed_bytes(const struct server *s)
 {
     return s->peer->relayed_bytes;

@@ -12,6 +12,9 @@
  * be broken. */
 struct server_id links_relay(const struct server *s, struct server_id a,
                              struct server_id b);
+/* Returns whether server `id` has reported a broken link. This check is cheaper than
+ * calling links_relay() for each pair of servers. */
+bool links_any_broken(const struct server *s, struct server_id id);
 /* Returns the number of bytes that this server has relayed between other servers whose
  * direct link is broken. */
 uint64_t links_relayed_bytes(const struct server *s);

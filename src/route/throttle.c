@@ -264,9 +264,11 @@ static uint8_t signal_now(const struct server *s)
 {
     const struct throttle *t = &s->route->throttle;
     const bool progresses = t->is_short && is_within(s, t->progress_at, PROGRESS_MS);
+    const bool full = !disk_has_space(s) || (t->pressure & PRESSURE_FULL);
 
     return (t->is_short ? SIGNAL_SHORT : 0) | (progresses ? SIGNAL_DRAINING : 0) |
-           (t->is_over ? SIGNAL_OVER : 0) |
+           (t->is_over ? SIGNAL_OVER : 0) | (full ? SIGNAL_FULL : 0) |
+           (s->wal_full != 0 && !s->wal_low ? SIGNAL_LOG_FULL : 0) |
            (is_within(s, t->throttled_at, WAITERS_MS) ? SIGNAL_WAITERS : 0);
 }
 

@@ -38,12 +38,16 @@ enum throttle_signal {
     SIGNAL_DRAINING = 1 << 1, /* The sender is short, and its disk makes progress. */
     SIGNAL_OVER = 1 << 2,     /* The sender has no memory for more log entries. */
     SIGNAL_WAITERS = 1 << 3,  /* Writes are waiting at the sender. */
+    /* The next two bits only inform the receiver's health checks. */
+    SIGNAL_FULL = 1 << 4,     /* The sender refuses growing writes with FULL. */
+    SIGNAL_LOG_FULL = 1 << 5, /* The sender's log has no space for any entry. */
 };
 
 /* The last signal of another server. */
 struct throttle_peer {
     struct server_id id;
     uint8_t signal; /* Reset to 0 if the server does not repeat the signal. */
+    uint8_t space;  /* The bits SIGNAL_FULL and SIGNAL_LOG_FULL of the last signal. */
     struct instant heard;
     struct instant since;      /* When the signal last changed. */
     struct instant waiters_at; /* When SIGNAL_WAITERS last arrived. */
@@ -139,6 +143,9 @@ bool throttle_replicas_hold(const struct server *s, const struct group_state *gs
 /* Returns the earliest time since which a server has been sending one of the bits of
  * `signal`, or 0 if no server sends them. */
 struct instant throttle_signalled_since(const struct server *s, uint8_t signal);
+/* Returns the bits SIGNAL_FULL and SIGNAL_LOG_FULL of server `id`, which may be this
+ * server. */
+uint8_t throttle_space_signal(const struct server *s, struct server_id id);
 /* Returns when server `id` last reported waiting writes, or 0. */
 struct instant throttle_waiters_at(const struct server *s, struct server_id id);
 /* Pauses or resumes the replication to each follower of a group that this server leads.

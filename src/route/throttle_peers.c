@@ -67,6 +67,7 @@ bool throttle_message(struct server *s, const struct heard *heard)
     }
     struct throttle_peer *p = find(s, heard->from);
     p->heard = s->now;
+    p->space = signal & (SIGNAL_FULL | SIGNAL_LOG_FULL);
     if (signal & SIGNAL_WAITERS) p->waiters_at = s->now;
     set_signal(s, p, signal & (SIGNAL_SHORT | SIGNAL_DRAINING | SIGNAL_OVER));
     return true;
@@ -176,6 +177,15 @@ struct instant throttle_signalled_since(const struct server *s, uint8_t signal)
             since = p->since;
     }
     return since;
+}
+
+uint8_t throttle_space_signal(const struct server *s, struct server_id id)
+{
+    const struct throttle_peer *p = find(s, id);
+
+    if (id.v == s->identity.server.v)
+        return s->route->throttle.signal & (SIGNAL_FULL | SIGNAL_LOG_FULL);
+    return p != NULL && s->now.ns <= p->heard.ns + SIGNAL_LASTS_MS * MS_NS ? p->space : 0;
 }
 
 struct instant throttle_waiters_at(const struct server *s, struct server_id id)

@@ -65,6 +65,7 @@ static void leave_role(struct raft *raft)
 {
     raft_idle_wake(raft);
     raft_replicate_transfer_end(raft);
+    if (raft->role == RAFT_LEADER) raft->current_at = raft->now;
     raft->role = RAFT_FOLLOWER;
     raft->transfer_vote = false;
     raft->uncommitted_bytes = raft->uncommitted_blocks = 0;

@@ -38,6 +38,7 @@ void raft_idle_busy(struct raft *raft)
 static void stamp(struct raft *raft)
 {
     raft_idle_busy(raft);
+    raft->current_at = raft->now;
     if (raft->role != RAFT_LEADER) {
         /* While the group was idle, the leader's server kept confirming the leadership
          * with server-level heartbeats, so the leader counts as just heard from. */

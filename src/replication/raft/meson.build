@@ -9,6 +9,7 @@ core_sources += files(
     'memory.c',
     'message.c',
     'raft.c',
+    'raft_health.c',
     'read.c',
     'replicate.c',
     'restore.c',

@@ -702,7 +702,7 @@ struct raft *raft_new(const struct raft_settings *settings,
     raft->settings = *settings;
     raft->mem = settings->mem;
     raft->prng = prng_seed(settings->seed);
-    raft->now = start->now;
+    raft->now = raft->current_at = start->now;
     raft->state = start->state;
     /* If this replica may have lost data, write that fact to disk before any message
      * reports it with RAFT_NEEDS_REPAIR. */

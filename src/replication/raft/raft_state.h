@@ -347,6 +347,9 @@ struct raft {
     uint32_t n_stamps;
     uint64_t fresh_ns;
     struct log_index leader_last;
+    /* When this replica was created, or last stopped leading or being idle. `fresh_ns`
+     * does not advance in those states, so raft_health() measures lag from this time. */
+    struct instant current_at;
 
     /* Entries that were removed from the log although a client may have seen them
      * acknowledged, to be reported in raft_out.discarded. Their payloads are concatenated

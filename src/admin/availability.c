@@ -1,0 +1,366 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Assesses availability from this server's own knowledge. See availability.h.
+ *
+ * The "writer" of a shard is the server that executes the writes which this server
+ * receives. That is the leader, or any replica in MODE multi and MODE paxos. */
+#include "admin/availability.h"
+
+#include "admin/admin.h"
+#include "admin/quorum.h"
+#include "meta/place.h"
+#include "peer/clocks.h"
+#include "peer/links.h"
+#include "replication/raft/raft_health.h"
+#include "route/outage.h"
+#include "route/stats/report.h"
+
+enum {
+    /* Number of election timeouts for which a shard without a leader counts as writable.
+     * The time covers the detection of a hung leader and a repeated election. */
+    FAILOVER_TIMEOUTS = 5,
+    CACHED_SERVERS = 16,
+};
+
+/* ---- servers ---- */
+
+struct server_view {
+    struct server_id id;
+    /* A server that has exited is no longer `connected`, but still `responds` for a few
+     * seconds. Writes are judged by `responds`, so that a reconnection goes unnoticed. */
+    bool responds, connected;
+    bool full;     /* The server refuses writes for lack of disk space or memory. */
+    bool log_full; /* The server cannot even store the writes of other servers. */
+    bool clock_off, has_broken_link;
+};
+
+/* The assessment of one keyspace, while its shards are being examined. */
+struct assessment {
+    struct server *server;
+    const struct policy *policy; /* NULL for the meta shard. */
+    bool multi, paxos;
+    /* True if some shard would tolerate no failure even if all its servers were up. */
+    bool lacks_redundancy;
+    struct availability result;
+    /* The servers that were examined last, because most shards have the same servers. */
+    struct server_view cache[CACHED_SERVERS];
+};
+
+static struct server_view examine_server(const struct server *s, struct server_id id)
+{
+    const struct peer *p = peer_find(s, id);
+    /* outage_responds() assumes that all servers respond just after this one started. */
+    const bool ever = id.v == s->identity.server.v || (p != NULL && p->responded.ns != 0);
+    const uint8_t space = throttle_space_signal(s, id);
+
+    return (struct server_view){
+        .id = id,
+        .responds = ever && outage_responds(s, id),
+        .connected = ever && admin_is_up(s, id),
+        .full = (space & SIGNAL_FULL) != 0,
+        .log_full = (space & SIGNAL_LOG_FULL) != 0,
+        .clock_off = clocks_off(s, id),
+        .has_broken_link = links_any_broken(s, id),
+    };
+}
+
+/* Returns the state of server `id`. The pointer is valid until the next call. */
+static const struct server_view *view_of(struct assessment *a, struct server_id id)
+{
+    struct server_view *v = &a->cache[id.v % CACHED_SERVERS];
+
+    if (v->id.v != id.v) *v = examine_server(a->server, id);
+    return v;
+}
+
+/* Returns why the server would refuse a write as the writer of a shard, or NULL. */
+static const char *refusal_by(const struct assessment *a, const struct server_view *v)
+{
+    const bool here = v->id.v == a->server->identity.server.v;
+
+    if (v->full)
+        return here ? "this server has no free disk space or memory"
+                    : "the server that executes the writes has no free disk space or "
+                      "memory";
+    if (v->clock_off && a->multi && a->policy->conflict == CONFLICT_LWW)
+        return "a clock is off, and the keyspace uses last-writer-wins";
+    return NULL;
+}
+
+/* ---- voters ---- */
+
+/* The state of a shard's voters. During a membership change, a shard needs a quorum of
+ * both the old and the new voters, and each field describes the weaker set. */
+struct tally {
+    bool can_write; /* Enough voters work for a known writer to continue. */
+    bool can_elect; /* Enough voters work for writes, whoever the writer is. */
+    bool responds;  /* Enough voters respond, although they may be unable to write. */
+    bool any_refuses;
+    int32_t spare; /* Number of voters that may still fail. */
+};
+
+static bool is_impaired(const struct assessment *a, const struct raft_health *local,
+                        struct server_id id)
+{
+    if (local == NULL) return false;
+    if (id.v == a->server->identity.server.v)
+        return local->needs_repair || local->disk_stuck;
+    for (uint32_t i = 0; i < local->n_impaired; i++)
+        if (local->impaired[i].v == id.v) return true;
+    return false;
+}
+
+/* Returns how many servers may fail before `x` and `y`, whose link is broken, have no
+ * server left that relays their traffic. */
+static int32_t spare_relays(struct assessment *a, struct server_id x, struct server_id y)
+{
+    const struct meta *m = &a->server->meta;
+    int32_t n = 0;
+
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        n += view_of(a, m->servers[i]->id)->connected &&
+             quorum_may_relay(a->server, m->servers[i]->id, x, y);
+    return n - 1;
+}
+
+static void count_links(struct assessment *a, const struct server_id *ids, uint32_t n,
+                        struct tally *t)
+{
+    for (uint32_t i = 0; i < n; i++)
+        for (uint32_t k = i + 1; k < n && t->spare > 0; k++) {
+            if (links_relay(a->server, ids[i], ids[k]).v == 0) continue;
+            const int32_t relays = spare_relays(a, ids[i], ids[k]);
+            if (relays < t->spare) t->spare = relays;
+        }
+}
+
+/* Adds one set of voters to `t`. `local` is the local replica's health, or NULL. */
+static void count_voters(struct assessment *a, const struct raft_health *local,
+                         const struct server_id *ids, uint32_t n,
+                         const struct raft_rules *rules, struct tally *t)
+{
+    const uint32_t needed = a->multi ? 1 : quorum_needed(rules, n);
+    uint32_t responding = 0, working = 0, healthy = 0;
+    bool any_broken_link = false;
+
+    for (uint32_t i = 0; i < n; i++) {
+        const struct server_view *v = view_of(a, ids[i]);
+        const bool works = v->responds && !v->log_full && !is_impaired(a, local, ids[i]);
+        const bool refuses = refusal_by(a, v) != NULL;
+        responding += v->responds;
+        working += works && !(a->multi && refuses);
+        healthy += works && v->connected && !refuses;
+        t->any_refuses |= v->responds && refuses;
+        any_broken_link |= v->has_broken_link;
+    }
+    t->can_write &= working >= (a->multi ? 1 : quorum_with_leader(rules, n));
+    t->can_elect &= working >= needed;
+    t->responds &= responding >= (a->multi ? 1 : quorum_to_commit(rules, n));
+    a->lacks_redundancy |= n <= needed;
+    const int32_t spare = (int32_t)healthy - (int32_t)needed;
+    if (spare < t->spare) t->spare = spare;
+    /* In MODE multi, each replica accepts writes without the others. */
+    if (any_broken_link && !a->multi) count_links(a, ids, n, t);
+}
+
+/* Counts the voters of the local Raft replica's configuration, or those in the cluster
+ * metadata if there is no such replica. */
+static struct tally count_members(struct assessment *a, const struct meta_shard *shard,
+                                  const struct raft_health *local)
+{
+    struct tally t = {
+        .can_write = true, .can_elect = true, .responds = true, .spare = INT32_MAX};
+
+    if (local != NULL && !a->multi && !a->paxos) {
+        const struct raft_members *c = local->config;
+        count_voters(a, local, c->voters, c->n_voters, &c->rules, &t);
+        if (c->n_old > 0) count_voters(a, local, c->old, c->n_old, &c->old_rules, &t);
+        return t;
+    }
+    const struct raft_rules rules = meta_rules(a->policy, shard->n_voters);
+    count_voters(a, local, shard->voters, shard->n_voters, &rules, &t);
+    if (a->paxos && !shard->settled && shard->n_old > 0)
+        count_voters(a, local, shard->old, shard->n_old, &rules, &t);
+    return t;
+}
+
+/* Returns whether a shard with a single voter has the learners that its ACK option waits
+ * for, as with FAILOVER manual. */
+static bool has_learners(struct assessment *a, const struct meta_shard *shard)
+{
+    const struct raft_rules rules = meta_rules(a->policy, shard->n_voters);
+    uint32_t n = 0;
+
+    if (shard->n_voters > 1 || !rules.early) return true;
+    for (uint32_t i = 0; i < shard->n_learners; i++) {
+        const struct server_view *v = view_of(a, shard->learners[i]);
+        n += v->responds && !v->log_full;
+    }
+    return n >= (rules.ack == RAFT_ACK_ALL ? shard->n_learners : rules.ack);
+}
+
+/* ---- shards ---- */
+
+/* Returns the writer of a shard without a local replica, or 0 if the writer is unknown.
+ * Asks for the writer only if the result depends on it, because the question wakes an
+ * idle shard. */
+static struct server_id remote_writer(struct assessment *a, struct group_id group,
+                                      const struct tally *t)
+{
+    if (!t->can_write || (t->can_elect && !t->any_refuses)) return (struct server_id){0};
+    request_ask_leader(a->server, group);
+    return server_group_state(a->server, group)->route->hint;
+}
+
+/* Returns why a write to the shard would fail, or NULL. */
+static const char *write_failure(struct assessment *a, const struct meta_shard *shard,
+                                 const struct raft_health *local, const struct tally *t,
+                                 struct server_id writer)
+{
+    const uint64_t failover_ns = FAILOVER_TIMEOUTS * a->server->config.limits.election_ns;
+    const char *refusal = writer.v == 0 ? NULL : refusal_by(a, view_of(a, writer));
+
+    if (refusal != NULL) return refusal;
+    if (local != NULL && local->config->n_voters == 1 &&
+        local->config->voters[0].v == a->server->identity.server.v) {
+        if (local->needs_repair) return refusal_text(SHARD_DAMAGED);
+        if (local->disk_stuck) return "the disk of this server does not respond";
+    }
+    if (!t->responds) return "no quorum";
+    if (!(writer.v != 0 ? t->can_write : t->can_elect) || !has_learners(a, shard))
+        return "too few replicas can store a write";
+    if (writer.v == 0 && local != NULL && local->leaderless_ns >= failover_ns)
+        return "no leader";
+    return NULL;
+}
+
+/* Returns the age of the data in a MODE multi replica. A replica that reaches no other
+ * replica cannot know which writes it lacks, so the time since the last contact counts. */
+static uint64_t multi_lag_ns(struct assessment *a, const struct meta_shard *shard)
+{
+    const struct server *s = a->server;
+    struct instant heard = s->started;
+
+    for (uint32_t i = 0; i < shard->n_voters; i++) {
+        const struct server_id id = shard->voters[i];
+        if (id.v == s->identity.server.v) continue;
+        if (view_of(a, id)->responds) return 0;
+        if (peer_heard(s, id).ns > heard.ns) heard = peer_heard(s, id);
+    }
+    return shard->n_voters > 1 ? s->now.ns - heard.ns : 0;
+}
+
+/* Fills `out` with the health of the local replica, and adds its lag to the assessment.
+ * Returns false if requests are not routed by a local replica. */
+static bool examine_replica(struct assessment *a, const struct meta_shard *shard,
+                            struct raft_health *out)
+{
+    const struct server *s = a->server;
+    struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
+
+    if (replica == NULL) return false;
+    raft_health(shard_raft(replica), s->now, out);
+    const uint64_t lag_ns = a->multi   ? multi_lag_ns(a, shard)
+                            : a->paxos ? 0
+                                       : out->lag_ns;
+    if (lag_ns / MS_NS > a->result.replica_lag_ms)
+        a->result.replica_lag_ms = lag_ns / MS_NS;
+    /* A new replica has no configuration until it has received a snapshot. */
+    return out->config->n_voters > 0;
+}
+
+static void assess_shard(struct assessment *a, const struct meta_shard *shard)
+{
+    struct raft_health health;
+    const struct raft_health *local = examine_replica(a, shard, &health) ? &health : NULL;
+    const struct tally t = count_members(a, shard, local);
+    struct server_id writer = local != NULL ? local->leader
+                                            : remote_writer(a, shard->group, &t);
+
+    if (writer.v != 0 && !view_of(a, writer)->responds) writer.v = 0;
+    const char *failure = write_failure(a, shard, local, &t, writer);
+    const bool sees_elections = local != NULL && !a->multi && !a->paxos;
+    const int32_t spare = failure == NULL && t.spare > 0 ? t.spare : 0;
+
+    a->result.shards_leaderless += sees_elections ? writer.v == 0 : !t.responds;
+    if (spare < a->result.failures_tolerated) a->result.failures_tolerated = spare;
+    if (a->result.reason == NULL) a->result.reason = failure;
+}
+
+/* ---- keyspaces ---- */
+
+/* Returns whether the keyspace's options tolerate a failure in a cluster of this size.
+ * The shards may have fewer voters for a while, for example after a forced failover. */
+static bool policy_tolerates_failure(const struct assessment *a)
+{
+    const struct meta *m = &a->server->meta;
+    const struct policy *p = a->policy;
+    uint32_t servers = 0;
+
+    if (p != NULL && p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL)
+        return false;
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        servers += m->servers[i]->state == SERVER_ACTIVE;
+    const uint32_t n = place_voters(servers, p != NULL ? p->replicas : 3, a->multi);
+    const struct raft_rules rules = meta_rules(p, n);
+    return n > (a->multi ? 1 : quorum_needed(&rules, n));
+}
+
+/* Returns why the server is not in service, whatever the state of its shards, or NULL. */
+static const char *out_of_service(const struct server *s)
+{
+    if (s->phase >= PHASE_STOPPING || s->removed) return "stopping";
+    return s->phase != PHASE_RUNNING || s->keys_at.ns != 0 ? "starting" : NULL;
+}
+
+struct availability availability_of(struct server *s, const struct meta_keyspace *k)
+{
+    const uint32_t keyspace = k == NULL ? 0 : k->id;
+    struct assessment a = {
+        .server = s,
+        .policy = k == NULL ? NULL : &k->policy,
+        .multi = k != NULL && k->policy.mode == MODE_MULTI,
+        .paxos = k != NULL && k->policy.mode == MODE_PAXOS,
+        .result = {.reason = out_of_service(s), .failures_tolerated = INT32_MAX},
+    };
+    const struct meta_shard *shard;
+
+    if (k != NULL && k->state != KEYSPACE_ACTIVE)
+        return (struct availability){.reason = "the keyspace is being created or dropped",
+                                     .failures_tolerated = -1};
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++)
+        assess_shard(&a, shard);
+    if (a.result.failures_tolerated == INT32_MAX ||
+        (a.lacks_redundancy && !policy_tolerates_failure(&a)))
+        a.result.failures_tolerated = -1;
+    a.result.writable = a.result.reason == NULL;
+    return a.result;
+}
+
+/* Returns whether the local replica of the meta shard has known a leader since the server
+ * started. Until then, the server has not proved that it is part of a quorum. */
+static bool has_found_meta_leader(const struct server *s)
+{
+    const struct group_state *gs = server_group_state_find(s,
+                                                           (struct group_id){META_GROUP});
+    struct raft_health health;
+
+    if (group_state_replica(gs) == NULL) return false;
+    raft_health(shard_raft(gs->shard), s->now, &health);
+    return health.had_leader;
+}
+
+const char *availability_not_ready(struct server *s)
+{
+    const char *reason = out_of_service(s);
+
+    if (reason != NULL) return reason;
+    const bool cut_off = outage_is_cut_off(s, (struct group_id){META_GROUP});
+    if (!cut_off && has_found_meta_leader(s)) return NULL;
+    /* A server without a quorum is still useful if no keyspace needs one. */
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
+        const struct meta_keyspace *k = s->meta.keyspaces[i];
+        if (k->state == KEYSPACE_ACTIVE && !availability_of(s, k).writable)
+            return cut_off ? "no quorum" : "starting";
+    }
+    return NULL;
+}

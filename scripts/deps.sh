@@ -24,6 +24,7 @@ test_packages=(
     nodejs npm
     iproute2 iptables procps btrfs-progs lmdb-utils
     systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
+    prometheus curl # The prometheus package includes promtool.
 )
 long_packages=(
     debootstrap systemd-container buildah git

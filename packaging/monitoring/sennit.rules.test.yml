@@ -1,0 +1,228 @@
+# SPDX-License-Identifier: Apache-2.0
+# Tests for sennit.rules.yml. Run them with: promtool test rules sennit.rules.test.yml
+#
+# Each test lists all firing alerts, so an unexpected alert of another kind also fails the test.
+# The clock starts at 0.
+rule_files:
+  - sennit.rules.yml
+evaluation_interval: 1m
+tests:
+  - name: a healthy single server that was never backed up causes no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sennit", instance="s1"}', values: 1x60}
+      - {series: 'process_start_time_seconds{job="sennit", instance="s1"}', values: 0x60}
+      - {series: 'sennit_shards_leaderless{job="sennit", instance="s1"}', values: 0x60}
+      - {series: 'sennit_replica_lag_seconds{job="sennit", instance="s1"}', values: 0x60}
+      - {series: 'sennit_leader_changes_total{job="sennit", instance="s1"}', values: 1x60}
+      - {series: 'sennit_discarded_writes_total{job="sennit", instance="s1"}', values: 0x60}
+      - {series: 'sennit_errors_total{job="sennit", instance="s1", code="FULL"}', values: 0x60}
+      - {series: 'sennit_request_duration_seconds_count{job="sennit", instance="s1"}', values: 0x60}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS[1h])', eval_time: 1h, exp_samples: []}
+
+  - name: a rolling restart causes no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sennit", instance="s1"}', values: 1x29 0 0 1x40}
+      - {series: 'up{job="sennit", instance="s2"}', values: 1x32 0 0 1x37}
+      - {series: 'up{job="sennit", instance="s3"}', values: 1x35 0 0 1x34}
+      - {series: 'process_start_time_seconds{job="sennit", instance="s1"}',
+         values: 0x29 stale _ 1920x40}
+      - {series: 'process_start_time_seconds{job="sennit", instance="s2"}',
+         values: 0x32 stale _ 2100x37}
+      - {series: 'process_start_time_seconds{job="sennit", instance="s3"}',
+         values: 0x35 stale _ 2280x34}
+      - {series: 'sennit_leader_changes_total{job="sennit", instance="s1"}',
+         values: 9x29 stale _ 0+20x7 140x32}
+      - {series: 'sennit_failures_tolerated{job="sennit", instance="s3"}',
+         values: 1x29 0 0 1 0 0 1 stale _ 1x34}
+      - {series: 'sennit_shards_leaderless{job="sennit", instance="s3"}', values: 0x29 2 0x41}
+    promql_expr_test:
+      - expr: 'count_over_time(ALERTS{alertstate="firing"}[2h])'
+        eval_time: 72m
+        exp_samples: []
+
+  - name: SennitDown and SennitClusterDown concern only sennit's targets
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sennit-a", instance="s1"}', values: 1x20}
+      - {series: 'up{job="sennit-a", instance="s2"}', values: 0x20}
+      - {series: 'up{job="cache", instance="s3"}', values: 1 0x19}
+      - {series: 'sennit_build_info{job="cache", instance="s3"}', values: 1 stale}
+      - {series: 'up{job="node", instance="n1"}', values: 0x20}
+    promql_expr_test:
+      - expr: &firing count by (alertname, job, instance, keyspace) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="SennitClusterDown", job="cache"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="SennitClusterDown", job="cache"}', value: 1}
+          - {labels: '{alertname="SennitDown", job="cache", instance="s3"}', value: 1}
+          - {labels: '{alertname="SennitDown", job="sennit-a", instance="s2"}', value: 1}
+
+  - name: SennitNoLeader fires once per keyspace, and keeps namespaces apart
+    interval: 1m
+    input_series:
+      - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s1", keyspace="k"}',
+         values: 0 3x9}
+      - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s2", keyspace="k"}',
+         values: 0 2x9}
+      - {series: 'sennit_shards_leaderless{job="a", namespace="y", instance="s3", keyspace="k"}',
+         values: 0 1 0x8}
+      - {series: 'sennit_replica_lag_seconds{job="a", namespace="x", instance="s1", keyspace="k"}',
+         values: 0+60x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitNoLeader", job="a", keyspace="k"}', value: 1}
+    alert_rule_test:
+      - alertname: SennitNoLeader
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: a, namespace: x, keyspace: k, severity: critical}
+            exp_annotations:
+              summary: Keyspace k has 3 shard(s) without a leader.
+              runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitnoleader
+
+  - name: SennitWritesRefused ignores one failover, rare errors and the errors of clients
+    interval: 15s
+    input_series:
+      - {series: 'sennit_request_duration_seconds_count{job="a", keyspace="k"}', values: 0+1000x40}
+      - {series: 'sennit_errors_total{job="a", keyspace="k", code="FULL"}', values: 0+20x40}
+      - {series: 'sennit_request_duration_seconds_count{job="b", keyspace="k"}', values: 0+1000x40}
+      - {series: 'sennit_errors_total{job="b", keyspace="k", code="NOQUORUM"}', values: 0+5x40}
+      - {series: 'sennit_errors_total{job="b", keyspace="k", code="WRONGTYPE"}', values: 0+500x40}
+      - {series: 'sennit_errors_total{job="b", keyspace="k", code="NOLEADER"}', values: 0x7 900x32}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - expr: &fired >-
+          count by (alertname, job, instance, keyspace)
+          (count_over_time(ALERTS{alertstate="firing"}[2d]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitWritesRefused", job="a", keyspace="k"}', value: 1}
+
+  - name: SennitNoFailureTolerated uses the lowest value of each cluster
+    interval: 1m
+    input_series:
+      - {series: 'sennit_failures_tolerated{job="a", instance="s1", keyspace="k"}', values: 1x10}
+      - {series: 'sennit_failures_tolerated{job="a", instance="s2", keyspace="k"}', values: 0x10}
+      - {series: 'sennit_failures_tolerated{job="b", instance="s3", keyspace="k"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitNoFailureTolerated", job="a", keyspace="k"}', value: 1}
+
+  - name: SennitLagging covers followers and MODE multi
+    interval: 1m
+    input_series:
+      - {series: 'sennit_replica_lag_seconds{instance="s1", keyspace="k"}', values: 11x5}
+      - {series: 'sennit_replica_lag_seconds{instance="s2", keyspace="k"}', values: 9x5}
+      - {series: 'sennit_multi_lag_seconds{instance="s2", keyspace="m", from="s1"}', values: 20x5}
+      - {series: 'sennit_multi_lag_seconds{instance="s2", keyspace="m", from="s3"}', values: 30x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="SennitLagging", instance="s1", keyspace="k"}', value: 1}
+          - {labels: '{alertname="SennitLagging", instance="s2", keyspace="m"}', value: 1}
+
+  - name: SennitUnstableLeader reports repeated changes and crash loops, but not one failover
+    interval: 1m
+    input_series:
+      - {series: 'sennit_leader_changes_total{job="repeated"}', values: 0x30 1 1 2 2 3 3 4x3}
+      - {series: 'sennit_leader_changes_total{job="thrice"}', values: 0x30 1 1 2 2 3x5}
+      - {series: 'sennit_leader_changes_total{job="many-shards"}', values: 0x30 300x9}
+      - {series: 'sennit_leader_changes_total{job="sennit-crashing"}', values: 0x30 1+1x9}
+      - {series: 'up{job="sennit-crashing", instance="s1"}', values: 1x40}
+      - {series: 'process_start_time_seconds{job="sennit-crashing", instance="s1"}',
+         values: 0x30 1860+60x9}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="SennitUnstableLeader", job="repeated"}', value: 1}
+          - {labels: '{alertname="SennitUnstableLeader", job="sennit-crashing"}', value: 1}
+
+  - name: SennitSlowDisk needs more than 1 % of syncs above the limit
+    interval: 1m
+    input_series:
+      - {series: 'sennit_wal_sync_duration_seconds_bucket{job="a", le="0.1024"}', values: 0+98x12}
+      - {series: 'sennit_wal_sync_duration_seconds_bucket{job="a", le="0.2048"}', values: 0+100x12}
+      - {series: 'sennit_wal_sync_duration_seconds_bucket{job="a", le="+Inf"}', values: 0+100x12}
+      - {series: 'sennit_wal_sync_duration_seconds_bucket{job="b", le="0.0512"}', values: 0x12}
+      - {series: 'sennit_wal_sync_duration_seconds_bucket{job="b", le="0.1024"}', values: 0+100x12}
+      - {series: 'sennit_wal_sync_duration_seconds_bucket{job="b", le="+Inf"}', values: 0+100x12}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="SennitSlowDisk", job="a"}', value: 1}
+
+  - name: SennitDiskFilling reports little free space, and a trend after two hours
+    interval: 1m
+    input_series:
+      - {series: 'sennit_disk_size_bytes{instance="low"}', values: 10000x150}
+      - {series: 'sennit_disk_free_bytes{instance="low"}', values: 900x150}
+      - {series: 'sennit_disk_size_bytes{instance="fast"}', values: 10000x150}
+      - {series: 'sennit_disk_free_bytes{instance="fast"}', values: 9000-10x150}
+      - {series: 'sennit_disk_size_bytes{instance="slow"}', values: 10000x150}
+      - {series: 'sennit_disk_free_bytes{instance="slow"}', values: 9000-1x150}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m, exp_samples: []}
+      - expr: *firing
+        eval_time: 149m
+        exp_samples:
+          - {labels: '{alertname="SennitDiskFilling", instance="low"}', value: 1}
+      - expr: *firing
+        eval_time: 150m
+        exp_samples:
+          - {labels: '{alertname="SennitDiskFilling", instance="low"}', value: 1}
+          - {labels: '{alertname="SennitDiskFilling", instance="fast"}', value: 1}
+
+  - name: SennitWritesDiscarded also fires for a server that returns after a long outage
+    interval: 1m
+    input_series:
+      - {series: 'sennit_discarded_writes_total{instance="running"}', values: 0x19 4x20}
+      - {series: 'sennit_discarded_writes_total{instance="returned"}', values: 0 stale _x18 4x20}
+      - {series: 'process_start_time_seconds{instance="returned"}', values: 0 stale _x18 1190x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="SennitWritesDiscarded", instance="running"}', value: 1}
+          - {labels: '{alertname="SennitWritesDiscarded", instance="returned"}', value: 1}
+      - {expr: *firing, eval_time: 32m, exp_samples: []}
+
+  - name: SennitBackupOld uses the newest backup of each cluster, also after a restart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sennit-old"}', values: 1x10}
+      - {series: 'sennit_backup_last_success_timestamp_seconds{job="sennit-old"}',
+         values: -93300 stale}
+      - {series: 'up{job="sennit-new"}', values: 1x10}
+      - {series: 'sennit_backup_last_success_timestamp_seconds{job="sennit-new", instance="s1"}',
+         values: -200000x10}
+      - {series: 'sennit_backup_last_success_timestamp_seconds{job="sennit-new", instance="s2"}',
+         values: -3600x10}
+      - {series: 'sennit_backup_last_success_timestamp_seconds{job="sennit-deleted"}',
+         values: -200000 stale}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SennitBackupOld", job="sennit-old"}', value: 1}

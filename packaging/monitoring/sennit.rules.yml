@@ -1,0 +1,167 @@
+# SPDX-License-Identifier: Apache-2.0
+# Prometheus alert rules for sennit. docs/operations/monitor.md explains how to install them.
+#
+# The labels job, namespace and cluster together identify a sennit cluster. One of them is
+# enough to keep several clusters apart. The rules need a scrape interval of at most 1 minute.
+groups:
+  - name: sennit
+    rules:
+      # A target is a sennit server if its job says so, or if it recently returned sennit's
+      # metrics. Other exporters in the same Prometheus do not cause sennit alerts.
+      - record: sennit:up
+        expr: |
+          up{job=~".*sennit.*"}
+          or (up and on (job, instance) present_over_time(sennit_build_info[1d]))
+
+      # The other alerts need metrics, so they are silent when every server is down.
+      - alert: SennitClusterDown
+        expr: max by (job, namespace, cluster) (sennit:up) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus cannot scrape any server of {{ $labels.job }}.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitclusterdown
+
+      - alert: SennitNoLeader
+        expr: max by (job, namespace, cluster, keyspace) (sennit_shards_leaderless) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Keyspace {{ $labels.keyspace }} has {{ $value }} shard(s) without a leader.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitnoleader
+
+      # The range must not exceed `for`, or the errors of a single failover would fire the alert.
+      - alert: SennitWritesRefused
+        expr: |
+          sum by (job, namespace, cluster, keyspace) (
+            rate(sennit_errors_total{code=~"NOLEADER|NOQUORUM|FULL|READONLY|CLOCKSKEW"}[2m])
+          )
+          / sum by (job, namespace, cluster, keyspace) (
+            rate(sennit_request_duration_seconds_count[2m])
+          )
+          > 0.01
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Keyspace {{ $labels.keyspace }} refuses {{ $value | humanizePercentage }} of requests.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitwritesrefused
+
+      # The metric is absent if the keyspace is not meant to tolerate a failure.
+      - alert: SennitNoFailureTolerated
+        expr: min by (job, namespace, cluster, keyspace) (sennit_failures_tolerated) < 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Keyspace {{ $labels.keyspace }} cannot tolerate another server failure.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitnofailuretolerated
+
+      - alert: SennitDown
+        expr: sennit:up == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus cannot scrape server {{ $labels.instance }}.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitdown
+
+      # Replicas without a leader always lag, and SennitNoLeader reports them.
+      - alert: SennitLagging
+        expr: |
+          max without (from) (sennit_replica_lag_seconds or sennit_multi_lag_seconds) > 10
+          unless sennit_shards_leaderless > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Keyspace {{ $labels.keyspace }} on {{ $labels.instance }} is
+            {{ $value | humanizeDuration }} behind.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitlagging
+
+      # One failure changes the leader of many shards, so the rule counts the minutes in which
+      # any leader changed. Leaders also move during a rolling restart. The rule is therefore
+      # silent for 20 minutes after a server has started, unless a server keeps restarting.
+      - alert: SennitUnstableLeader
+        expr: |
+          max by (job, namespace, cluster, keyspace) (
+            sum_over_time(
+              (sennit_leader_changes_total > bool sennit_leader_changes_total offset 1m)[15m:1m]
+            )
+          ) > 3
+          unless on (job, namespace, cluster) (
+            (time() - process_start_time_seconds < 20 * 60 and on (job, instance) sennit:up)
+            unless on (job, namespace, cluster)
+            (changes(process_start_time_seconds[20m]) > 2 and on (job, instance) sennit:up)
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Leaders of keyspace {{ $labels.keyspace }} changed in {{ $value }} of the last
+            15 minutes.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitunstableleader
+
+      # The limit is a bucket boundary. With 0.1, interpolation would report syncs of 52 ms.
+      - alert: SennitSlowDisk
+        expr: histogram_quantile(0.99, rate(sennit_wal_sync_duration_seconds_bucket[5m])) > 0.1024
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The p99 of log syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitslowdisk
+
+      # The trend counts only after two hours, because a new server first receives its data.
+      - alert: SennitDiskFilling
+        expr: |
+          sennit_disk_free_bytes / sennit_disk_size_bytes < 0.1
+          or (
+            sennit_disk_free_bytes / sennit_disk_size_bytes
+            and predict_linear(sennit_disk_free_bytes[6h], 24 * 3600) < 0
+            and sennit_disk_free_bytes offset 2h
+          )
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The disk of {{ $labels.instance }} is filling up, and has
+            {{ $value | humanizePercentage }} free.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitdiskfilling
+
+      # A former primary often discards writes right after its restart. Prometheus then has no
+      # earlier sample to compare with, so the second condition covers that case.
+      - alert: SennitWritesDiscarded
+        expr: |
+          increase(sennit_discarded_writes_total[10m]) > 0
+          or (
+            sennit_discarded_writes_total > 0
+            and on (job, instance) time() - process_start_time_seconds < 10 * 60
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Server {{ $labels.instance }} discarded writes to keyspace {{ $labels.keyspace }}
+            after a failover.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitwritesdiscarded
+
+      # Only the server that took a backup reports it, and the range covers that server's absence.
+      # A cluster that has never been backed up does not have the metric.
+      - alert: SennitBackupOld
+        expr: |
+          time() - max by (job, namespace, cluster) (
+            max_over_time(sennit_backup_last_success_timestamp_seconds[14d])
+          ) > 26 * 3600
+          and on (job, namespace, cluster) sennit:up
+        labels:
+          severity: warning
+        annotations:
+          summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold

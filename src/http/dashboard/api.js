@@ -1,0 +1,165 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Describes and fetches the server's two JSON documents. Unknown values are null. Times that end
+ * in _ms are Unix milliseconds. Histograms are counts per bucket, with one more bucket than
+ * `bucket_limits_us` has limits. */
+
+/**
+ * @typedef {'healthy' | 'at-risk' | 'unavailable'} Level
+ * @typedef {'raft' | 'paxos' | 'primary' | 'multi'} Mode
+ * @typedef {'leader' | 'follower' | 'replica' | 'learner' | 'candidate' | 'lost'} Role
+ *
+ * @typedef {object} Health
+ * @property {Level} level
+ * @property {string} summary
+ * @property {string | null} help
+ * @property {string | null} command
+ * @property {number | null} since_ms
+ *
+ * @typedef {object} Info The INFO fields that the page uses.
+ * @property {string} run_id
+ * @property {number} server_time_usec
+ * @property {number} uptime_in_seconds
+ * @property {number} connected_clients
+ * @property {number} used_memory
+ * @property {number} maxmemory
+ * @property {number} [disk_free_bytes]
+ * @property {number} [disk_size_bytes]
+ * @property {number} [clock_offset_ms]
+ * @property {string} [clock_state]
+ *
+ * @typedef {object} Server
+ * @property {string} name
+ * @property {string | null} zone
+ * @property {string} state
+ * @property {boolean} reachable
+ * @property {number | null} last_seen_ms
+ * @property {string} client
+ * @property {string | null} http
+ * @property {string | null} version
+ * @property {string[] | null} broken_links
+ * @property {number | null} round_trip_us
+ * @property {number[] | null} wal_sync
+ * @property {Info | null} info
+ *
+ * @typedef {object} Traffic The counters of one keyspace on one server.
+ * @property {number[]} reads
+ * @property {number[]} writes
+ * @property {number} errors
+ * @property {number} conflicts
+ *
+ * @typedef {object} Keyspace
+ * @property {string} name
+ * @property {Mode} mode
+ * @property {Record<string, string | number> | null} policy
+ * @property {string} guarantee
+ * @property {string} crash_loses
+ * @property {number} replicas
+ * @property {number} acks Replicas that must have a write before the reply.
+ * @property {boolean} synced Whether those replicas must have the write on disk.
+ * @property {number} shards
+ * @property {number | null} keys
+ * @property {Health & {writable: boolean, failures_tolerated: number | null}} health
+ * @property {number | null} lag_ms
+ * @property {number | null} lag_entries
+ * @property {number | null} conflicts
+ * @property {Record<string, Partial<Record<Role, number>>>} placement
+ * @property {Record<string, Traffic>} traffic
+ *
+ * @typedef {object} Shard
+ * @property {string} keyspace
+ * @property {number} shard
+ * @property {boolean} healthy
+ * @property {string | null} problem
+ * @property {Record<string, {role: Role, lag_entries: number | null}>} replicas
+ *
+ * @typedef {{time_ms: number, server: string, duration_us: number, command: string[]}} SlowCommand
+ * @typedef {{time_ms: number, server: string, keyspace: string, key: string, resolution: string}} Conflict
+ *
+ * @typedef {object} Status
+ * @property {number} time_ms
+ * @property {string} server The server that serves the page.
+ * @property {string | null} cluster_id
+ * @property {number} feature_level
+ * @property {boolean} password Whether clients need a password.
+ * @property {Health} health
+ * @property {number[]} bucket_limits_us
+ * @property {Server[]} servers
+ * @property {Keyspace[]} keyspaces
+ * @property {number} keyspaces_omitted
+ * @property {Shard[]} shards
+ * @property {number} shards_omitted
+ * @property {SlowCommand[]} slow_commands
+ * @property {Conflict[]} conflicts
+ *
+ * @typedef {object} ClusterEvent
+ * @property {number} id
+ * @property {number} time_ms
+ * @property {string} kind
+ * @property {'info' | 'warning' | 'error'} severity
+ * @property {string} text
+ */
+
+/** The name under which the server lists the shard that stores the cluster metadata. */
+export const META = '(meta)';
+
+const TIMEOUT_MS = 5000;
+const EVENTS_MAX = 1000;
+
+/** The server replied, but with an HTTP error. */
+export class HttpError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} explanation The body of the reply if that is plain text, otherwise empty.
+   */
+  constructor(status, explanation) {
+    super(explanation);
+    this.status = status;
+  }
+}
+
+/** @param {string} path */
+async function get(path) {
+  const url = new URL(path, location.href);
+  url.username = url.password = ''; // fetch() refuses a URL that contains credentials.
+  const response = await fetch(url, { cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (response.ok) return response.json();
+  const isText = response.headers.get('Content-Type')?.startsWith('text/plain');
+  throw new HttpError(response.status, isText ? (await response.text()).trim() : '');
+}
+
+/** @returns {Promise<Status>} */
+export function fetchStatus() {
+  return get('api/status');
+}
+
+/** Collects the server's events. Events from before a restart of the server are kept. */
+export class EventFeed {
+  /** @type {(ClusterEvent & {key: string})[]} The newest event is first. */
+  events = [];
+  #runId = '';
+  #lastId = 0;
+
+  /** Fetches the events that are new since the last call. */
+  async update() {
+    /** @type {{run_id: string, events: ClusterEvent[]}} */
+    let reply = await get(`api/events?after=${this.#lastId}`);
+    if (reply.run_id !== this.#runId && this.#lastId > 0) {
+      reply = await get('api/events?after=0'); // The ids restart with the server.
+      this.#lastId = 0;
+    }
+    this.#runId = reply.run_id;
+    this.#lastId = reply.events.at(-1)?.id ?? this.#lastId;
+    const added = reply.events.map((event) => ({ ...event, key: `${reply.run_id}/${event.id}` }));
+    this.events = [...added.reverse(), ...this.events].slice(0, EVENTS_MAX);
+  }
+}
+
+/**
+ * Looks up a server name in a JSON object. A server may be named "constructor".
+ * @template T
+ * @param {Record<string, T>} byServer
+ * @param {string} name
+ */
+export function ofServer(byServer, name) {
+  return Object.hasOwn(byServer, name) ? byServer[name] : undefined;
+}

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds shell commands for this cluster, and shows them with a copy button. */
+
+import { META } from './api.js';
+import { h } from './dom.js';
+
+/**
+ * @import {Keyspace, Mode, Status} from './api.js'
+ * @import {Page} from './dashboard.js'
+ */
+
+const DEFAULT_ADDRESS = '127.0.0.1:6379';
+const FEEDBACK_MS = 2000;
+
+/** @param {string} word */
+function quote(word) {
+  return /^[\w.,:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+/** @param {Status} status */
+function clientAddress(status) {
+  return status.servers.find((server) => server.name === status.server)?.client ?? DEFAULT_ADDRESS;
+}
+
+/**
+ * Returns whether `sennit bench --keyspace` can reach the keyspace, which needs a key prefix.
+ * @param {Keyspace} keyspace
+ */
+export function isBenchable({ name, policy }) {
+  return name !== META && policy?.database === undefined;
+}
+
+/**
+ * @param {Status} status
+ * @param {string[]} options
+ */
+export function benchCommand(status, ...options) {
+  const address = clientAddress(status);
+  return [
+    'sennit', 'bench', ...options, '--keys', '1000',
+    ...(address === DEFAULT_ADDRESS ? [] : ['--server', address]),
+    ...(status.password ? ['--password-file', 'FILE'] : []),
+  ].map(quote).join(' ');
+}
+
+/**
+ * @param {Status} status
+ * @param {string} example The name of the new keyspace. A number is appended if the name is taken.
+ * @param {Mode} mode
+ */
+export function createCommand(status, example, mode) {
+  const taken = new Set(status.keyspaces.map((keyspace) => keyspace.name));
+  let name = example;
+  for (let i = 2; taken.has(name); i++) name = `${example}${i}`;
+  const [, host = '127.0.0.1', port = '6379'] = /^\[?(.*?)\]?:(\d+)$/.exec(clientAddress(status)) ?? [];
+  return [
+    'redis-cli',
+    ...(host === '127.0.0.1' ? [] : ['-h', host]),
+    ...(port === '6379' ? [] : ['-p', port]),
+    ...(status.password ? ['--askpass'] : []),
+    'KEYSPACE', 'CREATE', name, 'MODE', mode,
+  ].map(quote).join(' ');
+}
+
+/**
+ * Copies the text of an element, and returns whether that worked. If not, the text is selected.
+ * @param {Element} element
+ */
+async function copy(element) {
+  try {
+    await navigator.clipboard.writeText(element.textContent ?? '');
+    return true;
+  } catch {
+    // Browsers provide navigator.clipboard only on HTTPS and localhost.
+    getSelection()?.selectAllChildren(element);
+    return document.execCommand('copy');
+  }
+}
+
+/**
+ * @param {Page} page
+ * @param {string} command
+ */
+export function commandBox({ choices, choose, announce }, command) {
+  /** @param {Event} event */
+  async function onclick(event) {
+    const code = /** @type {Element} */ (/** @type {Element} */ (event.currentTarget).previousElementSibling);
+    const copied = { command, label: await copy(code) ? 'Copied' : 'Press Ctrl+C' };
+    choose({ copied });
+    announce(copied.label);
+    setTimeout(() => choices.copied === copied && choose({ copied: null }), FEEDBACK_MS);
+  }
+  const label = choices.copied?.command === command ? choices.copied.label : 'Copy';
+  return h('div.command', {},
+    h('code', {}, command),
+    h('button', { type: 'button', onclick, 'aria-label': `${label}: ${command}` }, label));
+}

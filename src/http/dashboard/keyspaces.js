@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The table of keyspaces. Its filter and its order also apply to the topology. */
+
+import { META } from './api.js';
+import { sparkline } from './chart.js';
+import { benchCommand, commandBox } from './command.js';
+import { h, visible } from './dom.js';
+import { UNKNOWN, compareNames, count, duration, latency, plural, rate } from './format.js';
+import { HISTORY_MS, requestRate, requests } from './history.js';
+import { errorTone } from './overview.js';
+import { LEVELS, expander, icon, name, section, table } from './widgets.js';
+
+/**
+ * @import {Keyspace} from './api.js'
+ * @import {Page} from './dashboard.js'
+ */
+
+const FIRST_ROWS = 10;
+const LAG_WARNING_MS = 10_000; // The threshold of the alert Lagging.
+const COLUMNS = ['Keyspace', 'Mode', 'Guarantee', '>Requests/s', '>p99', '>Errors/s', '>May fail', '>Lag', '>Conflicts'];
+
+/**
+ * Puts unhealthy keyspaces first. The order ignores the traffic, so that rows stay in place.
+ * @param {Keyspace} a
+ * @param {Keyspace} b
+ */
+function compareKeyspaces(a, b) {
+  const levels = Object.keys(LEVELS);
+  return levels.indexOf(a.health.level) - levels.indexOf(b.health.level)
+    || Number(a.name === META) - Number(b.name === META)
+    || compareNames(a.name, b.name);
+}
+
+/**
+ * Returns the keyspaces to display, and the button that displays the rest.
+ * @param {Page} page
+ */
+export function listedKeyspaces({ status, choices, choose }) {
+  const filter = choices.filter.trim().toLowerCase();
+  const matches = status.keyspaces
+    .filter((keyspace) => visible(keyspace.name).toLowerCase().includes(filter) || keyspace.mode === filter)
+    .sort(compareKeyspaces);
+  return {
+    keyspaces: choices.allKeyspaces ? matches : matches.slice(0, FIRST_ROWS),
+    more: matches.length > FIRST_ROWS && expander(choices.allKeyspaces, plural(matches.length, 'keyspace'),
+      () => choose({ allKeyspaces: !choices.allKeyspaces })),
+  };
+}
+
+/** @param {Keyspace} keyspace */
+function nameCell(keyspace) {
+  const { label, tone } = LEVELS[keyspace.health.level];
+  const size = keyspace.name === META
+    ? 'cluster metadata'
+    : [keyspace.keys !== null && plural(keyspace.keys, 'key'), plural(keyspace.shards, 'shard')].filter(Boolean).join(', ');
+  return h('th', { scope: 'row' },
+    h('div.subject', {},
+      h('span.state', { class: tone, role: 'img', 'aria-label': label, title: label }, icon(tone)),
+      h('div', {}, name(keyspace.name), h('small', {}, size))));
+}
+
+/** @param {Keyspace} keyspace */
+function toleranceCell({ health: { writable, failures_tolerated: tolerated } }) {
+  if (!writable) return h('td.number.error', {}, 'no writes');
+  if (tolerated === null || tolerated < 0) return h('td.number.quiet', {}, UNKNOWN);
+  return h('td.number', { class: tolerated === 0 && 'warning' }, tolerated === 0 ? 'none' : plural(tolerated, 'server'));
+}
+
+/** @param {Keyspace} keyspace */
+function lagCell({ lag_ms: ms, lag_entries: entries }) {
+  return h('td.number', { class: (ms ?? 0) > LAG_WARNING_MS ? 'warning' : !ms && 'quiet' },
+    duration(ms),
+    entries ? h('small', {}, plural(entries, 'entry', 'entries')) : null);
+}
+
+/**
+ * @param {Page} page
+ * @param {Keyspace} keyspace
+ */
+function row({ history, status }, keyspace) {
+  const series = history.keyspace(keyspace.name);
+  const now = series.mean();
+  /** @param {import('./history.js').Rates} rates */
+  const p99 = (rates) => history.percentile(requests(rates));
+  const isIdle = !now || requestRate(now) === 0;
+  const { level, summary } = keyspace.health;
+  // A summary has the form "effect: cause". The row shows the effect, and the banner may name the cause.
+  const cause = summary.replace(/^.*?: /, '');
+  const problem = level !== 'healthy' && !status.health.summary.includes(cause) && cause;
+  return h('tr', { key: keyspace.name, class: level === 'unavailable' && 'failed' },
+    nameCell(keyspace),
+    h('td', {}, h('span.mode', {}, keyspace.mode)),
+    h('td.prose', {}, keyspace.guarantee, problem && h('small', { class: LEVELS[level].tone }, problem)),
+    h('td.number', { class: isIdle && 'quiet' },
+      h('div.trend', {}, sparkline(series.points(requestRate)), h('span', {}, rate(now && requestRate(now))))),
+    h('td.number', { class: isIdle && 'quiet' },
+      h('div.trend', {}, sparkline(series.points(p99)), h('span', {}, latency(now && p99(now))))),
+    h('td.number', { class: errorTone(now) ?? 'quiet' }, rate(now?.errors)),
+    toleranceCell(keyspace),
+    lagCell(keyspace),
+    h('td.number', { class: !keyspace.conflicts && 'quiet' },
+      keyspace.mode === 'multi' || keyspace.conflicts ? count(keyspace.conflicts) : UNKNOWN,
+      Boolean(now?.conflicts) && h('small', {}, `${rate(now?.conflicts)}/s`)));
+}
+
+/** @param {Page} page */
+function filterField({ choose }) {
+  return h('input', {
+    type: 'search',
+    placeholder: 'Filter by name or mode',
+    'aria-label': 'Filter keyspaces by name or mode',
+    oninput: (event) => choose({ filter: /** @type {HTMLInputElement} */ (event.target).value }),
+  });
+}
+
+/** @param {Page} page */
+export function keyspacesSection(page) {
+  const { status, history, choices } = page;
+  const { keyspaces, more } = listedKeyspaces(page);
+  const lastMinute = history.cluster().mean(HISTORY_MS);
+  const note = status.keyspaces_omitted > 0
+    ? `The page and its totals omit ${plural(status.keyspaces_omitted, 'more keyspace')}. Unhealthy keyspaces come first.`
+    : 'Charts show the last minute.';
+  const tools = (status.keyspaces.length > FIRST_ROWS || choices.filter !== '') && filterField(page);
+  return section('keyspaces', { title: 'Keyspaces', note, tools },
+    keyspaces.length > 0
+      ? table('Keyspace list', COLUMNS, keyspaces.map((keyspace) => row(page, keyspace)))
+      : h('p.empty', {}, 'No keyspace matches the filter.'),
+    more,
+    lastMinute && requestRate(lastMinute) === 0 && h('div.hint', {},
+      h('p', {}, h('strong', {}, 'No traffic yet. '), 'This command writes and reads 1,000 test keys for a minute:'),
+      commandBox(page, benchCommand(status, '--mix', 'get,set', '--rate', '2000', '--seconds', '60'))));
+}

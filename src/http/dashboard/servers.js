@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The table of servers. A value is marked when it passes the threshold of the matching alert. */
+
+import { bar, sparkline } from './chart.js';
+import { h } from './dom.js';
+import { UNKNOWN, bytes, count, duration, latency, rate, time } from './format.js';
+import { HISTORY_MS, requestRate } from './history.js';
+import { dashboardUrl, icon, name, section, table } from './widgets.js';
+
+/**
+ * @import {Info, Server} from './api.js'
+ * @import {Page} from './dashboard.js'
+ */
+
+const SLOW_SYNC_US = 100_000;
+const NEARLY_FULL = 0.9;
+const COLUMNS = ['Server', '>Requests/s', '>Sync p99', 'Disk', 'Memory', '>Clock offset', '>Round trip', '>Clients', '>Uptime', '>Version'];
+
+/**
+ * @param {Server} server
+ * @param {boolean} servesPage
+ */
+function nameCell(server, servesPage) {
+  const isImpaired = server.state !== 'active' || Boolean(server.broken_links?.length);
+  const reachableTone = isImpaired ? 'warning' : 'good';
+  const tone = server.reachable ? reachableTone : 'error';
+  const label = server.reachable ? server.state : 'unreachable';
+  const href = !servesPage && dashboardUrl(server);
+  const details = [server.client, server.zone, server.state !== 'active' && server.state];
+  return h('th', { scope: 'row' },
+    h('div.subject', {},
+      h('span.state', { class: tone, role: 'img', 'aria-label': label, title: label }, icon(tone)),
+      h('div', {},
+        href ? h('a', { href, title: 'Open the dashboard of this server' }, name(server.name)) : name(server.name),
+        servesPage && h('span.aside', {}, ' serves this page'),
+        h('small', {}, details.filter(Boolean).join(' · ')))));
+}
+
+/**
+ * @param {number} fraction
+ * @param {string} value
+ * @param {string} limit
+ */
+function usageCell(fraction, value, limit) {
+  return h('td.usage', { class: fraction > NEARLY_FULL && 'warning' },
+    value, h('span.quiet', {}, ` ${limit}`), bar(fraction));
+}
+
+/** @param {Info} info */
+function usageCells({ disk_free_bytes: free, disk_size_bytes: size, used_memory: used, maxmemory: limit }) {
+  return [
+    size && typeof free === 'number'
+      ? usageCell(1 - free / size, `${Math.round(100 * (1 - free / size))} % used`, `${bytes(free)} free`)
+      : h('td.quiet', {}, UNKNOWN),
+    usageCell(limit ? used / limit : 0, bytes(used), limit ? `of ${bytes(limit)}` : 'no limit'),
+  ];
+}
+
+/**
+ * @param {Page} page
+ * @param {Server} server
+ * @param {Info} info
+ */
+function figureCells({ history, status }, server, info) {
+  const series = history.server(server.name);
+  const now = series.mean();
+  const sync = history.percentile(series.mean(HISTORY_MS)?.syncs);
+  const offset = info.clock_offset_ms;
+  const hasMixedVersions = status.servers.some((other) => other.version && other.version !== server.version);
+  return [
+    h('td.number', {}, rate(now && requestRate(now))),
+    h('td.number', { class: (sync ?? 0) > SLOW_SYNC_US && 'warning' },
+      h('div.trend', {}, sparkline(series.points((rates) => history.percentile(rates.syncs))), h('span', {}, latency(sync)))),
+    ...usageCells(info),
+    h('td.number', { class: (info.clock_state ?? 'ok') !== 'ok' && 'warning' }, `${(offset ?? 0) > 0 ? '+' : ''}${duration(offset)}`),
+    h('td.number', {}, server.name === status.server ? UNKNOWN : latency(server.round_trip_us)),
+    h('td.number', {}, count(info.connected_clients)),
+    h('td.number', {}, info.uptime_in_seconds < 2 ? `${info.uptime_in_seconds} s` : duration(info.uptime_in_seconds * 1000)),
+    h('td.number', { class: hasMixedVersions && 'warning' }, server.version ?? UNKNOWN),
+  ];
+}
+
+/** @param {Server} server */
+function missingCell({ reachable, last_seen_ms: lastSeen }) {
+  const text = reachable
+    ? 'Reachable, but reported no figures. The server is busy or runs an older version.'
+    : `Unreachable${lastSeen ? ` since ${time(lastSeen)}` : ''}`;
+  return h('td.missing', { colspan: COLUMNS.length - 1, class: reachable ? 'quiet' : 'error' }, text);
+}
+
+/** @param {Page} page */
+export function serversSection(page) {
+  const { servers, server: own } = page.status;
+  const rows = servers.map((server) => h('tr', { key: server.name, class: !server.reachable && 'failed' },
+    nameCell(server, server.name === own),
+    server.info ? figureCells(page, server, server.info) : missingCell(server)));
+  const note = `${servers.filter((server) => server.reachable).length} of ${servers.length} reachable`;
+  return section('servers', { title: 'Servers', note }, table('Server list', COLUMNS, rows));
+}

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements CONFIG GET, SET and RESETSTAT for the settings in setting.def. Values that
- * the host owns, such as the log level and paths, are read and set through callbacks. */
+/* Implements the CONFIG subcommands for the settings in setting.def. Values that the host
+ * owns, such as the log level and paths, are read and set through callbacks. */
 #include <stdio.h>
 
 #include "admin/admin.h"
 #include "base/text.h"
 #include "context/setting.h"
+#include "route/task.h"
 
-enum { VALUE_TEXT_MAX = 4096 };
+enum { VALUE_TEXT_MAX = 4096, REWRITE_POLL_MS = 2 };
 
 /* Sets *v to the current value of a numeric setting. Returns false if the host owns the
  * value. */
@@ -141,6 +142,26 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
     return false;
 }
 
+/* Applies a value that is_fit() has accepted, and reports the change to the host. */
+static void apply(struct server *s, const struct setting *at, struct bytes value)
+{
+    struct output_limits *limits = &s->config.limits.client_output_limits;
+    char text[OUTPUT_LIMITS_TEXT_MAX];
+    uint64_t v;
+
+    if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+        check(output_limits_read(value, limits) == NULL);
+        output_limits_text(limits, text);
+    } else if (at->may_set && setting_read(at, value, &v)) {
+        if (at == &settings[SETTING_MEMORY] || at->limit_bytes > 0) number_set(s, at, v);
+        setting_plain(at, v, text);
+    } else {
+        return;
+    }
+    if (s->config.config_set != NULL)
+        s->config.config_set(s->config.world, at->name, text);
+}
+
 /* Executes CONFIG SET atomically: all values are validated before the first is
  * applied. */
 static void set(struct server *s, const struct bytes *pairs, uint32_t n, struct reply *r)
@@ -160,19 +181,43 @@ static void set(struct server *s, const struct bytes *pairs, uint32_t n, struct 
         }
         if (!is_fit(s, at, pairs[i], pairs[i + 1], r)) return;
     }
-    for (uint32_t i = 0; i < n; i += 2) {
-        const struct setting *at = setting_find(pairs[i]);
-        uint64_t v;
-        if (at->kind == SETTING_IS_OUTPUT_LIMITS)
-            check(output_limits_read(pairs[i + 1],
-                                     &s->config.limits.client_output_limits) == NULL);
-        if (!at->may_set || !setting_read(at, pairs[i + 1], &v)) continue;
-        if (at == &settings[SETTING_MEMORY] || at->limit_bytes > 0)
-            number_set(s, at, v);
-        else if (s->config.config_set != NULL)
-            s->config.config_set(s->config.world, at->name, v);
-    }
+    for (uint32_t i = 0; i < n; i += 2)
+        apply(s, setting_find(pairs[i]), pairs[i + 1]);
     reply_ok(r);
+}
+
+/* ---- REWRITE ---- */
+
+struct rewrite {
+    struct task task;
+    uint64_t request;
+};
+
+static bool rewrite_step(struct server *s, struct task *t)
+{
+    struct rewrite *rewrite = (struct rewrite *)(void *)t;
+    struct reply r = {&t->answer->bytes, t->resp};
+    const char *text = s->config.config_rewrite == NULL
+                           ? "ERR The server is running without a config file"
+                           : s->config.config_rewrite(s->config.world, &rewrite->request);
+
+    if (text == NULL) {
+        task_pause(s, (struct instant){s->now.ns + REWRITE_POLL_MS * MS_NS});
+        return false;
+    }
+    if (bytes_equal((struct bytes){(const uint8_t *)text, 2}, BYTES_OF("OK")))
+        reply_simple(&r, text);
+    else
+        reply_error(&r, text);
+    return true;
+}
+
+void admin_config_rewrite(struct server *s, struct client_ctx *c)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct rewrite), .outlives = true, .step = rewrite_step};
+
+    task_start(s, task_new(s, c, &kind));
 }
 
 void admin_config(struct server *s, const struct command *command,

@@ -8,6 +8,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "host/config/config_hint.h"
+
 struct command {
     const char *name, *what;
     int (*run)(int n, const char *const *args);
@@ -15,6 +17,7 @@ struct command {
 
 static const struct command commands[] = {
     {"server", "run a server", command_server},
+    {"config", "check a server's configuration, or print a sample file", command_config},
     {"up", "run a local cluster in the foreground", command_up},
     {"status", "show the health of a cluster, its servers and its keyspaces",
      command_status},

@@ -15,6 +15,8 @@ int cli_main(int argc, const char *const *argv);
 
 /* Runs `sennit server`, which is one server in the foreground. */
 int command_server(int n, const char *const *args);
+/* Runs `sennit config`, which checks a configuration or prints a sample file. */
+int command_config(int n, const char *const *args);
 /* Runs `sennit up`, which starts a local cluster. */
 int command_up(int n, const char *const *args);
 /* Runs `sennit status`. The exit code is an enum status_code, or 2 for a usage error. */
@@ -114,6 +116,8 @@ bool wants_help(int n, const char *const *args);
 PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
 /* Prints an error or warning to stderr and returns exit code 1. */
 PRINTF_LIKE(1, 2) int problem(const char *format, ...);
+/* Prints the errors and warnings of a server's configuration to stderr. */
+void print_config_problems(const struct config_problems *p);
 /* Reports an unknown argument and returns exit code 2. Suggests the most similar of the n
  * `flags`, if any is similar. */
 int unknown_flag(const char *command, const char *flag, const char *const *flags,

@@ -3,6 +3,7 @@ cli_sources = files(
     'client.c',
     'cluster.c',
     'cluster_wait.c',
+    'config_command.c',
     'grid.c',
     'json.c',
     'keyspace.c',

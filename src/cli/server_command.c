@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "cli/cli.h"
-#include "host/config/config_load.h"
+#include "host/config/config_help.h"
 #include "host/host.h"
 #include "host/os/memory.h"
 
@@ -16,7 +16,11 @@ static void print_help(void)
     config_help(&flags);
     printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len,
            (const char *)flags.at);
-    fputs("On SIGTERM, the server transfers leadership, flushes its data and exits with "
+    fputs("Every option is also a line of the config file (`log-level = debug`) and an\n"
+          "environment variable (SENNIT_LOG_LEVEL=debug). An option overrides the\n"
+          "variable, which overrides the file.\n"
+          "\n"
+          "On SIGTERM, the server transfers leadership, flushes its data and exits with "
           "0.\n"
           "\n"
           "example: start a server, then a second server that joins the first\n"
@@ -30,12 +34,17 @@ int command_server(int n, const char *const *args)
 {
     /* struct config is large, but the main thread's stack has enough space for it. */
     struct config config;
-    struct config_error why;
+    struct config_secrets secrets;
+    struct config_problems problems = {0};
 
     if (wants_help(n, args)) {
         print_help();
         return 0;
     }
-    if (!config_load(&config, n, args, &why)) return usage_error("%s", why.text);
-    return host_run(&config, SENNIT_VERSION);
+    config_load(&config, n, args, &problems);
+    config_files_load(&config, &secrets, &problems);
+    if (problems.errors == 0)
+        return host_run(&config, &secrets, &problems, SENNIT_VERSION);
+    print_config_problems(&problems);
+    return 2;
 }

@@ -275,6 +275,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_KEYSPACE_INFO: keyspace_read(s, c, args, n_args); return;
     case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->client_ctx, args[2]); return;
     case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
+    case COMMAND_CONFIG_REWRITE: admin_config_rewrite(s, &c->client_ctx); return;
     case COMMAND_SHARD_LIST: admin_shard_list(s, &c->client_ctx, args, n_args); return;
     case COMMAND_FUNCTION_LOAD:
     case COMMAND_FUNCTION_RESTORE:

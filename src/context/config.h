@@ -171,10 +171,14 @@ struct server_config {
      * substitute. */
     void (*mac)(struct bytes secret, struct bytes message, uint8_t out[32]);
     /* Callbacks that read and change the values that the host owns, such as the log
-     * level, for CONFIG and INFO. Either may be NULL. config_set() receives only values
-     * that setting_read() has accepted. */
+     * level, for CONFIG and INFO. Either may be NULL. config_set() is called after every
+     * change by CONFIG SET, with a valid value in the syntax of the config file. */
     bool (*config_get)(void *ctx, const char *name, char *out, size_t out_bytes);
-    void (*config_set)(void *ctx, const char *name, uint64_t value);
+    void (*config_set)(void *ctx, const char *name, const char *value);
+    /* Starts or continues saving those changes to the config file, without blocking.
+     * *request is 0 in the first call. Returns NULL until the save has ended, and then
+     * the reply, which starts with "OK" or "ERR". NULL if there is no config file. */
+    const char *(*config_rewrite)(void *ctx, uint64_t *request);
     /* Reads the clock that the host passes to server_time(), so that the core can measure
      * time within an event loop iteration. May be NULL. */
     struct instant (*clock)(void *ctx);

@@ -191,10 +191,12 @@ void setting_plain(const struct setting *at, uint64_t v, char out[SETTING_TEXT_M
         {SETTING_IS_TIME, "m", 60 * SEC_NS}, {SETTING_IS_TIME, "s", SEC_NS},
         {SETTING_IS_TIME, "ms", MS_NS},
     };
+    const bool is_size = at->kind == SETTING_IS_SHARE && (v & SERVER_PERCENT) == 0;
+    const enum setting_kind kind = is_size ? SETTING_IS_SIZE : at->kind;
 
     setting_text(at, v, out);
     for (size_t i = 0; v != 0 && i < sizeof units / sizeof units[0]; i++) {
-        if (units[i].kind != at->kind || v % units[i].scale != 0) continue;
+        if (units[i].kind != kind || v % units[i].scale != 0) continue;
         snprintf(out, SETTING_TEXT_MAX, "%llu%s",
                  (unsigned long long)(v / units[i].scale), units[i].unit);
         return;
@@ -232,8 +234,8 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
         return;
     }
     if (at->kind == SETTING_IS_EVENTS) {
-        snprintf(out, SETTING_WANTED_MAX, "letters of A%s, such as KEA or Ex",
-                 EVENT_LETTERS);
+        snprintf(out, SETTING_WANTED_MAX,
+                 "a combination of the letters A%s, such as KEA or Ex", EVENT_LETTERS);
         return;
     }
     if (at->kind == SETTING_IS_SHARE) {
@@ -248,7 +250,7 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
              : at->kind == SETTING_IS_TIME
                  ? "a time from %s to %s; a number without a unit is in milliseconds"
              : at->kind == SETTING_IS_MICROS
-                 ? "a number from %s to %s, in microseconds, or -1"
+                 ? "-1 or a number of microseconds from %s to %s"
                  : "a number from %s to %s",
              least, most);
 }

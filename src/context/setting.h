@@ -41,6 +41,17 @@ enum setting_kind {
     SETTING_IS_SWITCH, /* "yes" or "no". A command-line flag without a value means yes. */
 };
 
+/* The heading under which the help and the sample file list a setting. */
+enum setting_group {
+    SETTING_GROUP_SERVER = 0,
+    SETTING_GROUP_STORAGE,
+    SETTING_GROUP_CLIENTS,
+    SETTING_GROUP_CLUSTER,
+    SETTING_GROUP_LOGGING,
+    SETTING_GROUP_REDIS,
+    SETTING_GROUPS,
+};
+
 /* A word that a setting accepts. If several words have the same value, the first is used
  * for output. A list of words ends with a NULL word. */
 struct setting_word {
@@ -53,6 +64,7 @@ struct setting {
     const char *name, *redis;
     const char *old_name; /* An earlier name that still works but is not documented. */
     enum setting_kind kind;
+    enum setting_group group;
     bool is_flag;
     bool may_set;         /* CONFIG SET may change the setting. */
     uint64_t least, most; /* Inclusive range of a numeric setting. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Starts a server process: sets up resource limits, secrets, the data directory, the
+/* Starts a server process: sets up resource limits, the data directory, the
  * storage engine and the event loop, in that order. Also supplies the CONFIG and INFO
  * values that only the host knows. */
 #include "host/host.h"
@@ -13,7 +13,7 @@
 #include <sys/utsname.h>
 #include <unistd.h>
 
-#include "host/config/config_load.h"
+#include "host/config/config_rewrite.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/kv_lmdb.h"
 #include "host/loop.h"
@@ -40,7 +40,8 @@ struct host {
     const struct config *config;
     struct log log;
     struct data_dir dir;
-    struct secret password, secret;
+    const struct config_secrets *secrets;
+    struct config_rewrite *rewrite;
     struct mem mem;
     struct kv_lmdb *engine;
     struct loop *loop;
@@ -79,71 +80,25 @@ static void raise_descriptors(struct host *h)
         (unsigned long long)limit.rlim_cur);
 }
 
-/* Returns half of the machine's physical memory, or 0 if that is unknown. */
-static size_t half_of_memory(void)
+/* Logs the memory limit and where it came from. */
+static void log_memory_limit(const struct host *h)
 {
-    const long pages = sysconf(_SC_PHYS_PAGES), page_bytes = sysconf(_SC_PAGESIZE);
+    const struct config *c = h->config;
+    const struct memory_size *available = &c->available_memory;
+    const unsigned long long mb = c->memory_bytes >> 20;
+    char where[CONFIG_WHERE_MAX];
 
-    return pages > 0 && page_bytes > 0 ? (size_t)pages / 2 * (size_t)page_bytes : 0;
-}
-
-static size_t memory_limit(const struct config *config)
-{
-    return config->memory_bytes == CONFIG_MEMORY_HALF ? half_of_memory()
-                                                      : config->memory_bytes;
-}
-
-static bool load_secret(const struct host *h, const char *path, struct secret *out)
-{
-    struct config_error why;
-
-    if (path[0] == 0) return true;
-    if (!secret_load(path, out, &why)) {
-        log_line(&h->log, LOG_ERROR, why.text);
-        return false;
-    }
-    if (secret_looks_mistyped(out))
-        log_linef(&h->log, LOG_WARNING,
-                  "possible typo in %s: the whole first line is the secret, including "
-                  "its quotes, spaces or leading #",
-                  path);
-    return true;
-}
-
-/* Warns about each time setting that has no unit, because the operator may have meant
- * another unit. */
-static void warn_about_missing_units(const struct host *h)
-{
-    for (enum setting_id id = 0; id < SETTINGS; id++) {
-        char ms[SETTING_TEXT_MAX], plain[SETTING_TEXT_MAX];
-        if (!h->config->without_unit[id]) continue;
-        config_value(h->config, id, ms, sizeof ms);
-        setting_plain(&settings[id], strtoull(ms, NULL, 10) * MS_NS, plain);
-        log_linef(
-            &h->log, LOG_WARNING,
-            "%s has no unit and is read as %s; add a unit (ms, s, m or h) to the value",
-            settings[id].name, plain);
-    }
-}
-
-/* Returns true, with an error in `why`, if the data is in a directory that version 0.1.0
- * named by mistake. That version read the comment and quotes on the config file's `data`
- * line as part of the path. Starting with an empty directory instead would look like a
- * loss of all data. */
-static bool data_lies_elsewhere(const struct config *c, char why[DATA_DIR_ERROR_MAX])
-{
-    char before[CONFIG_PATH_MAX + 16], now[CONFIG_PATH_MAX + 16];
-
-    if (c->data_verbatim[0] == 0) return false;
-    snprintf(before, sizeof before, "%s/FORMAT", c->data_verbatim);
-    snprintf(now, sizeof now, "%s/FORMAT", c->data);
-    if (access(before, F_OK) != 0 || access(now, F_OK) == 0) return false;
-    snprintf(why, DATA_DIR_ERROR_MAX,
-             "%.400s: the data directory %.500s has no data. sennit 0.1.0 read the "
-             "comment or quotes on that line as part of the name, and kept data in "
-             "'%.500s'; rename that directory to the configured name, then start again",
-             c->config_file, c->data, c->data_verbatim);
-    return true;
+    config_where(c, SETTING_MEMORY, where);
+    if (c->memory_bytes == 0)
+        log_line(&h->log, LOG_INFO, "memory limit: none");
+    else if (c->sources[SETTING_MEMORY].origin != CONFIG_FROM_DEFAULT)
+        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (%s)", mb, where);
+    else if (available->limit_file[0] != 0)
+        log_linef(&h->log, LOG_INFO, "memory limit: %llu MB (half of the limit in %s)",
+                  mb, available->limit_file);
+    else
+        log_linef(&h->log, LOG_INFO,
+                  "memory limit: %llu MB (half of the machine's memory)", mb);
 }
 
 /* ---- CONFIG and INFO values that the host owns ---- */
@@ -159,12 +114,10 @@ static bool system_text(char *out, size_t out_bytes)
 
 static bool memory_text(char *out, size_t out_bytes)
 {
-    const long pages = sysconf(_SC_PHYS_PAGES), page_bytes = sysconf(_SC_PAGESIZE);
+    const uint64_t bytes = memory_size_of_machine();
 
-    if (pages <= 0 || page_bytes <= 0) return false;
-    snprintf(out, out_bytes, "%llu",
-             (unsigned long long)pages * (unsigned long long)page_bytes);
-    return true;
+    snprintf(out, out_bytes, "%llu", (unsigned long long)bytes);
+    return bytes > 0;
 }
 
 static bool rss_text(char *out, size_t out_bytes)
@@ -227,12 +180,23 @@ static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
     return true;
 }
 
-static void config_set(void *ctx, const char *name, uint64_t value)
+static void config_set(void *ctx, const char *name, const char *value)
 {
     struct host *h = ctx;
+    const struct setting *at = setting_find(bytes_of_str(name));
+    uint64_t level;
 
-    if (strcmp(name, settings[SETTING_LOG_LEVEL].name) == 0)
-        h->log.level = (enum server_log_level)value;
+    if (at == &settings[SETTING_LOG_LEVEL] &&
+        setting_read(at, bytes_of_str(value), &level))
+        h->log.level = (enum server_log_level)level;
+    config_rewrite_note(h->rewrite, (enum setting_id)(at - settings), value);
+}
+
+static const char *config_rewrite(void *ctx, uint64_t *request)
+{
+    const struct host *h = ctx;
+
+    return config_rewrite_poll(h->rewrite, request);
 }
 
 static struct instant now(void *ctx)
@@ -301,8 +265,8 @@ static int run_server(struct host *h, const char *version)
         .advertise_peer = bytes_of_str(peer),
         .zone = bytes_of_str(c->zone),
         .join = bytes_of_str(join),
-        .password = {h->password.at, h->password.len},
-        .secret = {h->secret.at, h->secret.len},
+        .password = {h->secrets->password.at, h->secrets->password.len},
+        .secret = {h->secrets->cluster.at, h->secrets->cluster.len},
         .version = version,
         .config_file = bytes_of_str(c->config_file),
         .process_id = (uint32_t)getpid(),
@@ -319,14 +283,12 @@ static int run_server(struct host *h, const char *version)
         .mac = mac_sha256,
         .config_get = config_get,
         .config_set = config_set,
+        .config_rewrite = c->config_file[0] != 0 ? config_rewrite : NULL,
         .clock = now,
         .run_time_ns = clock_run_time_ns,
         .world = h,
     };
     config_limits(c, &sc.limits);
-    /* Limit the read cache to half of the machine's memory, even if --memory is
-     * unlimited, to leave memory for the kernel's page cache. */
-    if (half_of_memory() > 0) sc.limits.kept_bytes_max = half_of_memory();
     sc.limits.clients_max = h->clients_max;
 
     struct server *server = server_new(&sc, loop_now(h->loop), clock_wall());
@@ -374,12 +336,28 @@ static int run_engine(struct host *h, const char *version)
     return code;
 }
 
-int host_run(const struct config *config, const char *version)
+/* Logs an error about the data directory, with the line or variable that names the
+ * directory. Returns the exit code. */
+static int fail_data(const struct host *h, const struct data_dir_error *why)
+{
+    const struct config_source *source = &h->config->sources[SETTING_DATA];
+    char where[CONFIG_WHERE_MAX];
+
+    if (source->origin != CONFIG_FROM_FILE && source->origin != CONFIG_FROM_VARIABLE)
+        return fail(h, why->exit_code, why->text);
+    config_where(h->config, SETTING_DATA, where);
+    log_linef(&h->log, LOG_ERROR, "%s: %s", where, why->text);
+    return why->exit_code;
+}
+
+int host_run(const struct config *config, const struct config_secrets *secrets,
+             const struct config_problems *warnings, const char *version)
 {
     struct host h = {
         .config = config,
         .log = {.fd = STDERR_FILENO, .level = config->log_level},
-        .mem = memory_new(memory_limit(config)),
+        .secrets = secrets,
+        .mem = memory_new(config->memory_bytes),
     };
     struct data_dir_error why;
 
@@ -389,19 +367,18 @@ int host_run(const struct config *config, const char *version)
         log_line(&h.log, LOG_WARNING,
                  "--http ignored: this version does not serve metrics or health checks "
                  "over HTTP");
-    warn_about_missing_units(&h);
+    for (unsigned i = 0; i < warnings->n_listed; i++)
+        log_line(&h.log, LOG_WARNING, warnings->listed[i].text);
+    log_memory_limit(&h);
     raise_descriptors(&h);
-    if (!load_secret(&h, config->password_file, &h.password) ||
-        !load_secret(&h, config->secret_file, &h.secret))
-        return 2;
-    if (data_lies_elsewhere(config, why.text)) return fail(&h, 2, why.text);
-    if (!data_dir_open(&h.dir, config->data, &why))
-        return fail(&h, why.exit_code, why.text);
+    if (!data_dir_open(&h.dir, config->data, &why)) return fail_data(&h, &why);
     if (h.dir.is_new)
         log_linef(&h.log, LOG_WARNING,
                   "created a new data directory, %s: this server starts without data",
                   h.dir.path);
+    h.rewrite = config_rewrite_new(config, &h.log);
     const int code = run_engine(&h, version);
+    config_rewrite_free(h.rewrite);
     data_dir_close(&h.dir);
     return code;
 }

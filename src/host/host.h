@@ -3,10 +3,11 @@
  * does no I/O, to the operating system. */
 #pragma once
 
-#include "host/config/config.h"
+#include "host/config/config_files.h"
 
 /* Opens the data directory, the storage engine and the event loop, and runs the server
  * until it exits. Returns the exit code of the process, and logs errors to stderr. If the
  * running server exits with an error, the function ends the process and does not
- * return. */
-int host_run(const struct config *config, const char *version);
+ * return. `warnings` are those of loading the configuration, and are logged. */
+int host_run(const struct config *config, const struct config_secrets *secrets,
+             const struct config_problems *warnings, const char *version);

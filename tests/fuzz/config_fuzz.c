@@ -1,23 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the configuration parser. The input is parsed as a config file in any encoding,
- * and its lines are also parsed as command-line flags. Each input must be accepted, or
- * refused with an error message. The addresses of an accepted input must survive printing
- * and parsing again. */
+ * and its lines are also parsed as flags and as environment variables. The addresses of
+ * an accepted input must survive printing and parsing again. A file must survive decoding
+ * and encoding, and an edit for CONFIG REWRITE must change only the edited setting. */
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "host/config/config.h"
+#include "host/config/config_edit.h"
+#include "host/config/config_parse.h"
 #include "host/config/text_file.h"
 
 enum { FLAGS_MAX = 64 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void check_text(const struct config_error *why)
+static struct config_problems problems;
+
+static void begin(struct config *c)
 {
-    check(why->text[0] != 0);
-    check(memchr(why->text, 0, sizeof why->text) != NULL);
+    problems.n_listed = problems.errors = problems.warnings = 0;
+    config_default(c);
+}
+
+static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    (void)ctx;
+    (void)size_old;
+    if (size_new > 0) return realloc(old, size_new);
+    free(old);
+    return NULL;
 }
 
 static void check_endpoint(const struct endpoint *e)
@@ -32,13 +44,13 @@ static void check_endpoint(const struct endpoint *e)
     check(e->port == back.port);
 }
 
-static void finish(struct config *c, struct config_error *why)
+static void finish(struct config *c)
 {
     check_endpoint(&c->join);
-    if (!config_finish(c, why)) {
-        check_text(why);
-        return;
-    }
+    config_finish(c, &problems);
+    for (unsigned i = 0; i < problems.n_listed; i++)
+        check(problems.listed[i].text[0] != 0);
+    if (problems.errors > 0) return;
     check(c->client.port != 0);
     check(c->peer.port != 0);
     check_endpoint(&c->client);
@@ -47,21 +59,42 @@ static void finish(struct config *c, struct config_error *why)
     check_endpoint(&c->advertise_peer);
 }
 
-static void read_file(struct config *c, struct bytes file, struct config_error *why)
+/* Checks the edit of a file that `c` was read from without errors. */
+static void check_edit(const struct config *c, struct bytes text, struct mem *mem)
 {
-    uint8_t *text = malloc(PLAIN_ROOM(file.len));
-    size_t len = 0;
+    static struct config after;
+    const struct config_change change = {SETTING_MAXCLIENTS, "77",
+                                         c->file_hashes[SETTING_MAXCLIENTS]};
+    struct buf edited = buf_new(mem);
 
-    check(text != NULL);
-    config_default(c);
-    if (plain_decode(file, text, &len) == NULL) {
-        check(len <= PLAIN_ROOM(file.len));
-        if (config_parse_text(c, (struct bytes){text, len}, "fuzz", why))
-            finish(c, why);
-        else
-            check_text(why);
+    check(!config_edit(text, &change, &edited));
+    begin(&after);
+    config_parse_text(&after, buf_bytes(&edited), &problems);
+    check(problems.errors == 0 && after.clients_max == 77);
+    for (enum setting_id id = 0; id < SETTINGS; id++)
+        check(id == SETTING_MAXCLIENTS || after.file_hashes[id] == c->file_hashes[id]);
+    buf_free(&edited);
+}
+
+static void read_file(struct config *c, struct bytes file)
+{
+    struct mem mem = {.resize = resize};
+    struct buf encoded = buf_new(&mem);
+    uint8_t *decoded = malloc(PLAIN_ROOM(file.len));
+    struct bytes text = {decoded, 0};
+
+    check(decoded != NULL);
+    begin(c);
+    if (plain_decode(file, decoded, &text.len) == NULL) {
+        check(text.len <= PLAIN_ROOM(file.len));
+        plain_encode_like(file, text, &encoded);
+        check(bytes_equal(buf_bytes(&encoded), file));
+        config_parse_text(c, text, &problems);
+        if (problems.errors == 0 && text.len < CONFIG_LINE_MAX) check_edit(c, text, &mem);
+        finish(c);
     }
-    free(text);
+    buf_free(&encoded);
+    free(decoded);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -69,13 +102,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct config *c = malloc(sizeof *c);
     uint8_t *file = malloc(size > 0 ? size : 1);
     char *words = malloc(size + 1);
-    const char *flags[FLAGS_MAX];
-    struct config_error why = {{0}};
+    const char *flags[FLAGS_MAX + 1] = {NULL};
     int n = 0;
 
     check(c != NULL && file != NULL && words != NULL);
     if (size > 0) memcpy(file, data, size);
-    read_file(c, (struct bytes){file, size}, &why);
+    read_file(c, (struct bytes){file, size});
 
     if (size > 0) memcpy(words, data, size);
     words[size] = 0;
@@ -85,12 +117,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         flags[n++] = at;
         at = end;
     }
-    why.text[0] = 0;
-    config_default(c);
-    if (config_parse_args(c, n, flags, &why))
-        finish(c, &why);
-    else
-        check_text(&why);
+    begin(c);
+    config_parse_args(c, n, flags, &problems);
+    finish(c);
+    begin(c);
+    config_parse_environment(c, flags, &problems);
+    finish(c);
 
     free(words);
     free(file);

@@ -93,7 +93,7 @@ def test_numbers_without_a_unit_in_flags_and_config_set(server):
             refused = run("server", f"--{flag}", value, "--data", os.path.join(server.data, "x"))
             assert refused.returncode == 2
             wanted = str(reply).split("argument must be ")[1].split(";")[0]
-            assert f"--{flag}: {flag} must be {wanted}" in refused.stderr
+            assert f"--{flag} must be {wanted}" in refused.stderr
     assert server.terminate() == 0
     server.args += [word for flag, value in numbers.items() for word in (f"--{flag}", value)]
     server.start()

@@ -183,12 +183,16 @@ endforeach
 
 # Tests of code outside the core library. Each entry gives the name, the test's files, the files
 # under test (relative to src/host), and the libraries to link.
+config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
+    'config/config_problems.c', 'config/text_file.c']
 host_unit_tests = [
-    ['cli/client', ['cli/client_test.c'], ['../cli/client.c', 'config/config.c', 'config/text_file.c'], []],
+    ['cli/client', ['cli/client_test.c'], ['../cli/client.c'] + config_parser, []],
     ['host/net/socket_batch', ['host/net/socket_batch_test.c'], ['net/socket_batch.c', 'net/uring_probe.c'], [liburing]],
-    ['host/config/config', ['host/config/config_test.c'], ['config/config.c', 'config/text_file.c'], []],
+    ['host/config/config', ['host/config/config_test.c'], config_parser, []],
+    ['host/config/config_edit', ['host/config/config_edit_test.c'], config_parser + ['config/config_edit.c'], []],
     ['host/config/config_load', ['host/config/config_load_test.c'],
-        ['config/config.c', 'config/config_help.c', 'config/config_load.c', 'config/text_file.c'], []],
+        config_parser + ['config/config_help.c', 'config/config_load.c', 'os/memory_size.c'], []],
+    ['host/os/memory_size', ['host/os/memory_size_test.c'], ['os/memory_size.c'], []],
     ['host/disk/data_dir', ['host/disk/data_dir_test.c'], ['disk/data_dir.c'], []],
     ['host/os/entropy', ['host/os/entropy_test.c'], ['os/entropy.c'], []],
     ['host/disk/kv_lmdb', ['store/store_suite.c', 'host/disk/kv_lmdb_test.c'],

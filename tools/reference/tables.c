@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "host/config/config.h"
+#include "host/config/config_help.h"
 #include "meta/policy.h"
 
 #define ROW(...) print_row((const char *const[]){__VA_ARGS__, NULL})
@@ -79,29 +79,14 @@ static void print_info(void)
 #include "admin/stat.def"
 }
 
-/* Writes the default of a setting with its unit, or an empty string if there is none. */
-static void default_text(enum setting_id id, char out[CONFIG_PATH_MAX])
-{
-    const struct server_limits limits = server_limits_default();
-    const struct setting *at = &settings[id];
-    struct config config;
-
-    out[0] = 0;
-    config_default(&config);
-    if (at->limit_bytes > 0)
-        setting_plain(at, setting_limit(at, &limits), out);
-    else if (at->is_flag)
-        config_value(&config, id, out, CONFIG_PATH_MAX);
-}
-
 static void print_settings(void)
 {
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         const struct setting *at = &settings[id];
-        char values[SETTING_WANTED_MAX] = "", value[CONFIG_PATH_MAX];
+        char values[SETTING_WANTED_MAX] = "", value[CONFIG_PATH_MAX + 1] = "";
 
         if (setting_is_number(at)) setting_wanted(at, values);
-        default_text(id, value);
+        if (at->is_flag) config_default_text(id, value);
         ROW("setting", at->name, or_empty(at->redis), yes_no(at->is_flag),
             yes_no(at->may_set), or_empty(at->wants), values, value, at->help);
     }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses and validates flags and config file lines. See config.h. */
+/* Validates, stores and formats the values of settings. See config.h. */
 #include "host/config/config.h"
 
 #include <stdarg.h>
@@ -7,7 +7,6 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "host/config/text_file.h"
 
 #define FLAG(id, field, ...) [SETTING_##id] = offsetof(struct config, field),
 #define SETTING(id, ...)
@@ -17,7 +16,7 @@ static const size_t fields[SETTINGS] = {
 #undef FLAG
 #undef SETTING
 
-/* A setting and the place where it was given, such as "sennit.conf:12" or "--name". */
+/* A setting and the place where it was given, as config_where() writes it. */
 struct place {
     const struct setting *setting;
     const char *where;
@@ -63,13 +62,40 @@ void config_default(struct config *c)
     *c = (struct config){
         .data = "./sennit-data",
         .client = {"127.0.0.1", 6379},
-        .memory_bytes = CONFIG_MEMORY_HALF,
         .log_level = LOG_INFO,
         .client_output_limits = limits.client_output_limits,
     };
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
             put_number(c, id, setting_limit(&settings[id], &limits));
+    c->memory_bytes = c->read_cache_bytes_max = CONFIG_MEMORY_HALF;
+}
+
+/* ---- sources ---- */
+
+void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX])
+{
+    snprintf(out, CONFIG_VARIABLE_MAX, CONFIG_VARIABLE_PREFIX "%s", settings[id].name);
+    for (char *at = out; *at != 0; at++) {
+        if (*at == '-') *at = '_';
+        if (*at >= 'a' && *at <= 'z') *at = (char)(*at - 'a' + 'A');
+    }
+}
+
+void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WHERE_MAX])
+{
+    if (c->sources[id].origin == CONFIG_FROM_FILE)
+        snprintf(out, CONFIG_WHERE_MAX, "%.200s:%u: %s", c->config_file,
+                 c->sources[id].line, settings[id].name);
+    else if (c->sources[id].origin == CONFIG_FROM_VARIABLE)
+        config_variable(id, out);
+    else
+        snprintf(out, CONFIG_WHERE_MAX, "--%s", settings[id].name);
+}
+
+static bool is_given(const struct config *c, enum setting_id id)
+{
+    return c->sources[id].origin != CONFIG_FROM_DEFAULT;
 }
 
 /* ---- endpoints ---- */
@@ -158,8 +184,10 @@ static bool set_name(const struct place *p, struct bytes v, char *out,
     for (size_t i = 0; good && i < v.len; i++)
         good = is_host_byte(v.at[i], false);
     if (!good)
-        return refuse(why, "%s: %s must be 1 to %d letters, digits, '_', '.' or '-'",
-                      p->where, p->setting->name, CONFIG_NAME_MAX);
+        return refuse(why,
+                      "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'",
+                      p->where, CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200),
+                      (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
@@ -169,17 +197,16 @@ static bool set_path(const struct place *p, struct bytes v, char *out,
                      struct config_error *why)
 {
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
-        return refuse(why, "%s: %s must be a path of 1 to %d bytes", p->where,
-                      p->setting->name, CONFIG_PATH_MAX);
+        return refuse(why, "%s must be a path of 1 to %d bytes", p->where,
+                      CONFIG_PATH_MAX);
     /* Reject a path that starts with a quote. The user probably expected a shell to
      * remove the quotes, but no shell processes an argument list or an environment
      * file. */
     if (v.at[0] == '"' || v.at[0] == '\'')
         return refuse(why,
-                      "%s: %s begins with a quote; remove the quotes, or write ./%.*s if "
+                      "%s begins with a quote; remove the quotes, or write ./%.*s if "
                       "they are part of the name",
-                      p->where, p->setting->name, (int)(v.len < 200 ? v.len : 200),
-                      (const char *)v.at);
+                      p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
@@ -189,11 +216,10 @@ static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint 
                          struct config_error *why)
 {
     if (endpoint_parse(v, out)) return true;
-    return refuse(why,
-                  "%s: %s must be HOST:PORT, such as 127.0.0.1:6379 or [::1]:6379 "
-                  "(0.0.0.0:6379 for all addresses), not '%.*s'",
-                  p->where, p->setting->name, (int)(v.len < 200 ? v.len : 200),
-                  (const char *)v.at);
+    return refuse(
+        why, "%s must be %s, not '%.*s'; examples: 127.0.0.1:6379, [::1]:6379", p->where,
+        p->setting->kind == SETTING_IS_ENDPOINT_OR_OFF ? "HOST:PORT or off" : "HOST:PORT",
+        (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
 }
 
 static bool set_output_limits(const struct place *p, struct bytes v,
@@ -202,9 +228,9 @@ static bool set_output_limits(const struct place *p, struct bytes v,
     if (output_limits_read(v, out) == NULL) return true;
     return refuse(
         why,
-        "%s: %s must be one value with groups of CLASS HARD SOFT SECONDS, such as "
+        "%s must be one value with groups of CLASS HARD SOFT SECONDS, such as "
         "'pubsub 64mb 16mb 60', not '%.*s'; the classes are normal, pubsub and replica",
-        p->where, p->setting->name, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+        p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
 }
 
 static bool lacks_unit(struct bytes v)
@@ -240,6 +266,16 @@ static bool read_number(const struct setting *at, struct bytes v, uint64_t *out)
     return true;
 }
 
+/* Translates the spellings of yes and no that YAML and environment files use. */
+static struct bytes yes_or_no(struct bytes v)
+{
+    static const char *const words[] = {"false", "true", "off", "on", "0", "1"};
+
+    for (size_t i = 0; i < sizeof words / sizeof words[0]; i++)
+        if (bytes_equal_nocase(v, words[i])) return bytes_of_str(i % 2 ? "yes" : "no");
+    return v;
+}
+
 static bool set_number(struct config *c, const struct place *p, struct bytes v,
                        struct config_error *why)
 {
@@ -247,14 +283,16 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
     char wanted[SETTING_WANTED_MAX];
     uint64_t number;
 
-    if (!read_number(at, v, &number)) {
+    if (!read_number(at, at->kind == SETTING_IS_SWITCH ? yes_or_no(v) : v, &number)) {
         setting_wanted(at, wanted);
-        /* `wanted` describes the valid values. The part after the semicolon names the
-         * unit that CONFIG SET assumes for a bare number. A flag that assumes seconds
-         * instead must not show that part. */
-        if (defaults_to_seconds(at)) wanted[strcspn(wanted, ";")] = 0;
-        return refuse(why, "%s: %s must be %s, not '%.*s'", p->where, at->name, wanted,
-                      (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+        /* The part after the semicolon names the unit that CONFIG SET assumes for a bare
+         * number. Some flags assume another unit, so ask for an explicit one instead. */
+        return refuse(why, "%s must be %.*s, not '%.*s'%s", p->where,
+                      (int)strcspn(wanted, ";"), wanted, (int)(v.len < 200 ? v.len : 200),
+                      (const char *)v.at,
+                      at->kind == SETTING_IS_TIME
+                          ? "; write a whole number and a unit: ms, s, m or h"
+                          : "");
     }
     put_number(c, (enum setting_id)(at - settings), number);
     c->without_unit[at - settings] = at->kind == SETTING_IS_TIME && lacks_unit(v);
@@ -289,6 +327,17 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     return false;
 }
 
+bool config_set_value(struct config *c, enum setting_id id, struct config_source source,
+                      struct bytes value, struct config_error *why)
+{
+    char where[CONFIG_WHERE_MAX];
+
+    c->sources[id] = source;
+    if (id == SETTING_DATA) c->data_verbatim[0] = 0;
+    config_where(c, id, where);
+    return set_option(c, &(struct place){&settings[id], where}, value, why);
+}
+
 void config_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes)
 {
     const struct setting *at = &settings[id];
@@ -312,6 +361,21 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
     snprintf(out, out_bytes, "%s", text);
 }
 
+void config_value_with_unit(const struct config *c, enum setting_id id, char *out,
+                            size_t out_bytes)
+{
+    const struct setting *at = &settings[id];
+    char text[SETTING_TEXT_MAX] = "";
+
+    if (!setting_is_number(at)) {
+        config_value(c, id, out, out_bytes);
+        return;
+    }
+    if (at->kind != SETTING_IS_SIZE || number_in(c, id) != CONFIG_MEMORY_HALF)
+        setting_plain(at, number_in(c, id), text);
+    snprintf(out, out_bytes, "%s", text);
+}
+
 void config_limits(const struct config *c, struct server_limits *out)
 {
     out->client_output_limits = c->client_output_limits;
@@ -320,229 +384,84 @@ void config_limits(const struct config *c, struct server_limits *out)
             setting_limit_set(&settings[id], out, number_in(c, id));
 }
 
-static const struct setting *find_flag(struct bytes name)
-{
-    const struct setting *at = setting_find(name);
-
-    return at != NULL && at->is_flag ? at : NULL;
-}
-
-/* ---- hints ---- */
-
-enum { NEAR_MAX = 32 };
-
-/* Returns the Levenshtein distance, or SIZE_MAX if a word is longer than NEAR_MAX. */
-static size_t distance(const char *a, const char *b)
-{
-    const size_t n = strlen(a), m = strlen(b);
-    size_t row[NEAR_MAX + 1];
-
-    if (n > NEAR_MAX || m > NEAR_MAX) return SIZE_MAX;
-    for (size_t j = 0; j <= m; j++)
-        row[j] = j;
-    for (size_t i = 1; i <= n; i++) {
-        size_t diagonal = row[0];
-        row[0] = i;
-        for (size_t j = 1; j <= m; j++) {
-            size_t best = diagonal + (a[i - 1] != b[j - 1]);
-            if (row[j] + 1 < best) best = row[j] + 1;
-            if (row[j - 1] + 1 < best) best = row[j - 1] + 1;
-            diagonal = row[j];
-            row[j] = best;
-        }
-    }
-    return row[m];
-}
-
-const char *config_nearest(const char *word, const char *const *names, size_t n)
-{
-    const char *nearest = NULL;
-    /* Suggest only names whose edit distance is below this limit. A less similar name
-     * would be a confusing hint. */
-    size_t best = strlen(word) / 3 + 2;
-
-    for (size_t i = 0; i < n; i++) {
-        const size_t d = distance(word, names[i]);
-        if (d >= best) continue;
-        best = d;
-        nearest = names[i];
-    }
-    return nearest;
-}
-
-/* Writes " (did you mean X?)" for a mistyped flag name, or an empty string if no flag is
- * similar. */
-static void hint_text(struct bytes name, char *out, size_t out_bytes)
-{
-    const char *names[SETTINGS];
-    char word[NEAR_MAX + 1] = {0};
-    size_t n = 0;
-
-    out[0] = 0;
-    if (name.len > NEAR_MAX || name.len == 0) return;
-    memcpy(word, name.at, name.len);
-    for (size_t i = 0; i < SETTINGS; i++)
-        if (settings[i].is_flag) names[n++] = settings[i].name;
-    const char *nearest = config_nearest(word, names, n);
-    if (nearest != NULL) snprintf(out, out_bytes, " (did you mean %s?)", nearest);
-}
-
-/* ---- files ---- */
-
-/* Saves the raw value of the `data` line if version 0.1.0 would have read it as a
- * different path. */
-static void note_verbatim(struct config *c, struct bytes raw)
-{
-    raw = plain_trim(raw);
-    c->data_verbatim[0] = 0;
-    if (raw.len > CONFIG_PATH_MAX || bytes_equal(raw, bytes_of_str(c->data))) return;
-    memcpy(c->data_verbatim, raw.at, raw.len);
-    c->data_verbatim[raw.len] = 0;
-}
-
-static bool parse_line(struct config *c, struct bytes line, const char *where,
-                       struct config_error *why)
-{
-    struct bytes name = line;
-    uint8_t value[CONFIG_LINE_MAX];
-    char hint[64];
-    size_t len;
-
-    name.len = 0;
-    while (name.len < line.len && line.at[name.len] != '=')
-        name.len++;
-    if (name.len == line.len)
-        return refuse(why, "%s: a line must be `name = value`, or a # comment", where);
-    const struct bytes raw = {line.at + name.len + 1, line.len - name.len - 1};
-    name = plain_trim(name);
-
-    const struct setting *at = find_flag(name);
-    if (at == NULL) {
-        hint_text(name, hint, sizeof hint);
-        return refuse(why, "%s: unknown name '%.*s'%s; `sennit server --help` lists them",
-                      where, (int)(name.len < 100 ? name.len : 100),
-                      (const char *)name.at, hint);
-    }
-    if (at == &settings[SETTING_CONFIG])
-        return refuse(why, "%s: a config file cannot include another config file", where);
-    const char *wrong = plain_value(raw, value, &len);
-    if (wrong != NULL) return refuse(why, "%s: %s: %s", where, at->name, wrong);
-    const struct place place = {at, where};
-    if (!set_option(c, &place, (struct bytes){value, len}, why)) return false;
-    if (at == &settings[SETTING_DATA]) note_verbatim(c, raw);
-    return true;
-}
-
-bool config_parse_text(struct config *c, struct bytes text, const char *path,
-                       struct config_error *why)
-{
-    struct bytes line;
-    unsigned number = 0;
-
-    while (plain_line(&text, &line)) {
-        char where[256];
-
-        line = plain_trim(line);
-        snprintf(where, sizeof where, "%.200s:%u", path, ++number);
-        if (line.len == 0 || line.at[0] == '#') continue;
-        if (line.len > CONFIG_LINE_MAX)
-            return refuse(why, "%s: the line is longer than %d bytes", where,
-                          CONFIG_LINE_MAX);
-        if (!parse_line(c, line, where, why)) return false;
-    }
-    return true;
-}
-
-/* ---- flags ---- */
-
-/* Parses the flag at args[*i], and advances *i to the last argument that it used. */
-static bool parse_flag(struct config *c, int n, const char *const *args, int *i,
-                       struct config_error *why)
-{
-    const char *arg = args[*i];
-    char where[NEAR_MAX + 8], hint[64];
-
-    if (strncmp(arg, "--", 2) != 0)
-        return refuse(
-            why, "'%.200s': flags begin with --; `sennit server --help` lists them", arg);
-
-    const char *equals = strchr(arg, '=');
-    const struct bytes name = {(const uint8_t *)arg + 2, equals != NULL
-                                                             ? (size_t)(equals - arg) - 2
-                                                             : strlen(arg) - 2};
-    const struct setting *at = find_flag(name);
-    if (at == NULL) {
-        hint_text(name, hint, sizeof hint);
-        return refuse(why, "unknown flag '%.200s'%s; `sennit server --help` lists them",
-                      arg, hint);
-    }
-    snprintf(where, sizeof where, "--%s", at->name);
-    const struct place place = {at, where};
-    if (at == &settings[SETTING_DATA]) c->data_verbatim[0] = 0;
-    const bool has_word = *i + 1 < n && args[*i + 1][0] != '-';
-    if (at->kind == SETTING_IS_SWITCH && equals == NULL && !has_word)
-        return set_option(c, &place, BYTES_OF("yes"), why);
-    if (equals != NULL) return set_option(c, &place, bytes_of_str(equals + 1), why);
-    if (*i + 1 >= n) return refuse(why, "%s needs a value", where);
-    *i += 1;
-    return set_option(c, &place, bytes_of_str(args[*i]), why);
-}
-
-bool config_parse_args(struct config *c, int n, const char *const *args,
-                       struct config_error *why)
-{
-    for (int i = 0; i < n; i++)
-        if (!parse_flag(c, n, args, &i, why)) return false;
-    return true;
-}
-
 /* ---- derived values and checks ---- */
 
-static bool derive_peer(struct config *c, struct config_error *why)
+static void derive_peer(struct config *c, struct config_problems *problems)
 {
-    if (c->peer.host[0] != 0) return true;
-    if (c->client.port + CONFIG_PEER_OFFSET > UINT16_MAX)
-        return refuse(why,
-                      "client port %u is too high for the default peer port (client port "
-                      "+ %d); set --peer HOST:PORT",
-                      (unsigned)c->client.port, CONFIG_PEER_OFFSET);
+    char where[CONFIG_WHERE_MAX];
+
+    if (is_given(c, SETTING_PEER)) return;
+    config_where(c, SETTING_CLIENT, where);
+    if (c->client.port + CONFIG_PEER_OFFSET > UINT16_MAX) {
+        config_fail(problems,
+                    "%s: port %u is too high for the default peer port (client port + "
+                    "%d); set --peer HOST:PORT",
+                    where, (unsigned)c->client.port, CONFIG_PEER_OFFSET);
+        return;
+    }
     c->peer = c->client;
     c->peer.port = (uint16_t)(c->client.port + CONFIG_PEER_OFFSET);
-    return true;
 }
 
-static bool check_exposure(const struct config *c, struct config_error *why)
+/* Names the setting that determines the peer address. */
+static void peer_where(const struct config *c, char out[CONFIG_WHERE_MAX])
 {
-    if (c->insecure) return true;
-    if (c->password_file[0] == 0 && !endpoint_is_loopback(&c->client))
-        return refuse(why,
-                      "--client %s is reachable from other machines, and there is no "
-                      "password: give --password-file FILE, or --insecure if the network "
-                      "itself is safe",
-                      c->client.host);
-    if (c->secret_file[0] == 0 && !endpoint_is_loopback(&c->peer))
-        return refuse(
-            why,
-            "--peer %s is reachable from other machines, and there is no cluster "
-            "secret: give --cluster-secret-file FILE (the same on every server), "
-            "or --insecure if the network is trusted",
-            c->peer.host);
-    return true;
+    config_where(c, is_given(c, SETTING_PEER) ? SETTING_PEER : SETTING_CLIENT, out);
 }
 
-static bool check_values(const struct config *c, struct config_error *why)
+static void check_exposure(const struct config *c, struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX];
+
+    if (c->insecure) return;
+    config_where(c, SETTING_CLIENT, where);
+    if (!is_given(c, SETTING_PASSWORD_FILE) && !endpoint_is_loopback(&c->client))
+        config_fail(problems,
+                    "%s: %s is reachable from other machines, and there is no password; "
+                    "set --password-file FILE, or --insecure if the network is trusted",
+                    where, c->client.host);
+    peer_where(c, where);
+    if (!is_given(c, SETTING_CLUSTER_SECRET_FILE) && c->peer.host[0] != 0 &&
+        !endpoint_is_loopback(&c->peer))
+        config_fail(problems,
+                    "%s: the peer port on %s is reachable from other machines, and there "
+                    "is no cluster secret; set --cluster-secret-file FILE (the same on "
+                    "every server), or --insecure if the network is trusted",
+                    where, c->peer.host);
+}
+
+static void check_values(const struct config *c, struct config_problems *problems)
 {
     const bool same_host = strcmp(c->client.host, c->peer.host) == 0 ||
                            endpoint_is_wildcard(&c->client) ||
                            endpoint_is_wildcard(&c->peer);
+    char where[CONFIG_WHERE_MAX];
 
+    peer_where(c, where);
     if (same_host && c->client.port == c->peer.port)
-        return refuse(why,
-                      "clients and peers cannot share port %u: change --client or --peer",
-                      (unsigned)c->client.port);
+        config_fail(
+            problems,
+            "%s: clients and peers cannot share port %u; change --client or --peer",
+            where, (unsigned)c->client.port);
+    config_where(c, SETTING_MEMORY, where);
     if (c->memory_bytes > 0 && c->memory_bytes < CONFIG_MEMORY_LEAST)
-        return refuse(why, "--memory must be at least 64mb, or 0 for unlimited");
-    return true;
+        config_fail(problems, "%s must be at least 64mb, or 0 for unlimited", where);
+}
+
+static void warn_about_missing_units(const struct config *c,
+                                     struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], value[SETTING_TEXT_MAX];
+
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (!c->without_unit[id]) continue;
+        config_where(c, id, where);
+        config_value_with_unit(c, id, value, sizeof value);
+        config_warn(problems,
+                    "%s has no unit and is read as %s; add a unit (ms, s, m or h) to the "
+                    "value",
+                    where, value);
+    }
 }
 
 /* Returns whether other machines could use this machine's host name to reach it.
@@ -563,31 +482,40 @@ static bool machine_has_name(const struct config *c)
 /* Sets the advertised address to the listening address, unless the operator gave one. A
  * wildcard address cannot be connected to, so it is replaced with the machine's host
  * name. That is only a guess, but usually right in a container. */
-static bool derive_advertised(const struct config *c, const char *option,
-                              const struct endpoint *listened, struct endpoint *told,
-                              struct config_error *why)
+static void derive_advertised(struct config *c, enum setting_id listen_id,
+                              enum setting_id id, struct config_problems *problems)
 {
-    if (endpoint_is_wildcard(told))
-        return refuse(why,
-                      "--advertise-%s %s: others cannot connect to a wildcard address; "
-                      "use an address or the host name of this machine",
-                      option, told->host);
-    if (told->host[0] != 0) return true;
-    *told = *listened;
-    if (!endpoint_is_wildcard(listened)) return true;
-    if (!machine_has_name(c))
-        return refuse(why,
-                      "--%s %s: others cannot connect to a wildcard address, and this "
-                      "machine has no usable host name; set --advertise-%s HOST:PORT",
-                      option, listened->host, option);
-    memcpy(told->host, c->machine, sizeof told->host);
-    return true;
+    const struct endpoint *listened = (const void *)((const char *)c + fields[listen_id]);
+    struct endpoint *advertised = (void *)((char *)c + fields[id]);
+    char where[CONFIG_WHERE_MAX];
+
+    config_where(c, id, where);
+    if (endpoint_is_wildcard(advertised))
+        config_fail(
+            problems,
+            "%s: others cannot connect to the wildcard address %s; use an address "
+            "or the host name of this machine",
+            where, advertised->host);
+    if (is_given(c, id)) return;
+    *advertised = *listened;
+    if (!endpoint_is_wildcard(listened)) return;
+    if (machine_has_name(c)) {
+        memcpy(advertised->host, c->machine, sizeof advertised->host);
+        return;
+    }
+    config_where(c, is_given(c, listen_id) ? listen_id : SETTING_CLIENT, where);
+    config_fail(problems,
+                "%s: others cannot connect to the wildcard address %s, and this machine "
+                "has no usable host name; set --%s HOST:PORT",
+                where, listened->host, settings[id].name);
 }
 
-bool config_finish(struct config *c, struct config_error *why)
+void config_finish(struct config *c, struct config_problems *problems)
 {
-    if (!derive_peer(c, why)) return false;
-    if (!check_exposure(c, why) || !check_values(c, why)) return false;
-    return derive_advertised(c, "client", &c->client, &c->advertise_client, why) &&
-           derive_advertised(c, "peer", &c->peer, &c->advertise_peer, why);
+    derive_peer(c, problems);
+    check_exposure(c, problems);
+    check_values(c, problems);
+    derive_advertised(c, SETTING_CLIENT, SETTING_ADVERTISE_CLIENT, problems);
+    derive_advertised(c, SETTING_PEER, SETTING_ADVERTISE_PEER, problems);
+    warn_about_missing_units(c, problems);
 }

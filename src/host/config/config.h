@@ -1,18 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses a server's flags and the `name = value` lines of its config file, as defined by
- * context/setting.def.
+/* The configuration of a server: the value of each setting in context/setting.def, and
+ * the place where the value was given.
  *
- *      defaults ─► config_parse_text(file) ─► config_parse_args(flags) ─► config_finish()
+ *      config_default() ─► config_parse.h: file, variables, flags ─► config_finish()
  *
  * This code does no I/O, so that a fuzzer can cover every path. config_load.h reads the
- * files.
- *
- * On an error, a function returns false and writes a message for the operator to `why`.
- * The config may then be partly filled in, and must be discarded. */
+ * files. A configuration with errors must not be used to run a server. */
 #pragma once
 
 #include "base/buf.h"
 #include "context/setting.h"
+#include "host/config/config_problems.h"
+#include "host/os/memory_size.h"
 #include "server/server.h"
 
 enum {
@@ -22,13 +21,27 @@ enum {
     CONFIG_LINE_MAX = 8192,
     /* Buffer size for "[host]:65535", including the terminator. */
     CONFIG_ENDPOINT_TEXT = CONFIG_HOST_MAX + 9,
-    CONFIG_ERROR_MAX = 1024,
+    CONFIG_VARIABLE_MAX = 64,
+    CONFIG_WHERE_MAX = 288,
     CONFIG_PEER_OFFSET = 10000,
     CONFIG_HTTP_OFFSET = 2000,
 };
 #define CONFIG_MEMORY_LEAST (UINT64_C(64) << 20)
-/* The default of --memory, which stands for half of the machine's memory. */
+/* The default of --memory and of the read cache. config_load() replaces this value with
+ * half of the available memory. */
 #define CONFIG_MEMORY_HALF UINT64_MAX
+#define CONFIG_VARIABLE_PREFIX "SENNIT_"
+
+/* The place where a setting was given. A later origin overrides an earlier one. */
+struct config_source {
+    enum {
+        CONFIG_FROM_DEFAULT = 0,
+        CONFIG_FROM_FILE,
+        CONFIG_FROM_VARIABLE,
+        CONFIG_FROM_FLAG,
+    } origin;
+    unsigned line; /* The line number, for CONFIG_FROM_FILE. */
+};
 
 struct endpoint {
     /* Host name or address, without brackets. Empty if not set. */
@@ -59,8 +72,16 @@ struct config {
     uint64_t slow_ns, slow_calls_max, latency_ns;
     uint64_t script_limit_ns;
     uint64_t events, tracked_keys_max;
+    uint64_t client_output_bytes_max, client_output_pause_bytes, client_input_bytes_max;
+    uint64_t value_bytes_max, memtable_bytes_max, read_cache_bytes_max;
+    uint64_t log_bytes_checkpoint;
     enum server_log_level log_level;
     enum server_present present;
+    struct memory_size available_memory; /* Set by config_load(); not a setting. */
+    struct config_source sources[SETTINGS];
+    /* For each setting, a hash of its value in the config file, or 0. CONFIG REWRITE uses
+     * the hash to notice that the operator has edited the line since. */
+    uint64_t file_hashes[SETTINGS];
     /* For each setting, true if the setting is a duration that was given as a number
      * without a unit. */
     bool without_unit[SETTINGS];
@@ -88,27 +109,30 @@ bool endpoint_is_wildcard(const struct endpoint *e);
 
 /* Sets every field to its default. */
 void config_default(struct config *c);
-/* Applies the lines of a config file. `path` is used only in error messages. */
-MUST_USE bool config_parse_text(struct config *c, struct bytes text, const char *path,
-                                struct config_error *why);
-/* Applies command-line flags of the form "--name value" or "--name=value". */
-MUST_USE bool config_parse_args(struct config *c, int n, const char *const *args,
-                                struct config_error *why);
+/* Parses `value` and stores it with its source. If the value is invalid, returns false and
+ * writes an error that names the source to `why`. */
+MUST_USE bool config_set_value(struct config *c, enum setting_id id,
+                               struct config_source source, struct bytes value,
+                               struct config_error *why);
 /* Derives the peer address and the advertised addresses if they were not given, and
  * rejects settings that conflict. A server that listens on a wildcard address advertises
  * the machine's host name. */
-MUST_USE bool config_finish(struct config *c, struct config_error *why);
+void config_finish(struct config *c, struct config_problems *problems);
+
+/* Writes the name of a setting's environment variable, such as "SENNIT_LOG_LEVEL". */
+void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX]);
+/* Names a setting as the operator gave it, for the start of a message:
+ * "sennit.conf:12: log-level", "SENNIT_LOG_LEVEL" or "--log-level". */
+void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WHERE_MAX]);
 
 /* Writes a flag's value in the format of CONFIG GET, so a time is in milliseconds without
  * a unit. The text is empty if the flag was not given. */
 void config_value(const struct config *c, enum setting_id id, char *out,
                   size_t out_bytes);
+/* Writes a flag's value as people would, such as "5s". The text is empty if the flag has
+ * no value. */
+void config_value_with_unit(const struct config *c, enum setting_id id, char *out,
+                            size_t out_bytes);
 
-/* Appends the description of every flag, for `sennit server --help`. */
-void config_help(struct buf *out);
 /* Copies the settings that have a field in struct server_limits from `c` to *out. */
 void config_limits(const struct config *c, struct server_limits *out);
-
-/* Returns the name that is most similar to `word`, for a "did you mean" hint. Returns
- * NULL if no name is similar enough. */
-const char *config_nearest(const char *word, const char *const *names, size_t n);

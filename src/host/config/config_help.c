@@ -1,23 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Formats the flag descriptions of `sennit server --help` from context/setting.def. */
+/* Formats `sennit server --help` and the sample config file. See config_help.h. */
+#include "host/config/config_help.h"
+
 #include <stdio.h>
 #include <string.h>
 
-#include "host/config/config.h"
-
 enum { INDENT = 27, WIDTH = 80 };
 
-/* Appends `text`, wrapped between the columns INDENT and WIDTH. `column` is the current
- * column. */
-static void put_words(struct buf *out, size_t column, const char *text)
+static const char *const group_titles[SETTING_GROUPS] = {
+    [SETTING_GROUP_SERVER] = "Identity, addresses and security",
+    [SETTING_GROUP_STORAGE] = "Memory and storage",
+    [SETTING_GROUP_CLIENTS] = "Clients",
+    [SETTING_GROUP_CLUSTER] = "Timeouts and replication",
+    [SETTING_GROUP_LOGGING] = "Logging",
+    [SETTING_GROUP_REDIS] = "Redis compatibility",
+};
+
+static const char sample_header[] =
+    "# Configuration of one sennit server. See sennit.conf(5).\n"
+    "#\n"
+    "# Each setting is shown with its default. To change a setting, remove the # and\n"
+    "# edit the value. Then check the file, and restart the server:\n"
+    "#\n"
+    "#     sennit config check --config FILE\n"
+    "#\n"
+    "# An environment variable such as SENNIT_LOG_LEVEL overrides this file, and a\n"
+    "# flag such as --log-level overrides both. Sizes take the units kb, mb and gb.\n"
+    "# Times take the units ms, s, m and h.\n";
+
+/* Appends `text` and a newline, wrapped between the columns `indent` and WIDTH. `column`
+ * is the current column. Each continuation line starts with `prefix`. */
+static void put_words(struct buf *out, size_t column, size_t indent, const char *prefix,
+                      const char *text)
 {
     while (*text != 0) {
         const size_t len = strcspn(text, " ");
-        if (column > INDENT && column + 1 + len > WIDTH) {
-            buf_putf(out, "\n");
-            column = 0;
+        if (column > indent && column + 1 + len > WIDTH) {
+            buf_putf(out, "\n%s", prefix);
+            column = strlen(prefix);
         }
-        const int gap = column < INDENT ? (int)(INDENT - column) : 1;
+        const int gap = column < indent ? (int)(indent - column) : 1;
         buf_putf(out, "%*s%.*s", gap, "", (int)len, text);
         column += (size_t)gap + len;
         text += len + strspn(text + len, " ");
@@ -25,45 +47,92 @@ static void put_words(struct buf *out, size_t column, const char *text)
     buf_putf(out, "\n");
 }
 
-/* Writes a flag's default as " (default: 5s)", or an empty string if there is none to
- * show. */
-static void default_text(const struct config *c, enum setting_id id, char *out,
-                         size_t bytes)
-{
-    const struct setting *at = &settings[id];
-    char value[CONFIG_PATH_MAX], plain[SETTING_TEXT_MAX];
-    uint64_t v;
-
-    out[0] = 0;
-    config_value(c, id, value, sizeof value);
-    if (value[0] == 0 || at->wants == NULL) return;
-    if (setting_is_number(at)) {
-        /* Show no default if the value is not a valid number for the setting. That is the
-         * case for a default that depends on the machine, such as that of --memory. */
-        if (!setting_read(at, bytes_of_str(value), &v)) return;
-        setting_plain(at, v, plain);
-        snprintf(value, sizeof value, "%s", plain);
-    }
-    snprintf(out, bytes, " (default: %.100s)", value);
-}
-
-void config_help(struct buf *out)
+void config_default_text(enum setting_id id, char out[CONFIG_PATH_MAX + 1])
 {
     struct config c;
 
     config_default(&c);
-    for (enum setting_id id = 0; id < SETTINGS; id++) {
-        const struct setting *at = &settings[id];
-        char flag[64], unsaid[128], text[512];
+    config_value_with_unit(&c, id, out, CONFIG_PATH_MAX + 1);
+}
 
-        if (!at->is_flag) continue;
-        const int len = snprintf(flag, sizeof flag, "  --%s%s%s", at->name,
-                                 at->wants != NULL ? " " : "",
-                                 at->wants != NULL ? at->wants : "");
-        default_text(&c, id, unsaid, sizeof unsaid);
-        snprintf(text, sizeof text, "%s%s", at->help, unsaid);
-        buf_putf(out, "%s", flag);
-        if (len >= INDENT) buf_putf(out, "\n");
-        put_words(out, len < INDENT ? (size_t)len : 0, text);
+static void put_flag(struct buf *out, enum setting_id id)
+{
+    const struct setting *at = &settings[id];
+    char value[CONFIG_PATH_MAX + 1], text[1024];
+    const size_t start = out->len;
+
+    buf_putf(out, "  --%s", at->name);
+    if (at->wants != NULL) buf_putf(out, " %s", at->wants);
+    size_t column = out->len - start;
+    if (column + 2 > INDENT) {
+        buf_putf(out, "\n");
+        column = 0;
+    }
+    config_default_text(id, value);
+    if (value[0] != 0 && at->wants != NULL)
+        snprintf(text, sizeof text, "%s (default: %.100s)", at->help, value);
+    else
+        snprintf(text, sizeof text, "%s", at->help);
+    put_words(out, column, INDENT, "", text);
+}
+
+void config_help(struct buf *out)
+{
+    for (enum setting_group group = 0; group < SETTING_GROUPS; group++) {
+        buf_putf(out, "%s%s:\n", group > 0 ? "\n" : "", group_titles[group]);
+        for (enum setting_id id = 0; id < SETTINGS; id++)
+            if (settings[id].is_flag && settings[id].group == group) put_flag(out, id);
+    }
+}
+
+/* Appends the description of a setting as a sentence in a comment. Flags in the
+ * description become names of settings, such as `client` for --client. */
+static void put_description(struct buf *out, const char *help)
+{
+    struct buf text = buf_new(out->mem);
+
+    while (*help != 0) {
+        if (strncmp(help, "--", 2) == 0) {
+            const size_t len = strspn(help + 2, "abcdefghijklmnopqrstuvwxyz-");
+            buf_putf(&text, "`%.*s`", (int)len, help + 2);
+            help += 2 + len;
+        } else {
+            const bool capitalize = text.len == 0 && *help >= 'a' && *help <= 'z';
+            buf_put_u8(&text, (uint8_t)(capitalize ? *help - 'a' + 'A' : *help));
+            help++;
+        }
+    }
+    buf_put(&text, ".", 2);
+    buf_putf(out, "#");
+    put_words(out, 1, 2, "#", (const char *)text.at);
+    buf_free(&text);
+}
+
+static void put_sample_setting(struct buf *out, enum setting_id id)
+{
+    const struct setting *at = &settings[id];
+    char value[CONFIG_PATH_MAX + 1], wanted[SETTING_WANTED_MAX];
+
+    buf_putf(out, "\n");
+    put_description(out, at->help);
+    if (setting_is_number(at))
+        setting_wanted(at, wanted);
+    else
+        snprintf(wanted, sizeof wanted, "%s", at->wants);
+    buf_putf(out, "# Value: %.*s.\n", (int)strcspn(wanted, ";"), wanted);
+    if (at->may_set) buf_putf(out, "# CONFIG SET can change it without a restart.\n");
+    config_default_text(id, value);
+    buf_putf(out, "#%s =%s%s\n", at->name, value[0] != 0 ? " " : "", value);
+}
+
+void config_sample(struct buf *out)
+{
+    buf_putf(out, "%s", sample_header);
+    for (enum setting_group group = 0; group < SETTING_GROUPS; group++) {
+        buf_putf(out, "\n## %s\n", group_titles[group]);
+        for (enum setting_id id = 0; id < SETTINGS; id++)
+            if (settings[id].is_flag && settings[id].group == group &&
+                id != SETTING_CONFIG)
+                put_sample_setting(out, id);
     }
 }

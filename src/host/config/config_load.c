@@ -9,6 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "host/config/config_parse.h"
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
 
@@ -43,45 +44,81 @@ static bool read_whole(const char *path, uint8_t *into, size_t room, size_t *len
     return !failed && !longer;
 }
 
-static bool load_file(struct config *c, struct config_error *why)
+/* Applies the config file. Returns false if the file cannot be read. */
+static bool load_file(struct config *c, struct config_problems *problems)
 {
-    char path[CONFIG_PATH_MAX + 1];
     uint8_t *raw = malloc(CONFIG_FILE_MAX), *text = malloc(PLAIN_ROOM(CONFIG_FILE_MAX));
-    const char *wrong = NULL;
+    char where[CONFIG_WHERE_MAX];
     size_t len = 0;
 
     exit_unless_allocated(raw);
     exit_unless_allocated(text);
-    memcpy(path, c->config_file, sizeof path);
-    bool good = read_whole(path, raw, CONFIG_FILE_MAX, &len);
-    if (!good) wrong = strerror(errno);
-    if (good) wrong = plain_decode((struct bytes){raw, len}, text, &len);
+    const char *wrong = read_whole(c->config_file, raw, CONFIG_FILE_MAX, &len)
+                            ? plain_decode((struct bytes){raw, len}, text, &len)
+                            : strerror(errno);
+    config_where(c, SETTING_CONFIG, where);
     if (wrong == NULL)
-        good = config_parse_text(c, (struct bytes){text, len}, path, why);
+        config_parse_text(c, (struct bytes){text, len}, problems);
     else
-        good = refuse(why, "--config: cannot read %.800s: %s", path, wrong);
+        config_fail(problems, "%s: cannot read %.600s: %s", where, c->config_file, wrong);
     free(raw);
     free(text);
-    return good;
+    return wrong == NULL;
 }
 
-/* The flags are parsed twice: first to find --config, and again so that they override the
- * file. */
-bool config_load(struct config *c, int n, const char *const *args,
-                 struct config_error *why)
+static void parse_overrides(struct config *c, int n, const char *const *args,
+                            struct config_problems *problems)
+{
+    config_parse_environment(c, (const char *const *)environ, problems);
+    config_parse_args(c, n, args, problems);
+}
+
+/* Copies the config file's name from the environment or the flags to `c`. */
+static void find_file(struct config *c, int n, const char *const *args)
+{
+    struct config_problems ignored = {0};
+    struct config scratch;
+
+    config_default(&scratch);
+    parse_overrides(&scratch, n, args, &ignored);
+    memcpy(c->config_file, scratch.config_file, sizeof c->config_file);
+    c->sources[SETTING_CONFIG] = scratch.sources[SETTING_CONFIG];
+}
+
+/* Sets the defaults that depend on the available memory. The read cache is limited even
+ * if --memory is 0, to leave memory for the kernel's page cache. */
+static void derive_memory(struct config *c, struct config_problems *problems)
+{
+    const struct memory_size *available = &c->available_memory;
+    char where[CONFIG_WHERE_MAX];
+
+    memory_size_find("/proc/self", &c->available_memory);
+    const uint64_t half = available->bytes / 2 >> 20 << 20;
+    if (c->memory_bytes == CONFIG_MEMORY_HALF) c->memory_bytes = half;
+    if (c->read_cache_bytes_max == CONFIG_MEMORY_HALF)
+        c->read_cache_bytes_max = half > 0 ? half
+                                           : server_limits_default().kept_bytes_max;
+
+    config_where(c, SETTING_MEMORY, where);
+    if (available->limit_file[0] != 0 && c->memory_bytes >= available->bytes)
+        config_warn(problems,
+                    "%s is not below the limit of %llu MB in %.400s, so the kernel may "
+                    "kill the server; lower the setting or raise that limit",
+                    where, (unsigned long long)(available->bytes >> 20),
+                    available->limit_file);
+}
+
+void config_load(struct config *c, int n, const char *const *args,
+                 struct config_problems *problems)
 {
     config_default(c);
-    if (!config_parse_args(c, n, args, why)) return false;
-    if (c->config_file[0] != 0) {
-        char path[CONFIG_PATH_MAX + 1];
-        memcpy(path, c->config_file, sizeof path);
-        config_default(c);
-        memcpy(c->config_file, path, sizeof path);
-        if (!load_file(c, why)) return false;
-        if (!config_parse_args(c, n, args, why)) return false;
-    }
+    find_file(c, n, args);
+    const bool is_complete = c->config_file[0] == 0 || load_file(c, problems);
+    parse_overrides(c, n, args, problems);
     if (gethostname(c->machine, sizeof c->machine - 1) != 0) c->machine[0] = 0;
-    return config_finish(c, why);
+    /* Without the file's settings, the remaining checks would report false errors. */
+    if (is_complete) config_finish(c, problems);
+    derive_memory(c, problems);
 }
 
 /* Returns the first line of a secret file. A text file is decoded first. A binary secret

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Loads a server's configuration from its flags and from the files that the flags
- * name. */
+/* Loads a server's configuration from its config file, its environment and its flags,
+ * and reads secret files. */
 #pragma once
 
 #include "host/config/config.h"
@@ -12,10 +12,10 @@ struct secret {
     size_t len;
 };
 
-/* Fills `c` from the defaults, the config file and the flags, and validates the result.
- * On failure, returns false and writes an error message to `why`. */
-MUST_USE bool config_load(struct config *c, int n, const char *const *args,
-                          struct config_error *why);
+/* Fills `c` from the defaults, the config file, the environment and the flags, and
+ * validates the result. Adds every error and warning to `problems`. */
+void config_load(struct config *c, int n, const char *const *args,
+                 struct config_problems *problems);
 /* Reads a password or cluster secret, which is the whole first line of a file, including
  * any spaces and quotes. On failure, returns false and writes an error message to
  * `why`. */

@@ -72,6 +72,34 @@ const char *plain_decode(struct bytes in, uint8_t *out, size_t *len)
     return NULL;
 }
 
+static void put_utf16_unit(struct buf *out, uint32_t unit, bool big)
+{
+    buf_put_u16(out, (uint16_t)(big ? unit << 8 | unit >> 8 : unit));
+}
+
+void plain_encode_like(struct bytes original, struct bytes text, struct buf *out)
+{
+    const bool big = begins(original, "\xfe\xff");
+
+    if (!big && !begins(original, "\xff\xfe")) {
+        if (begins(original, "\xef\xbb\xbf")) buf_put(out, original.at, 3);
+        buf_put(out, text.at, text.len);
+        return;
+    }
+    buf_put(out, original.at, 2);
+    while (text.len > 0) {
+        uint32_t c = text.at[0];
+        const size_t more = c < 0x80 ? 0 : c < 0xe0 ? 1 : c < 0xf0 ? 2 : 3;
+        check(more < text.len);
+        if (more > 0) c &= 0x3fu >> more;
+        for (size_t i = 1; i <= more; i++)
+            c = c << 6 | (text.at[i] & 0x3f);
+        skip(&text, more + 1);
+        if (c >= 0x10000) put_utf16_unit(out, 0xd800 + ((c - 0x10000) >> 10), big);
+        put_utf16_unit(out, c >= 0x10000 ? 0xdc00 + (c & 0x3ff) : c, big);
+    }
+}
+
 /* Returns whether `b` is well-formed UTF-8. Other encodings are rejected, because a path
  * that an editor saved in a legacy code page would name a different file than the user
  * meant. */

@@ -14,13 +14,16 @@
  * Error messages are worded to follow a location such as "sennit.conf:12: ". */
 #pragma once
 
-#include "base/bytes.h"
+#include "base/buf.h"
 
 /* Size of the output buffer that plain_decode() needs for `len` input bytes. */
 #define PLAIN_ROOM(len) ((len) / 2 * 3 + 1)
 /* Removes a byte order mark, and converts the text to UTF-8 if the mark indicates UTF-16.
  * `out` must hold PLAIN_ROOM(in.len) bytes. Returns NULL, or an error message. */
 MUST_USE const char *plain_decode(struct bytes in, uint8_t *out, size_t *len);
+/* Reverses plain_decode(): appends `text` to `out` with the byte order mark and encoding
+ * of the file `original`. If that file is UTF-16, `text` must be valid UTF-8. */
+void plain_encode_like(struct bytes original, struct bytes text, struct buf *out);
 /* Returns whether `b` is UTF-8 with no control characters except tabs and line
  * endings. */
 bool plain_is_text(struct bytes b);

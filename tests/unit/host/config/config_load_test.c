@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests that every setting can be read from a config file in every common text format,
- * with different quotes, comments, line endings and encodings. The settings come from
+/* Tests that every setting can be read from a variable, and from a config file with
+ * different quotes, comments, line endings and encodings. The settings come from
  * setting.def, so a new setting is tested automatically. Also tests the help text and
  * secret files. */
 #include "host/config/config_load.h"
@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "host/config/config_help.h"
 #include "mem_test_alloc.h"
 #include "unit.h"
 
@@ -204,7 +205,14 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
 static bool load(struct config *c, struct config_error *why, int n,
                  const char *const *args)
 {
-    return config_load(c, n, args, why);
+    static struct config_problems problems;
+
+    problems.n_listed = problems.errors = problems.warnings = 0;
+    config_load(c, n, args, &problems);
+    for (unsigned i = problems.n_listed; i-- > 0;)
+        if (problems.listed[i].is_error)
+            memcpy(why->text, problems.listed[i].text, sizeof why->text);
+    return problems.errors == 0;
 }
 
 /* Fails the test if `a` and `b` differ in any command-line setting except --config.
@@ -245,6 +253,12 @@ static void try_value(const struct setting *at, const char *name, const char *va
             fail_msg("%s = %s with %s: %s", name, value, spellings[i].what, why.text);
         assert_same(&by_flag, &by_file, spellings[i].what, flag);
     }
+    config_variable((enum setting_id)(at - settings), text);
+    assert_int_equal(setenv(text, value, 1), 0);
+    assert_true(load(&by_file, &why, at != &settings[SETTING_INSECURE],
+                     (const char *const[]){"--insecure"}));
+    assert_int_equal(unsetenv(text), 0);
+    assert_same(&by_flag, &by_file, text, flag);
 }
 
 static void every_flag_is_read_from_every_file(void **state)
@@ -305,7 +319,7 @@ static void every_flag_is_in_the_help(void **state)
     }
     for (const char *line = strtok((char *)text.at, "\n"); line != NULL;
          line = strtok(NULL, "\n"))
-        assert_in_range(strlen(line), 20, 80);
+        assert_in_range(strlen(line), 1, 80);
     buf_free(&text);
 }
 

@@ -1,18 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the parsing and validation of the server's flags and config file
  * (host/config/config.h). No test opens a socket. */
-#include "host/config/config.h"
+#include "host/config/config_parse.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #include "unit.h"
 
+static struct config_problems problems;
+
+static void begin(struct config *c)
+{
+    memset(&problems, 0, sizeof problems);
+    config_default(c);
+}
+
+/* Returns whether there was no error. Otherwise copies the first error to `why`. */
+static bool is_valid(struct config_error *why)
+{
+    for (unsigned i = 0; i < problems.n_listed; i++) {
+        if (!problems.listed[i].is_error) continue;
+        memcpy(why->text, problems.listed[i].text, sizeof why->text);
+        return false;
+    }
+    return true;
+}
+
+static bool finish_with(struct config *c, struct config_error *why, int n,
+                        const char *const *args)
+{
+    config_parse_args(c, n, args, &problems);
+    config_finish(c, &problems);
+    return is_valid(why);
+}
+
 static bool from_args(struct config *c, struct config_error *why, int n,
                       const char *const *args)
 {
-    config_default(c);
-    return config_parse_args(c, n, args, why) && config_finish(c, why);
+    begin(c);
+    return finish_with(c, why, n, args);
 }
 
 #define ARGS(...)                                                                        \
@@ -24,8 +51,10 @@ static bool from_args(struct config *c, struct config_error *why, int n,
 
 static bool from_text(struct config *c, struct config_error *why, const char *text)
 {
-    config_default(c);
-    return config_parse_text(c, bytes_of_str(text), "sennit.conf", why);
+    begin(c);
+    strcpy(c->config_file, "sennit.conf");
+    config_parse_text(c, bytes_of_str(text), &problems);
+    return is_valid(why);
 }
 
 static void without_flags_it_is_a_server_on_loopback(void **state)
@@ -34,8 +63,7 @@ static void without_flags_it_is_a_server_on_loopback(void **state)
     struct config_error why;
 
     (void)state;
-    config_default(&c);
-    assert_true(config_finish(&c, &why));
+    assert_true(from_args(&c, &why, 0, NULL));
     assert_string_equal(c.client.host, "127.0.0.1");
     assert_int_equal(c.client.port, 6379);
     assert_int_equal(c.peer.port, 16379);
@@ -75,7 +103,7 @@ static void a_flag_beats_the_file(void **state)
     (void)state;
     assert_true(
         from_text(&c, &why, "# first\n\nname = from-file\r\n zone =east # here\n"));
-    assert_true(config_parse_args(&c, ARGS("--name", "from-flag"), &why));
+    assert_true(finish_with(&c, &why, ARGS("--name", "from-flag")));
     assert_string_equal(c.name, "from-flag");
     assert_string_equal(c.zone, "east");
 }
@@ -229,9 +257,9 @@ static void what_is_reachable_from_outside_wants_a_secret(void **state)
 static bool from_args_on(const char *machine, struct config *c, struct config_error *why,
                          int n, const char *const *args)
 {
-    config_default(c);
+    begin(c);
     memcpy(c->machine, machine, strlen(machine) + 1);
-    return config_parse_args(c, n, args, why) && config_finish(c, why);
+    return finish_with(c, why, n, args);
 }
 
 static void who_listens_everywhere_is_told_of_by_name(void **state)

@@ -1,0 +1,146 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit config`, which checks a server's configuration or prints a sample
+ * file. Neither subcommand changes a file or opens a port. */
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "cli/cli.h"
+#include "cli/grid.h"
+#include "host/config/config_files.h"
+#include "host/config/config_help.h"
+#include "host/os/allocation.h"
+#include "host/os/memory.h"
+
+static const struct subcommand subcommands[] = {
+    {"check", 0, 0, "check [--config FILE] [--print] [server options]",
+     "report all errors in a server's configuration",
+     "  Reads the config file, the SENNIT_* variables and the options as\n"
+     "  `sennit server` would, and checks the secret files and the data directory.\n"
+     "  Changes no file and opens no port. Run the check as the server's user.\n"
+     "\n"
+     "  Exit codes: 0 valid, possibly with warnings; 2 errors.\n"
+     "\n"
+     "example: check the file before a restart\n"
+     "  sennit config check --config /etc/sennit/sennit.conf\n"},
+    {"sample", 0, 0, "sample", "print a config file with every setting and its default",
+     "  All settings are commented out, so the unedited file changes nothing.\n"
+     "\n"
+     "example:\n"
+     "  sennit config sample > sennit.conf\n"},
+};
+
+static const struct family family = {
+    "config", subcommands, sizeof subcommands / sizeof *subcommands,
+    "  --config FILE            check: the config file (default $SENNIT_CONFIG)\n"
+    "  --print                  check: show the value and source of every setting\n",
+    "example: create a config file, edit it, and check it\n"
+    "  sennit config sample > sennit.conf\n"
+    "  sennit config check --config sennit.conf --print\n"};
+
+void print_config_problems(const struct config_problems *p)
+{
+    const unsigned omitted = p->errors + p->warnings - p->n_listed;
+
+    for (unsigned i = 0; i < p->n_listed; i++)
+        problem("%s%s", p->listed[i].is_error ? "" : "warning: ", p->listed[i].text);
+    if (omitted > 0) problem("%u more problems are not shown", omitted);
+}
+
+static void put_source(struct grid *g, const struct config *c, enum setting_id id,
+                       const struct memory_size *memory)
+{
+    char where[CONFIG_WHERE_MAX];
+
+    config_where(c, id, where);
+    if (c->sources[id].origin == CONFIG_FROM_FILE)
+        grid_putf(g, TONE_PLAIN, "%.200s:%u", c->config_file, c->sources[id].line);
+    else if (c->sources[id].origin != CONFIG_FROM_DEFAULT)
+        grid_putf(g, TONE_PLAIN, "%s", where);
+    else if (id != SETTING_MEMORY && id != SETTING_KEPT)
+        grid_putf(g, TONE_PLAIN, "default");
+    else
+        grid_putf(g, TONE_PLAIN, "default: half of %.200s",
+                  memory->limit_file[0] != 0 ? memory->limit_file
+                                             : "the machine's memory");
+}
+
+static void print_values(const struct config *c)
+{
+    static const struct grid_column columns[] = {
+        {"SETTING", GRID_TEXT}, {"VALUE", GRID_TEXT}, {"SOURCE", GRID_TEXT}};
+    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+    char value[CONFIG_PATH_MAX + 1];
+
+    g.width = 0; /* A folded table would separate the values from their sources. */
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (!settings[id].is_flag) continue;
+        config_value_with_unit(c, id, value, sizeof value);
+        grid_putf(&g, TONE_PLAIN, "%s", settings[id].name);
+        grid_put(&g, bytes_of_str(value[0] != 0 ? value : "-"), TONE_PLAIN);
+        put_source(&g, c, id, &c->available_memory);
+    }
+    grid_print(&g, stdout, color_is_supported());
+    grid_free(&g);
+}
+
+static int check_config(int n, const char *const *args)
+{
+    const char **flags = calloc((size_t)n + 2, sizeof *flags);
+    struct config_problems problems = {0};
+    struct config_secrets secrets;
+    struct config config;
+    bool print = false;
+    int n_flags = 0;
+
+    exit_unless_allocated(flags);
+    for (int i = 0; i < n; i++) {
+        if (strcmp(args[i], "--print") == 0) {
+            print = true;
+            continue;
+        }
+        /* Accept `sennit config check FILE`. */
+        if (n_flags == 0 && args[i][0] != '-') flags[n_flags++] = "--config";
+        flags[n_flags++] = args[i];
+    }
+    config_load(&config, n_flags, flags, &problems);
+    free(flags);
+    config_files_load(&config, &secrets, &problems);
+    config_files_check_access(&config, &problems);
+
+    if (print) print_values(&config);
+    fflush(stdout);
+    print_config_problems(&problems);
+    if (problems.errors > 0)
+        return usage_error("the configuration has %u error%s", problems.errors,
+                           problems.errors == 1 ? "" : "s");
+    printf("%sthe configuration is valid%s\n", print ? "\n" : "",
+           config.config_file[0] != 0 ? "" : " (no file was checked; use --config FILE)");
+    return 0;
+}
+
+static int print_sample(void)
+{
+    struct mem mem = memory_new(0);
+    struct buf text = buf_new(&mem);
+
+    config_sample(&text);
+    const bool written = fwrite(text.at, 1, text.len, stdout) == text.len &&
+                         fflush(stdout) == 0;
+    const int error = errno;
+    buf_free(&text);
+    return written ? 0 : problem("cannot write the sample file: %s", strerror(error));
+}
+
+int command_config(int n, const char *const *args)
+{
+    const struct grammar grammar = {.command = "config"};
+    struct words words;
+
+    if (family_help(&family, n, args)) return 0;
+    if (n > 0 && strcmp(args[0], "check") == 0) return check_config(n - 1, args + 1);
+    const int wrong = read_words(&grammar, n, args, &words);
+    if (wrong != 0) return wrong;
+    return family_find(&family, &words) == NULL ? 2 : print_sample();
+}

@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the secret files and the data directory. See config_files.h. */
+#include "host/config/config_files.h"
+
+#include <errno.h>
+#include <grp.h>
+#include <libgen.h>
+#include <pwd.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+enum { USER_MAX = 64, PERMISSIONS_MAX = 256, GROUPS_MAX = 256 };
+
+static void user_name(uid_t uid, char out[USER_MAX])
+{
+    const struct passwd *user = getpwuid(uid);
+
+    if (user != NULL)
+        snprintf(out, USER_MAX, "%s", user->pw_name);
+    else
+        snprintf(out, USER_MAX, "%u", (unsigned)uid);
+}
+
+/* Writes the details that explain a denied access, to be appended to an error. Writes an
+ * empty string if this process has the access `mode` to `path`. */
+static void describe_denial(const char *path, int mode, char out[PERMISSIONS_MAX])
+{
+    char owner[USER_MAX], self[USER_MAX];
+    struct stat st;
+
+    out[0] = 0;
+    if (access(path, mode) == 0 || errno != EACCES) return;
+    user_name(geteuid(), self);
+    if (stat(path, &st) != 0) {
+        snprintf(out, PERMISSIONS_MAX, " (user %s may not enter one of its directories)",
+                 self);
+        return;
+    }
+    user_name(st.st_uid, owner);
+    snprintf(out, PERMISSIONS_MAX, " (owner %s, mode %04o; this process runs as user %s)",
+             owner, (unsigned)(st.st_mode & 07777), self);
+}
+
+static void load_secret(const struct config *c, enum setting_id id, const char *path,
+                        struct secret *out, struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX];
+    struct config_error why;
+    struct stat st;
+
+    out->len = 0;
+    if (path[0] == 0) return;
+    config_where(c, id, where);
+    if (!secret_load(path, out, &why)) {
+        describe_denial(path, R_OK, details);
+        config_fail(problems, "%s: %s%s", where, why.text, details);
+        return;
+    }
+    if (secret_looks_mistyped(out))
+        config_warn(problems,
+                    "%s: possible typo in %s: the whole first line is the secret, "
+                    "including its quotes, spaces or leading #",
+                    where, path);
+    if (stat(path, &st) == 0 && S_ISREG(st.st_mode) && (st.st_mode & (S_IROTH | S_IWOTH)))
+        config_warn(problems,
+                    "%s: every user has access to %s (mode %04o); run `chmod o-rw` on "
+                    "the file",
+                    where, path, (unsigned)(st.st_mode & 07777));
+}
+
+/* Reports an error if the data is in a directory that version 0.1.0 named by mistake.
+ * That version read the comment and quotes on the config file's `data` line as part of
+ * the path. Starting with an empty directory instead would look like a loss of all
+ * data. */
+static void check_verbatim_data(const struct config *c, struct config_problems *problems)
+{
+    char before[CONFIG_PATH_MAX + 16], now[CONFIG_PATH_MAX + 16], where[CONFIG_WHERE_MAX];
+
+    if (c->data_verbatim[0] == 0) return;
+    snprintf(before, sizeof before, "%s/FORMAT", c->data_verbatim);
+    snprintf(now, sizeof now, "%s/FORMAT", c->data);
+    if (access(before, F_OK) != 0 || access(now, F_OK) == 0) return;
+    config_where(c, SETTING_DATA, where);
+    config_fail(problems,
+                "%s: the directory %.250s has no data. sennit 0.1.0 read the comment or "
+                "quotes on that line as part of the name, and kept data in '%.300s'; "
+                "rename that directory to the configured name, then start again",
+                where, c->data, c->data_verbatim);
+}
+
+void config_files_load(const struct config *c, struct config_secrets *out,
+                       struct config_problems *problems)
+{
+    load_secret(c, SETTING_PASSWORD_FILE, c->password_file, &out->password, problems);
+    load_secret(c, SETTING_CLUSTER_SECRET_FILE, c->secret_file, &out->cluster, problems);
+    check_verbatim_data(c, problems);
+}
+
+/* ---- access ---- */
+
+static void check_data_directory(const struct config *c, struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
+    struct stat st;
+
+    config_where(c, SETTING_DATA, where);
+    const bool exists = stat(c->data, &st) == 0;
+    if (exists && !S_ISDIR(st.st_mode)) {
+        config_fail(problems, "%s: %s is not a directory", where, c->data);
+        return;
+    }
+    memcpy(copy, c->data, sizeof copy);
+    const char *directory = exists ? c->data : dirname(copy);
+    if (!exists && (stat(directory, &st) == 0 ? !S_ISDIR(st.st_mode) : errno != EACCES)) {
+        config_fail(problems,
+                    "%s: the parent directory of %s does not exist; create it first",
+                    where, c->data);
+    } else if (access(directory, W_OK | X_OK) != 0) {
+        const int error = errno;
+        describe_denial(directory, W_OK | X_OK, details);
+        config_fail(problems, "%s: cannot write to %s: %s%s", where, directory,
+                    strerror(error), details);
+    }
+}
+
+/* Returns whether the mode of a file allows user `uid` to read the file. */
+static bool mode_allows_reading(const struct stat *st, uid_t uid)
+{
+    const struct passwd *user = getpwuid(uid);
+    gid_t groups[GROUPS_MAX];
+    int n = GROUPS_MAX;
+
+    if (st->st_uid == uid) return (st->st_mode & S_IRUSR) != 0;
+    if (user == NULL || getgrouplist(user->pw_name, user->pw_gid, groups, &n) < 0) n = 0;
+    for (int i = 0; i < n; i++)
+        if (groups[i] == st->st_gid) return (st->st_mode & S_IRGRP) != 0;
+    return (st->st_mode & S_IROTH) != 0;
+}
+
+/* Warns about files that the owner of the data directory cannot read. The server probably
+ * runs as that user, so a check that root runs would otherwise miss the error. */
+static void check_for_data_owner(const struct config *c, struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], user[USER_MAX], path[CONFIG_PATH_MAX + 1];
+    struct stat data, st;
+
+    if (stat(c->data, &data) != 0 || data.st_uid == 0 || data.st_uid == geteuid()) return;
+    user_name(data.st_uid, user);
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (settings[id].kind != SETTING_IS_PATH || id == SETTING_DATA) continue;
+        config_value(c, id, path, sizeof path);
+        if (stat(path, &st) != 0 || mode_allows_reading(&st, data.st_uid)) continue;
+        config_where(c, id, where);
+        config_warn(problems,
+                    "%s: user %s, who owns the data directory, cannot read %s (mode "
+                    "%04o); change the owner or group of the file",
+                    where, user, path, (unsigned)(st.st_mode & 07777));
+    }
+}
+
+void config_files_check_access(const struct config *c, struct config_problems *problems)
+{
+    check_data_directory(c, problems);
+    check_for_data_owner(c, problems);
+}

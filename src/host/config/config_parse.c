@@ -1,0 +1,309 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads settings from a config file, the environment and flags. See config_parse.h. */
+#include "host/config/config_parse.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "host/config/config_hint.h"
+#include "host/config/text_file.h"
+
+/* Expands to the arguments of "%.*s" for a name that the user wrote. */
+#define SHORTENED(b) (int)((b).len < 100 ? (b).len : 100), (const char *)(b).at
+
+static const struct setting *find_flag(struct bytes name)
+{
+    const struct setting *at = setting_find(name);
+
+    return at != NULL && at->is_flag ? at : NULL;
+}
+
+static void apply(struct config *c, const struct setting *at, struct config_source source,
+                  struct bytes value, struct config_problems *problems)
+{
+    struct config_error why;
+
+    if (!config_set_value(c, (enum setting_id)(at - settings), source, value, &why))
+        config_fail(problems, "%s", why.text);
+}
+
+/* ---- the config file ---- */
+
+bool config_split_line(struct bytes line, struct config_line *out)
+{
+    const uint8_t *equals = line.len > 0 ? memchr(line.at, '=', line.len) : NULL;
+
+    if (equals == NULL) return false;
+    const size_t len = (size_t)(equals - line.at);
+    out->name = plain_trim((struct bytes){line.at, len});
+    out->value = (struct bytes){equals + 1, line.len - len - 1};
+    out->setting = find_flag(out->name);
+    return true;
+}
+
+uint64_t config_line_hash(const struct config_line *line)
+{
+    uint8_t value[CONFIG_LINE_MAX];
+    size_t len;
+
+    if (line->value.len > sizeof value || plain_value(line->value, value, &len) != NULL)
+        return hash64(line->value);
+    return hash64((struct bytes){value, len});
+}
+
+/* Saves the raw value of the `data` line if version 0.1.0 would have read it as a
+ * different path. */
+static void note_verbatim(struct config *c, struct bytes raw)
+{
+    raw = plain_trim(raw);
+    if (raw.len > CONFIG_PATH_MAX || bytes_equal(raw, bytes_of_str(c->data))) return;
+    memcpy(c->data_verbatim, raw.at, raw.len);
+    c->data_verbatim[raw.len] = 0;
+}
+
+/* Reports a line that does not set a setting. Such a line often comes from redis.conf,
+ * whose syntax is `name value`. The error quotes only the first word, because the rest
+ * could be a password. */
+static void reject_line(struct bytes line, const char *where,
+                        struct config_problems *problems)
+{
+    struct bytes word = {line.at, 0};
+
+    while (word.len < line.len && strchr(" \t=:", line.at[word.len]) == NULL)
+        word.len++;
+    const struct bytes rest = plain_trim(
+        (struct bytes){line.at + word.len, line.len - word.len});
+    const char *advice = config_redis_advice(word);
+    const struct setting *near = config_nearest_setting(word);
+
+    if (find_flag(word) != NULL)
+        config_fail(problems, "%s: a line must be `name = value`; write `%s = ...`",
+                    where, find_flag(word)->name);
+    else if (advice != NULL)
+        config_fail(problems, "%s: '%.*s' is not a sennit setting: %s", where,
+                    SHORTENED(word), advice);
+    else if (near != NULL && rest.len > 0)
+        config_fail(problems, "%s: unknown name '%.*s' (did you mean %s?)", where,
+                    SHORTENED(word), near->name);
+    else if (word.len > 0 && rest.len > 0 && rest.at[0] == '=')
+        config_fail(problems,
+                    "%s: unknown name '%.*s'; `sennit config sample` lists the settings",
+                    where, SHORTENED(word));
+    else
+        config_fail(problems, "%s: a line must be `name = value`, or a # comment", where);
+}
+
+static void parse_line(struct config *c, struct bytes text, unsigned number,
+                       struct config_problems *problems)
+{
+    uint8_t value[CONFIG_LINE_MAX];
+    char where[CONFIG_WHERE_MAX];
+    struct config_line line;
+    size_t len;
+
+    snprintf(where, sizeof where, "%.200s:%u", c->config_file, number);
+    if (text.len > CONFIG_LINE_MAX) {
+        config_fail(problems, "%s: the line is too long: at most %d bytes", where,
+                    CONFIG_LINE_MAX);
+        return;
+    }
+    if (!config_split_line(text, &line) || line.setting == NULL) {
+        reject_line(text, where, problems);
+        return;
+    }
+    const enum setting_id id = (enum setting_id)(line.setting - settings);
+    if (id == SETTING_CONFIG) {
+        config_fail(problems, "%s: a config file cannot include another config file",
+                    where);
+        return;
+    }
+    const char *wrong = plain_value(line.value, value, &len);
+    if (wrong != NULL) {
+        config_fail(problems, "%s: %s: %s", where, line.setting->name, wrong);
+        return;
+    }
+    /* As in Redis, each line of output limits may set a different client class. */
+    if (c->sources[id].origin == CONFIG_FROM_FILE && id != SETTING_OUTPUT_LIMITS)
+        config_warn(problems, "%s: %s is also set on line %u; the later line applies",
+                    where, line.setting->name, c->sources[id].line);
+    apply(c, line.setting, (struct config_source){CONFIG_FROM_FILE, number},
+          (struct bytes){value, len}, problems);
+    c->file_hashes[id] = config_line_hash(&line);
+    if (id == SETTING_DATA) note_verbatim(c, line.value);
+}
+
+void config_parse_text(struct config *c, struct bytes text,
+                       struct config_problems *problems)
+{
+    struct bytes line;
+
+    for (unsigned number = 1; plain_line(&text, &line); number++) {
+        line = plain_trim(line);
+        if (line.len > 0 && line.at[0] != '#') parse_line(c, line, number, problems);
+    }
+}
+
+/* ---- the environment ---- */
+
+/* Returns whether Kubernetes set the variable for a service whose name starts with
+ * "sennit", such as SENNIT_PORT=tcp://10.0.0.1:6379 or SENNIT_PEER_SERVICE_HOST. */
+static bool is_service_link(struct bytes name, const char *value)
+{
+    static const char *const patterns[] = {"*_SERVICE_HOST", "*_SERVICE_PORT",
+                                           "*_SERVICE_PORT_*", "*_PORT_[0-9]*"};
+
+    for (size_t i = 0; i < sizeof patterns / sizeof patterns[0]; i++)
+        if (glob_match(bytes_of_str(patterns[i]), name)) return true;
+    return glob_match(BYTES_OF("*_PORT"), name) && strstr(value, "://") != NULL;
+}
+
+/* Returns whether the variable, without its prefix, is one that sennit's tests and
+ * scripts read. The servers that they start inherit these variables. */
+static bool is_for_tools(struct bytes name)
+{
+    static const char *const names[] = {"FUZZ_SECONDS", "JOBS",    "LEVEL_3",
+                                        "LONG",         "OLD",     "REDIS",
+                                        "SIM_ABORT",    "VERSION", "WAIT_SERVER"};
+
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+        if (bytes_equal(name, bytes_of_str(names[i]))) return true;
+    return false;
+}
+
+static const struct setting *find_variable(struct bytes name)
+{
+    char variable[CONFIG_VARIABLE_MAX];
+
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        config_variable(id, variable);
+        if (settings[id].is_flag && bytes_equal(name, bytes_of_str(variable)))
+            return &settings[id];
+    }
+    return NULL;
+}
+
+/* Warns about an unknown variable. The value is not shown, because it could be a
+ * password. */
+static void warn_about_variable(struct bytes name, struct config_problems *problems)
+{
+    const size_t prefix = strlen(CONFIG_VARIABLE_PREFIX);
+    const struct bytes rest = {name.at + prefix, name.len - prefix};
+    const char *advice = config_redis_advice(rest);
+    const struct setting *near = config_nearest_setting(rest);
+    char variable[CONFIG_VARIABLE_MAX];
+
+    if (is_for_tools(rest)) return;
+    if (advice != NULL) {
+        config_warn(problems, "unknown variable %.*s ignored: %s", SHORTENED(name),
+                    advice);
+    } else if (near != NULL) {
+        config_variable((enum setting_id)(near - settings), variable);
+        config_warn(problems, "unknown variable %.*s ignored (did you mean %s?)",
+                    SHORTENED(name), variable);
+    } else {
+        config_warn(problems, "unknown variable %.*s ignored", SHORTENED(name));
+    }
+}
+
+/* Removes surrounding whitespace and line endings. An environment file with CR LF leaves
+ * a CR in each value, and a value that was read from a file often ends with LF. */
+static struct bytes trim_variable(const char *value)
+{
+    struct bytes b = bytes_of_str(value);
+
+    while (b.len > 0 && (b.at[b.len - 1] == '\r' || b.at[b.len - 1] == '\n'))
+        b.len--;
+    return plain_trim(b);
+}
+
+void config_parse_environment(struct config *c, const char *const *environment,
+                              struct config_problems *problems)
+{
+    struct bytes link = {NULL, 0};
+    unsigned n_links = 0;
+
+    for (; *environment != NULL; environment++) {
+        const char *entry = *environment, *equals = strchr(entry, '=');
+        if (equals == NULL ||
+            strncmp(entry, CONFIG_VARIABLE_PREFIX, strlen(CONFIG_VARIABLE_PREFIX)) != 0)
+            continue;
+        const struct bytes name = {(const uint8_t *)entry, (size_t)(equals - entry)};
+        const struct bytes value = trim_variable(equals + 1);
+        const struct setting *at = find_variable(name);
+        if (value.len == 0) continue;
+        if (at != NULL)
+            apply(c, at, (struct config_source){CONFIG_FROM_VARIABLE, 0}, value,
+                  problems);
+        else if (!is_service_link(name, equals + 1))
+            warn_about_variable(name, problems);
+        else if (n_links++ == 0)
+            link = name;
+    }
+    if (n_links > 0)
+        config_warn(problems,
+                    "Kubernetes service variables ignored: %u, such as %.*s; set "
+                    "`enableServiceLinks: false` in the pod to remove them",
+                    n_links, SHORTENED(link));
+}
+
+/* ---- flags ---- */
+
+static void reject_flag(struct bytes name, struct config_problems *problems)
+{
+    const char *advice = config_redis_advice(name);
+    const struct setting *near = config_nearest_setting(name);
+
+    if (advice != NULL)
+        config_fail(problems, "unknown flag '--%.*s': %s", SHORTENED(name), advice);
+    else if (near != NULL)
+        config_fail(problems, "unknown flag '--%.*s' (did you mean %s?)", SHORTENED(name),
+                    near->name);
+    else
+        config_fail(problems, "unknown flag '--%.*s'; `sennit server --help` lists them",
+                    SHORTENED(name));
+}
+
+/* Parses the flag `arg`, which the argument `next` (or NULL) follows. Returns whether
+ * `next` was used as the flag's value. */
+static bool parse_flag(struct config *c, const char *arg, const char *next,
+                       struct config_problems *problems)
+{
+    const struct config_source source = {CONFIG_FROM_FLAG, 0};
+
+    if (strncmp(arg, "--", 2) != 0) {
+        config_fail(problems,
+                    "'%.200s': flags begin with --; use --config FILE for a config "
+                    "file, and `sennit server --help` for the list of flags",
+                    arg);
+        return false;
+    }
+    const char *equals = strchr(arg, '=');
+    const struct bytes name = {(const uint8_t *)arg + 2, strcspn(arg + 2, "=")};
+    const struct setting *at = find_flag(name);
+    const bool has_word = equals == NULL && next != NULL && next[0] != '-';
+
+    if (at == NULL) {
+        reject_flag(name, problems);
+        return has_word;
+    }
+    if (equals != NULL) {
+        apply(c, at, source, bytes_of_str(equals + 1), problems);
+    } else if (at->kind == SETTING_IS_SWITCH && !has_word) {
+        apply(c, at, source, BYTES_OF("yes"), problems);
+    } else if (next == NULL) {
+        config_fail(problems, "--%s needs a value", at->name);
+    } else {
+        apply(c, at, source, bytes_of_str(next), problems);
+        return true;
+    }
+    return false;
+}
+
+void config_parse_args(struct config *c, int n, const char *const *args,
+                       struct config_problems *problems)
+{
+    for (int i = 0; i < n; i++)
+        if (parse_flag(c, args[i], i + 1 < n ? args[i + 1] : NULL, problems)) i++;
+}

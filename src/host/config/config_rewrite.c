@@ -1,0 +1,219 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Saves changed settings to the config file. See config_rewrite.h. */
+#include "host/config/config_rewrite.h"
+
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "host/config/config_edit.h"
+#include "host/config/config_load.h"
+#include "host/config/replace_file.h"
+#include "host/config/text_file.h"
+#include "host/os/allocation.h"
+
+struct entry {
+    bool is_unsaved;
+    char value[OUTPUT_LIMITS_TEXT_MAX];
+    uint64_t known_hash; /* See struct config_change. */
+};
+
+/* The thread owns this struct until it sets `is_done`. */
+struct run {
+    const char *path;
+    struct entry entries[SETTINGS];
+    bool replaced_edit[SETTINGS]; /* The result of config_edit() for each setting. */
+    char error[CONFIG_ERROR_MAX]; /* Empty after a success. */
+    atomic_bool is_done;
+};
+
+struct config_rewrite {
+    const struct config *config;
+    const struct log *log;
+    struct entry entries[SETTINGS];
+    struct run run;
+    pthread_t thread;
+    uint64_t n_started, n_finished; /* Runs are numbered from 1. */
+    char reply[CONFIG_ERROR_MAX];   /* The reply of the last finished run. */
+};
+
+/* ---- the thread ---- */
+
+/* Allocates with malloc(), because the server's allocator belongs to the event loop. */
+static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    (void)ctx;
+    (void)size_old;
+    if (size_new == 0) {
+        free(old);
+        return NULL;
+    }
+    void *memory = realloc(old, size_new);
+    exit_unless_allocated(memory);
+    return memory;
+}
+
+/* Appends `raw` with all changes applied to `out`, in the encoding of `raw`. Returns
+ * NULL, or an error message. */
+static const char *edit_all(struct run *run, struct bytes raw, struct buf *out)
+{
+    struct buf text = buf_new(out->mem);
+    size_t len = 0;
+    const char *wrong = plain_decode(raw, buf_extend(&text, PLAIN_ROOM(raw.len)), &len);
+
+    text.len = len;
+    for (enum setting_id id = 0; wrong == NULL && id < SETTINGS; id++) {
+        const struct entry *e = &run->entries[id];
+        if (!e->is_unsaved) continue;
+        struct buf edited = buf_new(out->mem);
+        run->replaced_edit[id] = config_edit(
+            buf_bytes(&text), &(struct config_change){id, e->value, e->known_hash},
+            &edited);
+        buf_free(&text);
+        text = edited;
+    }
+    if (wrong == NULL) plain_encode_like(raw, buf_bytes(&text), out);
+    buf_free(&text);
+    if (out->len > CONFIG_FILE_MAX) return "the file would be too large: at most 1 MB";
+    return wrong;
+}
+
+static void *run_thread(void *ctx)
+{
+    struct run *run = ctx;
+    struct mem mem = {.resize = resize};
+    struct buf before = buf_new(&mem), after = buf_new(&mem);
+    struct replace_file file;
+
+    if (replace_file_begin(&file, run->path, CONFIG_FILE_MAX, &before)) {
+        const char *wrong = edit_all(run, buf_bytes(&before), &after);
+        if (wrong != NULL)
+            snprintf(run->error, sizeof run->error, "%.400s: %s", run->path, wrong);
+        else if (!bytes_equal(buf_bytes(&before), buf_bytes(&after)))
+            (void)!replace_file_commit(&file, buf_bytes(&after));
+    }
+    if (file.error[0] != 0) snprintf(run->error, sizeof run->error, "%s", file.error);
+    replace_file_end(&file);
+    buf_free(&before);
+    buf_free(&after);
+    atomic_store(&run->is_done, true);
+    return NULL;
+}
+
+/* ---- the event loop ---- */
+
+/* Records that a setting was saved. If a flag or variable overrides the file, says so in
+ * the log and in the reply. */
+static void note_saved(struct config_rewrite *r, enum setting_id id)
+{
+    const struct entry *saved = &r->run.entries[id];
+    const size_t len = strlen(r->reply);
+    char where[CONFIG_WHERE_MAX];
+
+    r->entries[id].known_hash = hash64(bytes_of_str(saved->value));
+    if (strcmp(r->entries[id].value, saved->value) == 0)
+        r->entries[id].is_unsaved = false;
+    log_linef(r->log, r->run.replaced_edit[id] ? LOG_WARNING : LOG_INFO,
+              "CONFIG REWRITE saved %s = %s in %s%s", settings[id].name, saved->value,
+              r->run.path,
+              r->run.replaced_edit[id]
+                  ? "; the file had been edited to another value, which is now a comment"
+                  : "");
+    if (r->config->sources[id].origin <= CONFIG_FROM_FILE) return;
+    config_where(r->config, id, where);
+    log_linef(
+        r->log, LOG_WARNING,
+        "saved setting overridden: %s takes precedence over the config file; remove "
+        "it before the next start",
+        where);
+    snprintf(r->reply + len, sizeof r->reply - len, "%s%s",
+             strcmp(r->reply, "OK") == 0 ? " but at the next start the saved values are "
+                                           "overridden by "
+                                         : ", ",
+             where);
+}
+
+static void finish_run(struct config_rewrite *r)
+{
+    r->n_finished = r->n_started;
+    if (r->run.error[0] != 0) {
+        log_linef(r->log, LOG_WARNING, "CONFIG REWRITE failed: %s", r->run.error);
+        snprintf(r->reply, sizeof r->reply, "ERR Rewriting config file: %.900s",
+                 r->run.error);
+        return;
+    }
+    snprintf(r->reply, sizeof r->reply, "OK");
+    for (enum setting_id id = 0; id < SETTINGS; id++)
+        if (r->run.entries[id].is_unsaved) note_saved(r, id);
+}
+
+/* Returns whether a server can start with the unsaved memory limit. CONFIG SET accepts a
+ * lower limit than the config file does. */
+static bool memory_is_valid(const struct entry *e)
+{
+    uint64_t bytes;
+
+    return !e->is_unsaved ||
+           !setting_read(&settings[SETTING_MEMORY], bytes_of_str(e->value), &bytes) ||
+           bytes == 0 || bytes >= CONFIG_MEMORY_LEAST;
+}
+
+static void start_run(struct config_rewrite *r)
+{
+    struct run *run = &r->run;
+
+    r->n_started++;
+    *run = (struct run){.path = r->config->config_file};
+    memcpy(run->entries, r->entries, sizeof run->entries);
+    if (memory_is_valid(&run->entries[SETTING_MEMORY])) {
+        const int error = pthread_create(&r->thread, NULL, run_thread, run);
+        if (error == 0) return;
+        snprintf(run->error, sizeof run->error, "cannot start a thread: %s",
+                 strerror(error));
+    } else {
+        snprintf(run->error, sizeof run->error,
+                 "a server cannot start with memory = %s; set at least 64mb, or 0 for "
+                 "unlimited",
+                 run->entries[SETTING_MEMORY].value);
+    }
+    finish_run(r);
+}
+
+const char *config_rewrite_poll(struct config_rewrite *r, uint64_t *request)
+{
+    /* An active run may lack the latest changes, so a new request needs the next run. */
+    if (*request == 0) *request = r->n_started + 1;
+    if (r->n_finished < r->n_started && atomic_load(&r->run.is_done)) {
+        check(pthread_join(r->thread, NULL) == 0);
+        finish_run(r);
+    }
+    if (r->n_finished == r->n_started && r->n_finished < *request) start_run(r);
+    return r->n_finished >= *request ? r->reply : NULL;
+}
+
+void config_rewrite_note(struct config_rewrite *r, enum setting_id id, const char *value)
+{
+    r->entries[id].is_unsaved = true;
+    snprintf(r->entries[id].value, sizeof r->entries[id].value, "%s", value);
+}
+
+struct config_rewrite *config_rewrite_new(const struct config *c, const struct log *log)
+{
+    struct config_rewrite *r = calloc(1, sizeof *r);
+
+    exit_unless_allocated(r);
+    r->config = c;
+    r->log = log;
+    for (enum setting_id id = 0; id < SETTINGS; id++)
+        r->entries[id].known_hash = c->file_hashes[id];
+    return r;
+}
+
+void config_rewrite_free(struct config_rewrite *r)
+{
+    if (r->n_finished < r->n_started) check(pthread_join(r->thread, NULL) == 0);
+    free(r);
+}

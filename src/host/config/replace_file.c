@@ -1,0 +1,158 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Replaces a file atomically. See replace_file.h. */
+#include "host/config/replace_file.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <linux/limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/file.h>
+#include <sys/xattr.h>
+#include <unistd.h>
+
+#include "base/file_error.h"
+
+enum { LOCK_WAIT_MS = 5000, LOCK_RETRY_MS = 10 };
+
+static const char *remedy(int error)
+{
+    if (error == EACCES || error == EPERM)
+        return "the server's user must own the file and be able to write to its "
+               "directory";
+    if (error == EROFS)
+        return "mount the directory read-write, or add it to ReadWritePaths= in the "
+               "systemd unit";
+    if (error == EBUSY)
+        return "the file is a mount point; mount its directory into the container "
+               "instead";
+    return file_error_is_transient(error) ? file_error_remedy(error)
+                                          : "fix the cause and try again";
+}
+
+/* Describes the failure of a system call, from errno. Returns false. */
+static bool fail(struct replace_file *f, const char *action, const char *path)
+{
+    const int error = errno;
+
+    snprintf(f->error, sizeof f->error, "cannot %s %.400s: %s; %s", action, path,
+             strerror(error), remedy(error));
+    return false;
+}
+
+static bool refuse(struct replace_file *f, const char *reason)
+{
+    snprintf(f->error, sizeof f->error, "%.400s %s", f->path, reason);
+    return false;
+}
+
+/* Locks the file's directory. A file system without locks is used unlocked. */
+static bool lock_directory(struct replace_file *f)
+{
+    memcpy(f->directory, f->path, sizeof f->directory);
+    char *slash = strrchr(f->directory, '/');
+    slash[slash == f->directory] = 0;
+
+    f->directory_fd = open(f->directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (f->directory_fd < 0) return fail(f, "open the directory", f->directory);
+    for (int waited_ms = 0; waited_ms < LOCK_WAIT_MS; waited_ms += LOCK_RETRY_MS) {
+        if (flock(f->directory_fd, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK)
+            return true;
+        usleep(LOCK_RETRY_MS * 1000);
+    }
+    return refuse(f, "is in a directory that another process has locked; try again");
+}
+
+bool replace_file_begin(struct replace_file *f, const char *path, size_t bytes_max,
+                        struct buf *content)
+{
+    uint8_t chunk[4096];
+    ssize_t n;
+
+    *f = (struct replace_file){.fd = -1, .directory_fd = -1};
+    snprintf(f->path, sizeof f->path, "%s", path);
+    if (stat(path, &f->before) != 0) return fail(f, "read", path);
+    if (!S_ISREG(f->before.st_mode)) return refuse(f, "is not a regular file");
+    if (realpath(path, f->path) == NULL) return fail(f, "read", path);
+    if (!lock_directory(f)) return false;
+    f->fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    if (f->fd < 0 || fstat(f->fd, &f->before) != 0) return fail(f, "read", f->path);
+    while ((n = read(f->fd, chunk, sizeof chunk)) > 0) {
+        buf_put(content, chunk, (size_t)n);
+        if (content->len > bytes_max) return refuse(f, "is too large");
+    }
+    return n == 0 || fail(f, "read", f->path);
+}
+
+/* Copies the extended attributes that this process may read and set. */
+static void copy_attributes(int from, int to)
+{
+    char names[XATTR_LIST_MAX], value[XATTR_SIZE_MAX];
+    const ssize_t names_len = flistxattr(from, names, sizeof names);
+
+    /* A new file inherits its directory's default ACL, which the old file may lack. */
+    (void)fremovexattr(to, "system.posix_acl_access");
+    for (ssize_t at = 0; at < names_len; at += (ssize_t)strlen(names + at) + 1) {
+        const ssize_t len = fgetxattr(from, names + at, value, sizeof value);
+        if (len >= 0) (void)fsetxattr(to, names + at, value, (size_t)len, 0);
+    }
+}
+
+static bool write_temporary(struct replace_file *f, int fd, struct bytes content)
+{
+    struct stat created;
+
+    if (fstat(fd, &created) != 0) return fail(f, "write", f->path);
+    if ((created.st_uid != f->before.st_uid || created.st_gid != f->before.st_gid) &&
+        fchown(fd, f->before.st_uid, f->before.st_gid) != 0)
+        return fail(f, "keep the owner and group of", f->path);
+    copy_attributes(f->fd, fd);
+    if (fchmod(fd, f->before.st_mode & 07777) != 0)
+        return fail(f, "keep the mode of", f->path);
+    for (size_t done = 0; done < content.len;) {
+        const ssize_t n = write(fd, content.at + done, content.len - done);
+        if (n < 0 && errno != EINTR) return fail(f, "write", f->path);
+        if (n > 0) done += (size_t)n;
+    }
+    return fsync(fd) == 0 || fail(f, "sync", f->path);
+}
+
+static bool check_unchanged(struct replace_file *f)
+{
+    struct stat now;
+
+    if (stat(f->path, &now) == 0 && now.st_ino == f->before.st_ino &&
+        now.st_size == f->before.st_size &&
+        now.st_ctim.tv_sec == f->before.st_ctim.tv_sec &&
+        now.st_ctim.tv_nsec == f->before.st_ctim.tv_nsec)
+        return true;
+    return refuse(f, "was changed by another program during the rewrite; try again");
+}
+
+bool replace_file_commit(struct replace_file *f, struct bytes content)
+{
+    char temporary[PATH_MAX + 32];
+
+    /* A rename would succeed even for a file that the operator has made read-only. */
+    if (access(f->path, W_OK) != 0) return fail(f, "write", f->path);
+    snprintf(temporary, sizeof temporary, "%s/.sennit-rewrite-XXXXXX", f->directory);
+    const int fd = mkostemp(temporary, O_CLOEXEC);
+    if (fd < 0) return fail(f, "create a file in", f->directory);
+
+    const bool renamed = write_temporary(f, fd, content) && check_unchanged(f) &&
+                         (rename(temporary, f->path) == 0 || fail(f, "replace", f->path));
+    close(fd);
+    if (!renamed) {
+        unlink(temporary);
+        return false;
+    }
+    return fsync(f->directory_fd) == 0 || errno == EINVAL ||
+           fail(f, "sync the replaced file's directory", f->directory);
+}
+
+void replace_file_end(struct replace_file *f)
+{
+    if (f->fd >= 0) close(f->fd);
+    if (f->directory_fd >= 0) close(f->directory_fd);
+}

@@ -118,7 +118,7 @@ if cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('w
     )
 endif
 
-executable('sennit', server_sources, profile,
+sennit = executable('sennit', server_sources, profile,
     c_args: server_args + whole + by_profile,
     link_args: whole_link,
     link_with: server_core,
@@ -134,9 +134,11 @@ executable('sennit-sim',
 
 # Prints the tables from which tools/reference.sh generates docs/reference/.
 executable('reference-tables',
-    'tools/reference/tables.c', 'src/host/config/config.c', 'src/host/config/text_file.c',
+    'tools/reference/tables.c', 'src/host/config/config.c', 'src/host/config/config_help.c',
+    'src/host/config/config_problems.c',
     include_directories: src_inc,
     link_with: sennit_core,
 )
 
+subdir('packaging/help')
 subdir('tests')

@@ -126,6 +126,13 @@ sennit = executable('sennit', server_sources, profile,
     kwargs: server,
 )
 
+subdir('packaging/help')
+subdir('packaging')
+
+if not get_option('tests')
+    subdir_done()
+endif
+
 executable('sennit-sim',
     sim_sources,
     include_directories: src_inc,
@@ -140,5 +147,4 @@ executable('reference-tables',
     link_with: sennit_core,
 )
 
-subdir('packaging/help')
 subdir('tests')

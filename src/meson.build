@@ -31,7 +31,11 @@ core = {
 }
 # Only the code under test gets the fuzzer's coverage counters, because they slow everything down.
 fuzzer_args = get_option('fuzzers') ? ['-fsanitize=fuzzer-no-link'] : []
-sennit_core = static_library('sennit_core', core_sources, c_args: fuzzer_args, kwargs: core)
+sennit_core = static_library('sennit_core', core_sources,
+    c_args: fuzzer_args,
+    build_by_default: false, # An optimized server does not link this library.
+    kwargs: core,
+)
 
 # The host, the simulator and the command-line tools each define their own list of sources.
 subdir('host')

@@ -5,9 +5,12 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/status_state.h"
+#include "base/hash.h"
 #include "meta/record.h"
 #include "peer/links.h"
 
@@ -15,15 +18,10 @@ enum { NAMES_SHOWN = 3, NAMES_TEXT = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
 static bool is_unrepairable(struct bytes problem)
 {
-    return bytes_equal(problem, bytes_of_str(refusal_text(SHARD_DAMAGED)));
+    return problem.len > 0 && refusal_of_text(problem) == SHARD_DAMAGED;
 }
 
 /* ---- state of a shard ---- */
-
-struct servers {
-    struct server_id all[RAFT_VOTERS_MAX];
-    uint32_t n;
-};
 
 /* The state of one shard, combined from what each server reports about its replica. */
 struct shard_view {
@@ -41,7 +39,7 @@ struct shard_view {
     struct server_id leader;
     /* All voters, the voters that did not reply, and the voters that replied but cannot
      * take part in writes. */
-    struct servers voters, unreachable, impaired;
+    struct server_set voters, unreachable, impaired;
     /* The problem text that the first server in `impaired` reported. An impaired voter is
      * reachable but cannot take part in writes. */
     struct bytes impairment;
@@ -202,7 +200,7 @@ PRINTF_LIKE(2, 3) static void say(char out[HEALTH_TEXT_MAX], const char *format,
     va_end(args);
 }
 
-static const char *names_of(const struct shard_view *a, const struct servers *who,
+static const char *names_of(const struct shard_view *a, const struct server_set *who,
                             char out[NAMES_TEXT])
 {
     int len = 0;
@@ -372,6 +370,7 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
             "keyspace alter %s ACK 1",
             k->name.at);
     } else if (k != NULL && k->policy.replicas < 3) {
+        h->remedy.kind = REMEDY_ADD_REPLICAS;
         say(h->why, "only %s can accept writes", first);
         say(h->help,
             "no action is required; to tolerate a server failure, use three replicas: "
@@ -435,127 +434,228 @@ static int32_t count_relays(const struct shard_view *a, struct server_id x,
     return n;
 }
 
-/* Lowers the failure tolerance in `h` if the link between voters `x` and `y` is broken.
- * The two then communicate through a third server, so at least one server that can relay
- * their traffic must stay up. */
-static void assess_link(const struct shard_view *a, struct server_id x,
-                        struct server_id y, struct health *h)
-{
-    const struct meta *m = &a->server->meta;
-    const struct server_id relay = links_relay(a->server, x, y);
+struct broken_link {
+    struct server_id x, y, relay;
+};
 
-    if (relay.v == 0) return;
-    const int32_t relays = count_relays(a, x, y), spare = relays > 0 ? relays - 1 : 0;
-    if (spare >= h->left) return;
-    h->left = spare;
-    say(h->why, "the link between %s and %s is broken, and %s relays their traffic",
-        meta_server_name(m, x), meta_server_name(m, y), meta_server_name(m, relay));
-    say(h->help, "repair the network between %s and %s; until then, do not stop %s",
-        meta_server_name(m, x), meta_server_name(m, y), meta_server_name(m, relay));
-}
-
-static void assess_links(const struct shard_view *a, struct health *h)
+/* Returns how many failures the shard tolerates, given that the voters alone tolerate
+ * `left`. Two voters with a broken link communicate through a third server, so at least
+ * one server that can relay their traffic must stay up. If a link lowers the result, that
+ * link is stored in `*weakest`. */
+static int32_t tolerance_of_links(const struct shard_view *a, int32_t left,
+                                  struct broken_link *weakest)
 {
     /* In MODE multi, each replica accepts writes without the others. */
-    if (a->has_sites && !a->agree) return;
-    for (uint32_t i = 0; i < a->voters.n; i++)
-        for (uint32_t k = i + 1; k < a->voters.n; k++)
-            assess_link(a, a->voters.all[i], a->voters.all[k], h);
+    if (a->has_sites && !a->agree) return left;
+    for (uint32_t i = 0; i < a->voters.n && left > 0; i++) {
+        for (uint32_t k = i + 1; k < a->voters.n; k++) {
+            const struct server_id x = a->voters.all[i], y = a->voters.all[k];
+            const struct server_id relay = links_relay(a->server, x, y);
+            if (relay.v == 0) continue;
+            const int32_t relays = count_relays(a, x, y),
+                          spare = relays > 0 ? relays - 1 : 0;
+            if (spare >= left) continue;
+            left = spare;
+            *weakest = (struct broken_link){x, y, relay};
+        }
+    }
+    return left;
 }
 
-static void assess_shard(const struct shard_view *a, struct health *h)
+static void say_broken_link(const struct meta *m, const struct broken_link *link,
+                            struct health *h)
 {
-    const uint32_t there = able(a);
+    const char *x = meta_server_name(m, link->x), *y = meta_server_name(m, link->y);
+    const char *relay = meta_server_name(m, link->relay);
 
-    *h = (struct health){.keyspace = a->keyspace,
-                         .most = (int32_t)(a->voters.n - a->need),
-                         .readable = a->lead != NULL || reads_without_leader(a),
-                         .writable = a->lead != NULL && a->refusal.len == 0};
-    if (a->lead == NULL) {
-        say_leaderless(a, h);
-    } else if (!h->writable) {
-        say_refused(a, h);
-    } else {
-        h->left = there > a->need ? (int32_t)(there - a->need) : 0;
-        if (a->unreachable.n + a->impaired.n > 0) {
-            say_missing(a, h);
-            if (a->unreachable.n > 0) say_without(a, h);
-        } else if (h->left == 0) {
-            say_by_choice(a, h);
-        }
-        assess_links(a, h);
+    say(h->why, "the link between %s and %s is broken, and %s relays their traffic", x, y,
+        relay);
+    say(h->help, "repair the network between %s and %s; until then, do not stop %s", x, y,
+        relay);
+    h->remedy.kind = REMEDY_NONE;
+}
+
+/* Fills `a` and returns the shard's health, without the name and the texts. Formatting
+ * texts for each of 10,000 shards would take longer than the assessment. */
+static struct health_row rate_shard(struct server *s, const struct gather *g,
+                                    const struct meta_shard *shard, struct shard_view *a,
+                                    struct broken_link *weakest)
+{
+    look_at(s, g, shard, a);
+    a->refusal = refusal_of(a);
+    struct health_row row = {.keyspace = shard->keyspace,
+                             .shard = shard->group,
+                             .most = (int32_t)(a->voters.n - a->need),
+                             .readable = a->lead != NULL || reads_without_leader(a),
+                             .writable = a->lead != NULL && a->refusal.len == 0};
+    if (row.writable && able(a) > a->need)
+        row.left = tolerance_of_links(a, (int32_t)(able(a) - a->need), weakest);
+    row.level = !row.writable   ? HEALTH_REFUSES
+                : row.left == 0 ? HEALTH_WEAK
+                                : HEALTH_WELL;
+    return row;
+}
+
+/* Returns the action that helps most with the shard's problem. */
+static struct remedy remedy_for(const struct shard_view *a, const struct health_row *row)
+{
+    const bool refuses = a->lead != NULL && !row->writable;
+    const enum shard_refusal cause = refusal_of_text(refuses ? a->refusal
+                                                             : a->impairment);
+    struct remedy r = {.servers = {{refuses ? a->leader : a->impaired.all[0]}, 1}};
+
+    if (cause == SHARD_DAMAGED) {
+        r.kind = REMEDY_EXPLAIN_RECOVER;
+    } else if (cause == SHARD_NO_MEMORY && (refuses || a->unreachable.n == 0)) {
+        r.kind = REMEDY_RAISE_MEMORY;
+        for (uint32_t i = 0; i < a->voters.n && r.servers.n < RAFT_VOTERS_MAX; i++)
+            if (a->voters.all[i].v != r.servers.all[0].v &&
+                has_answered(a, a->voters.all[i]))
+                r.servers.all[r.servers.n++] = a->voters.all[i];
+    } else if (cause == SHARD_NO_ROOM && (refuses || a->unreachable.n == 0)) {
+        r.kind = REMEDY_SHOW_DISK;
+    } else if (a->unreachable.n > 0 && (a->lead != NULL || able(a) < a->need)) {
+        r = (struct remedy){REMEDY_START, a->unreachable};
     }
-    h->level = !h->writable ? HEALTH_REFUSES : h->left == 0 ? HEALTH_WEAK : HEALTH_WELL;
+    return r;
+}
+
+/* Completes h->row from the keyspace and the texts. */
+static void label(struct health *h)
+{
+    const char *name = h->keyspace == NULL ? HEALTH_META_NAME : h->keyspace->name.at;
+
+    snprintf(h->row.name, sizeof h->row.name, "%.*s", META_NAME_MAX, name);
+    h->row.cause = h->why[0] == 0 ? 0 : hash64(bytes_of_str(h->why));
+    h->row.has_advice = h->help[0] != 0;
+}
+
+struct health health_of_shard(struct server *s, const struct gather *g,
+                              const struct meta_shard *shard)
+{
+    struct broken_link weakest = {.relay = {0}};
+    struct shard_view a;
+    struct health h = {.row = rate_shard(s, g, shard, &a, &weakest)};
+
+    h.keyspace = a.keyspace;
+    h.remedy = remedy_for(&a, &h.row);
+    if (a.lead == NULL) {
+        say_leaderless(&a, &h);
+    } else if (!h.row.writable) {
+        say_refused(&a, &h);
+    } else if (weakest.relay.v != 0) {
+        say_broken_link(&s->meta, &weakest, &h);
+    } else if (a.unreachable.n + a.impaired.n > 0) {
+        say_missing(&a, &h);
+        if (a.unreachable.n > 0) say_without(&a, &h);
+    } else if (h.row.left == 0) {
+        say_by_choice(&a, &h);
+    }
+    label(&h);
+    return h;
 }
 
 /* ---- health of a keyspace ---- */
-
-/* Returns whether the health result `a` sorts before `b`. The worse health level comes
- * first, then the result that tolerates fewer server failures. A keyspace that is being
- * created or dropped comes last within its health level. In a tie, keyspaces come before
- * the meta shard, which stores the cluster metadata. */
-static bool is_worse(const struct health *a, const struct health *b)
-{
-    if (a->level != b->level) return a->level > b->level;
-    if (a->left != b->left) return b->left < 0 || (a->left >= 0 && a->left < b->left);
-    if ((a->keyspace == NULL) != (b->keyspace == NULL)) return a->keyspace != NULL;
-    return !a->readable && b->readable;
-}
 
 /* Returns the health of a keyspace that is being created or dropped. */
 static struct health changing(const struct meta_keyspace *k)
 {
     const bool goes = k != NULL && k->state == KEYSPACE_DROPPING;
-    struct health h = {.keyspace = k, .level = HEALTH_WEAK, .left = -1, .most = -1};
+    struct health h = {.keyspace = k,
+                       .row = {.keyspace = k == NULL ? 0 : k->id,
+                               .level = HEALTH_WEAK,
+                               .left = -1,
+                               .most = -1}};
 
     say(h.why, "the keyspace is being %s", goes ? "dropped" : "created");
     say(h.help,
         "wait a moment; if this persists, a shard of another keyspace has no leader");
+    label(&h);
     return h;
 }
 
-/* Returns the health of a keyspace, which is the health of its worst shard. A NULL `k`
- * stands for the meta shard. */
-static struct health assess_keyspace(struct server *s, const struct gather *g,
-                                     const struct meta_keyspace *k)
+/* Adds advice to the meta shard's health about an unreachable server that no keyspace
+ * needs. Such a server stays a member after its replicas were rebuilt elsewhere. */
+static void advise_on_spare_server(struct server *s, const struct gather *g,
+                                   struct health *h)
 {
-    struct health worst = changing(k);
-    const struct meta_shard *shard;
-
-    if (k != NULL && k->state != KEYSPACE_ACTIVE) return worst;
-    for (uint32_t i = 0;
-         (shard = meta_shard_of(&s->meta, k == NULL ? 0 : k->id, i)) != NULL; i++) {
-        struct shard_view around;
-        struct health h;
-        look_at(s, g, shard, &around);
-        around.refusal = refusal_of(&around);
-        assess_shard(&around, &h);
-        if (i == 0 || is_worse(&h, &worst)) worst = h;
+    for (uint32_t i = 1; i < g->n_parts; i++) {
+        const struct meta_server *server = meta_server(&s->meta, g->parts[i].server);
+        if (server == NULL || server->state != SERVER_ACTIVE ||
+            g->parts[i].state == PART_ANSWERED || meta_held(&s->meta, server->id) > 0)
+            continue;
+        const struct instant heard = peer_heard(s, server->id);
+        const bool is_gone = s->now.ns >= (heard.ns != 0 ? heard.ns : s->started.ns) +
+                                              s->config.limits.replace_after_ns;
+        h->remedy = (struct remedy){is_gone ? REMEDY_REMOVE : REMEDY_START,
+                                    {{server->id}, 1}};
+        say(h->help,
+            is_gone
+                ? "%s has been unreachable for longer than replace-after and holds no "
+                  "replicas; if it will not return, remove it, after which its data "
+                  "directory can no longer be used"
+                : "restart %s, which is unreachable but holds no replicas",
+            server->name.at);
+        label(h);
+        return;
     }
-    return worst;
 }
 
-static void add(struct health_list *l, const struct health *h)
+/* Returns the health of keyspace `k`, given its worst shard, which may be NULL. */
+static struct health describe_keyspace(struct server *s, const struct gather *g,
+                                       const struct meta_keyspace *k,
+                                       const struct meta_shard *worst)
 {
-    uint32_t at = l->n++;
+    if (worst == NULL || (k != NULL && k->state != KEYSPACE_ACTIVE)) return changing(k);
+    struct health h = health_of_shard(s, g, worst);
 
-    for (; at > 0 && is_worse(h, &l->all[at - 1]); at--)
-        l->all[at] = l->all[at - 1];
-    l->all[at] = *h;
+    if (k == NULL && !h.row.has_advice) advise_on_spare_server(s, g, &h);
+    return h;
+}
+
+struct health health_of_keyspace(struct server *s, const struct gather *g,
+                                 const struct meta_keyspace *k)
+{
+    const uint32_t id = k == NULL ? 0 : k->id;
+    const struct meta_shard *shard, *worst = meta_shard_of(&s->meta, id, 0);
+    struct health_row worst_row = {.level = HEALTH_WELL};
+
+    if (meta_shard_of(&s->meta, id, 1) == NULL) return describe_keyspace(s, g, k, worst);
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, id, i)) != NULL; i++) {
+        struct broken_link weakest;
+        struct shard_view a;
+        const struct health_row row = rate_shard(s, g, shard, &a, &weakest);
+        if (i > 0 && health_row_compare(&row, &worst_row) >= 0) continue;
+        worst = shard;
+        worst_row = row;
+    }
+    return describe_keyspace(s, g, k, worst);
+}
+
+bool health_explain(struct server *s, const struct gather *g,
+                    const struct health_row *row, struct health *out)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, row->keyspace);
+
+    if (k == NULL && row->keyspace != 0) return false;
+    *out = describe_keyspace(s, g, k,
+                             row->left < 0 ? NULL : meta_shard(&s->meta, row->shard));
+    out->row.since = row->since;
+    return true;
 }
 
 struct health_list health_all(struct server *s, const struct gather *g)
 {
     const struct meta *m = &s->meta;
-    struct health_list l = {.cap = m->n_keyspaces + 1};
+    struct health_list l = {.cap = g->keyspace == REPORT_ALL ? m->n_keyspaces + 1 : 1};
 
     l.all = mem_alloc(s->mem, l.cap * sizeof *l.all);
-    for (uint32_t i = 0; i < l.cap; i++) {
+    for (uint32_t i = 0; i <= m->n_keyspaces; i++) {
         const struct meta_keyspace *k = i < m->n_keyspaces ? m->keyspaces[i] : NULL;
         if (g->keyspace != REPORT_ALL && (k == NULL || k->id != g->keyspace)) continue;
-        const struct health h = assess_keyspace(s, g, k);
-        add(&l, &h);
+        l.all[l.n++] = health_of_keyspace(s, g, k);
     }
+    qsort(l.all, l.n, sizeof *l.all, health_row_compare);
     return l;
 }
 
@@ -566,52 +666,71 @@ void health_free(struct server *s, struct health_list *l)
 
 /* ---- the reply ---- */
 
-void health_sentence(const struct health *h, struct buf *out)
+static void put_failure(const struct health *h, const char *since, struct buf *out)
 {
-    const bool meta = h->keyspace == NULL;
-    const char *name = meta ? "Cluster metadata" : h->keyspace->name.at;
-    const char *colon = h->why[0] != 0 ? ": " : "";
+    const struct health_row *row = &h->row;
 
-    if (h->level == HEALTH_REFUSES && meta)
-        buf_putf(out, "%s cannot be changed%s%s", name, colon, h->why);
-    else if (h->level == HEALTH_REFUSES)
-        buf_putf(out, "%s %s fail%s%s%s",
-                 h->readable ? "Writes to" : "Reads and writes to", name,
-                 h->readable ? ", but reads work" : "", colon, h->why);
-    else if (!h->writable)
-        buf_putf(out, "%s is not available%s%s", name, colon, h->why);
-    else if (h->left == 0)
-        buf_putf(out, "%s can be %s, but cannot tolerate a server failure%s%s", name,
-                 meta ? "changed" : "written", colon, h->why);
+    if (h->keyspace == NULL)
+        buf_putf(out, since == NULL ? "Cluster metadata cannot be changed"
+                                    : "Changes to the cluster metadata have failed");
     else
-        buf_putf(out, "%s can be %s, and can tolerate %d server failure%s%s%s", name,
-                 meta ? "changed" : "written", h->left, h->left == 1 ? "" : "s", colon,
-                 h->why);
+        buf_putf(out, "%s %s %s", row->readable ? "Writes to" : "Reads and writes to",
+                 row->name, since == NULL ? "fail" : "have failed");
+    if (since != NULL) buf_putf(out, " since %s", since);
+    if (h->keyspace != NULL && row->readable) buf_putf(out, ", but reads work");
+}
+
+void health_sentence(const struct health *h, struct wall now, struct buf *out)
+{
+    const struct health_row *row = &h->row;
+    const char *name = h->keyspace == NULL ? "Cluster metadata" : row->name;
+    const char *verb = h->keyspace == NULL ? "changed" : "written";
+    char time[UTC_TEXT_MAX];
+    const char *since = row->since.ms == 0 ? NULL : utc_text(row->since, now, time);
+
+    if (row->level == HEALTH_REFUSES)
+        put_failure(h, since, out);
+    else if (!row->writable)
+        buf_putf(out, "%s is not available", name);
+    else if (row->left == 0)
+        buf_putf(out, "%s can be %s, but cannot tolerate a server failure", name, verb);
+    else
+        buf_putf(out, "%s can be %s, and can tolerate %d server failure%s", name, verb,
+                 row->left, row->left == 1 ? "" : "s");
+    if (h->why[0] != 0) buf_putf(out, ": %s", h->why);
+    if (since != NULL && row->writable && row->left == 0 && !health_is_by_choice(row))
+        buf_putf(out, "; at risk since %s", since);
 }
 
 static void health_reply(struct server *s, const struct gather *g, struct reply *r)
 {
     struct health_list l = health_all(s, g);
-    struct buf sentence = buf_new(s->mem);
+    struct buf text = buf_new(s->mem);
 
     reply_array(r, l.n);
     for (uint32_t i = 0; i < l.n; i++) {
-        const struct health *h = &l.all[i];
-        sentence.len = 0;
-        health_sentence(h, &sentence);
-        reply_map(r, 9);
-        reply_pair_str(r, "name", h->keyspace == NULL ? "(meta)" : h->keyspace->name.at);
-        reply_pair_int(r, "level", h->level);
-        reply_pair_int(r, "readable", h->readable);
-        reply_pair_int(r, "writable", h->writable);
-        reply_pair_int(r, "failures_left", h->left);
-        reply_pair_int(r, "failures_most", h->most);
+        struct health *h = &l.all[i];
+        health_history_date(s, &h->row, s->wall);
+        text.len = 0;
+        health_sentence(h, s->wall, &text);
+        reply_map(r, 11);
+        reply_pair_str(r, "name", h->row.name);
+        reply_pair_int(r, "level", h->row.level);
+        reply_pair_int(r, "readable", h->row.readable);
+        reply_pair_int(r, "writable", h->row.writable);
+        reply_pair_int(r, "failures_left", h->row.left);
+        reply_pair_int(r, "failures_most", h->row.most);
         reply_bulk_str(r, "summary");
-        reply_bulk(r, buf_bytes(&sentence));
+        reply_bulk(r, buf_bytes(&text));
         reply_pair_str(r, "why", h->why);
         reply_pair_str(r, "help", h->help);
+        text.len = 0;
+        remedy_command(s, g, h->keyspace, &h->remedy, &text);
+        reply_bulk_str(r, "command");
+        reply_bulk(r, buf_bytes(&text));
+        reply_pair_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
     }
-    buf_free(&sentence);
+    buf_free(&text);
     health_free(s, &l);
 }
 

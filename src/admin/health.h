@@ -3,7 +3,7 @@
  * server failures it tolerates, and what the operator should do.
  *
  *    reports from all servers ─► health_all() ─► KEYSPACE HEALTH ─► sennit status
- *    (route/stats/report.h)
+ *    (route/stats/report.h)   └► health_of_keyspace() ─► /api/status (health_check.c)
  *
  * The assessment uses what each server reports about its own replicas. A keyspace is
  * writable if each of its shards has a leader that accepts writes. A shard tolerates as
@@ -16,31 +16,16 @@
  * appears to accept writes. */
 #pragma once
 
-#include "route/stats/report.h"
+#include "admin/health_summary.h"
+#include "admin/remedy.h"
 
 enum { HEALTH_TEXT_MAX = 400 };
 
-/* The values are also the exit codes of `sennit status`. */
-enum health_level {
-    /* The keyspace is writable and tolerates a server failure. */
-    HEALTH_WELL = 0,
-    /* The keyspace is writable but tolerates no failure, or it is being
-                     * created or dropped. */
-    HEALTH_WEAK = 1,
-    HEALTH_REFUSES = 3, /* The keyspace is not writable. */
-};
-
 struct health {
+    struct health_row row; /* Comes first, so that health_row_compare() can sort these. */
     /* The keyspace, or NULL for the meta shard, which stores the cluster metadata. */
     const struct meta_keyspace *keyspace;
-    enum health_level level;
-    bool readable, writable;
-    /* Number of further servers, whichever they are, that can fail while writes continue.
-     * -1 if unknown. */
-    int32_t left;
-    /* Number of server failures that writes would tolerate if all servers were up. -1 if
-     * unknown. */
-    int32_t most;
+    struct remedy remedy;
     /* The cause, such as "2 of 3 replicas are unreachable (s2, s3)", and advice for the
      * operator. Both are empty if nothing is wrong. */
     char why[HEALTH_TEXT_MAX], help[HEALTH_TEXT_MAX];
@@ -51,11 +36,22 @@ struct health_list { /* Health results, sorted with the worst first. */
     uint32_t n, cap;
 };
 
+/* Returns the health of a keyspace, which is the health of its worst shard. A NULL `k`
+ * stands for the meta shard. row.since is not set. */
+struct health health_of_keyspace(struct server *s, const struct gather *g,
+                                 const struct meta_keyspace *k);
+/* Returns the health of a single shard. */
+struct health health_of_shard(struct server *s, const struct gather *g,
+                              const struct meta_shard *shard);
+/* Restores the texts of a row that health_of_keyspace() returned for the same reports.
+ * Returns false if the keyspace has been dropped since. */
+bool health_explain(struct server *s, const struct gather *g,
+                    const struct health_row *row, struct health *out);
 /* Returns the health of the keyspace that the cluster-wide query `g` asked about, or of
  * all keyspaces and the meta shard. Free the result with health_free(). */
 struct health_list health_all(struct server *s, const struct gather *g);
 /* Frees the result of health_all(). */
 void health_free(struct server *s, struct health_list *l);
 /* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
- * orders fail: 2 of 3 replicas are unreachable (s2, s3)". */
-void health_sentence(const struct health *h, struct buf *out);
+ * orders have failed since 03:02 UTC: 2 of 3 replicas are unreachable (s2, s3)". */
+void health_sentence(const struct health *h, struct wall now, struct buf *out);

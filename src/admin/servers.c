@@ -3,6 +3,7 @@
  * number of replicas that the cluster metadata assigns to it, and the progress of a drain
  * or removal. */
 #include "admin/admin.h"
+#include "admin/status.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
 
@@ -23,7 +24,7 @@ static struct holds holds_of(const struct server *s, struct server_id id)
     return h;
 }
 
-static const char *state_of(const struct meta_server *server, uint32_t held)
+const char *admin_server_state(const struct meta_server *server, uint32_t held)
 {
     switch (server->state) {
     case SERVER_ACTIVE: return "active";
@@ -71,11 +72,11 @@ void admin_servers(struct server *s, struct reply *r)
         const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
         char problem[CLOCKS_PROBLEM_MAX];
 
-        reply_map(r, 16);
+        reply_map(r, 17);
         reply_pair_int(r, "id", server->id.v);
         pair_text(r, "name", &server->name);
         reply_bulk_str(r, "state");
-        reply_bulk_str(r, state_of(server, held));
+        reply_bulk_str(r, admin_server_state(server, held));
         reply_pair_int(r, "reachable", admin_is_up(s, server->id));
         pair_text(r, "zone", &server->zone);
         pair_text(r, "client", &server->client);
@@ -99,5 +100,7 @@ void admin_servers(struct server *s, struct reply *r)
          * names remain for existing programs. */
         reply_pair_str(r, "problem", problem);
         reply_pair_int(r, "shards-remaining", remaining);
+        reply_bulk_str(r, "http");
+        reply_bulk(r, status_http_address(s, server->id));
     }
 }

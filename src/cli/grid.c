@@ -8,6 +8,8 @@
 #include <sys/ioctl.h>
 #include <unistd.h>
 
+#include "base/utf8.h"
+
 enum { GAP = 2 }; /* Spaces before each column. */
 
 struct grid grid_new(const struct grid_column *columns, uint32_t n)
@@ -33,14 +35,15 @@ void grid_put(struct grid *g, struct bytes text, enum grid_tone tone)
         g->cells = realloc(g->cells, g->cells_cap * sizeof *g->cells);
         check(g->cells != NULL);
     }
-    if (g->text_cap - g->text_len < text.len) {
-        g->text_cap = (g->text_len + text.len) * 2;
+    const size_t most = text.len * UTF8_ESCAPE_BYTES;
+    if (g->text_cap - g->text_len < most) {
+        g->text_cap = (g->text_len + most) * 2;
         g->text = realloc(g->text, g->text_cap);
         check(g->text != NULL);
     }
-    g->cells[g->n_cells++] = (struct grid_cell){g->text_len, text.len, tone};
-    if (text.len > 0) memcpy(g->text + g->text_len, text.at, text.len);
-    g->text_len += text.len;
+    const size_t len = most == 0 ? 0 : utf8_escape(&text, g->text + g->text_len, most);
+    g->cells[g->n_cells++] = (struct grid_cell){g->text_len, len, tone};
+    g->text_len += len;
 }
 
 void grid_putf(struct grid *g, enum grid_tone tone, const char *format, ...)
@@ -246,6 +249,14 @@ bool grid_print(const struct grid *g, FILE *out, bool coloured)
 
 /* ---- wrapped text ---- */
 
+void print_escaped(FILE *out, struct bytes text)
+{
+    char escaped[256];
+
+    while (text.len > 0)
+        fwrite(escaped, 1, utf8_escape(&text, escaped, sizeof escaped), out);
+}
+
 void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text)
 {
     size_t at = indent;
@@ -259,7 +270,7 @@ void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text)
             fputc(' ', out);
             at++;
         }
-        fwrite(text, 1, len, out);
+        print_escaped(out, (struct bytes){(const uint8_t *)text, len});
         at += len;
         text += len + (text[len] == ' ');
     }

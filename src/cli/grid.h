@@ -79,6 +79,9 @@ void grid_free(struct grid *g);
 
 /* Returns the width of the terminal on stdout, or 0 if stdout is not a terminal. */
 uint32_t screen_width(void);
+/* Prints `text` with control characters and invalid UTF-8 as \xNN, because the text may
+ * come from a client or a server. Tables and print_wrapped() escape in the same way. */
+void print_escaped(FILE *out, struct bytes text);
 /* Prints `text`, wrapped between words at `width` columns (0 disables wrapping).
  * Continuation lines are indented by `indent` spaces. */
 void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text);

@@ -4,17 +4,22 @@
 
 #include <stdio.h>
 
+#include "base/utf8.h"
+
 void json_text(FILE *out, struct bytes text)
 {
     fputc('"', out);
-    for (size_t i = 0; i < text.len; i++) {
-        const uint8_t c = text.at[i];
-        if (c == '"' || c == '\\')
-            fprintf(out, "\\%c", c);
-        else if (c < 0x20 || c == 0x7f)
+    for (size_t at = 0, len; at<text.len; at += len> 0 ? len : 1) {
+        uint32_t c;
+        len = utf8_decode((struct bytes){text.at + at, text.len - at}, &c);
+        if (len == 0)
+            fprintf(out, "\\\\x%02x", text.at[at]);
+        else if (c == '"' || c == '\\')
+            fprintf(out, "\\%c", (char)c);
+        else if (utf8_is_control(c))
             fprintf(out, "\\u%04x", c);
         else
-            fputc(c, out);
+            fwrite(text.at + at, 1, len, out);
     }
     fputc('"', out);
 }

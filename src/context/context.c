@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "context/event_log.h"
 #include "script/cache.h"
 
 /* ---- actions ---- */
@@ -251,6 +252,7 @@ void context_free(struct server *s)
     mem_free(s->mem, s->syncing, s->groups_cap * sizeof *s->syncing);
     mem_free(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping);
     mem_free(s->mem, s->watched, s->groups_cap * sizeof *s->watched);
+    event_log_free(s);
     hmap_free(&s->jobs);
     hmap_free(&s->slots);
     meta_free(&s->meta);

@@ -1,6 +1,7 @@
 core_sources += files(
     'config.c',
     'context.c',
+    'event_log.c',
     'latency.c',
     'log_repeats.c',
     'out_of_space.c',

@@ -7,6 +7,7 @@
 
 #include "base/file_error.h"
 #include "context/context.h"
+#include "context/event_log.h"
 
 const char *out_of_space_path(const struct server *s, const char *name, char *out,
                               size_t out_bytes)
@@ -20,12 +21,27 @@ const char *out_of_space_path(const struct server *s, const char *name, char *ou
     return out;
 }
 
+/* Logs an event that `what` has become unwritable with `error`, or writable if that is 0. */
+static void add_event(struct server *s, const char *what, int error)
+{
+    const struct bytes name = bytes_of_str(s->identity.name);
+
+    if (error != 0)
+        event_log_add(s, CLUSTER_EVENT_DISK_FULL, name, BYTES_OF(""),
+                      "%s cannot write its %s: %s", s->identity.name, what,
+                      file_error_text(error));
+    else
+        event_log_add(s, CLUSTER_EVENT_DISK_WRITABLE, name, BYTES_OF(""),
+                      "%s can write its %s again", s->identity.name, what);
+}
+
 void out_of_space_in_log(struct server *s, int error)
 {
     char path[OUT_OF_SPACE_PATH_MAX];
 
     if (error == s->wal_full) return;
     s->wal_full = error;
+    add_event(s, "write-ahead log", error);
     (void)out_of_space_path(s, "wal", path, sizeof path);
     if (error != 0)
         server_log(
@@ -44,6 +60,7 @@ void out_of_space_in_store(struct server *s, int error)
 
     if (error == s->store_lacks) return;
     s->store_lacks = error;
+    add_event(s, "store", error);
     (void)out_of_space_path(s, "store", path, sizeof path);
     if (error != 0)
         server_log(s, LOG_ERROR,

@@ -27,6 +27,7 @@
 #include <math.h>
 #include <stdio.h>
 
+#include "context/event_log.h"
 #include "controller/controller.h"
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
@@ -179,10 +180,28 @@ static uint64_t count_changes(struct bytes payload)
     return n;
 }
 
+static void add_event(struct server *s, struct group_id group, uint64_t changes,
+                      const char *file)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+    const struct meta_keyspace *k = shard == NULL
+                                        ? NULL
+                                        : meta_keyspace(&s->meta, shard->keyspace);
+
+    if (changes == 0 || k == NULL) return;
+    event_log_add(s, CLUSTER_EVENT_WRITES_DISCARDED, bytes_of_str(s->identity.name),
+                  bytes_of_str(k->name.at),
+                  "%s discarded %llu change%s to %s that the other replicas may lack; "
+                  "see rollback/%s",
+                  s->identity.name, (unsigned long long)changes, changes == 1 ? "" : "s",
+                  k->name.at, file);
+}
+
 void rollback_keep(struct server *s, struct group_state *gs,
                    const struct raft_entry *entries, uint32_t n)
 {
     struct buf raw = buf_new(s->mem);
+    const uint64_t discarded_before = s->stats.discarded_entries;
     char name[80];
 
     buf_put_u32(&raw, gs->group.v);
@@ -208,6 +227,7 @@ void rollback_keep(struct server *s, struct group_state *gs,
                "discarding %u log entries of shard %u that the other replicas may lack: "
                "saving them to rollback/%s",
                n, gs->group.v, name);
+    add_event(s, gs->group, s->stats.discarded_entries - discarded_before, name);
     buf_free(&raw);
 }
 

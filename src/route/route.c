@@ -26,7 +26,6 @@ void route_begin(struct server *s, evaluate_meta_command_fn *evaluate_meta_comma
     blocked_begin(s);
     peers_listen(s, MESSAGE_FORWARD, request_forwarded);
     peers_listen(s, MESSAGE_FORWARD_REPLY, request_reply);
-    peers_listen(s, MESSAGE_REPORT, report_message);
     peers_listen(s, MESSAGE_COPIES, copies_message);
     peers_listen(s, MESSAGE_THROTTLE, throttle_message);
     script_cache_begin(s);

@@ -2,6 +2,7 @@
 /* Detects, formats and rate limits the log lines about Raft role changes. */
 #include "server/role_log.h"
 
+#include "admin/status.h"
 #include "server/lifecycle.h"
 
 enum {
@@ -84,7 +85,11 @@ void role_log_update(struct server *s, const struct group_state *gs,
     if (group_state_replica(gs) == NULL || shard_is_site(gs->shard)) return;
     const struct raft_info info = shard_status(gs->shard);
     const struct role_log now = {role_of(s, &info), info.term, info.leader};
+    if (now.leader.v == 0 && logged->leader.v != 0) status_check_soon(s);
     if (!is_change(logged, &now)) return;
+    if (now.leader.v != 0 &&
+        (now.leader.v != logged->leader.v || now.term.v != logged->term.v))
+        status_leader_elected(s, gs->group, now.leader);
     *logged = now;
 
     struct buf text = buf_new(s->mem);

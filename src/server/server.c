@@ -8,6 +8,7 @@
 
 #include <stdio.h>
 
+#include "admin/status.h"
 #include "base/file_error.h"
 #include "context/out_of_space.h"
 #include "peer/clock.h"
@@ -118,6 +119,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     pubsub_begin(s);
     controller_begin(s);
     admin_begin(s, clients_add_up);
+    status_begin(s);
     clients_prepare(s);
     s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
@@ -130,6 +132,7 @@ struct server *server_new(const struct server_config *config, struct instant now
 void server_free(struct server *s)
 {
     clients_free(s);
+    status_free(s);
     admin_free(s);
     controller_free(s);
     pubsub_free(s);
@@ -892,6 +895,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         more = more || s->n_dirty > 0;
     }
     if (s->phase != PHASE_ENDED) {
+        more = status_on_iteration(s) || more;
         more = clients_end_iteration(s) || more;
         pubsub_end_iteration(s);
         /* Run another iteration if a client has new output, which pubsub_end_iteration()

@@ -13,6 +13,7 @@ core_sources += files(
     'received.c',
     'shard.c',
     'transfer.c',
+    'multi/conflict_log.c',
     'multi/site.c',
     'multi/site_admit.c',
     'multi/site_budget.c',

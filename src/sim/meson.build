@@ -43,6 +43,7 @@ sim_sources = files(
     'workloads/counter_reader.c',
     'workloads/cross_shard.c',
     'workloads/databases.c',
+    'workloads/event_logs.c',
     'workloads/expiry.c',
     'workloads/fast_writers.c',
     'workloads/functions.c',

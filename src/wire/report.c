@@ -2,14 +2,22 @@
 /* Encodes and decodes REPORT messages. report.h describes the format. */
 #include "wire/report.h"
 
+#include "wire/status_record.h"
+
 static bool is_ask(enum report_kind kind)
 {
-    return kind == REPORT_ASK_REPLICAS || kind == REPORT_ASK_DIGESTS;
+    return kind == REPORT_ASK_REPLICAS || kind == REPORT_ASK_DIGESTS ||
+           kind == REPORT_ASK_STATUS;
 }
 
 static bool has_rows(enum report_kind kind)
 {
-    return kind == REPORT_REPLICAS || kind == REPORT_DIGESTS;
+    return kind == REPORT_REPLICAS || kind == REPORT_DIGESTS || kind == REPORT_STATUS;
+}
+
+static bool has_records(enum report_kind kind)
+{
+    return kind == REPORT_STATUS || kind == REPORT_EVENTS || kind == REPORT_HISTORY;
 }
 
 static bool has_more(enum report_role role)
@@ -27,6 +35,7 @@ void report_encode(struct buf *out, const struct report *r)
     buf_put_u8(out, (uint8_t)r->kind);
     buf_put_u64(out, r->id);
     if (is_ask(r->kind)) buf_put_u32(out, r->keyspace);
+    if (has_records(r->kind)) buf_put_blob(out, r->records);
     if (has_rows(r->kind)) buf_put_varint(out, r->n_rows);
 }
 
@@ -162,7 +171,7 @@ static bool get_row(struct cursor *in, enum report_kind kind, struct report_row 
 {
     *row = (struct report_row){.group = {0}};
     if (!get_u32(in, &row->group.v)) return false;
-    if (kind == REPORT_REPLICAS) return get_replica(in, row);
+    if (kind != REPORT_DIGESTS) return get_replica(in, row);
     return get_u64(in, &row->applied.v) && get_u64(in, &row->digest) &&
            get_u64(in, &row->keys);
 }
@@ -192,6 +201,9 @@ bool report_decode(struct bytes in, struct report *out)
     r.kind = (enum report_kind)kind;
     if (!get_u64(&c, &r.id)) return false;
     if (is_ask(r.kind) && !get_u32(&c, &r.keyspace)) return false;
+    if (has_records(r.kind) &&
+        (!get_blob(&c, &r.records) || !status_records_are_valid(r.records)))
+        return false;
     if (has_rows(r.kind) && !get_varint(&c, &n)) return false;
     if (n > REPORT_ROWS_MAX || !walk_rows(c, r.kind, n)) return false;
 

@@ -29,6 +29,14 @@
  *    DIGESTS    varint n_rows, then for each row:
  *                 u32 group  u64 applied  u64 digest  u64 keys
  *
+ * The remaining kinds exist from feature level 4. Their `records` are a blob of status
+ * records (status_record.h).
+ *
+ *    ASK_STATUS      like ASK_REPLICAS
+ *    STATUS          blob records, then the fields of REPLICAS
+ *    EVENTS, HISTORY blob records
+ *    ASK_HISTORY     no further fields
+ *
  * Rows are in strictly ascending order of group. The requesting server picks the id at
  * random, and the reply echoes the id. The requester can thus recognize replies to
  * earlier requests, including requests from before a restart.
@@ -40,6 +48,7 @@
 #include "base/ids.h"
 
 enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_PROBLEM_MAX = 255 };
+enum { REPORT_STATUS_FEATURE = 4 }; /* The feature level of status records. */
 #define REPORT_ALL UINT32_MAX
 
 enum report_kind {
@@ -50,6 +59,12 @@ enum report_kind {
     REPORT_TAKEN,
     REPORT_REPLICAS,
     REPORT_DIGESTS,
+    REPORT_ASK_STATUS,
+    REPORT_STATUS, /* The sender's statistics and its replicas. */
+    /* admin/event_exchange.c explains the next three kinds. Their id is 0. */
+    REPORT_EVENTS,
+    REPORT_ASK_HISTORY,
+    REPORT_HISTORY,
     REPORT_KIND_END,
 };
 
@@ -69,6 +84,7 @@ struct report {
     /* In a request (REPORT_ASK_*): the id of the keyspace whose replicas to report, or
      * REPORT_ALL. */
     uint32_t keyspace;
+    struct bytes records; /* In REPORT_STATUS, REPORT_EVENTS and REPORT_HISTORY. */
     uint32_t n_rows;
     /* The encoded rows, one per replica of the reporting server; read with
      * report_next_row(). */
@@ -130,8 +146,7 @@ struct report_acceptor {
  * caller must then call report_put_row() `n_rows` times, once per replica, in ascending
  * order of group. */
 void report_encode(struct buf *out, const struct report *r);
-/* Appends one row, which describes one replica, to a REPORT_REPLICAS or REPORT_DIGESTS
- * message. */
+/* Appends one row, which describes one replica, to a message of a kind that has rows. */
 void report_put_row(struct buf *out, enum report_kind kind, const struct report_row *row);
 /* Decodes a REPORT message and validates all its rows (one per replica), so that
  * report_next_row() cannot fail. Returns false and leaves `*out` unchanged if the message

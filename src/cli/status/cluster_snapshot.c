@@ -8,10 +8,11 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/hash.h"
 #include "base/text.h"
 #include "cli/units.h"
 
-enum { INFO_TIMEOUT_MS = 1000, INFOS_TIMEOUT_MS = 2000, NAMES_SHOWN = 6 };
+enum { INFO_TIMEOUT_MS = 1000, INFOS_TIMEOUT_MS = 2000 };
 
 /* ---- reading fields of replies ---- */
 
@@ -294,8 +295,9 @@ static void note_client_buffers(struct cluster_snapshot *snap,
     note(snap, TONE_WARN,
          "%.*s uses %llu MB for client buffers (see maxmemory-clients): %s",
          (int)s->name.len, (const char *)s->name.at, used >> 20, advice);
-    if (fills_memory && strstr(snap->help, "--memory") != NULL)
-        snprintf(snap->help, sizeof snap->help, "%s", advice);
+    if (!fills_memory || strstr(snap->help, "--memory") == NULL) return;
+    snprintf(snap->help, sizeof snap->help, "%s", advice);
+    snap->command.len = 0;
 }
 
 /* Adds a problem to the status output for each broken link of server `s`. Both ends
@@ -451,95 +453,61 @@ bool snapshot_has_majority(const struct cluster_snapshot *snap)
     return meta == NULL || row_number(meta, "writable") == 1;
 }
 
-/* Returns whether a writable keyspace would tolerate no failure even with all its servers
- * running. That follows from its configuration, so it is not reported as a problem. */
-static bool is_by_choice(const struct value *row)
+static struct health_row health_row_of(const struct value *v)
 {
-    return row_number(row, "writable") == 1 && row_number(row, "failures_most") == 0;
+    const struct bytes name = row_text(v, "name"), why = row_text(v, "why");
+    struct health_row row = {.level = (enum health_level)row_number(v, "level"),
+                             .readable = row_number(v, "readable") == 1,
+                             .writable = row_number(v, "writable") == 1,
+                             .has_advice = row_text(v, "help").len > 0,
+                             .left = (int32_t)row_number(v, "failures_left"),
+                             .most = (int32_t)row_number(v, "failures_most"),
+                             .cause = why.len == 0 ? 0 : hash64(why)};
+
+    snprintf(row.name, sizeof row.name, "%.*s", (int)name.len, (const char *)name.at);
+    return row;
 }
 
-static bool is_problem(const struct value *row)
+/* Adds each distinct problem in KEYSPACE HEALTH to the status output once. */
+static void note_health(struct cluster_snapshot *snap, const struct health_row *rows,
+                        uint32_t n)
 {
-    return row_text(row, "why").len > 0 && !is_by_choice(row);
-}
+    const struct value *v = health_first(snap);
 
-static bool is_same(const struct value *a, const struct value *b)
-{
-    return bytes_equal(row_text(a, "why"), row_text(b, "why")) &&
-           row_number(a, "readable") == row_number(b, "readable") &&
-           row_number(a, "failures_left") == row_number(b, "failures_left") &&
-           row_number(a, "writable") == row_number(b, "writable");
-}
-
-/* Appends to `text` the names of the later keyspaces that have the same problem as
- * `first`, as in "; this also applies to a, b". */
-static void add_others(const struct cluster_snapshot *snap, const struct value *first,
-                       char text[NOTE_TEXT_MAX])
-{
-    size_t len = strlen(text);
-    uint32_t n = 0;
-
-    for (const struct value *row = first + first->span; row != health_end(snap);
-         row += row->span) {
-        struct bytes name = row_text(row, "name");
-        if (!is_same(row, first)) continue;
-        if (bytes_equal(name, BYTES_OF("(meta)")))
-            name = BYTES_OF("changes to servers and keyspaces");
-        if (n++ < NAMES_SHOWN && len < NOTE_TEXT_MAX)
-            len += (size_t)snprintf(text + len, NOTE_TEXT_MAX - len, "%s%.*s",
-                                    n == 1 ? "; this also applies to " : ", ",
-                                    (int)name.len, (const char *)name.at);
+    for (uint32_t i = 0; i < n; i++, v += v->span) {
+        char text[NOTE_TEXT_MAX];
+        uint32_t first = 0;
+        if (rows[i].cause == 0 || health_is_by_choice(&rows[i])) continue;
+        while (!health_is_same(&rows[first], &rows[i]))
+            first++;
+        if (first < i) continue;
+        health_describe(rows + i, n - i, row_text(v, "summary"), text);
+        note(snap, rows[i].level == HEALTH_REFUSES ? TONE_BAD : TONE_WARN, "%s", text);
     }
-    if (n > NAMES_SHOWN && len < NOTE_TEXT_MAX)
-        snprintf(text + len, NOTE_TEXT_MAX - len, " and %u more", n - NAMES_SHOWN);
 }
 
-static bool is_told(const struct cluster_snapshot *snap, const struct value *row)
-{
-    const struct value *before = health_first(snap);
-
-    while (before != row && !is_same(before, row))
-        before += before->span;
-    return before != row;
-}
-
-static void text_of(const struct value *row, const char *name, char out[NOTE_TEXT_MAX])
-{
-    const struct bytes text = row_text(row, name);
-
-    snprintf(out, NOTE_TEXT_MAX, "%.*s", (int)text.len, (const char *)text.at);
-}
-
-/* Sets the exit code and summary from the first KEYSPACE HEALTH row, which describes the
- * least healthy keyspace. Also adds each distinct problem to the status output once. */
+/* Sets the exit code, the summary and the advice from KEYSPACE HEALTH, whose first row
+ * describes the least healthy keyspace. */
 static void summarize_health(struct cluster_snapshot *snap)
 {
-    const struct value *worst = health_first(snap);
-    const int64_t left = row_number(worst, "failures_left");
+    const uint32_t n = n_rows(&snap->health);
+    const struct value *worst = health_first(snap), *v = worst;
+    struct health_row *rows = calloc(n, sizeof *rows);
 
-    snap->code = (enum status_code)row_number(worst, "level");
-    text_of(worst, "help", snap->help);
-    if (snap->code == STATUS_HEALTHY) {
-        snprintf(snap->summary, sizeof snap->summary,
-                 "every keyspace is writable, and the cluster tolerates %lld more server "
-                 "failure%s",
-                 (long long)left, left == 1 ? "" : "s");
-        snap->help[0] = 0;
-    } else {
-        text_of(worst, "summary", snap->summary);
-        add_others(snap, worst, snap->summary);
-        snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD
-                     : is_by_choice(worst)            ? TONE_PLAIN
-                                                      : TONE_WARN;
-    }
-    for (const struct value *row = worst; row != health_end(snap); row += row->span) {
-        char text[NOTE_TEXT_MAX];
-        if (!is_problem(row) || is_told(snap, row)) continue;
-        text_of(row, "summary", text);
-        add_others(snap, row, text);
-        note(snap, row_number(row, "level") == STATUS_UNAVAILABLE ? TONE_BAD : TONE_WARN,
-             "%s", text);
-    }
+    check(rows != NULL);
+    for (uint32_t i = 0; i < n; i++, v += v->span)
+        rows[i] = health_row_of(v);
+    snap->code = (enum status_code)rows[0].level;
+    health_summarize(rows, n, row_text(worst, "summary"), snap->summary);
+    const struct value *advice = value_at(snap->health.reply, health_advice_row(rows, n));
+    const struct bytes help = row_text(advice, "help");
+    snprintf(snap->help, sizeof snap->help, "%.*s", (int)help.len, (const char *)help.at);
+    snap->command = row_text(advice, "command");
+    if (snap->code != STATUS_HEALTHY) snap->since_ms = row_number(worst, "since_ms");
+    if (snap->code != STATUS_HEALTHY && !health_is_by_choice(&rows[0]))
+        snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD : TONE_WARN;
+    note_health(snap, rows, n);
+    free(rows);
 }
 
 /* Sets the exit code and summary when the queried server runs version 0.1.0, which has no
@@ -591,7 +559,7 @@ static bool take_health(struct cluster_snapshot *snap, struct link *link)
 
 bool snapshot_take(struct cluster_snapshot *snap, struct link *link)
 {
-    *snap = (struct cluster_snapshot){.at_ms = clock_ms()};
+    *snap = (struct cluster_snapshot){.at_ms = clock_ms(), .since_ms = -1};
     if (!keep_pair(link, "CLUSTER", "NODES", &snap->nodes) ||
         !keep_pair(link, "CLUSTER", "INFO", &snap->cluster) ||
         !keep_pair(link, "SERVER", "LIST", &snap->members) ||

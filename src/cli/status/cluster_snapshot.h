@@ -13,11 +13,12 @@
  * All texts point into replies that the snapshot owns. */
 #pragma once
 
+#include "admin/health_summary.h"
 #include "cli/grid.h"
 #include "cli/link.h"
 #include "cli/status/multi_status.h"
 
-enum { NOTE_TEXT_MAX = 1200 };
+enum { NOTE_TEXT_MAX = HEALTH_SUMMARY_MAX };
 
 /* The exit codes of `sennit status`. They equal the health levels in admin/health.h. */
 enum status_code {
@@ -57,6 +58,8 @@ struct cluster_snapshot {
     enum status_code code;
     /* A one-sentence health summary, and advice on what to do. */
     char summary[NOTE_TEXT_MAX], help[NOTE_TEXT_MAX];
+    struct bytes command;        /* The shell command that helps, or empty. */
+    int64_t since_ms;            /* When the problem in the summary began, or -1. */
     enum grid_tone tone;         /* Colour of the summary. */
     struct snapshot_note *notes; /* Problems, the most severe first. */
     uint32_t n_notes;

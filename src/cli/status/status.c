@@ -39,9 +39,9 @@ static const char help[] =
     "usage: sennit status [--json] [--watch [SECONDS]] [--all]\n"
     "\n"
     "  Shows whether every keyspace is writable, how many more servers may fail, and\n"
-    "  what to do about each problem. Then lists the servers and keyspaces. Shard and\n"
-    "  replication details appear if there is a problem, or with --all. Red text\n"
-    "  needs action; yellow text is a warning.\n"
+    "  what to do about each problem, with a command to run if one helps. Then lists\n"
+    "  the servers and keyspaces. Shard and replication details appear if there is a\n"
+    "  problem, or with --all. Red text needs action; yellow text is a warning.\n"
     "\n"
     "  --watch [SECONDS]        refresh every SECONDS (default 1) until Ctrl-C; if\n"
     "                           the queried server fails, query another server\n"
@@ -437,6 +437,29 @@ static void print_summary(FILE *out, const struct options *opts,
     if (snap->help[0] == 0) return;
     snprintf(text, sizeof text, "  to do: %s", snap->help);
     print_toned(out, opts, TONE_PLAIN, 9, text);
+    if (snap->command.len == 0) return;
+    /* The command is not wrapped, so that it can be copied. */
+    fputs("    run: ", out);
+    print_escaped(out, snap->command);
+    fputc('\n', out);
+}
+
+/* Writes the URL of the dashboard on the queried server, or else on any connected server.
+ * The text is empty if no such server has an HTTP address. */
+static const char *dashboard_url(const struct cluster_snapshot *snap,
+                                 char url[NOTE_TEXT_MAX])
+{
+    url[0] = 0;
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
+        const struct snapshot_server *s = &snap->servers[i];
+        const struct bytes http = row_text(s->row, "http");
+        const bool is_queried = s->flags.len >= 6 &&
+                                memcmp(s->flags.at, "myself", 6) == 0;
+        if (http.len > 0 && s->connected && (url[0] == 0 || is_queried))
+            snprintf(url, NOTE_TEXT_MAX, "http://%.*s/", (int)http.len,
+                     (const char *)http.at);
+    }
+    return url;
 }
 
 /* Returns whether the snapshot has any problem, in which case the details are printed. */
@@ -473,6 +496,10 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
              link->at != 0 ? named : "",
              link->at != 0 ? " is unreachable or has no majority" : "");
     print_toned(out, opts, TONE_PLAIN, 2, text);
+    if (dashboard_url(snap, text)[0] != 0) {
+        fputs("dashboard: ", out);
+        print_toned(out, opts, TONE_PLAIN, 2, text);
+    }
     fputc('\n', out);
     print_notes(out, snap, opts);
     const bool compact = !opts->all && !has_problem(snap);
@@ -519,6 +546,7 @@ static void json_server(FILE *out, const struct snapshot_server *s)
     fputc('{', out);
     json_field(out, "name", s->name);
     json_field(out, "address", s->address);
+    json_field(out, "http", row_text(s->row, "http"));
     json_field(out, "id", s->id);
     json_field(out, "flags", s->flags);
     json_field(out, "state", row_text(s->row, "state"));
@@ -555,6 +583,8 @@ static void json_health(FILE *out, const struct value *health)
 
 static void print_json(FILE *out, const struct cluster_snapshot *snap)
 {
+    char url[NOTE_TEXT_MAX];
+
     fprintf(out, "{\"level\":%llu,\"servers\":[",
             (unsigned long long)snapshot_feature_level(snap));
     for (uint32_t i = 0; i < snap->n_servers; i++) {
@@ -585,6 +615,9 @@ static void print_json(FILE *out, const struct cluster_snapshot *snap)
     fprintf(out, ",\"code\":%d,", snap->code);
     json_field(out, "summary", bytes_of_str(snap->summary));
     json_field(out, "help", bytes_of_str(snap->help));
+    json_field(out, "command", snap->command);
+    json_field(out, "dashboard", bytes_of_str(dashboard_url(snap, url)));
+    fprintf(out, "\"since_ms\":%lld,", (long long)snap->since_ms);
     fputs("\"members\":", out);
     json_health(out, snapshot_health(snap, BYTES_OF("(meta)")));
     fputs("}\n", out);
@@ -660,7 +693,8 @@ static void print_no_reply(FILE *out, const struct options *opts, const struct l
         return;
     }
     tone_set(out, opts->coloured, TONE_BAD);
-    fprintf(out, "no server replies: %s", link->error);
+    fputs("no server replies: ", out);
+    print_escaped(out, bytes_of_str(link->error));
     tone_set(out, opts->coloured, TONE_PLAIN);
     fprintf(out, "\n\nretrying this server and %u other known server%s\n",
             link->n_servers - 1, plural(link->n_servers - 1));

@@ -9,6 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/utf8.h"
 #include "host/os/clock.h"
 
 const char *log_level_name(enum server_log_level level)
@@ -34,10 +35,8 @@ size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level
     check(more > 0);
     len += (size_t)more;
 
-    for (; *text != 0 && len < LOG_LINE_MAX - 1; text++) {
-        const unsigned char c = (unsigned char)*text;
-        line[len++] = c < 0x20 || c == 0x7f ? '?' : *text;
-    }
+    struct bytes rest = bytes_of_str(text);
+    len += utf8_escape(&rest, line + len, LOG_LINE_MAX - 1 - len);
     line[len++] = '\n';
     return len;
 }

@@ -4,8 +4,8 @@
  *      2026-01-02T03:04:05.678Z info  text
  *
  * Each line is one write(2), so that the lines of processes that share a descriptor do
- * not interleave. Control characters are replaced with '?', because the text may come
- * from clients or peers. Only the event loop's thread may log. */
+ * not interleave. Control characters and invalid UTF-8 are written as \xNN, because the
+ * text may come from clients or peers. Only the event loop's thread may log. */
 #pragma once
 
 #include "base/bytes.h"

@@ -32,6 +32,7 @@ static void gather_free(struct server *s, struct gather *g)
     for (uint32_t i = 0; i < g->n_parts; i++) {
         report_rows_free(s, g->parts[i].rows, g->parts[i].n_rows);
         buf_free(&g->parts[i].body);
+        buf_free(&g->parts[i].records);
     }
     mem_free(s->mem, g->parts, g->n_parts * sizeof *g->parts);
     if (g->own != NULL) digests_free(s, g->own);
@@ -50,14 +51,18 @@ static uint64_t wait_ns(const struct server *s, const struct gather *g,
 
     if (missed || !outage_may_ask(s, p->id))
         most_ns = MISSED_WAIT_MS * MS_NS;
-    else if (g->ask == REPORT_ASK_REPLICAS)
+    else if (g->ask != REPORT_ASK_DIGESTS)
         most_ns = REPLICAS_WAIT_MS * MS_NS;
     return most_ns < timeout_ns ? most_ns : timeout_ns;
 }
 
 static void ask_server(struct server *s, const struct gather *g, struct gather_part *part)
 {
-    const struct report ask = {.kind = g->ask, .id = g->id, .keyspace = g->keyspace};
+    const bool is_older = g->ask == REPORT_ASK_STATUS &&
+                          peer_feature(s, part->server) < REPORT_STATUS_FEATURE;
+    const struct report ask = {.kind = is_older ? REPORT_ASK_REPLICAS : g->ask,
+                               .id = g->id,
+                               .keyspace = g->keyspace};
     const struct peer *p = peer_find(s, part->server);
     size_t start;
     struct buf *body = peer_say(s, part->server, (struct group_id){META_GROUP},
@@ -90,7 +95,7 @@ static void gather_begin(struct server *s, struct gather *g)
                           g->n_parts * sizeof *g->parts);
     for (uint32_t i = 0; i < g->n_parts; i++) {
         g->parts[i].state = PART_ASKED;
-        g->parts[i].body = buf_new(s->mem);
+        g->parts[i].body = g->parts[i].records = buf_new(s->mem);
         if (i > 0) ask_server(s, g, &g->parts[i]);
     }
     if (g->ask == REPORT_ASK_DIGESTS) g->own = digests_begin(s, g->keyspace);
@@ -101,6 +106,7 @@ struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keys
     struct gather *g = gather_new(s, ask, keyspace);
 
     g->wanted = 1;
+    g->is_internal = true;
     gather_begin(s, g);
     return g;
 }
@@ -138,6 +144,7 @@ const struct report_row *gather_row(const struct gather_part *part, struct group
 static void keep_rows(struct server *s, struct gather_part *part, struct report r)
 {
     buf_put(&part->body, r.rows.at, cursor_left(&r.rows));
+    buf_put(&part->records, r.records.at, r.records.len);
     r.rows = cursor_of(buf_bytes(&part->body));
     part->state = PART_ANSWERED;
     part->n_rows = r.n_rows;
@@ -148,15 +155,14 @@ static void keep_rows(struct server *s, struct gather_part *part, struct report 
 
 void gather_answer(struct server *s, struct server_id from, const struct report *r)
 {
-    const enum report_kind of = r->kind == REPORT_REPLICAS ? REPORT_ASK_REPLICAS
-                                                           : REPORT_ASK_DIGESTS;
+    const bool of_digests = r->kind == REPORT_TAKEN || r->kind == REPORT_DIGESTS;
     struct gather *g = s->route->gathers;
 
     while (g != NULL && (!g->begun || g->id != r->id))
         g = g->next;
     struct gather_part *part = g == NULL ? NULL : part_find(g, from);
     /* Ignore a report that answers an earlier request. */
-    if (part == NULL || g->ask != of) return;
+    if (part == NULL || (g->ask == REPORT_ASK_DIGESTS) != of_digests) return;
     /* The report arrived too late. */
     if (part->state != PART_ASKED && part->state != PART_TAKEN) return;
     if (r->kind != REPORT_TAKEN) {
@@ -211,7 +217,8 @@ static bool must_wait(const struct server *s, const struct gather *g)
 {
     const struct gather *other = s->route->gathers;
 
-    while (other != g && (other->ask != g->ask || other->keyspace != g->keyspace))
+    while (other != g &&
+           (other->is_internal || other->ask != g->ask || other->keyspace != g->keyspace))
         other = other->next;
     return other != g;
 }
@@ -224,12 +231,13 @@ struct gather_task {
     gather_reply_fn *reply;
 };
 
-static void own_part(struct server *s, struct gather *g)
+void gather_add_own(struct server *s, struct gather *g, struct bytes figures)
 {
     struct gather_part *own = &g->parts[0];
 
     if (own->state == PART_ANSWERED) return;
     own->state = PART_ANSWERED;
+    buf_put(&own->records, figures.at, figures.len);
     own->n_rows = g->own == NULL ? report_replicas(s, g->keyspace, &own->rows, &own->body)
                                  : digests_rows(s, g->own, &own->rows);
 }
@@ -242,7 +250,7 @@ static bool gather_step(struct server *s, struct task *t)
     if (!w->gather->begun && must_wait(s, w->gather)) return false;
     if (!w->gather->begun) gather_begin(s, w->gather);
     if (!gather_ended(s, w->gather)) return false;
-    own_part(s, w->gather);
+    gather_add_own(s, w->gather, BYTES_OF(""));
     w->reply(s, w->gather, &r);
     return true;
 }

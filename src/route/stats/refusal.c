@@ -8,9 +8,7 @@
  * advises the operator. `why` is part of the protocol between servers: a server's report
  * on a replica carries only this text, and the receiver looks the text up to find `help`.
  * A new text therefore needs a new feature level (protocol version). `released` is the
- * older wording of `why`, which servers below feature level 4 send and recognize. For
- * SHARD_DAMAGED, `why` and `released` must be equal, because admin/health.c compares
- * reported texts with refusal_text(). */
+ * older wording of `why`, which servers below feature level 4 send and recognize. */
 static const struct {
     enum shard_refusal refusal;
     const char *why, *released, *help;
@@ -31,7 +29,8 @@ static const struct {
      "is exhausted; writes resume automatically"},
     {SHARD_NO_MEMORY, "the memory limit is reached; writes are refused",
      "the memory bound is reached; writes are refused",
-     "delete keys, or start the server with a larger --memory"},
+     "delete keys, or raise the limit: CONFIG SET maxmemory applies immediately, and a "
+     "larger --memory keeps it after a restart"},
     {SHARD_CLOCK_OFF, "its clock is off, and the keyspace uses last-writer-wins",
      "its clock is off, and the latest write is kept",
      "correct the clock of that machine; writes resume automatically"},
@@ -56,11 +55,27 @@ const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature)
     return refusal_text(refusal);
 }
 
+/* Returns the index of the row that `text` belongs to, or REFUSALS. */
+static size_t row_of(struct bytes text)
+{
+    size_t i = 0;
+
+    while (i < REFUSALS && !bytes_equal(text, bytes_of_str(refusals[i].why)) &&
+           !bytes_equal(text, bytes_of_str(refusals[i].released)))
+        i++;
+    return i;
+}
+
 const char *refusal_help(struct bytes text)
 {
-    for (size_t i = 0; i < REFUSALS; i++)
-        if (bytes_equal(text, bytes_of_str(refusals[i].why)) ||
-            bytes_equal(text, bytes_of_str(refusals[i].released)))
-            return refusals[i].help;
-    return "see the log of that server for details";
+    const size_t i = row_of(text);
+
+    return i < REFUSALS ? refusals[i].help : "see the log of that server for details";
+}
+
+enum shard_refusal refusal_of_text(struct bytes text)
+{
+    const size_t i = row_of(text);
+
+    return i < REFUSALS ? refusals[i].refusal : SHARD_TAKEN;
 }

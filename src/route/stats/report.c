@@ -82,8 +82,7 @@ static const char *refusal_here(const struct server *s, const struct group_state
     static const struct bytes set[] = {{(const uint8_t *)"SET", 3},
                                        {(const uint8_t *)"k", 1},
                                        {(const uint8_t *)"v", 1}};
-    const struct command *container;
-    const struct command *const command = command_find(set, 3, &container);
+    const struct command *const command = command_row(COMMAND_SET);
     const struct bytes *const args = set;
     const uint32_t n_args = 3;
     const struct shard_request write = {
@@ -298,29 +297,35 @@ void digests_free(struct server *s, struct digests *d)
 
 /* ---- replying to other servers ---- */
 
-static void say(struct server *s, struct server_id to, const struct report *head,
-                const struct report_row *rows)
+bool report_send(struct server *s, struct server_id to, const struct report *head,
+                 const struct report_row *rows)
 {
     size_t start;
     struct buf *body = peer_say(s, to, (struct group_id){META_GROUP}, MESSAGE_REPORT,
                                 &start);
 
-    /* The report cannot be sent, so the server that requested it will time out. */
-    if (body == NULL) return;
+    if (body == NULL) return false;
     report_encode(body, head);
     for (uint32_t i = 0; i < head->n_rows; i++)
         report_put_row(body, head->kind, &rows[i]);
     peer_said(s, to, start);
+    return true;
 }
 
-static void say_replicas(struct server *s, struct server_id to, const struct report *ask)
+static void say_replicas(struct server *s, struct server_id to, const struct report *ask,
+                         struct bytes figures)
 {
     struct report_row *rows;
     struct buf more = buf_new(s->mem);
     const uint32_t n = report_replicas(s, ask->keyspace, &rows, &more);
+    const struct report head = {.kind = ask->kind == REPORT_ASK_STATUS ? REPORT_STATUS
+                                                                       : REPORT_REPLICAS,
+                                .id = ask->id,
+                                .records = figures,
+                                .n_rows = n};
 
-    say(s, to, &(struct report){.kind = REPORT_REPLICAS, .id = ask->id, .n_rows = n},
-        rows);
+    /* If the report cannot be sent, the server that requested it will time out. */
+    (void)report_send(s, to, &head, rows);
     report_rows_free(s, rows, n);
     buf_free(&more);
 }
@@ -330,7 +335,8 @@ static void say_digests(struct server *s, const struct digests *d)
     struct report_row *rows;
     const uint32_t n = digests_rows(s, d, &rows);
 
-    say(s, d->peer,
+    (void)report_send(
+        s, d->peer,
         &(struct report){.kind = REPORT_DIGESTS, .id = d->peer_id, .n_rows = n}, rows);
     report_rows_free(s, rows, n);
 }
@@ -356,24 +362,19 @@ static void take_digests(struct server *s, struct server_id from,
     *at = digests_begin(s, ask->keyspace);
     (*at)->peer = from;
     (*at)->peer_id = ask->id;
-    say(s, from, &(struct report){.kind = REPORT_TAKEN, .id = ask->id}, NULL);
+    (void)report_send(s, from, &(struct report){.kind = REPORT_TAKEN, .id = ask->id},
+                      NULL);
 }
 
-bool report_message(struct server *s, const struct heard *heard)
+void report_handle(struct server *s, struct server_id from, const struct report *r,
+                   struct bytes figures)
 {
-    const struct server_id from = heard->from;
-    struct report r;
-
-    if (!report_decode(heard->body, &r)) return false;
-    switch (r.kind) {
-    case REPORT_ASK_REPLICAS: say_replicas(s, from, &r); return true;
-    case REPORT_ASK_DIGESTS: take_digests(s, from, &r); return true;
-    case REPORT_TAKEN:
-    case REPORT_REPLICAS:
-    case REPORT_DIGESTS: gather_answer(s, from, &r); return true;
-    case REPORT_KIND_END: break;
-    }
-    return false;
+    if (r->kind == REPORT_ASK_REPLICAS || r->kind == REPORT_ASK_STATUS)
+        say_replicas(s, from, r, figures);
+    else if (r->kind == REPORT_ASK_DIGESTS)
+        take_digests(s, from, r);
+    else
+        gather_answer(s, from, r);
 }
 
 void reports_on_iteration(struct server *s)

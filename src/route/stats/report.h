@@ -5,7 +5,7 @@
  * A "gather" asks all servers one question and collects their replies. A "part" is one
  * server's reply, with one row per replica. A digest is a hash of a replica's data.
  *
- *    client ──► gather_ask() ──► ASK ──► each other server: report_message()
+ *    client ──► gather_ask() ──► ASK ──► each other server: report_handle()
  *                  │                        │  replicas: replies immediately
  *                  │ local replicas         │  digests:  TAKEN first, rows when computed
  *                  ▼                        ▼
@@ -65,8 +65,14 @@ void reports_on_iteration(struct server *s);
 /* Frees the computations of replica data hashes (digests) that other servers had
  * requested. */
 void reports_free(struct server *s);
-/* Handles MESSAGE_REPORT. Returns false if the message is malformed. */
-heard_fn report_message;
+/* Sends a REPORT message with head->n_rows `rows`. Returns false if the message cannot be
+ * sent now. */
+bool report_send(struct server *s, struct server_id to, const struct report *head,
+                 const struct report_row *rows);
+/* Handles a request for a report, or a reply to one. `figures` holds the status records
+ * with which to reply to REPORT_ASK_STATUS. */
+void report_handle(struct server *s, struct server_id from, const struct report *r,
+                   struct bytes figures);
 
 /* ---- refusal.c ---- */
 /* Returns a text that explains why a shard's leader refuses writes, or NULL if `refusal`
@@ -79,6 +85,8 @@ const char *refusal_text(enum shard_refusal refusal);
 const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature);
 /* Returns advice for the operator on the refusal that `text` describes. */
 const char *refusal_help(struct bytes text);
+/* Returns the refusal that `text` describes, or SHARD_TAKEN if the text is unknown. */
+enum shard_refusal refusal_of_text(struct bytes text);
 
 /* ---- gather.c ---- */
 enum part_state {
@@ -105,6 +113,9 @@ struct gather_part {
     struct buf body; /* Storage for the strings in `rows`. */
     struct report_row *rows;
     uint32_t n_rows;
+    /* The server's status records. Empty unless REPORT_ASK_STATUS was sent to the server,
+     * which an older version does not support. */
+    struct buf records;
 };
 
 struct gather;
@@ -116,7 +127,8 @@ struct gather {
     /* Id of the keyspace that the reports are about, or REPORT_ALL for all keyspaces. */
     uint32_t keyspace;
     bool begun;
-    uint32_t wanted; /* Reference count, which gather_close() decrements. */
+    bool is_internal; /* No client waits for the result, and none may queue behind it. */
+    uint32_t wanted;  /* Reference count, which gather_close() decrements. */
     uint64_t id;
     /* If the servers were asked for hashes of their replicas' data (REPORT_ASK_DIGESTS):
      * this server's own computation of those hashes. */
@@ -145,6 +157,9 @@ struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keys
 /* Returns whether the collection of reports `g` is complete: every server has replied,
  * timed out or been disconnected. */
 bool gather_ended(struct server *s, const struct gather *g);
+/* Adds this server's own report to `g`, which must have ended. `figures` holds this
+ * server's status records. */
+void gather_add_own(struct server *s, struct gather *g, struct bytes figures);
 /* Releases a reference to the collection of reports `g`, and frees `g` if that was the
  * last reference. */
 void gather_close(struct server *s, struct gather *g);

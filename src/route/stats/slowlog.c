@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements SLOWLOG, the list of the most recent slow commands. calls.c decides which
  * calls are slow. */
+#include "route/stats/slowlog.h"
+
 #include <stdio.h>
 
 #include "base/text.h"
+#include "context/setting.h"
 #include "route/route.h"
 
 /* A slow log entry stores at most WORDS_MAX arguments and WORD_BYTES_MAX bytes of each.
@@ -13,7 +16,7 @@ enum { WORDS_MAX = 32, WORD_BYTES_MAX = 128, TOLD_MAX = 10 };
 struct slow_call {
     struct slow_call *older, *newer;
     uint64_t number;
-    int64_t at_s; /* Unix time of the reply, in seconds. */
+    struct wall at; /* The time of the reply. */
     uint64_t us;
     char address[64];
     char name[CLIENT_NAME_MAX + 1];
@@ -38,6 +41,17 @@ static void word_put(struct buf *out, struct bytes word)
                  (struct bytes){(const uint8_t *)text, WORD_BYTES_MAX + (size_t)more});
 }
 
+/* Returns whether argument `i` may be a password. Redis tools send passwords with CONFIG
+ * SET requirepass and similar settings, which sennit refuses. So only the values of
+ * settings that sennit can change are shown. */
+static bool may_be_password(const struct command *command, const struct bytes *args,
+                            uint32_t i)
+{
+    if (command->id != COMMAND_CONFIG_SET || i < 3 || i % 2 == 0) return false;
+    const struct setting *setting = setting_find(args[i - 1]);
+    return setting == NULL || !setting->may_set;
+}
+
 void slowlog_words(struct buf *out, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
@@ -45,7 +59,8 @@ void slowlog_words(struct buf *out, const struct command *command,
     if (command->flags & CF_NOAUTH) return;
     const uint32_t whole = n_args <= WORDS_MAX ? n_args : WORDS_MAX - 1;
     for (uint32_t i = 0; i < whole; i++)
-        word_put(out, args[i]);
+        word_put(out,
+                 may_be_password(command, args, i) ? BYTES_OF("(redacted)") : args[i]);
     if (whole == n_args) return;
 
     char text[48];
@@ -74,7 +89,7 @@ void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes word
     struct slow_call *slow = mem_zero(s->mem, sizeof *slow + words.len);
 
     slow->number = calls->next_slow++;
-    slow->at_s = s->wall.ms / 1000;
+    slow->at = s->wall;
     slow->us = ns / 1000;
     if (c != NULL) {
         memcpy(slow->address, c->address, sizeof slow->address);
@@ -91,6 +106,17 @@ void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes word
     calls->n_slow++;
     while (calls->n_slow > s->config.limits.slow_calls_max)
         drop_oldest(s);
+}
+
+bool slowlog_at(const struct server *s, uint32_t i, struct slow_entry *out)
+{
+    const struct slow_call *slow = s->route->calls.newest;
+
+    for (; slow != NULL && i > 0; i--)
+        slow = slow->older;
+    if (slow == NULL) return false;
+    *out = (struct slow_entry){slow->at, slow->us, {slow->words, slow->words_len}};
+    return true;
 }
 
 void slowlog_free(struct server *s)
@@ -111,7 +137,7 @@ static void reply_slow(struct reply *r, const struct slow_call *slow)
         n++;
     reply_array(r, 6);
     reply_int(r, (int64_t)slow->number);
-    reply_int(r, slow->at_s);
+    reply_int(r, slow->at.ms / 1000);
     reply_int(r, (int64_t)slow->us);
     reply_array(r, n);
     in = cursor_of((struct bytes){slow->words, slow->words_len});

@@ -677,6 +677,20 @@ const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "timeline",
+        .about = "four servers exchange events and check their health during kills, pauses "
+                 "and partitions",
+        .machines = 4, .shards = 4, .faults_ms = 20000, .workload = &workload_event_logs,
+        .traits = PLAN_KEYSPACES,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_KILL, 1, 4, 50, 6000, 0, 0}, {FAULT_PAUSE, 0, 2, 500, 7000, 0, 0},
+            {FAULT_CUT_BOTH, 1, 4, 1000, 8000, 0, 0}, {FAULT_BREAK, 2, 6, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_kills, MARK_elections, MARK_streams_broken},
+        .n_marks = 4,
+    },
+    {
         .name = "relays",
         .about = "five servers: many links break and heal under pipelines, while the "
                  "servers that relay are paused and killed",

@@ -84,6 +84,8 @@ extern const struct workload workload_streams;
 extern const struct workload workload_functions;
 /* Tests partial and complete partitions. See broken_links.c. */
 extern const struct workload workload_links;
+/* Tests the event log and /api/status. See event_logs.c. */
+extern const struct workload workload_event_logs;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

@@ -96,6 +96,7 @@ void world_start(struct world *w, uint32_t index)
         .version = "0.1.0",
         .feature = m->feature,
         .without_relay = !relays(w),
+        .without_timeline = w->plan->workload != &workload_event_logs,
         .process_id = (uint32_t)(1000 + l->number),
         .client_port = 6379,
         .seed = prng_next(&w->servers),

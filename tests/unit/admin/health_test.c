@@ -7,6 +7,8 @@
 #include <string.h>
 
 #include "../meta/meta_world.h"
+#include "admin/admin.h"
+#include "admin/status_state.h"
 #include "server/rooms.h"
 #include "unit.h"
 
@@ -85,7 +87,7 @@ static struct rig *rig_new(uint32_t servers, const char *create)
 
 static struct health health_of(struct rig *r, const char *name)
 {
-    struct health found = {.level = HEALTH_WELL};
+    struct health found = {.keyspace = NULL};
     bool known = false;
 
     r->s.meta = r->world.meta;
@@ -93,7 +95,7 @@ static struct health health_of(struct rig *r, const char *name)
     assert_int_equal(l.n, r->s.meta.n_keyspaces + 1);
     for (uint32_t i = 0; i < l.n; i++) {
         const struct meta_keyspace *k = l.all[i].keyspace;
-        if (i > 0) assert_true(l.all[i - 1].level >= l.all[i].level);
+        if (i > 0) assert_true(l.all[i - 1].row.level >= l.all[i].row.level);
         if (strcmp(k == NULL ? "(meta)" : k->name.at, name) != 0) continue;
         found = l.all[i];
         known = true;
@@ -216,13 +218,13 @@ static void a_keyspace_is_what_its_servers_say(void **state)
         hear(r, c->letters, c->problem);
         const struct health h = health_of(r, c->create == NULL ? "default" : "k");
         print_message("%s %s: %d %d %d, %d of %d: %s; %s\n", c->letters,
-                      c->create == NULL ? "" : c->create, h.level, h.readable, h.writable,
-                      h.left, h.most, h.why, h.help);
-        assert_int_equal(h.level, c->level);
-        assert_int_equal(h.readable, c->readable);
-        assert_int_equal(h.writable, c->writable);
-        assert_int_equal(h.left, c->left);
-        assert_int_equal(h.most, c->most);
+                      c->create == NULL ? "" : c->create, h.row.level, h.row.readable,
+                      h.row.writable, h.row.left, h.row.most, h.why, h.help);
+        assert_int_equal(h.row.level, c->level);
+        assert_int_equal(h.row.readable, c->readable);
+        assert_int_equal(h.row.writable, c->writable);
+        assert_int_equal(h.row.left, c->left);
+        assert_int_equal(h.row.most, c->most);
         assert_non_null(strstr(h.why, c->why));
         assert_non_null(strstr(h.help, c->help));
         if (c->level == HEALTH_WELL && c->why[0] == 0) assert_string_equal(h.why, "");
@@ -239,11 +241,11 @@ static void one_that_is_being_made_or_dropped_wakes_nobody(void **state)
     meta_world_command(&r->world, "KEYSPACE CREATE k MODE raft");
     hear(r, "LFF", "");
     struct health h = health_of(r, "k");
-    assert_int_equal(h.level, HEALTH_WEAK);
-    assert_false(h.writable);
-    assert_int_equal(h.left, -1);
+    assert_int_equal(h.row.level, HEALTH_WEAK);
+    assert_false(h.row.writable);
+    assert_int_equal(h.row.left, -1);
     assert_non_null(strstr(h.why, "created"));
-    assert_int_equal(health_of(r, "(meta)").level, HEALTH_WELL);
+    assert_int_equal(health_of(r, "(meta)").row.level, HEALTH_WELL);
 
     /* An unreachable replica is worse than a keyspace that is being created, so `default`
      * is listed before k. */
@@ -264,18 +266,82 @@ static void the_sentence_names_the_keyspace(void **state)
 
     hear(r, "LFFFF", "");
     struct health h = health_of(r, "k");
-    health_sentence(&h, &text);
+    health_sentence(&h, (struct wall){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at,
                         "k can be written, and can tolerate 1 server failure");
     hear(r, "CF...", "");
     h = health_of(r, "(meta)");
     text.len = 0;
-    health_sentence(&h, &text);
+    health_sentence(&h, (struct wall){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at, "Cluster metadata cannot be changed: 3 of "
                                                "5 replicas are unreachable (n3, n4, n5)");
     buf_free(&text);
+    rig_free(r);
+}
+
+static void the_sentence_says_since_when(void **state)
+{
+    (void)state;
+    struct rig *r = rig_new(5, NULL);
+    struct buf text = buf_new(&r->world.mem);
+
+    hear(r, "LFFFF", "its disk has no room; writes are refused");
+    struct health h = health_of(r, "default");
+    h.row.since.ms = INT64_C(1835406179000);
+    health_sentence(&h, (struct wall){h.row.since.ms + 3600000}, &text);
+    health_sentence(&h, (struct wall){h.row.since.ms + 86400000}, &text);
+    buf_put_u8(&text, 0);
+    assert_non_null(
+        strstr((const char *)text.at, "have failed since 03:02 UTC, but reads"));
+    assert_non_null(
+        strstr((const char *)text.at, "have failed since 2028-02-29 03:02 UTC"));
+    buf_free(&text);
+    rig_free(r);
+}
+
+static void the_command_fits_how_the_server_was_started(void **state)
+{
+    static const struct {
+        const char *launch;
+        enum part_state state;
+        const char *command;
+    } cases[] = {
+        {"systemd\nsennit@a.service\n", PART_SILENT,
+         "ssh -t h3 'sudo systemctl restart sennit@a.service'"},
+        {"systemd\nsennit.service\n", PART_BUSY, ""},
+        {"docker\n0123456789ab\n", PART_LOST, "docker restart 0123456789ab"},
+        {"kubernetes\nsennit-2\n", PART_LOST, "kubectl describe pod sennit-2"},
+        {"command\n/sennit\n$(x)\n", PART_LOST, "ssh -t h3 'env /sennit '\\''$(x)'\\'''"},
+        {"command\n/sennit\n", PART_SILENT, ""},
+        {"command\n/sennit\n\x1b[2J\n", PART_LOST, ""},
+        {"rm\n-rf\n", PART_LOST, ""},
+    };
+    struct rig *r = rig_new(3, NULL);
+    struct buf text = buf_new(&r->world.mem);
+    struct status status = {.members = hmap_new(&r->world.mem)};
+    struct member n3 = {.profile = buf_new(&r->world.mem)};
+
+    (void)state;
+    r->s.admin->status = &status;
+    hmap_put(&status.members, 3, &n3);
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        text.len = n3.profile.len = 0;
+        status_record_put(
+            &n3.profile,
+            &(struct status_record){.kind = STATUS_RECORD_PROFILE,
+                                    .as.profile.launch = bytes_of_str(cases[i].launch)});
+        hear(r, "LF.", "");
+        r->parts[2].state = cases[i].state;
+        const struct health h = health_of(r, "default");
+        remedy_command(&r->s, &r->gather, h.keyspace, &h.remedy, &text);
+        buf_put_u8(&text, 0);
+        assert_string_equal((const char *)text.at, cases[i].command);
+    }
+    buf_free(&text);
+    buf_free(&n3.profile);
+    hmap_free(&status.members);
     rig_free(r);
 }
 
@@ -285,6 +351,8 @@ int main(void)
         cmocka_unit_test(a_keyspace_is_what_its_servers_say),
         cmocka_unit_test(one_that_is_being_made_or_dropped_wakes_nobody),
         cmocka_unit_test(the_sentence_names_the_keyspace),
+        cmocka_unit_test(the_sentence_says_since_when),
+        cmocka_unit_test(the_command_fits_how_the_server_was_started),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,0 +1,290 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs health checks, and remembers since when each keyspace has been in its state.
+ * status_state.h says when a check runs.
+ *
+ * A check has three steps: collect a report from every server, assess the keyspaces, and
+ * write the document if a client waits for one. The last two steps are spread over event
+ * loop iterations. The cluster metadata may change between those iterations, so the check
+ * refers to keyspaces by id. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "admin/admin.h"
+#include "admin/status_state.h"
+
+enum {
+    SHARDS_PER_ITERATION = 1024,
+    /* Writing a keyspace costs about as much as assessing this many shards. */
+    KEYSPACE_WRITE_COST = 32,
+    KEYSPACES_LISTED_MAX = 200,
+    /* A document has figures for each keyspace and server. This limits their product. */
+    CELLS_MAX = 4096,
+    /* The least time between the checks that no client requested. The time grows with the
+     * cluster, to about 5 seconds at 10,000 shards or 100 servers. */
+    PAUSE_MS = 500,
+    PAUSE_US_PER_SHARD = 400,
+    PAUSE_MS_PER_SERVER = 40,
+    PROBLEM_PAUSES = 4, /* While a problem lasts, a check runs after this many pauses. */
+    /* A change of health is logged once it has lasted this long. Creating a keyspace or a
+     * quick election is not worth a health event. */
+    LASTING_MS = 1000,
+};
+
+static struct health_row *rows_of(const struct buf *rows, uint32_t *n)
+{
+    *n = (uint32_t)(rows->len / sizeof(struct health_row));
+    return (struct health_row *)(void *)rows->at;
+}
+
+/* ---- since when ---- */
+
+static struct health_row *history_find(const struct health_history *h, uint32_t keyspace)
+{
+    uint32_t n, lo = 0;
+    struct health_row *rows = rows_of(&h->rows, &n);
+
+    for (uint32_t hi = n; lo < hi;) {
+        const uint32_t mid = lo + (hi - lo) / 2;
+        if (rows[mid].keyspace < keyspace)
+            lo = mid + 1;
+        else
+            hi = mid;
+    }
+    return lo < n && rows[lo].keyspace == keyspace ? &rows[lo] : NULL;
+}
+
+void health_history_date(struct server *s, struct health_row *row, struct wall at)
+{
+    struct status *status = s->admin->status;
+    struct health_row *old = history_find(&status->history, row->keyspace);
+
+    if (old != NULL && old->level == row->level && old->readable == row->readable &&
+        health_is_by_choice(old) == health_is_by_choice(row)) {
+        row->since = old->since;
+        return;
+    }
+    row->since.ms = status->history.is_watching ? at.ms : 0;
+    if (old != NULL) *old = *row;
+    status->check.changed = true;
+}
+
+/* Returns whether the other servers have had time to connect. */
+static bool is_past_startup(const struct server *s, const struct gather *g)
+{
+    bool all = true;
+
+    for (uint32_t i = 0; i < g->n_parts; i++)
+        all = all && g->parts[i].state == PART_ANSWERED;
+    return all || s->now.ns >= s->admin->status->awake.ns + STATUS_STARTUP_MS * MS_NS;
+}
+
+static bool is_same_state(struct health_state a, struct health_state b)
+{
+    return a.level == b.level && a.cause == b.cause;
+}
+
+/* Logs a lasting change of the cluster's health. `worst` is the first row. */
+static void log_health(struct server *s, const struct health_row *worst,
+                       const char *summary)
+{
+    struct health_history *h = &s->admin->status->history;
+    struct health_check *c = &s->admin->status->check;
+    const struct health_state now = {
+        worst->level, worst->level == HEALTH_WELL ? 0 : worst->cause + worst->readable};
+    const bool is_normal = now.level == HEALTH_WELL || health_is_by_choice(worst);
+
+    if (worst->left < 0) return; /* A keyspace is being created or dropped. */
+    if (h->seen_since.ms == 0 || !is_same_state(now, h->seen)) {
+        h->seen = now;
+        h->seen_since = c->began_wall;
+    }
+    if (h->has_logged && is_same_state(now, h->logged)) return;
+    if (!h->is_watching || c->began_wall.ms < h->seen_since.ms + LASTING_MS) {
+        c->changed = true;
+        return;
+    }
+    if (h->has_logged || !is_normal)
+        event_log_put(s, &(struct cluster_event){.kind = now.level == HEALTH_WELL
+                                                             ? CLUSTER_EVENT_HEALTHY
+                                                         : now.level == HEALTH_WEAK
+                                                             ? CLUSTER_EVENT_AT_RISK
+                                                             : CLUSTER_EVENT_UNAVAILABLE,
+                                                 .time = h->seen_since,
+                                                 .text = bytes_of_str(summary)});
+    h->logged = now;
+    h->has_logged = true;
+}
+
+/* ---- the steps of a check ---- */
+
+static void check_begin(struct server *s, enum report_kind ask)
+{
+    struct health_check *c = &s->admin->status->check;
+
+    health_check_stop(s);
+    c->step = CHECK_GATHER;
+    c->gather = gather_open(s, ask, REPORT_ALL);
+    c->began = s->now;
+    c->began_wall = s->wall;
+    c->changed = false;
+}
+
+void health_check_stop(struct server *s)
+{
+    struct health_check *c = &s->admin->status->check;
+
+    if (c->gather != NULL) gather_close(s, c->gather);
+    c->gather = NULL;
+    c->step = CHECK_IDLE;
+    c->next = c->lists.n_keyspaces = c->lists.n_shards = 0;
+    buf_free(&c->rows);
+    buf_free(&c->lists.keyspaces);
+    buf_free(&c->lists.shards);
+}
+
+static void finish_gather(struct server *s, struct health_check *c)
+{
+    struct buf figures = buf_new(s->mem);
+
+    if (c->gather->ask == REPORT_ASK_STATUS) status_figures_put(s, &figures);
+    gather_add_own(s, c->gather, buf_bytes(&figures));
+    buf_free(&figures);
+    c->step = CHECK_ASSESS;
+}
+
+static void assess_one(struct server *s, struct health_check *c,
+                       const struct meta_keyspace *k)
+{
+    struct health h = health_of_keyspace(s, c->gather, k);
+
+    health_history_date(s, &h.row, c->began_wall);
+    buf_put(&c->rows, &h.row, sizeof h.row);
+    c->next = h.row.keyspace + 1;
+}
+
+static void assess_some(struct server *s, struct health_check *c)
+{
+    struct health_history *history = &s->admin->status->history;
+    uint32_t work = 0, n;
+
+    if (c->next == 0) assess_one(s, c, NULL);
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
+        const struct meta_keyspace *k = s->meta.keyspaces[i];
+        if (k->id < c->next) continue;
+        if (work >= SHARDS_PER_ITERATION) return;
+        assess_one(s, c, k);
+        work += k->policy.shards + 1u;
+    }
+    history->rows.len = 0;
+    buf_put(&history->rows, c->rows.at, c->rows.len);
+    history->is_watching = history->is_watching || is_past_startup(s, c->gather);
+    struct health_row *rows = rows_of(&c->rows, &n);
+    qsort(rows, n, sizeof *rows, health_row_compare);
+    c->next = 0;
+    c->step = CHECK_WRITE;
+}
+
+/* Adds the next keyspaces to the document's lists. Returns true when they are complete. */
+static bool write_some(struct server *s, struct health_check *c)
+{
+    const uint32_t fit = CELLS_MAX / c->gather->n_parts;
+    const uint32_t most = fit < KEYSPACES_LISTED_MAX ? fit : KEYSPACES_LISTED_MAX;
+    uint32_t work = 0, n;
+    const struct health_row *rows = rows_of(&c->rows, &n);
+
+    while (c->next < n && c->lists.n_keyspaces < most) {
+        struct health h;
+        if (work >= SHARDS_PER_ITERATION) return false;
+        if (!health_explain(s, c->gather, &rows[c->next++], &h)) continue;
+        status_keyspace_put(s, c->gather, &h, &c->lists);
+        work += KEYSPACE_WRITE_COST +
+                (h.keyspace == NULL ? 1u : h.keyspace->policy.shards);
+    }
+    return true;
+}
+
+/* Summarizes the rows. Returns false if a keyspace that the summary needs was dropped
+ * during the check. */
+static bool summarize(struct server *s, const struct health_check *c,
+                      struct cluster_health *out)
+{
+    struct health_history *history = &s->admin->status->history;
+    uint32_t n;
+    const struct health_row *rows = rows_of(&c->rows, &n);
+    struct buf sentence = buf_new(s->mem);
+    struct health worst;
+
+    if (!health_explain(s, c->gather, &rows[0], &worst) ||
+        !health_explain(s, c->gather, &rows[health_advice_row(rows, n)], &out->advice))
+        return false;
+    health_sentence(&worst, s->wall, &sentence);
+    health_summarize(rows, n, buf_bytes(&sentence), out->summary);
+    buf_free(&sentence);
+    out->level = rows[0].level;
+    if (out->level != HEALTH_WELL) history->well_since.ms = 0;
+    /* The cluster became healthy when its last unhealthy keyspace recovered. */
+    for (uint32_t i = 0;
+         out->level == HEALTH_WELL && history->seen.level != HEALTH_WELL && i < n; i++)
+        if (rows[i].since.ms > history->well_since.ms)
+            history->well_since = rows[i].since;
+    out->since = out->level == HEALTH_WELL ? history->well_since : rows[0].since;
+    return true;
+}
+
+static void finish(struct server *s, struct health_check *c)
+{
+    struct status *status = s->admin->status;
+    struct cluster_health health;
+    uint32_t n;
+    const struct health_row *rows = rows_of(&c->rows, &n);
+
+    if (!summarize(s, c, &health)) {
+        check_begin(s, c->gather->ask);
+        return;
+    }
+    c->problem = false;
+    for (uint32_t i = 0; i < n; i++)
+        c->problem |= rows[i].level != HEALTH_WELL && !health_is_by_choice(&rows[i]);
+    log_health(s, &rows[0], health.summary);
+    if (c->gather->ask == REPORT_ASK_STATUS) {
+        status->document.len = 0;
+        status_document_put(s, c, &health, &status->document);
+        status->document_at = s->now;
+        status->n_documents++;
+        status->is_requested = false;
+    }
+    health_check_stop(s);
+}
+
+static bool is_due(const struct server *s, const struct health_check *c)
+{
+    const uint64_t pause_ns =
+        (PAUSE_MS + (uint64_t)s->meta.n_servers * PAUSE_MS_PER_SERVER) * MS_NS +
+        (uint64_t)s->meta.n_shards * PAUSE_US_PER_SHARD * 1000;
+
+    if (!c->changed && !c->problem) return false;
+    return c->began.ns == 0 ||
+           s->now.ns >= c->began.ns + pause_ns * (c->changed ? 1 : PROBLEM_PAUSES);
+}
+
+bool health_check_step(struct server *s)
+{
+    const struct status *status = s->admin->status;
+    struct health_check *c = &s->admin->status->check;
+    const bool has_figures = c->step != CHECK_IDLE && c->gather->ask == REPORT_ASK_STATUS;
+
+    if (status->is_requested && !has_figures) check_begin(s, REPORT_ASK_STATUS);
+    if (c->step == CHECK_IDLE && is_due(s, c)) check_begin(s, REPORT_ASK_REPLICAS);
+    switch (c->step) {
+    case CHECK_IDLE: return false;
+    case CHECK_GATHER:
+        if (!gather_ended(s, c->gather)) return false;
+        finish_gather(s, c);
+        break;
+    case CHECK_ASSESS: assess_some(s, c); break;
+    case CHECK_WRITE:
+        if (!has_figures || write_some(s, c)) finish(s, c);
+        break;
+    }
+    return true;
+}

@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the shell command that is shown under the health summary.
+ *
+ * The command is meant to be copied and run as it is, by an operator in a hurry. So:
+ *
+ *  - The command contains no placeholder. Each server announces how it was started
+ *    (host/os/launch.h), and the other servers remember that while the server is down.
+ *  - Every word is quoted for the shell. If a word is not printable, there is no command.
+ *  - No command loses data or weakens a guarantee. A forced failover and `sennit recover`
+ *    appear only in the advice, together with their conditions. */
+#pragma once
+
+#include "route/stats/report.h"
+
+enum remedy_kind {
+    REMEDY_NONE = 0,
+    REMEDY_START,        /* Start one of the servers. */
+    REMEDY_REMOVE,       /* Remove the first server, which holds no replicas. */
+    REMEDY_RAISE_MEMORY, /* Raise the memory limit of the servers. */
+    REMEDY_SHOW_DISK,    /* Show the free space of the first server. */
+    REMEDY_ADD_REPLICAS,
+    REMEDY_EXPLAIN_RECOVER,
+    REMEDY_INIT,
+};
+
+struct server_set {
+    struct server_id all[RAFT_VOTERS_MAX];
+    uint32_t n;
+};
+
+struct remedy {
+    enum remedy_kind kind;
+    struct server_set servers;
+};
+
+/* Appends the command for `remedy`, or nothing if no command is known. `k` is the
+ * keyspace that the remedy is for, and `g` has the reports from which it was derived.
+ * Both may be NULL for REMEDY_INIT. */
+void remedy_command(struct server *s, const struct gather *g,
+                    const struct meta_keyspace *k, const struct remedy *remedy,
+                    struct buf *out);
+/* Appends `word` so that a POSIX shell reads it as one argument. Returns false if `word`
+ * is not printable. */
+MUST_USE bool shell_put_word(struct buf *out, struct bytes word);

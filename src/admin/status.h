@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Provides the documents of /api/status and /api/events, and watches the cluster so that
+ * the documents also cover the time when nobody asked. docs/reference/status-api.md
+ * describes the fields, and status_state.h describes how the parts work together.
+ *
+ *      struct status_request *r = status_open(s);
+ *      ... once per event loop iteration:
+ *      if (status_write(s, r, &body)) status_close(s, r);
+ *
+ * All open requests share one query of the cluster, and a document is reused for a short
+ * time. So the cost does not grow with the number of clients. */
+#pragma once
+
+#include "context/context.h"
+
+struct status_request;
+
+/* Starts a request for the /api/status document. */
+struct status_request *status_open(struct server *s);
+/* Appends the document and returns true, once every server has replied or timed out. That
+ * takes at most about a second. */
+bool status_write(struct server *s, struct status_request *r, struct buf *out);
+/* Frees a request, whether or not it has finished. */
+void status_close(struct server *s, struct status_request *r);
+/* Appends the /api/events document, with the events whose id is above `after_id`. */
+void events_write(struct server *s, uint64_t after_id, struct buf *out);
+
+/* Returns the HTTP address that server `id` last announced, or an empty text. */
+struct bytes status_http_address(const struct server *s, struct server_id id);
+/* Records for the event log that a new leader of `group` is known. */
+void status_leader_elected(struct server *s, struct group_id group,
+                           struct server_id leader);
+/* Schedules a health check, because the health may have changed. */
+void status_check_soon(struct server *s);
+
+/* Allocates the state, and registers the handler for REPORT messages. */
+void status_begin(struct server *s);
+/* Does the work that is due. Returns true if the next iteration should start
+ * immediately. */
+bool status_on_iteration(struct server *s);
+/* Frees the state. All requests must have been closed. */
+void status_free(struct server *s);

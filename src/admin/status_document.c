@@ -1,0 +1,286 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes the /api/status document, except for the keyspaces and shards
+ * (status_keyspace.c).
+ *
+ * Every text from another server is escaped, and shortened if it has no small limit of
+ * its own. The only bytes that are copied as they are come from the "info" object, after
+ * json_is_flat_object() has accepted them. */
+#include <stdio.h>
+#include <string.h>
+
+#include "admin/admin.h"
+#include "admin/availability.h"
+#include "admin/status_state.h"
+#include "base/json.h"
+#include "meta/record.h"
+#include "peer/links.h"
+
+enum { TEXT_SHOWN_MAX = 256, WORDS_SHOWN_MAX = 16 };
+
+static struct bytes shortened(struct bytes text)
+{
+    return (struct bytes){text.at, text.len < TEXT_SHOWN_MAX ? text.len : TEXT_SHOWN_MAX};
+}
+
+void status_buckets_put(struct buf *out, const char *name,
+                        const uint64_t buckets[STATUS_BUCKETS])
+{
+    json_open(out, name, '[');
+    for (uint32_t i = 0; i < STATUS_BUCKETS; i++)
+        json_pair_uint(out, NULL, buckets[i]);
+    json_close(out, ']');
+}
+
+void status_health_put(struct server *s, const struct gather *g,
+                       const struct cluster_health *health, struct buf *out)
+{
+    struct buf command = buf_new(s->mem);
+
+    remedy_command(s, g, health->advice.keyspace, &health->advice.remedy, &command);
+    json_pair_str(out, "level",
+                  health->level == HEALTH_WELL   ? "healthy"
+                  : health->level == HEALTH_WEAK ? "at-risk"
+                                                 : "unavailable");
+    json_pair_str(out, "summary", health->summary);
+    json_pair_str(out, "help", health->advice.help);
+    json_pair_text_or_null(out, "command", buf_bytes(&command));
+    json_pair_int_or_null(out, "since_ms", health->since.ms != 0, health->since.ms);
+    buf_free(&command);
+}
+
+/* ---- servers ---- */
+
+static void put_figures(struct bytes records, struct buf *out)
+{
+    struct cursor in = cursor_of(records);
+    struct status_record r;
+
+    if (!status_record_find(&in, STATUS_RECORD_SERVER, &r)) {
+        buf_putf(out, ",\"version\":null,\"wal_sync\":null,\"info\":null");
+        return;
+    }
+    json_pair_text(out, "version", shortened(r.as.server.version));
+    status_buckets_put(out, "wal_sync", r.as.server.wal_sync);
+    json_put_name(out, "info");
+    if (json_is_flat_object(r.as.server.info))
+        buf_put(out, r.as.server.info.at, r.as.server.info.len);
+    else
+        json_pair_null(out, NULL);
+}
+
+static void put_server(struct server *s, const struct meta_server *server,
+                       const struct gather_part *part, struct buf *out)
+{
+    const bool reachable = part == NULL ? admin_is_up(s, server->id)
+                                        : part->state == PART_ANSWERED;
+    const struct instant seen = reachable ? s->now : peer_heard(s, server->id);
+    const uint32_t held = server->state == SERVER_DRAINING
+                              ? meta_held(&s->meta, server->id)
+                              : 0;
+
+    json_open(out, NULL, '{');
+    json_pair_text(out, "name", meta_text_bytes(&server->name));
+    json_pair_text(out, "zone", meta_text_bytes(&server->zone));
+    json_pair_str(out, "state", admin_server_state(server, held));
+    json_pair_bool(out, "reachable", reachable);
+    json_pair_int_or_null(out, "last_seen_ms", seen.ns != 0,
+                          s->wall.ms - (int64_t)((s->now.ns - seen.ns) / MS_NS));
+    json_pair_text(out, "client", meta_text_bytes(&server->client));
+    json_pair_text_or_null(out, "http", status_http_address(s, server->id));
+    json_open(out, "broken_links", '[');
+    for (uint32_t i = 0; i < s->meta.n_servers; i++)
+        if (links_relay(s, server->id, s->meta.servers[i]->id).v != 0)
+            json_pair_str(out, NULL, s->meta.servers[i]->name.at);
+    json_close(out, ']');
+    json_pair_null(out, "round_trip_us");
+    put_figures(part == NULL ? BYTES_OF("") : buf_bytes(&part->records), out);
+    json_close(out, '}');
+}
+
+/* ---- slow commands and conflicts ---- */
+
+struct recent {
+    struct server_id server;
+    uint64_t time_ms;
+    struct status_record record;
+};
+
+/* Returns whether `c` is another replica's record of a conflict that is in the list. */
+static bool is_listed(const struct recent *all, uint32_t n, const struct recent *c)
+{
+    const struct status_conflict *a = &c->record.as.conflict;
+
+    for (uint32_t i = 0; c->record.kind == STATUS_RECORD_CONFLICT && i < n; i++) {
+        const struct status_conflict *b = &all[i].record.as.conflict;
+        if (all[i].server.v != c->server.v && a->keyspace == b->keyspace &&
+            bytes_equal(a->key, b->key) && bytes_equal(a->resolution, b->resolution) &&
+            a->time_ms <= b->time_ms + STATUS_STARTUP_MS)
+            return true;
+    }
+    return false;
+}
+
+/* Fills `all` with the newest records of `kind` from all servers, newest first, and
+ * returns their number. */
+static uint32_t newest(const struct gather *g, enum status_record_kind kind,
+                       struct recent all[STATUS_RECENT_MAX])
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        struct cursor in = cursor_of(buf_bytes(&g->parts[i].records));
+        struct recent r = {.server = g->parts[i].server};
+        while (status_record_find(&in, kind, &r.record)) {
+            r.time_ms = kind == STATUS_RECORD_CONFLICT ? r.record.as.conflict.time_ms
+                                                       : r.record.as.slow.time_ms;
+            if (n == STATUS_RECENT_MAX && all[n - 1].time_ms >= r.time_ms) continue;
+            if (is_listed(all, n, &r)) continue;
+            uint32_t at = n < STATUS_RECENT_MAX ? n++ : n - 1;
+            for (; at > 0 && all[at - 1].time_ms < r.time_ms; at--)
+                all[at] = all[at - 1];
+            all[at] = r;
+        }
+    }
+    return n;
+}
+
+static void put_slow_command(const struct status_slow_command *slow, struct buf *out)
+{
+    struct cursor in = cursor_of(slow->words);
+    struct bytes word;
+
+    json_pair_uint(out, "duration_us", slow->duration_us);
+    json_open(out, "command", '[');
+    for (uint32_t n = 0; n < WORDS_SHOWN_MAX && get_blob(&in, &word); n++)
+        json_pair_text(out, NULL, shortened(word));
+    json_close(out, ']');
+}
+
+static void put_conflict(const struct server *s, const struct status_conflict *c,
+                         struct buf *out)
+{
+    const struct meta_keyspace *k = meta_keyspace(&s->meta, (uint32_t)c->keyspace);
+
+    json_pair_str(out, "keyspace", k == NULL ? NULL : k->name.at);
+    json_pair_text(out, "key", shortened(c->key));
+    json_pair_text(out, "resolution", shortened(c->resolution));
+}
+
+static void put_recent(const struct server *s, const struct gather *g, const char *name,
+                       enum status_record_kind kind, struct buf *out)
+{
+    struct recent all[STATUS_RECENT_MAX];
+    const uint32_t n = newest(g, kind, all);
+
+    json_open(out, name, '[');
+    for (uint32_t i = 0; i < n; i++) {
+        json_open(out, NULL, '{');
+        json_pair_uint(out, "time_ms", all[i].time_ms);
+        json_pair_str(out, "server", meta_server_name(&s->meta, all[i].server));
+        if (kind == STATUS_RECORD_CONFLICT)
+            put_conflict(s, &all[i].record.as.conflict, out);
+        else
+            put_slow_command(&all[i].record.as.slow, out);
+        json_close(out, '}');
+    }
+    json_close(out, ']');
+}
+
+/* ---- the document ---- */
+
+/* Appends the document up to the start of the "servers" array. */
+static void put_head(struct server *s, const struct gather *g, struct wall time,
+                     const struct cluster_health *health, struct buf *out)
+{
+    char cluster[17];
+
+    snprintf(cluster, sizeof cluster, "%016llx",
+             (unsigned long long)s->identity.cluster.v);
+    buf_put_u8(out, '{');
+    json_pair_int(out, "time_ms", time.ms);
+    json_pair_text(out, "server",
+                   s->identity.name[0] != 0 ? bytes_of_str(s->identity.name)
+                                            : s->config.name);
+    json_pair_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
+    json_pair_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
+    json_open(out, "health", '{');
+    status_health_put(s, g, health, out);
+    json_close(out, '}');
+    json_open(out, "bucket_limits_us", '[');
+    for (uint32_t i = 0; i + 1 < STATUS_BUCKETS; i++)
+        json_pair_uint(out, NULL, UINT64_C(50) << i);
+    json_close(out, ']');
+    json_open(out, "servers", '[');
+}
+
+static void put_list(struct buf *out, const char *name, const struct buf *entries,
+                     uint32_t listed, uint32_t total)
+{
+    json_open(out, name, '[');
+    buf_put(out, entries->at, entries->len);
+    buf_putf(out, "],\"%s_omitted\":%u", name, total > listed ? total - listed : 0);
+}
+
+/* Appends the document from the end of the "servers" array. */
+static void put_tail(const struct server *s, const struct gather *g,
+                     const struct status_lists *lists, struct buf *out)
+{
+    json_close(out, ']');
+    put_list(out, "keyspaces", &lists->keyspaces, lists->n_keyspaces,
+             s->meta.n_keyspaces + s->meta.founded);
+    put_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
+    put_recent(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, out);
+    put_recent(s, g, "conflicts", STATUS_RECORD_CONFLICT, out);
+    buf_putf(out, "}\n");
+}
+
+void status_document_put(struct server *s, const struct health_check *c,
+                         const struct cluster_health *health, struct buf *out)
+{
+    put_head(s, c->gather, c->began_wall, health, out);
+    for (uint32_t i = 0; i < s->meta.n_servers; i++)
+        put_server(s, s->meta.servers[i], gather_part(c->gather, s->meta.servers[i]->id),
+                   out);
+    put_tail(s, c->gather, &c->lists, out);
+}
+
+/* Explains why a server is not a running member yet. */
+static void explain_alone(struct server *s, const char *name, struct cluster_health *out)
+{
+    const char *reason = availability_not_ready(s);
+    const bool waits_for_init = reason != NULL && strstr(reason, "init") != NULL;
+    const char *state = "is starting and reads its data from disk";
+    const char *help = "wait; the server log shows the progress";
+
+    if (waits_for_init) {
+        state = "belongs to no cluster yet";
+        help = "if this is a new cluster, create it with sennit cluster init; otherwise "
+               "check that a server in the --join list is running";
+        out->advice.remedy.kind = REMEDY_INIT;
+    } else if (s->phase == PHASE_JOINING) {
+        state = "is joining a cluster";
+        help = "wait; if this persists, the server log shows why";
+    }
+    snprintf(out->summary, sizeof out->summary, "%s serves no requests: it %s",
+             name[0] != 0 ? name : "This server", state);
+    snprintf(out->advice.help, sizeof out->advice.help, "%s", help);
+}
+
+void status_document_put_alone(struct server *s, struct buf *out)
+{
+    struct cluster_health health = {.level = HEALTH_REFUSES, .since = s->started_wall};
+    struct meta_server self = {.id = s->identity.server, .state = SERVER_ACTIVE};
+    struct gather_part part = {.state = PART_ANSWERED, .records = buf_new(s->mem)};
+    const struct gather none = {.n_parts = 0};
+
+    meta_text_set(&self.name, s->identity.name[0] != 0 ? bytes_of_str(s->identity.name)
+                                                       : s->config.name);
+    meta_text_set(&self.zone, s->config.zone);
+    meta_text_set(&self.client, s->config.advertise_client);
+    explain_alone(s, self.name.at, &health);
+    status_figures_put(s, &part.records);
+    put_head(s, NULL, s->wall, &health, out);
+    put_server(s, &self, &part, out);
+    put_tail(s, &none, &(struct status_lists){0}, out);
+    buf_free(&part.records);
+}

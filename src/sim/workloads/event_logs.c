@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) and a checker for the event log and /api/status
+ * (admin/status.h). The clients write, and a dashboard polls every server.
+ *
+ *    E1  No event log contains an event twice.
+ *    E2  After the faults, every server has the last shared event of every other server.
+ *    E3  After the faults, every server reports that the cluster is healthy. */
+#include <string.h>
+
+#include "admin/status.h"
+#include "context/event_log.h"
+#include "sim/workloads/workload.h"
+
+enum { POLL_MS = 150, KEYS = 16 };
+
+static void check_unique(struct world *w, uint32_t machine, const struct event_log *log)
+{
+    for (uint32_t i = 0; i < log->n; i++)
+        for (uint32_t k = 0; k < i; k++)
+            if (log->at[i]->origin.v == log->at[k]->origin.v &&
+                log->at[i]->origin_id == log->at[k]->origin_id)
+                world_fail(w, "s%u has logged an event twice: %.*s (E1)", machine + 1,
+                           (int)log->at[i]->text.len, (const char *)log->at[i]->text.at);
+}
+
+/* Returns the origin's id of the last shared event from `origin` in `log`, or 0. */
+static uint64_t last_shared(const struct event_log *log, struct incarnation origin)
+{
+    for (uint32_t i = log->n; i-- > 0;)
+        if (log->at[i]->origin.v == origin.v &&
+            cluster_event_type(log->at[i]->kind)->shared)
+            return log->at[i]->origin_id;
+    return 0;
+}
+
+static bool has_all_events(const struct world *w, const struct event_log *log)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (w->machines[i].process == NULL) return false;
+        struct server *other = w->machines[i].process->server;
+        if (last_shared(log, other->incarnation) !=
+            last_shared(event_log_of(other), other->incarnation))
+            return false;
+    }
+    return true;
+}
+
+/* Requests /api/status without waiting. The request starts a check, whose document one of
+ * the next polls receives. Returns true if a document says that the cluster is healthy. */
+static bool poll_status(struct world *w, struct server *s)
+{
+    struct status_request *request = status_open(s);
+    struct buf document = buf_new(&w->mem);
+    bool healthy = false;
+
+    if (status_write(s, request, &document)) {
+        buf_put_u8(&document, 0);
+        healthy = strstr((const char *)document.at, "every keyspace is writable") != NULL;
+    }
+    status_close(s, request);
+    buf_free(&document);
+    return healthy;
+}
+
+struct event_logs_state {
+    uint32_t healthy; /* One bit for each machine that has met E3. */
+};
+
+static void on_poll(void *ctx, uint64_t polls, uint64_t unused)
+{
+    struct workload_run *run = ctx;
+    struct event_logs_state *state = run->state;
+    struct world *w = run->world;
+    bool complete = true;
+
+    (void)unused;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (w->machines[i].process == NULL) continue;
+        struct server *s = w->machines[i].process->server;
+        check_unique(w, i, event_log_of(s));
+        complete = complete && has_all_events(w, event_log_of(s));
+        /* Most servers have no dashboard open, so that they run checks of their own. */
+        if ((run->ends || polls / 32 % w->plan->machines == i) && poll_status(w, s) &&
+            run->ends)
+            state->healthy |= 1u << i;
+    }
+    run->done = complete && state->healthy + 1 == 1u << w->plan->machines;
+    if (!run->done)
+        timeline_at(&w->time, w->time.now_ns + POLL_MS * MS_NS, on_poll, run, polls + 1,
+                    0);
+}
+
+static void begin(struct workload_run *run)
+{
+    on_poll(run, 0, 0);
+}
+
+static void ask(struct workload_client *m)
+{
+    workload_send(m, "SET event%u 1", (uint32_t)prng_below(&m->prng, KEYS));
+}
+
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+{
+    if (fate == FATE_DONE && !reply_begins(reply, "+OK"))
+        world_fail(m->run->world, "SET got an unexpected reply");
+}
+
+const struct workload workload_event_logs = {
+    .state_bytes = sizeof(struct event_logs_state),
+    .begin = begin,
+    .ask = ask,
+    .told = told,
+    .pause_ms = 1000,
+    .stuck = "a server lacks an event of another server (E2), or is not healthy (E3)",
+};

@@ -1,0 +1,93 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Status records: the statistics, events and addresses that REPORT messages carry for
+ * /api/status and /api/events, from feature level 4.
+ *
+ * A record is a u8 kind, the numbers of that kind as varints, and then its texts as
+ * blobs. The structs below list the numbers and the texts in the order of the encoding.
+ * Every number is below 2^63, except for an event's origin. Times are Unix milliseconds
+ * below 2^50. Texts may contain any bytes, so the receiver must escape them. Decoded
+ * texts point into the input. */
+#pragma once
+
+#include "base/buf.h"
+
+enum {
+    STATUS_BUCKETS = 19, /* The buckets of a struct duration_histogram. */
+    STATUS_TEXT_MAX = 32768,
+    STATUS_RECORDS_MAX = 4096, /* Maximum number of records in one message. */
+};
+#define STATUS_TIME_END (UINT64_C(1) << 50)
+
+enum status_record_kind {
+    STATUS_RECORD_SERVER = 1,
+    STATUS_RECORD_KEYSPACE,
+    STATUS_RECORD_SLOW_COMMAND,
+    STATUS_RECORD_CONFLICT,
+    STATUS_RECORD_PROFILE,
+    STATUS_RECORD_EVENT,
+    STATUS_RECORD_END,
+};
+
+/* The sender's statistics. */
+struct status_server {
+    /* The sender has sent a record for each keyspace with nonzero statistics and an id
+     * below this one. */
+    uint64_t keyspaces_end;
+    uint64_t wal_sync[STATUS_BUCKETS];
+    struct bytes version;
+    struct bytes info; /* A JSON object, which the receiver must validate. */
+};
+
+/* The sender's statistics for one keyspace. These records are sorted by `id`. */
+struct status_keyspace {
+    uint64_t id, lag_ms, errors, conflicts;
+    uint64_t reads[STATUS_BUCKETS], writes[STATUS_BUCKETS];
+};
+
+struct status_slow_command {
+    uint64_t time_ms, duration_us;
+    struct bytes words; /* One blob per argument. */
+};
+
+/* Concurrent writes to a key in MODE multi. */
+struct status_conflict {
+    uint64_t time_ms, keyspace;
+    struct bytes key, resolution;
+};
+
+/* The facts about a server that are needed while that server is down or full. */
+struct status_profile {
+    uint64_t server;
+    uint64_t memory_limit, memory_available; /* In bytes; 0 if unlimited or unknown. */
+    struct bytes http, data_directory;
+    struct bytes launch; /* How the server was started; see host/os/launch.h. */
+};
+
+/* The fields of a struct cluster_event. */
+struct status_event {
+    uint64_t time_ms, until_ms, kind, merged, origin_id, origin;
+    struct bytes server, keyspace, text;
+};
+
+struct status_record {
+    enum status_record_kind kind;
+    union {
+        struct status_server server;
+        struct status_keyspace keyspace;
+        struct status_slow_command slow;
+        struct status_conflict conflict;
+        struct status_profile profile;
+        struct status_event event;
+    } as;
+};
+
+/* Appends a record. A number or text that exceeds its limit is reduced to the limit. */
+void status_record_put(struct buf *out, const struct status_record *record);
+/* Decodes the next record. Returns false at the end of the input, or if the record is
+ * malformed. */
+MUST_USE bool status_record_next(struct cursor *in, struct status_record *out);
+/* Decodes the next record of `kind`, and skips others. Returns false if there is none. */
+MUST_USE bool status_record_find(struct cursor *in, enum status_record_kind kind,
+                                 struct status_record *out);
+/* Returns whether `in` consists of at most STATUS_RECORDS_MAX well-formed records. */
+MUST_USE bool status_records_are_valid(struct bytes in);

@@ -100,7 +100,7 @@ function modeColumn(page, column, longest) {
     h('p.quiet', {}, idea),
     h('figure', {},
       writeDiagram(keyspace ?? { mode, replicas: 3, acks, synced: true }),
-      h('figcaption', {}, keyspace?.guarantee ?? 'with the default options and 3 servers')),
+      h('figcaption', {}, keyspace?.guarantee ?? `by default, on ${plural(acks, 'disk')} before OK`)),
     keyspace
       ? [
         h('div.fact', {}, h('h4', {}, 'Write latency'), latencyBars(column, longest)),

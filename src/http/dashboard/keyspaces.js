@@ -128,6 +128,6 @@ export function keyspacesSection(page) {
       : h('p.empty', {}, 'No keyspace matches the filter.'),
     more,
     lastMinute && requestRate(lastMinute) === 0 && h('div.hint', {},
-      h('p', {}, h('strong', {}, 'No traffic yet. '), 'This command writes and reads 1,000 test keys for a minute:'),
+      h('p', {}, h('strong', {}, 'No traffic right now. '), 'This command writes and reads 1,000 test keys for a minute:'),
       commandBox(page, benchCommand(status, '--mix', 'get,set', '--rate', '2000', '--seconds', '60'))));
 }

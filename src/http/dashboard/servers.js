@@ -50,7 +50,7 @@ function usageCell(fraction, value, limit) {
 function usageCells({ disk_free_bytes: free, disk_size_bytes: size, used_memory: used, maxmemory: limit }) {
   return [
     size && typeof free === 'number'
-      ? usageCell(1 - free / size, `${Math.round(100 * (1 - free / size))} % used`, `${bytes(free)} free`)
+      ? usageCell(1 - free / size, `${Math.round(100 * (1 - free / size))} % used,`, `${bytes(free)} free`)
       : h('td.quiet', {}, UNKNOWN),
     usageCell(limit ? used / limit : 0, bytes(used), limit ? `of ${bytes(limit)}` : 'no limit'),
   ];

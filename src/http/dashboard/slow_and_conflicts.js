@@ -25,7 +25,7 @@ export function slowSection({ status }) {
   return section('slow', { title: 'Slow commands' },
     rows.length > 0
       ? table('Latest slow commands', ['Time', 'Command', 'Server', '>Duration'], rows)
-      : h('p.empty', {}, 'No command has taken longer than the setting ', h('code', {}, 'slowlog-log-slower-than'), '.'));
+      : h('p.empty', {}, 'No command has exceeded ', h('code', {}, 'slowlog-log-slower-than'), '.'));
 }
 
 /** @param {Page} page */

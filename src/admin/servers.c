@@ -96,11 +96,11 @@ void admin_servers(struct server *s, struct reply *r)
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, problem);
         pair_broken_links(s, server->id, r);
+        reply_bulk_str(r, "http");
+        reply_bulk(r, status_http_address(s, server->id));
         /* These fields repeat "trouble" and "to-go" under their documented names. The old
          * names remain for existing programs. */
         reply_pair_str(r, "problem", problem);
         reply_pair_int(r, "shards-remaining", remaining);
-        reply_bulk_str(r, "http");
-        reply_bulk(r, status_http_address(s, server->id));
     }
 }

@@ -5,9 +5,12 @@
 #include <stdint.h>
 #include <stdlib.h>
 
+#include "base/json.h"
+#include "base/utf8.h"
 #include "wire/frame.h"
 #include "wire/meta_command.h"
 #include "wire/report.h"
+#include "wire/status_record.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -70,11 +73,40 @@ static void walk_forward_reply(struct bytes in, struct buf *again)
     check(bytes_equal(buf_bytes(again), in));
 }
 
+/* Checks that any text from a peer becomes a valid and printable JSON string. */
+static void check_json(struct bytes text, struct mem *mem)
+{
+    struct buf object = buf_new(mem);
+
+    if (json_is_flat_object(text)) check(utf8_is_printable(text));
+    json_open(&object, NULL, '{');
+    json_pair_text(&object, "text", text);
+    json_close(&object, '}');
+    check(json_is_flat_object(buf_bytes(&object)));
+    buf_free(&object);
+}
+
+static void walk_status_records(struct bytes in, struct mem *mem)
+{
+    struct cursor c = cursor_of(in);
+    struct buf again = buf_new(mem);
+    struct status_record r;
+
+    while (status_record_next(&c, &r)) {
+        status_record_put(&again, &r);
+        if (r.kind == STATUS_RECORD_SERVER) check_json(r.as.server.info, mem);
+        if (r.kind == STATUS_RECORD_EVENT) check_json(r.as.event.text, mem);
+    }
+    check(bytes_equal(buf_bytes(&again), in));
+    buf_free(&again);
+}
+
 static void walk_report(struct bytes in, struct buf *again)
 {
     struct report r;
 
     if (!report_decode(in, &r)) return;
+    walk_status_records(r.records, again->mem);
     report_encode(again, &r);
     for (uint32_t i = 0; i < r.n_rows; i++) {
         struct report_row row;

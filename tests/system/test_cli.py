@@ -191,7 +191,7 @@ def test_watch_goes_on_through_the_others(make_cluster):
                                             for a in told.get("attention", [])))
         assert [s["name"] for s in look["servers"] if not s["connected"]] == [first.name]
         second.kill9()
-        watch.until(lambda told: any("writes to default fail" in a
+        watch.until(lambda told: any(re.search("writes to default (fail|have failed)", a)
                                      for a in told.get("attention", [])))
         third.kill9()
         assert "refused" in watch.until(lambda told: "error" in told)["error"]
@@ -367,7 +367,7 @@ def test_a_keyspace_that_wants_more_servers_is_told_when_it_is_made(one):
     at = ["--server", f"127.0.0.1:{one[0].port}"]
     done = run("keyspace", "create", "w", "MODE", "primary", "ACK", "1", *at)
     assert (done.returncode, done.stdout) == (0, "OK\n")
-    assert "Writes to w fail" in done.stderr
+    assert re.search("Writes to w (fail|have failed)", done.stderr)
     assert run("keyspace", "drop", "w", *at).returncode == 0
 
 

@@ -105,7 +105,7 @@ def test_losses_one_after_the_other(three):
     assert first.ask("SET", "px:a", "1") == "OK"
     second.kill9()
     wait_until(lambda: health(first, "px") == (REFUSES, 0, 0, 0), 20)
-    assert "fail: s1 (the server queried) cannot reach" in look(first)["summary"]
+    assert "UTC: s1 (the server queried) cannot reach" in look(first)["summary"]
     assert re.search(r"s1 +px +none", screen(first, "status"))
     three.restart(second)
     wait_until(lambda: health(first, "px") == (WEAK, 1, 1, 0), 20)
@@ -123,7 +123,7 @@ def test_without_a_majority_every_server_refuses_soon(make_cluster):
     for server in lost:
         server.kill9()
     names = ", ".join(sorted(s.name for s in lost))
-    wait_until(lambda: look(other)["summary"].startswith("Reads and writes to px fail"), 20)
+    wait_until(lambda: look(other)["summary"].startswith("Reads and writes to px have failed"), 20)
     assert f"2 of 3 replicas are unreachable ({names})" in look(other)["summary"]
     assert f"restart {names}; the keyspace is available as soon as 2" in look(other)["help"]
 

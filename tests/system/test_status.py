@@ -78,7 +78,8 @@ def test_a_keyspace_that_refuses_writes_is_told_though_a_majority_is_there(make_
     reply = s.ask("SET", "p:a", "1")  # the first may still have waited for it
     assert isinstance(reply, Error) and reply.code in ("NOQUORUM", "UNCERTAIN")
     text = run("status", "--server", f"127.0.0.1:{s.port}").stdout
-    assert text.startswith("Writes to p fail, but reads work: ") and f"({victim.name})" in text
+    assert re.match(r"Writes to p have failed since \d\d:\d\d UTC, but reads work: ", text)
+    assert f"({victim.name})" in text
 
 
 @pytest.mark.parametrize("servers,words", [
@@ -142,7 +143,7 @@ def test_a_full_disk(make_cluster, small_disk):  # noqa: F811
     fill_up(s)
     wait_until(lambda: s.ask("SET", "more", b"x" * 1000000).code == "FULL", 20)
     seen = wait_until(lambda: look(s) if look(s)["code"] == REFUSES else None, 10)
-    assert seen["summary"].startswith("Writes to default fail, but reads work") and \
+    assert re.match("Writes to default have failed since .*, but reads work", seen["summary"]) and \
         "disk has no free space" in seen["summary"] and "free some space" in seen["help"]
     free_some()
     wait_until(lambda: health(s) == (WEAK, 1, 1, 0), 30)

@@ -166,6 +166,13 @@ bool outage_may_ask(const struct server *s, struct server_id id)
     return true;
 }
 
+uint32_t peer_feature(const struct server *s, struct server_id id)
+{
+    (void)s;
+    (void)id;
+    return META_FEATURE;
+}
+
 struct peer *peer_find(const struct server *s, struct server_id id)
 {
     (void)s;

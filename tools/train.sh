@@ -34,7 +34,7 @@ stop() {
 start() {
     local port=$((12000 + RANDOM % 9000)) deadline=$((SECONDS + timeout_s))
     mkdir "$work"
-    "$sennit" up --nodes "$1" --dir "$work/data" --port $port >"$work/said" &
+    "$sennit" up --nodes "$1" --dir "$work/data" --port $port --http off >"$work/said" &
     cluster=$!
     until grep -qsw ready "$work/said"; do
         kill -0 $cluster

@@ -2,6 +2,8 @@
 /* Dispatches to the commands, and implements the shared helpers declared in cli.h. */
 #include "cli/cli.h"
 
+#include <errno.h>
+#include <limits.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,6 +11,7 @@
 #include <unistd.h>
 
 #include "host/config/config_hint.h"
+#include "host/net/unix_socket.h"
 
 struct command {
     const char *name, *what;
@@ -21,6 +24,7 @@ static const struct command commands[] = {
     {"up", "run a local cluster in the foreground", command_up},
     {"status", "show the health of a cluster, its servers and its keyspaces",
      command_status},
+    {"probe", "check whether one server is live or ready", command_probe},
     {"keyspace", "create, alter, drop, list or inspect keyspaces", command_keyspace},
     {"lock", "list locks and their owners", command_lock},
     {"cluster", "list, drain, remove or replace servers; fail over", command_cluster},
@@ -136,12 +140,31 @@ static int take_value(const struct grammar *g, const struct option *o, const cha
     return 0;
 }
 
+int read_server_address(struct bytes text, struct endpoint *out)
+{
+    char path[PATH_MAX];
+    struct sockaddr_un at;
+    int dir_fd; /* Stays open until the process exits, because `at` may refer to it. */
+
+    if (memchr(text.at, '/', text.len) == NULL || memmem(text.at, text.len, "://", 3)) {
+        if (endpoint_parse(text, out)) return 0;
+        return usage_error("--server must be HOST:PORT, such as 127.0.0.1:6379, or a "
+                           "path with a slash, such as ./admin.sock");
+    }
+    snprintf(path, sizeof path, "%.*s", (int)text.len, (const char *)text.at);
+    if (!unix_socket_address(path, &at, &dir_fd))
+        return usage_error("--server %s: %s", path, strerror(errno));
+    *out = (struct endpoint){.port = 0};
+    memcpy(out->host, at.sun_path, sizeof at.sun_path);
+    return 0;
+}
+
 static int take_target(struct target *t, const char *server, const char *password_file)
 {
     struct config_error why;
 
-    if (server != NULL && !endpoint_parse(bytes_of_str(server), &t->server))
-        return usage_error("--server must be HOST:PORT, such as 127.0.0.1:6379");
+    if (server != NULL && read_server_address(bytes_of_str(server), &t->server) != 0)
+        return 2;
     if (password_file != NULL && !secret_load(password_file, &t->password, &why))
         return usage_error("--password-file: %s", why.text);
     return 0;

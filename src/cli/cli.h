@@ -21,6 +21,8 @@ int command_config(int n, const char *const *args);
 int command_up(int n, const char *const *args);
 /* Runs `sennit status`. The exit code is an enum status_code, or 2 for a usage error. */
 int command_status(int n, const char *const *args);
+/* Runs `sennit probe`, the health check of one server. */
+int command_probe(int n, const char *const *args);
 /* Runs `sennit keyspace`, which manages keyspaces. */
 int command_keyspace(int n, const char *const *args);
 /* Runs `sennit lock`, which lists locks. */
@@ -53,6 +55,9 @@ struct target {
 };
 /* Returns the default target: 127.0.0.1:6379 without a password. */
 struct target target_default(void);
+/* Parses a value of --server: HOST:PORT, or the path of an admin socket if the value has
+ * a slash. Returns 0, or an exit code after printing an error. */
+int read_server_address(struct bytes text, struct endpoint *out);
 
 /* A command-line option. Exactly one of `set`, `value` and `values` is non-NULL. */
 struct option {
@@ -136,6 +141,7 @@ enum { CALL_TIMEOUT_MS = 15000 };
 
 #define HELP_SERVER                                                                      \
     "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"    \
+    "  --server DATA/admin.sock a server on this machine, without a password\n"          \
     "  --password-file FILE     file that contains the password for AUTH\n"
 #define HELP_COLOR                                                                       \
     "  --color WHEN             auto, always or never (default auto: color on a\n"       \

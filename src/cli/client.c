@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 #include "base/text.h"
@@ -83,24 +84,46 @@ static bool authenticate(struct client *c, const struct secret *password)
     return fail(c, "the password was refused; see --password-file", "");
 }
 
-bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_ms,
-                 const struct secret *password)
+/* These two functions connect to c->to. They return NULL, or the reason of a failure. */
+static const char *connect_tcp(struct client *c)
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
     struct addrinfo *found = NULL;
-    char port[8], text[CONFIG_ENDPOINT_TEXT], what[CONFIG_ENDPOINT_TEXT + 32];
+    char port[8];
+
+    snprintf(port, sizeof port, "%u", (unsigned)c->to.port);
+    const int error = getaddrinfo(c->to.host, port, &hints, &found);
+    if (error != 0) return gai_strerror(error);
+    for (const struct addrinfo *a = found; a != NULL && c->fd < 0; a = a->ai_next)
+        c->fd = connect_within(a, c->timeout_ms);
+    const int last_error = errno;
+    freeaddrinfo(found);
+    return c->fd < 0 ? strerror(last_error) : NULL;
+}
+
+static const char *connect_unix(struct client *c)
+{
+    struct sockaddr_un at = {.sun_family = AF_UNIX};
+    const struct addrinfo to = {
+        .ai_family = AF_UNIX, .ai_addr = (struct sockaddr *)&at, .ai_addrlen = sizeof at};
+
+    memcpy(at.sun_path, c->to.host, sizeof at.sun_path - 1);
+    c->fd = connect_within(&to, c->timeout_ms);
+    if (c->fd >= 0) return NULL;
+    return errno == EACCES ? "only root and the server's user may use this socket"
+                           : strerror(errno);
+}
+
+bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_ms,
+                 const struct secret *password)
+{
+    char text[CONFIG_ENDPOINT_TEXT], what[CONFIG_ENDPOINT_TEXT + 32];
 
     *c = (struct client){.fd = -1, .to = *to, .timeout_ms = timeout_ms};
     endpoint_text(to, text);
     snprintf(what, sizeof what, "cannot reach %.180s: ", text);
-    snprintf(port, sizeof port, "%u", (unsigned)to->port);
-    const int error = getaddrinfo(to->host, port, &hints, &found);
-    if (error != 0) return fail(c, what, gai_strerror(error));
-    for (const struct addrinfo *a = found; a != NULL && c->fd < 0; a = a->ai_next)
-        c->fd = connect_within(a, timeout_ms);
-    const int last_error = errno;
-    freeaddrinfo(found);
-    if (c->fd < 0) return fail(c, what, strerror(last_error));
+    const char *why = to->port == 0 ? connect_unix(c) : connect_tcp(c);
+    if (why != NULL) return fail(c, what, why);
     if (password == NULL || password->len == 0) return true;
     /* A server replies to AUTH quickly. So fail at the timeout, instead of waiting longer
      * for as long as the server replies to PING. */

@@ -9,6 +9,7 @@ cli_sources = files(
     'keyspace.c',
     'link.c',
     'lock.c',
+    'probe.c',
     'progress.c',
     'recover.c',
     'safe_stop.c',

@@ -29,6 +29,7 @@
 #include "cli/cli.h"
 #include "cli/grid.h"
 #include "cli/link.h"
+#include "host/net/port_offer.h"
 #include "host/os/clock.h"
 
 enum {
@@ -47,7 +48,7 @@ enum {
 };
 
 static const char help[] =
-    "usage: sennit up [--nodes N] [--dir DIR] [--port P]\n"
+    "usage: sennit up [--nodes N] [--dir DIR] [--port P] [--http P|off]\n"
     "\n"
     "  Runs a local cluster in the foreground. Ctrl-C stops all servers cleanly.\n"
     "  Run the command again with the same directory to keep the data.\n"
@@ -57,6 +58,8 @@ static const char help[] =
     "               (default ./sennit-cluster)\n"
     "  --port P     client ports are P, P+1, ...; peer ports are 10000 higher\n"
     "               (default 6379)\n"
+    "  --http P     HTTP ports for the dashboard and metrics are P, P+1, ...; or off\n"
+    "               (default: 2000 above the client ports, if those are free)\n"
     "\n"
     "example:\n"
     "  sennit up --nodes 3 --dir ./data\n"
@@ -66,6 +69,7 @@ struct up_server {
     pid_t pid;  /* Process id, or 0 if not running. */
     int status; /* Exit status from waitpid(). */
     uint16_t port;
+    uint16_t http_port; /* 0 if the server runs without HTTP. */
     bool had_data;
     /* True if the server started without data while other servers had data. Such a server
      * must first join the cluster, so it does not count as a member until it is connected
@@ -79,6 +83,8 @@ struct up_server {
 struct up {
     uint32_t n;
     uint16_t port;
+    uint16_t http_port; /* The value of --http, or 0 for the default or off. */
+    bool http_off;
     char dir[UP_PATH_MAX];
     char program[PATH_MAX];
     /* The signals that this process waits for, and the original signal mask, which is
@@ -120,29 +126,29 @@ _Noreturn static void become_server(const struct up *up, const struct up_server 
                                     const struct up_server *join, pid_t parent)
 {
     char data[PATH_MAX], log[PATH_MAX], client[32], peer[32], member[32];
+    char http[32] = "off";
 
     data_path(up, s, "", data);
     data_path(up, s, ".log", log);
     snprintf(client, sizeof client, "127.0.0.1:%u", (unsigned)s->port);
     snprintf(peer, sizeof peer, "127.0.0.1:%u", (unsigned)s->port + CONFIG_PEER_OFFSET);
-    if (join != NULL)
+    const char *args[16] = {"sennit", "server",   "--name", s->name,  "--data",
+                            data,     "--client", client,   "--peer", peer};
+    size_t n = 10;
+
+    /* Without the flag, a server gives up its HTTP port if another server needs it. */
+    if (s->http_port == 0 || up->http_port != 0) {
+        if (s->http_port != 0)
+            snprintf(http, sizeof http, "127.0.0.1:%u", (unsigned)s->http_port);
+        args[n++] = "--http";
+        args[n++] = http;
+    }
+    if (join != NULL) {
         snprintf(member, sizeof member, "127.0.0.1:%u",
                  (unsigned)join->port + CONFIG_PEER_OFFSET);
-    const char *args[] = {"sennit",
-                          "server",
-                          "--name",
-                          s->name,
-                          "--data",
-                          data,
-                          "--client",
-                          client,
-                          "--peer",
-                          peer,
-                          "--http",
-                          "off",
-                          join != NULL ? "--join" : NULL,
-                          member,
-                          NULL};
+        args[n++] = "--join";
+        args[n++] = member;
+    }
 
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, SIGTERM);
@@ -361,11 +367,39 @@ static bool port_is_free(uint16_t port)
     return !taken;
 }
 
+/* Returns whether a port is free, or has been freed by the server that used the port as
+ * its default HTTP port. */
+static bool port_is_available(uint16_t port)
+{
+    return port_is_free(port) || (port_offer_request(port) && port_is_free(port));
+}
+
+/* Sets the HTTP port of each server. A server whose default port is in use runs without
+ * HTTP. Returns false if a port of --http is in use. */
+static bool choose_http_ports(struct up *up)
+{
+    for (uint32_t i = 0; i < up->n && !up->http_off; i++) {
+        struct up_server *s = &up->servers[i];
+
+        if (up->http_port == 0) {
+            const uint16_t port = (uint16_t)(s->port + CONFIG_HTTP_OFFSET);
+            s->http_port = port_is_free(port) ? port : 0;
+            continue;
+        }
+        s->http_port = (uint16_t)(up->http_port + i);
+        if (port_is_available(s->http_port)) continue;
+        problem("up: port %u is in use; choose other HTTP ports with --http",
+                (unsigned)s->http_port);
+        return false;
+    }
+    return true;
+}
+
 static bool ports_are_free(const struct up *up)
 {
     for (uint32_t i = 0; i < 2 * up->n; i++) {
         const uint16_t port = (uint16_t)(up->port + i / 2 + i % 2 * CONFIG_PEER_OFFSET);
-        if (port_is_free(port)) continue;
+        if (port_is_available(port)) continue;
         problem("up: port %u is in use; stop the program that uses it, or choose other "
                 "ports with --port (%u servers need that many consecutive client ports, "
                 "and peer ports %d higher)",
@@ -748,6 +782,19 @@ static void print_missing(const struct up *up)
     }
 }
 
+static void print_dashboard(const struct up *up, bool coloured)
+{
+    if (up->http_off) return;
+    for (uint32_t i = 0; i < up->n; i++) {
+        const struct up_server *s = &up->servers[i];
+        if (!is_member(s) || s->http_port == 0) continue;
+        printf("  %sDashboard: http://127.0.0.1:%u/%s\n\n", coloured ? "\033[1m" : "",
+               (unsigned)s->http_port, coloured ? "\033[0m" : "");
+        return;
+    }
+    printf("  No dashboard: the HTTP ports are in use; choose others with --http.\n\n");
+}
+
 static void print_screen(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
                          bool whole)
 {
@@ -757,6 +804,7 @@ static void print_screen(const struct up *up, const bool there[EXAMPLE_KEYSPACES
 
     printf("sennit %s: %u server%s ready, data in %s\n\n", SENNIT_VERSION, n,
            n == 1 ? " is" : "s are", up->dir);
+    print_dashboard(up, coloured);
     print_missing(up);
     print_servers(up, coloured);
     putchar('\n');
@@ -799,7 +847,7 @@ static bool prepare(struct up *up)
     if (up->n > asked)
         printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
     hide_from_git(up);
-    return ports_are_free(up);
+    return ports_are_free(up) && choose_http_ports(up);
 }
 
 static void catch_signals(struct up *up)
@@ -886,13 +934,15 @@ int command_up(int n, const char *const *args)
 {
     struct up up = {.n = 0};
     const char *nodes_text = "3", *port_text = "6379", *dir = "./sennit-cluster";
+    const char *http_text = NULL;
     const struct option options[] = {
         {"--nodes", .value = &nodes_text, .wants = "a value"},
         {"--dir", .value = &dir, .wants = "a value"},
+        {"--http", .value = &http_text, .wants = "a port, or off"},
         {"--port", .value = &port_text, .wants = "a value"}};
-    const struct grammar grammar = {"up", options, 3, NULL};
+    const struct grammar grammar = {"up", options, 4, NULL};
     struct words words;
-    int64_t nodes, port;
+    int64_t nodes, port, http_port = 0;
 
     if (wants_help(n, args)) {
         fputs(help, stdout);
@@ -908,6 +958,12 @@ int command_up(int n, const char *const *args)
     if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX, &port))
         return usage_error("up: --port must be from 1 to %d",
                            65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);
+    up.http_off = http_text != NULL && strcmp(http_text, "off") == 0;
+    if (http_text != NULL && !up.http_off &&
+        !parse_number(http_text, 1, 65535 - UP_NODES_MAX, &http_port))
+        return usage_error("up: --http must be off, or a port from 1 to %d",
+                           65535 - UP_NODES_MAX);
+    up.http_port = (uint16_t)http_port;
     snprintf(up.dir, sizeof up.dir, "%s", dir);
     up.n = (uint32_t)nodes;
     up.port = (uint16_t)port;

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
+#include <sys/un.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -91,6 +92,12 @@ static int find_place(const struct endpoint *server, const struct secret *passwo
                        out->name);
     else if (reply->kind == VALUE_ERROR)
         code = print_error_reply(reply);
+    if (server->port == 0) {
+        /* getpeername() has returned the socket's path as the server sees it. */
+        struct sockaddr_un *at = (struct sockaddr_un *)&out->address;
+        memcpy(at->sun_path, server->host, sizeof at->sun_path);
+        out->len = sizeof *at;
+    }
     client_close(&client);
     return code;
 }

@@ -144,9 +144,7 @@ static int take_server(struct plan *p, struct bytes word)
 {
     if (p->n_servers == PLAN_SERVERS_MAX)
         return usage_error("bench: at most %d servers", PLAN_SERVERS_MAX);
-    if (!endpoint_parse(word, &p->servers[p->n_servers++]))
-        return usage_error("--server must be HOST:PORT, such as 127.0.0.1:6379");
-    return 0;
+    return read_server_address(word, &p->servers[p->n_servers++]);
 }
 
 static int take_keyspace(struct plan *p, struct bytes word)

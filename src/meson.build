@@ -22,11 +22,15 @@ subdir('pubsub')
 subdir('controller')
 subdir('admin')
 subdir('client')
+subdir('http')
 subdir('server')
+
+# Debian 12 has no llhttp, the successor of this library.
+http_parser = cc.find_library('http_parser', has_headers: 'http_parser.h')
 
 core = {
     'include_directories': src_inc,
-    'dependencies': [xxhash, lua, libcrypto, libm],
+    'dependencies': [xxhash, lua, libcrypto, libm, http_parser],
     'pic': false,
 }
 # Only the code under test gets the fuzzer's coverage counters, because they slow everything down.

@@ -263,6 +263,7 @@ static int run_server(struct host *h, const char *version)
         .name = bytes_of_str(c->name),
         .advertise_client = bytes_of_str(client),
         .advertise_peer = bytes_of_str(peer),
+        .advertise_http = bytes_of_str(loop_advertised_http(h->loop)),
         .zone = bytes_of_str(c->zone),
         .join = bytes_of_str(join),
         .password = {h->secrets->password.at, h->secrets->password.len},
@@ -307,8 +308,8 @@ static int run_loop(struct host *h, const char *version)
 {
     char why[LOOP_ERROR_MAX];
     const struct loop_config lc = {
-        .client = &h->config->client,
-        .peer = &h->config->peer,
+        .settings = h->config,
+        .admin_socket = h->dir.admin_socket,
         .clients_max = h->clients_max,
         .log = &h->log,
         .wal_dir = h->dir.wal,
@@ -363,10 +364,6 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
 
     log_linef(&h.log, LOG_INFO, "sennit %s, process %ld, data in %s", version,
               (long)getpid(), config->data);
-    if (config->http.host[0] != 0 && !config->http_off)
-        log_line(&h.log, LOG_WARNING,
-                 "--http ignored: this version does not serve metrics or health checks "
-                 "over HTTP");
     for (unsigned i = 0; i < warnings->n_listed; i++)
         log_line(&h.log, LOG_WARNING, warnings->listed[i].text);
     log_memory_limit(&h);

@@ -161,6 +161,8 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     }
     listeners_close(&loop->for_clients);
     listeners_close(&loop->for_peers);
+    http_listener_close(loop);
+    admin_socket_close(loop);
     loop->soon = false;
     uv_timer_stop(&loop->wake);
     uv_timer_stop(&loop->rollback_again);
@@ -171,7 +173,8 @@ static void listen_for_clients(struct loop *loop)
 {
     char text[LOOP_ERROR_MAX];
 
-    if (listeners_open(&loop->for_clients, text))
+    admin_socket_open(loop);
+    if (listeners_open(&loop->for_clients, conn_on_client, text))
         log_linef(loop->log, LOG_INFO, "ready: clients are served on %s", text);
     else
         begin_exit(loop, &(struct server_action){.code = 1, .text = text});
@@ -240,7 +243,7 @@ static void perform(struct loop *loop, const struct server_action *a)
     case SERVER_RESUME:
         if (c != NULL) conn_read(c, true);
         break;
-    case SERVER_DIAL: dial_begin(conn_new(loop, a->conn, false), a->text); break;
+    case SERVER_DIAL: dial_begin(conn_new(loop, a->conn, CONN_PEER), a->text); break;
     /* submit_wal_ops() has already submitted this iteration's WAL operations. */
     case SERVER_WAL: break;
     case SERVER_JOB: job_thread_push(loop->jobs, a->job); break;
@@ -536,6 +539,17 @@ static int open_descriptors(struct loop *loop)
     return wait_for(loop, uv_backend_fd(&loop->uv), &loop->uv) ? 0 : errno;
 }
 
+/* Opens the peer port and the HTTP port. The client port is only bound, until the core
+ * issues SERVER_READY. */
+static bool open_ports(struct loop *loop, const struct config *c,
+                       char why[LOOP_ERROR_MAX])
+{
+    return listeners_bind(&loop->for_clients, loop, &c->client, "--client", why) &&
+           listeners_bind(&loop->for_peers, loop, &c->peer, "--peer", why) &&
+           listeners_open(&loop->for_peers, conn_on_peer, why) &&
+           http_listener_open(loop, c, why);
+}
+
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX])
 {
     struct loop *loop = calloc(1, sizeof *loop);
@@ -553,6 +567,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     }
     loop->log = config->log;
     loop->clients_max = config->clients_max;
+    loop->admin.path = config->admin_socket;
     loop->rollback_dir = config->rollback_dir;
     loop->rollback_files = rollback_count(config->rollback_dir);
     loop->start_ns = clock_monotonic_ns();
@@ -563,9 +578,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     init_handles(loop);
     conns_open(loop);
 
-    if (!listeners_bind(&loop->for_clients, loop, config->client, "--client", why) ||
-        !listeners_bind(&loop->for_peers, loop, config->peer, "--peer", why) ||
-        !listeners_open(&loop->for_peers, why)) {
+    if (!open_ports(loop, config->settings, why)) {
         loop_free(loop);
         return NULL;
     }
@@ -617,6 +630,7 @@ void loop_free(struct loop *loop)
         at = 0;
     }
     if (loop->busy != NULL) busy_thread_stop(loop->busy);
+    http_listener_close(loop);
     uv_walk(&loop->uv, close_handle, NULL);
     while (uv_run(&loop->uv, UV_RUN_DEFAULT) != 0)
         /* Repeat until all handles are closed, because a pending uv_stop() can make

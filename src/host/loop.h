@@ -25,11 +25,13 @@
 #include "server/server.h"
 
 enum {
-    /* Descriptors reserved for peers, the WAL, the store and the threads. */
+    /* Descriptors reserved for peers, HTTP, the WAL, the store and the threads. */
     FDS_RESERVED = 512,
     /* How many of the FDS_RESERVED descriptors may be used for client connections beyond
      * --maxclients, so that an operator can still connect. */
     FDS_OPERATORS = 128,
+    /* How many more of them may be used only for the admin socket. */
+    FDS_ADMIN = 16,
     SEND_COPY_MAX = 256 << 10,
     /* The same limit for a client. It is small because clients are many, and the core
      * cannot count or share the copies. */
@@ -43,7 +45,8 @@ enum {
 };
 
 struct loop_config {
-    const struct endpoint *client, *peer; /* The addresses to listen on. */
+    const struct config *settings; /* Supplies the addresses to listen on. */
+    const char *admin_socket;      /* Path of the admin socket. */
     uint32_t clients_max;
     const struct log *log;
     const char *wal_dir;
@@ -53,7 +56,7 @@ struct loop_config {
 
 struct loop;
 
-/* Creates a loop, binds both ports and starts the threads. On failure, returns NULL and
+/* Creates a loop, binds the ports and starts the threads. On failure, returns NULL and
  * writes an error message to `why`. */
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]);
 /* Returns the monotonic time since loop_new(). */
@@ -63,5 +66,7 @@ struct instant loop_now(const struct loop *loop);
 int loop_run(struct loop *loop, struct server *server);
 /* Returns the number of files in the rollback directory, as last counted. */
 uint32_t loop_rollback_files(const struct loop *loop);
+/* Returns the HTTP address ("host:port") for other machines, or "" without HTTP. */
+const char *loop_advertised_http(const struct loop *loop);
 /* Waits for the threads to finish their queued work, and frees the loop. */
 void loop_free(struct loop *loop);

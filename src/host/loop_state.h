@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The private state of the event loop, shared by loop.c and by conn.c, dial.c and
- * listen.c in net/. The core is the server's state machine (server/server.h), which does
- * no I/O. The invariants are:
+/* The private state of the event loop, shared by loop.c and by the files in net/. The
+ * core is the server's state machine (server/server.h), which does no I/O. The invariants
+ * are:
  *
  *  L1  A connection is in loop->conns from its creation until conn_close(). The core
  *      knows the connection exactly while its state is CONN_DIALING or CONN_OPEN.
@@ -31,13 +31,26 @@ enum conn_state {
     CONN_CLOSING, /* libuv is closing the handle. */
 };
 
+enum conn_kind {
+    CONN_PEER = 0,
+    CONN_CLIENT,
+    CONN_ADMIN, /* A Redis client on the admin socket. */
+    CONN_HTTP,
+};
+
 struct host_conn {
-    uv_tcp_t tcp;
+    /* An admin connection is a `pipe`. Code that needs only a stream or a handle uses the
+     * address of `tcp` for both. */
+    union {
+        uv_tcp_t tcp;
+        uv_pipe_t pipe;
+    };
     int fd; /* Descriptor of `tcp`, valid while the connection is open. */
     struct loop *loop;
     struct conn_id id;
     enum conn_state state;
-    bool is_client, reading, failed;
+    enum conn_kind kind;
+    bool reading, failed;
 
     /* The libuv request that writes the copied output in `out`. The write is in progress
      * while `out` is not NULL. */
@@ -89,11 +102,36 @@ struct listeners {
     uint32_t n;
     struct endpoint endpoint;
     const char *flag;
+    /* The server can run without this port, and does not request it (port_offer.h). */
+    bool is_optional;
+};
+
+struct http_listener {
+    struct listeners listeners;
+    char advertised[CONFIG_ENDPOINT_TEXT]; /* Empty without HTTP. */
+    bool trusts_network; /* --insecure: other machines may see the dashboard. */
+    /* Connections are accepted in batches. `is_waiting` marks the listeners for which
+     * libuv holds a connection that did not fit into the current batch. */
+    uv_timer_t batch_timer;
+    uint32_t n_accepted;
+    bool is_waiting[LISTENERS_MAX];
+    /* The offer of a default port to other servers (port_offer.h). */
+    bool has_offer;
+    int offer_fd;
+    uv_poll_t offer;
+};
+
+struct admin_socket {
+    const char *path;
+    bool is_open;
+    uv_pipe_t pipe;
 };
 
 struct loop {
     uv_loop_t uv;
     struct listeners for_clients, for_peers;
+    struct http_listener http;
+    struct admin_socket admin;
     uv_timer_t wake, sweep, rollback_again;
     /* A timerfd for delays below one millisecond, which is the resolution of libuv's
      * timers. */
@@ -106,6 +144,7 @@ struct loop {
     const struct log *log;
     uint32_t clients_max, n_clients;
     uint32_t n_peers; /* Number of incoming peer connections. */
+    uint32_t n_http;
     uint64_t start_ns, accept_complained_ns[2];
 
     /* The epoll descriptor on which the loop sleeps. The descriptor watches the
@@ -180,11 +219,25 @@ MUST_USE bool listeners_bind(struct listeners *l, struct loop *loop,
                              char why[LOOP_ERROR_MAX]);
 /* Starts accepting connections, and writes the bound addresses to `text`. On failure,
  * returns false and writes the error to `text`. */
-MUST_USE bool listeners_open(struct listeners *l, char text[LOOP_ERROR_MAX]);
-/* Returns whether `listener` is one of these sockets. */
-bool listeners_have(const struct listeners *l, const uv_stream_t *listener);
+MUST_USE bool listeners_open(struct listeners *l, uv_connection_cb on_connection,
+                             char text[LOOP_ERROR_MAX]);
 /* Closes all listening sockets in `l`. */
 void listeners_close(struct listeners *l);
+
+/* ---- net/http_listener.c ---- */
+/* Starts listening for HTTP, unless --http is off. If the default address cannot be used,
+ * logs a warning and returns true. If an explicit address cannot be used, returns false
+ * and writes an error to `why`. */
+MUST_USE bool http_listener_open(struct loop *loop, const struct config *c,
+                                 char why[LOOP_ERROR_MAX]);
+/* Stops listening for HTTP. Open connections are not affected. */
+void http_listener_close(struct loop *loop);
+
+/* ---- net/admin_socket.c ---- */
+/* Creates the admin socket and starts accepting connections, or logs a warning. */
+void admin_socket_open(struct loop *loop);
+/* Closes and removes the admin socket, if it is open. */
+void admin_socket_close(struct loop *loop);
 
 /* ---- net/conn.c ---- */
 /* Allocates the loop's state for batched socket I/O. */
@@ -196,11 +249,19 @@ void conns_free(struct loop *loop);
 /* Performs all SERVER_SEND actions of an iteration, in batches. */
 void conns_send(struct loop *loop, const struct server_actions *actions);
 /* Creates a connection in the state CONN_DIALING, and adds it to loop->conns. */
-struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client);
+struct host_conn *conn_new(struct loop *loop, struct conn_id id, enum conn_kind kind);
 /* Marks a connection as open, reports it to the core and starts reading. */
 void conn_opened(struct host_conn *c, bool dialed);
-/* Accepts a connection, or refuses it if there are too many. This is a libuv callback. */
-void conn_on_accept(uv_stream_t *listener, int status);
+/* Accepts the connection that libuv has reported with `status`. Returns NULL on failure.
+ * The caller must open or refuse the connection. */
+struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind kind);
+/* Sends `error` to an accepted connection that the core does not know, and closes it. */
+void conn_refuse(struct host_conn *c, const char *error);
+/* Opens an accepted client connection, or refuses it if descriptors are short. */
+void conn_admit_client(struct host_conn *c);
+/* These libuv callbacks accept a connection on the client port and on the peer port. */
+void conn_on_client(uv_stream_t *listener, int status);
+void conn_on_peer(uv_stream_t *listener, int status);
 /* Starts or stops reading from a connection. */
 void conn_read(struct host_conn *c, bool on);
 /* Closes a connection at the core's request, after writing its remaining output. */

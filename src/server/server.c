@@ -121,6 +121,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     admin_begin(s, clients_add_up);
     status_begin(s);
     clients_prepare(s);
+    http_begin(s);
     s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
     multi_budget_begin(s);
@@ -131,6 +132,7 @@ struct server *server_new(const struct server_config *config, struct instant now
 
 void server_free(struct server *s)
 {
+    http_free(s);
     clients_free(s);
     status_free(s);
     admin_free(s);
@@ -176,13 +178,16 @@ void server_iteration_took(struct server *s, uint64_t ns)
 
 bool server_sent(struct server *s, struct conn_id conn, size_t taken)
 {
-    if (!client_sent(s, conn, taken)) peer_sent(s, conn, taken);
+    if (!client_sent(s, conn, taken)) {
+        if (http_sent(s, conn, taken)) return true;
+        peer_sent(s, conn, taken);
+    }
     return s->route->dirty != NULL;
 }
 
 void server_writable(struct server *s, struct conn_id conn)
 {
-    if (!client_writable(s, conn)) peer_writable(s, conn);
+    if (!client_writable(s, conn) && !http_writable(s, conn)) peer_writable(s, conn);
 }
 
 void server_take_wal(struct server *s, const struct wal_out *out)
@@ -829,6 +834,7 @@ static struct instant wake_of(struct server *s, bool more)
     if (node != NULL) sooner(&wake, (struct instant){node->key});
     sooner(&wake, s->lifecycle->wal_wake);
     sooner(&wake, peers_wake(s));
+    sooner(&wake, http_wake(s));
     const bool asks = s->phase == PHASE_JOINING && s->identity.server.v == 0;
     if (asks) sooner(&wake, peers_join_wake(s));
     return wake;
@@ -897,6 +903,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     if (s->phase != PHASE_ENDED) {
         more = status_on_iteration(s) || more;
         more = clients_end_iteration(s) || more;
+        http_end_iteration(s);
         pubsub_end_iteration(s);
         /* Run another iteration if a client has new output, which pubsub_end_iteration()
          * may have just produced for MONITOR clients. */

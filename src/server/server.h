@@ -33,6 +33,7 @@
 #include "context/action.h"
 #include "context/config.h"
 #include "controller/rollback.h"
+#include "http/http.h"
 #include "peer/events.h"
 
 struct server;
@@ -48,9 +49,9 @@ void server_free(struct server *s);
 /* ---- events; call server_end_iteration() afterwards in the same iteration ---- */
 
 /* The caller assigns odd ids to accepted connections, and the server assigns even ids to
- * outgoing connections. Ids are not reused while the process runs. client/events.h and
- * peer/events.h declare the connection events, and controller/rollback.h declares the
- * event for rollback files. */
+ * outgoing connections. Ids are not reused while the process runs. client/events.h,
+ * http/http.h and peer/events.h declare the connection events, and controller/rollback.h
+ * declares the event for rollback files. */
 
 /* Records the duration of an event loop iteration, including its actions. */
 void server_iteration_took(struct server *s, uint64_t ns);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Manages the TCP connections of clients and peers: accepting, reading, writing and
- * closing. The functions are declared in host/loop_state.h. */
+/* Manages the connections of Redis clients, HTTP clients and peers: accepting, reading,
+ * writing and closing. The functions are declared in host/loop_state.h. */
 #include <errno.h>
 #include <linux/sockios.h>
 #include <netinet/tcp.h>
@@ -35,6 +35,21 @@ enum {
      * are not starved. */
     READS_MAX = 32,
 };
+
+/* The names of a connection's events, for the crash trace and the log of slow steps. */
+static const struct {
+    const char *open, *closed;
+} event_names[] = {
+    [CONN_PEER] = {"peer open", "peer closed"},
+    [CONN_CLIENT] = {"client open", "client closed"},
+    [CONN_ADMIN] = {"client open", "client closed"},
+    [CONN_HTTP] = {"http open", "http closed"},
+};
+
+static bool is_client(const struct host_conn *c)
+{
+    return c->kind == CONN_CLIENT || c->kind == CONN_ADMIN;
+}
 
 /* ---- timeouts ---- */
 
@@ -98,24 +113,28 @@ void conn_on_sweep(uv_timer_t *timer)
 
 static bool is_accepted_peer(const struct host_conn *c)
 {
-    return !c->is_client && c->id.v % 2 == 1;
+    return c->kind == CONN_PEER && c->id.v % 2 == 1;
 }
 
-struct host_conn *conn_new(struct loop *loop, struct conn_id id, bool is_client)
+struct host_conn *conn_new(struct loop *loop, struct conn_id id, enum conn_kind kind)
 {
     struct host_conn *c = calloc(1, sizeof *c);
 
     exit_unless_allocated(c);
     c->loop = loop;
     c->id = id;
-    c->is_client = is_client;
-    check(uv_tcp_init(&loop->uv, &c->tcp) == 0);
+    c->kind = kind;
+    if (kind == CONN_ADMIN)
+        check(uv_pipe_init(&loop->uv, &c->pipe, 0) == 0);
+    else
+        check(uv_tcp_init(&loop->uv, &c->tcp) == 0);
     c->tcp.data = c;
     c->write.data = c;
     c->resolve.data = c;
     c->connect.data = c;
     check(hmap_put(&loop->conns, id.v, c) == NULL);
-    loop->n_clients += is_client;
+    loop->n_clients += is_client(c);
+    loop->n_http += kind == CONN_HTTP;
     loop->n_peers += is_accepted_peer(c);
     return c;
 }
@@ -150,11 +169,12 @@ void conn_close(struct host_conn *c)
 
     if (c->state == CONN_CLOSING) return;
     c->state = CONN_CLOSING;
-    if (!c->is_client) busy_thread_remove(loop->busy, c);
+    if (c->kind == CONN_PEER) busy_thread_remove(loop->busy, c);
     conn_clear_deadline(c);
     dial_end(c);
     check(hmap_remove(&loop->conns, c->id.v) == c);
-    loop->n_clients -= c->is_client;
+    loop->n_clients -= is_client(c);
+    loop->n_http -= c->kind == CONN_HTTP;
     loop->n_peers -= is_accepted_peer(c);
     if (!uv_is_closing((uv_handle_t *)&c->tcp))
         uv_close((uv_handle_t *)&c->tcp, conn_on_handle_closed);
@@ -164,10 +184,11 @@ void conn_close(struct host_conn *c)
 void conn_lost(struct host_conn *c, const char *why)
 {
     if (c->state == CONN_DIALING || c->state == CONN_OPEN) {
-        if (loop_event(c->loop, c->is_client ? "client closed" : "peer closed", c->id.v,
-                       0)) {
-            if (c->is_client)
+        if (loop_event(c->loop, event_names[c->kind].closed, c->id.v, 0)) {
+            if (is_client(c))
                 server_client_closed(c->loop->server, c->id);
+            else if (c->kind == CONN_HTTP)
+                server_http_closed(c->loop->server, c->id);
             else
                 server_peer_closed(c->loop->server, c->id, why);
         }
@@ -182,15 +203,18 @@ void conn_lost(struct host_conn *c, const char *why)
 
 static uint8_t *space_of(struct host_conn *c, size_t *room)
 {
-    return c->is_client ? server_client_space(c->loop->server, c->id, room)
-                        : server_peer_space(c->loop->server, c->id, room);
+    if (is_client(c)) return server_client_space(c->loop->server, c->id, room);
+    return c->kind == CONN_HTTP ? server_http_space(c->loop->server, c->id, room)
+                                : server_peer_space(c->loop->server, c->id, room);
 }
 
 static bool report_data(struct host_conn *c, size_t len)
 {
     if (!loop_event(c->loop, "data", c->id.v, len)) return false;
-    if (c->is_client)
+    if (is_client(c))
         server_client_data(c->loop->server, c->id, len);
+    else if (c->kind == CONN_HTTP)
+        server_http_data(c->loop->server, c->id, len);
     else
         server_peer_data(c->loop->server, c->id, len);
     return true;
@@ -394,11 +418,11 @@ static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
         conn_fail_later(c, (int)done);
     } else if (c->out == NULL && taken < bytes.len) {
         const size_t left = bytes.len - taken;
-        const size_t most = c->is_client ? CLIENT_SEND_COPY_MAX : SEND_COPY_MAX;
+        const size_t most = c->kind == CONN_PEER ? SEND_COPY_MAX : CLIENT_SEND_COPY_MAX;
         const size_t copied = left < most ? left : most;
         write_copy(c, (struct bytes){bytes.at + taken, copied});
         c->queued_bytes = 0;
-        if (c->is_client && c->state == CONN_OPEN) conn_set_deadline(c, 0);
+        if (is_client(c) && c->state == CONN_OPEN) conn_set_deadline(c, 0);
         taken += copied;
     }
     /* If the connection is broken, count all its output as sent, which discards the
@@ -523,30 +547,48 @@ static void peer_address(const uv_tcp_t *tcp, char text[ADDRESS_TEXT])
     }
 }
 
-void conn_opened(struct host_conn *c, bool dialed)
+static void set_tcp_options(struct host_conn *c)
 {
-    char address[ADDRESS_TEXT];
-
-    c->state = CONN_OPEN;
-    check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
-    conn_clear_deadline(c);
     /* The results of setting these socket options are ignored. The calls cannot fail on a
      * connected socket, and a failure would be harmless. */
     uv_tcp_nodelay(&c->tcp, 1);
     uv_tcp_keepalive(&c->tcp, 1, KEEPALIVE_S);
-    if (!c->is_client)
+    if (c->kind == CONN_PEER)
         (void)setsockopt(c->fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &(int){PEER_UNSENT_BYTES},
                          sizeof(int));
-    peer_address(&c->tcp, address);
-    if (!loop_event(c->loop, c->is_client ? "client open" : "peer open", c->id.v,
-                    dialed)) {
+}
+
+/* Returns whether a result of peer_address() is a loopback address. */
+static bool is_loopback(const char *address)
+{
+    return strncmp(address, "127.", 4) == 0 || strncmp(address, "[::1]", 5) == 0 ||
+           strncmp(address, "[::ffff:127.", 12) == 0;
+}
+
+void conn_opened(struct host_conn *c, bool dialed)
+{
+    struct loop *loop = c->loop;
+    char address[ADDRESS_TEXT] = "admin.sock:0";
+
+    c->state = CONN_OPEN;
+    check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
+    conn_clear_deadline(c);
+    if (c->kind != CONN_ADMIN) {
+        set_tcp_options(c);
+        peer_address(&c->tcp, address);
+    }
+    if (!loop_event(loop, event_names[c->kind].open, c->id.v, dialed)) {
         conn_close(c);
         return;
     }
-    if (c->is_client)
-        server_client_open(c->loop->server, c->id, bytes_of_str(address), false);
+    if (is_client(c))
+        server_client_open(loop->server, c->id, bytes_of_str(address),
+                           c->kind == CONN_ADMIN);
+    else if (c->kind == CONN_HTTP)
+        server_http_open(loop->server, c->id, bytes_of_str(address),
+                         loop->http.trusts_network || is_loopback(address));
     else
-        server_peer_open(c->loop->server, c->id, bytes_of_str(address), dialed);
+        server_peer_open(loop->server, c->id, bytes_of_str(address), dialed);
     conn_read(c, true);
 }
 
@@ -575,10 +617,10 @@ static void log_accept_error(struct loop *loop, int status)
  * because CONFIG SET may have increased maxclients since startup. */
 static uint32_t clients_most(const struct loop *loop)
 {
-    const rlim_t needed = (rlim_t)loop->n_clients + 1 + FDS_RESERVED;
+    const rlim_t needed = (rlim_t)loop->n_clients + FDS_RESERVED;
     struct rlimit limit;
 
-    if (loop->n_clients < loop->clients_max || getrlimit(RLIMIT_NOFILE, &limit) != 0)
+    if (loop->n_clients <= loop->clients_max || getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return loop->clients_max;
     const rlim_t before = limit.rlim_cur;
     if (needed > before) {
@@ -590,45 +632,66 @@ static uint32_t clients_most(const struct loop *loop)
                : (uint32_t)(limit.rlim_cur - FDS_RESERVED);
 }
 
-/* Returns whether there is a descriptor for another client. If not, the caller sends an
- * error and closes the connection. */
-static bool takes_client(struct loop *loop)
+/* Returns whether there is a descriptor for the client that was just accepted. */
+static bool has_descriptor_for(struct host_conn *c)
 {
+    struct loop *loop = c->loop;
     const uint32_t most = clients_most(loop);
+    const uint32_t spare = FDS_OPERATORS + (c->kind == CONN_ADMIN ? FDS_ADMIN : 0);
 
-    if (loop->n_clients < most || !loop_event(loop, "clients most", most, 0)) return true;
+    if (loop->n_clients <= most || !loop_event(loop, "clients most", most, 0))
+        return true;
     server_clients_most(loop->server, most);
-    if (loop->n_clients < most + FDS_OPERATORS) return true;
+    if (loop->n_clients <= most + spare) return true;
     server_client_refused(loop->server);
     return false;
 }
 
-void conn_on_accept(uv_stream_t *listener, int status)
+struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind kind)
 {
-    static const char full[] = "-ERR max number of clients reached\r\n";
     struct loop *loop = listener->data;
-    const bool is_client = listeners_have(&loop->for_clients, listener);
 
     if (status != 0) {
         log_accept_error(loop, status);
-        return;
+        return NULL;
     }
-    const bool refused = is_client && !takes_client(loop);
-    struct host_conn *c = conn_new(loop, (struct conn_id){loop->next_id}, is_client);
+    struct host_conn *c = conn_new(loop, (struct conn_id){loop->next_id}, kind);
     loop->next_id += 2;
-    if (uv_accept(listener, (uv_stream_t *)&c->tcp) != 0 || loop->exiting) {
+    if (uv_accept(listener, (uv_stream_t *)&c->tcp) == 0 && !loop->exiting) return c;
+    conn_close(c);
+    return NULL;
+}
+
+void conn_refuse(struct host_conn *c, const char *error)
+{
+    const uv_buf_t buf = {.base = (char *)(uintptr_t)error, .len = strlen(error)};
+
+    uv_try_write((uv_stream_t *)&c->tcp, &buf, 1);
+    conn_close(c);
+}
+
+void conn_admit_client(struct host_conn *c)
+{
+    if (has_descriptor_for(c))
+        conn_opened(c, false);
+    else
+        conn_refuse(c, "-ERR max number of clients reached\r\n");
+}
+
+void conn_on_client(uv_stream_t *listener, int status)
+{
+    struct host_conn *c = conn_accept(listener, status, CONN_CLIENT);
+
+    if (c != NULL) conn_admit_client(c);
+}
+
+void conn_on_peer(uv_stream_t *listener, int status)
+{
+    struct host_conn *c = conn_accept(listener, status, CONN_PEER);
+
+    if (c == NULL) return;
+    if (c->loop->n_peers > PEERS_MAX)
         conn_close(c);
-        return;
-    }
-    if (loop->n_peers > PEERS_MAX && !is_client) {
-        conn_close(c);
-        return;
-    }
-    if (refused) {
-        const uv_buf_t buf = {.base = (char *)(uintptr_t)full, .len = sizeof full - 1};
-        uv_try_write((uv_stream_t *)&c->tcp, &buf, 1);
-        conn_close(c);
-        return;
-    }
-    conn_opened(c, false);
+    else
+        conn_opened(c, false);
 }

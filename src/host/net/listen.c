@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "host/loop_state.h"
+#include "host/net/port_offer.h"
 
 enum { BACKLOG = 1024 };
 
@@ -109,13 +110,22 @@ static bool say_why(const struct listeners *l, int error, char why[LOOP_ERROR_MA
     return false;
 }
 
+/* Returns whether to try again after `error`, because the port was another server's
+ * default HTTP port. */
+static bool port_was_released(const struct listeners *l, int error)
+{
+    return error == UV_EADDRINUSE && !l->is_optional &&
+           port_offer_request(l->endpoint.port);
+}
+
 bool listeners_bind(struct listeners *l, struct loop *loop,
                     const struct endpoint *endpoint, const char *flag,
                     char why[LOOP_ERROR_MAX])
 {
     l->endpoint = *endpoint;
     l->flag = flag;
-    const int error = bind_all(l, loop);
+    int error = bind_all(l, loop);
+    if (port_was_released(l, error)) error = bind_all(l, loop);
     return error == 0 || say_why(l, error, why);
 }
 
@@ -141,22 +151,19 @@ static void tell_where(const struct listeners *l, char text[LOOP_ERROR_MAX])
     snprintf(text + len, LOOP_ERROR_MAX - len, ")");
 }
 
-bool listeners_open(struct listeners *l, char text[LOOP_ERROR_MAX])
+bool listeners_open(struct listeners *l, uv_connection_cb on_connection,
+                    char text[LOOP_ERROR_MAX])
 {
     for (uint32_t i = 0; i < l->n; i++) {
         if (uv_is_closing((const uv_handle_t *)&l->at[i])) continue;
-        const int error = uv_listen((uv_stream_t *)&l->at[i], BACKLOG, conn_on_accept);
+        int error = uv_listen((uv_stream_t *)&l->at[i], BACKLOG, on_connection);
+        /* Binding does not reserve a port, so another server may have taken it since. */
+        if (port_was_released(l, error))
+            error = uv_listen((uv_stream_t *)&l->at[i], BACKLOG, on_connection);
         if (error != 0) return say_why(l, error, text);
     }
     tell_where(l, text);
     return true;
-}
-
-bool listeners_have(const struct listeners *l, const uv_stream_t *listener)
-{
-    for (uint32_t i = 0; i < l->n; i++)
-        if ((const uv_stream_t *)&l->at[i] == listener) return true;
-    return false;
 }
 
 void listeners_close(struct listeners *l)

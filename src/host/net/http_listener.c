@@ -1,0 +1,179 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Opens the HTTP port and accepts its connections. The functions are declared in
+ * host/loop_state.h.
+ *
+ * The core limits the number of HTTP connections by closing old ones, which happens only
+ * at the end of an iteration. This file therefore accepts connections in small batches. A
+ * flood then waits in the kernel's backlog, and uses neither the descriptors nor the time
+ * that the Redis clients need. */
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "host/loop_state.h"
+#include "host/net/port_offer.h"
+
+enum { BATCH_CONNECTIONS = 32, BATCH_MS = 10 };
+
+static void on_batch_end(uv_timer_t *timer);
+
+/* If the batch is full, leaves the connection with libuv, which then stops accepting. */
+static void on_connection(uv_stream_t *listener, int status)
+{
+    struct loop *loop = listener->data;
+    struct http_listener *h = &loop->http;
+
+    if (!uv_is_active((uv_handle_t *)&h->batch_timer))
+        uv_timer_start(&h->batch_timer, on_batch_end, BATCH_MS, 0);
+    if (status == 0 && (h->n_accepted == BATCH_CONNECTIONS ||
+                        loop->n_http >= HTTP_CONNECTIONS_MAX + BATCH_CONNECTIONS)) {
+        h->is_waiting[(uv_tcp_t *)listener - h->listeners.at] = true;
+        return;
+    }
+    h->n_accepted += status == 0;
+    struct host_conn *c = conn_accept(listener, status, CONN_HTTP);
+    if (c != NULL) conn_opened(c, false);
+}
+
+static void on_batch_end(uv_timer_t *timer)
+{
+    struct http_listener *h = timer->data;
+
+    h->n_accepted = 0;
+    for (uint32_t i = 0; i < h->listeners.n; i++) {
+        uv_tcp_t *listener = &h->listeners.at[i];
+
+        if (!h->is_waiting[i] || uv_is_closing((uv_handle_t *)listener)) continue;
+        h->is_waiting[i] = false;
+        on_connection((uv_stream_t *)listener, 0);
+    }
+}
+
+void http_listener_close(struct loop *loop)
+{
+    struct http_listener *h = &loop->http;
+
+    h->advertised[0] = 0;
+    listeners_close(&h->listeners);
+    if (!h->has_offer) return;
+    h->has_offer = false;
+    uv_close((uv_handle_t *)&h->offer, NULL);
+    close(h->offer_fd);
+}
+
+static void warn_without_http(const struct loop *loop, const char *why)
+{
+    log_linef(loop->log, LOG_WARNING,
+              "running without metrics, health checks and the dashboard: %s", why);
+}
+
+static void on_port_requested(uv_poll_t *offer, int status, int events)
+{
+    struct loop *loop = offer->data;
+    const int request = port_offer_accept(loop->http.offer_fd);
+    char why[LOOP_ERROR_MAX];
+
+    (void)status;
+    (void)events;
+    if (request < 0) return;
+    http_listener_close(loop);
+    close(request);
+    snprintf(why, sizeof why,
+             "another server on this machine needs the default HTTP port %u; choose "
+             "another port with --http",
+             (unsigned)loop->http.listeners.endpoint.port);
+    warn_without_http(loop, why);
+    if (loop_event(loop, "http stopped", 0, 0)) server_http_stopped(loop->server);
+}
+
+static void offer_port(struct loop *loop, uint16_t port)
+{
+    struct http_listener *h = &loop->http;
+
+    h->offer_fd = port_offer_open(port);
+    if (h->offer_fd < 0) return;
+    h->has_offer = true;
+    check(uv_poll_init(&loop->uv, &h->offer, h->offer_fd) == 0);
+    h->offer.data = loop;
+    check(uv_poll_start(&h->offer, UV_READABLE, on_port_requested) == 0);
+}
+
+static bool endpoints_overlap(const struct endpoint *a, const struct endpoint *b)
+{
+    return a->port == b->port && (strcmp(a->host, b->host) == 0 ||
+                                  endpoint_is_wildcard(a) || endpoint_is_wildcard(b));
+}
+
+/* Returns the flag of this server that already uses the address, or NULL. */
+static const char *conflicting_flag(const struct config *c, const struct endpoint *at,
+                                    bool is_default)
+{
+    if (endpoints_overlap(at, &c->client)) return "--client";
+    if (endpoints_overlap(at, &c->peer)) return "--peer";
+    /* A proxy on this machine may listen on an advertised port, and may start later. */
+    if (is_default && at->port == c->advertise_client.port) return "--advertise-client";
+    if (is_default && at->port == c->advertise_peer.port) return "--advertise-peer";
+    return NULL;
+}
+
+static bool listen_on(struct loop *loop, const struct config *c, bool is_default,
+                      char text[LOOP_ERROR_MAX])
+{
+    struct listeners *l = &loop->http.listeners;
+    struct endpoint at = c->http;
+
+    if (is_default && !endpoint_default_http(&c->client, &at)) {
+        snprintf(text, LOOP_ERROR_MAX,
+                 "client port %u is too high for the default HTTP port (client port + "
+                 "%d); choose a port with --http",
+                 (unsigned)c->client.port, CONFIG_HTTP_OFFSET);
+        return false;
+    }
+    const char *flag = conflicting_flag(c, &at, is_default);
+    if (flag != NULL) {
+        snprintf(text, LOOP_ERROR_MAX,
+                 "the HTTP port %u is in use by %s; choose another port with --http",
+                 (unsigned)at.port, flag);
+        return false;
+    }
+    l->is_optional = is_default;
+    if (is_default) offer_port(loop, at.port);
+    return listeners_bind(l, loop, &at, "--http", text) &&
+           listeners_open(l, on_connection, text);
+}
+
+/* Uses the advertised client host, unless HTTP listens on a specific host of its own. */
+static void advertise(struct http_listener *h, const struct config *c)
+{
+    struct endpoint at = h->listeners.endpoint;
+
+    if (endpoint_is_wildcard(&at) || strcmp(at.host, c->client.host) == 0)
+        memcpy(at.host, c->advertise_client.host, sizeof at.host);
+    endpoint_text(&at, h->advertised);
+}
+
+bool http_listener_open(struct loop *loop, const struct config *c,
+                        char why[LOOP_ERROR_MAX])
+{
+    struct http_listener *h = &loop->http;
+    const bool is_default = c->http.host[0] == 0;
+
+    if (c->http_off) return true;
+    check(uv_timer_init(&loop->uv, &h->batch_timer) == 0);
+    h->batch_timer.data = h;
+    h->trusts_network = c->insecure;
+    if (listen_on(loop, c, is_default, why)) {
+        advertise(h, c);
+        log_linef(loop->log, LOG_INFO,
+                  "listening for HTTP (metrics, health checks, dashboard) on %s", why);
+        return true;
+    }
+    http_listener_close(loop);
+    if (is_default) warn_without_http(loop, why);
+    return is_default;
+}
+
+const char *loop_advertised_http(const struct loop *loop)
+{
+    return loop->http.advertised;
+}

@@ -1,0 +1,35 @@
+dashboard_files = files(
+    'dashboard/api.js',
+    'dashboard/chart.js',
+    'dashboard/command.js',
+    'dashboard/compare.js',
+    'dashboard/dashboard.css',
+    'dashboard/dashboard.js',
+    'dashboard/diagram.js',
+    'dashboard/dom.js',
+    'dashboard/format.js',
+    'dashboard/health.js',
+    'dashboard/history.js',
+    'dashboard/icon.svg',
+    'dashboard/index.html',
+    'dashboard/keyspaces.js',
+    'dashboard/overview.js',
+    'dashboard/servers.js',
+    'dashboard/slow_and_conflicts.js',
+    'dashboard/timeline.js',
+    'dashboard/topology.js',
+    'dashboard/widgets.js',
+)
+
+core_sources += files(
+    'access.c',
+    'connection.c',
+    'request.c',
+    'response.c',
+    'routes.c',
+)
+core_sources += custom_target('http_assets',
+    output: 'assets.c',
+    command: [files('../../tools/embed.sh'), dashboard_files],
+    capture: true,
+)

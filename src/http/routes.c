@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the paths that docs/reference/http.md describes. */
+#include "http/routes.h"
+
+#include "admin/availability.h"
+#include "admin/status.h"
+#include "base/text.h"
+#include "http/assets.h"
+
+static const char json[] = "application/json";
+
+static void serve_live(struct server *s, struct http_exchange *x)
+{
+    (void)s;
+    http_response_text(&x->response, HTTP_STATUS_OK, "ok");
+}
+
+/* Sets an error response unless this server can write to the keyspace `name`. */
+static void check_keyspace(struct server *s, struct bytes name,
+                           struct http_response *response)
+{
+    const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, name);
+
+    if (keyspace == NULL) {
+        http_response_text(
+            response, HTTP_STATUS_NOT_FOUND,
+            "no such keyspace; `sennit keyspace list` shows the keyspaces");
+        return;
+    }
+    const struct availability a = availability_of(s, keyspace);
+    if (!a.writable)
+        http_response_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, a.reason);
+}
+
+static void serve_ready(struct server *s, struct http_exchange *x)
+{
+    struct bytes query = x->request.query;
+    struct buf name = buf_new(s->mem);
+    const char *reason = NULL;
+
+    http_response_text(&x->response, HTTP_STATUS_OK, "ok");
+    /* A server that is not running may not know the keyspaces yet. */
+    if (s->phase == PHASE_RUNNING && http_query_next(&query, "keyspace", &name)) {
+        do
+            check_keyspace(s, buf_bytes(&name), &x->response);
+        while (x->response.status == HTTP_STATUS_OK &&
+               http_query_next(&query, "keyspace", &name));
+    } else {
+        reason = availability_not_ready(s);
+    }
+    if (reason != NULL)
+        http_response_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
+    buf_free(&name);
+}
+
+static void serve_status(struct server *s, struct http_exchange *x)
+{
+    x->response.content_type = json;
+    if (x->status == NULL) x->status = status_open(s);
+    if (!status_write(s, x->status, &x->response.body)) return;
+    status_close(s, x->status);
+    x->status = NULL;
+}
+
+static void serve_events(struct server *s, struct http_exchange *x)
+{
+    struct bytes query = x->request.query;
+    struct buf text = buf_new(s->mem);
+    int64_t after = 0;
+
+    x->response.content_type = json;
+    if (http_query_next(&query, "after", &text) &&
+        (!parse_i64(buf_bytes(&text), &after) || after < 0))
+        http_response_text(&x->response, HTTP_STATUS_BAD_REQUEST,
+                           "invalid parameter: after must be an event id, or 0");
+    else
+        events_write(s, (uint64_t)after, &x->response.body);
+    buf_free(&text);
+}
+
+static const struct http_asset *find_asset(struct bytes path)
+{
+    if (bytes_equal(path, BYTES_OF("/"))) path = BYTES_OF("/index.html");
+    for (const struct http_asset *a = http_assets; a->path != NULL; a++)
+        if (bytes_equal(path, bytes_of_str(a->path))) return a;
+    return NULL;
+}
+
+static void serve_asset(struct server *s, struct http_exchange *x)
+{
+    const struct http_asset *asset = find_asset(x->request.path);
+
+    (void)s;
+    x->response.content_type = asset->content_type;
+    buf_put(&x->response.body, asset->content.at, asset->content.len);
+}
+
+struct route_row {
+    const char *path;
+    void (*serve)(struct server *s, struct http_exchange *x);
+    enum http_class class;
+    bool is_public; /* The path needs no password and accepts any Host field. */
+};
+
+static const struct route_row *find_route(struct bytes path)
+{
+    static const struct route_row routes[] = {
+        {"/livez", serve_live, HTTP_CLASS_LIVE, true},
+        {"/readyz", serve_ready, HTTP_CLASS_READY, true},
+        {"/api/status", serve_status, HTTP_CLASS_OTHER, false},
+        {"/api/events", serve_events, HTTP_CLASS_OTHER, false},
+    };
+    static const struct route_row dashboard = {"/", serve_asset, HTTP_CLASS_OTHER, false};
+
+    for (size_t i = 0; i < sizeof routes / sizeof routes[0]; i++)
+        if (bytes_equal(path, bytes_of_str(routes[i].path))) return &routes[i];
+    return find_asset(path) != NULL ? &dashboard : NULL;
+}
+
+enum http_class http_route_class(const struct http_request *request)
+{
+    const struct route_row *route = find_route(request->path);
+
+    return route != NULL ? route->class : HTTP_CLASS_OTHER;
+}
+
+bool http_route(struct server *s, struct http_exchange *x)
+{
+    const struct http_request *request = &x->request;
+    const struct route_row *route = find_route(request->path);
+
+    x->response.status = HTTP_STATUS_OK;
+    if (request->method != HTTP_GET && request->method != HTTP_HEAD)
+        http_response_text(&x->response, HTTP_STATUS_METHOD_NOT_ALLOWED,
+                           "method not allowed: use GET or HEAD");
+    else if (route == NULL)
+        http_response_text(&x->response, HTTP_STATUS_NOT_FOUND,
+                           "no such path: use /, /metrics, /livez, /readyz, /api/status "
+                           "or /api/events");
+    /* A request that is waiting has already passed the access check. */
+    else if (route->is_public || x->status != NULL ||
+             http_access_check(s, x->client, request, &x->response))
+        route->serve(s, x);
+    return x->status == NULL;
+}
+
+void http_exchange_end(struct server *s, struct http_exchange *x)
+{
+    if (x->status != NULL) status_close(s, x->status);
+    x->status = NULL;
+    buf_free(&x->response.body);
+}

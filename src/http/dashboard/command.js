@@ -92,6 +92,7 @@ export function commandBox({ choices, choose, announce }, command) {
   }
   const label = choices.copied?.command === command ? choices.copied.label : 'Copy';
   return h('div.command', {},
-    h('code', {}, command),
+    // A span for each word prevents a line break within an option such as --server.
+    h('code', {}, command.split(/( +)/).map((word) => (word.trim() ? h('span', {}, word) : word))),
     h('button', { type: 'button', onclick, 'aria-label': `${label}: ${command}` }, label));
 }

@@ -40,8 +40,8 @@ export function overviewSection({ history }) {
   }
   return h('section.card', { id: 'overview', key: 'overview', 'aria-label': 'Cluster totals of the last minute' },
     h('dl', {},
-      tile('Requests per second', requestRate, rate),
+      tile('Requests/s', requestRate, rate),
       tile('Write latency, p99', (rates) => history.percentile(rates.writes), latency),
       tile('Read latency, p99', (rates) => history.percentile(rates.reads), latency),
-      tile('Errors per second', (rates) => rates.errors, rate, errorTone(now))));
+      tile('Errors/s', (rates) => rates.errors, rate, errorTone(now))));
 }

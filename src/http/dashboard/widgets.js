@@ -89,9 +89,16 @@ export function scroller(label, content) {
  * @param {View[]} rows
  */
 export function table(label, columns, rows) {
-  const headers = columns.map((title) =>
-    h('th', { scope: 'col', class: title.startsWith('>') && 'number' }, title.replace(/^>/, '')));
-  return scroller(label, h('table', { 'aria-label': label }, h('thead', {}, h('tr', {}, headers)), h('tbody', {}, rows)));
+  const titles = columns.map((column) => column.replace(/^>/, ''));
+  const headers = titles.map((title, i) => h('th', { scope: 'col', class: title !== columns[i] && 'number' }, title));
+  // On a phone, each row becomes a block in which the style sheet puts the titles above the values.
+  for (const row of rows) {
+    row.children.forEach((cell, i) => {
+      if (typeof cell === 'object' && !cell.attributes.colspan) cell.attributes['data-title'] = titles[i];
+    });
+  }
+  return scroller(label,
+    h('table.records', { 'aria-label': label }, h('thead', {}, h('tr', {}, headers)), h('tbody', {}, rows)));
 }
 
 /**

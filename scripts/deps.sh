@@ -25,9 +25,11 @@ test_packages=(
     iproute2 iptables procps btrfs-progs lmdb-utils
     systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
     prometheus curl # The prometheus package includes promtool.
+    chromium
 )
 long_packages=(
     debootstrap systemd-container buildah git
+    fonts-inter # For the screenshot of the dashboard.
 )
 bench_packages=(
     redis-server redis-tools

@@ -26,8 +26,10 @@ struct lifecycle {
     struct wall swept_wall;
     /* When expired keys were last removed outside the 100 ms periodic check. */
     struct instant expired_at;
-    struct instant stop_at;
-    bool stop_noted;
+    /* During a graceful shutdown: when it began, when this server last led a shard, and
+     * when it last owed another server a reply (0 if never). */
+    struct instant stop_began, stop_led, stop_owed;
+    bool stop_noted; /* The shutdown has written the commit indexes to the log. */
     /* Rate limit for logging Raft role changes (role_log.c): the time at which a full
      * burst of log lines is allowed again. */
     struct instant role_lines_refilled;
@@ -74,6 +76,15 @@ bool start_owns_job(const struct server *s, const struct kv_job *job);
 /* Continues startup or `sennit recover` after the storage job of identity_save() has
  * finished. `error` is 0 or an errno value. */
 void start_job_done(struct server *s, int error);
+
+/* ---- stop.c ---- */
+/* A stopping server exits only after it has had no forwarded request for at least this
+ * long. */
+enum { STOP_QUIET_MS = 50 };
+/* Starts a graceful shutdown. A server that is not yet running exits immediately. */
+void stop_begin(struct server *s);
+/* Continues the shutdown, and exits once the other servers no longer need this server. */
+void stop_on_iteration(struct server *s);
 
 /* ---- lost_disk.c ---- */
 /* Delays serving keys until it is known whether this server belongs to another cluster.

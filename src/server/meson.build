@@ -5,4 +5,5 @@ core_sources += files(
     'role_log.c',
     'server.c',
     'start.c',
+    'stop.c',
 )

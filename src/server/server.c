@@ -41,10 +41,6 @@ enum {
     /* Maximum number of log entries that delete expired keys in one event loop iteration,
      * outside the periodic check. */
     EXPIRE_PER_ITERATION = 4,
-    STOP_MS = 3000, /* Maximum time for transferring leadership at shutdown. */
-    /* Shutdown waits until no other server has forwarded a request to this server for
-     * this long. */
-    STOP_QUIET_MS = 50,
     /* Maximum number of shard timers handled per event loop iteration, so that thousands
      * of elections do not starve clients. */
     TICKS_PER_ITERATION = 512,
@@ -310,94 +306,6 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     /* Retry the group's waiting requests, because writes may be waiting for the memory
      * that the finished storage job has freed. */
     group_state_retry(s, gs);
-}
-
-/* Starts a graceful shutdown. A server that is not yet running exits immediately. */
-static void stop_begin(struct server *s)
-{
-    if (s->phase == PHASE_ENDED || s->phase == PHASE_STOPPING) return;
-    if (s->phase != PHASE_RUNNING) {
-        server_exit(s, 0, "stopped before it was ready");
-        return;
-    }
-    s->phase = PHASE_STOPPING;
-    s->lifecycle->stop_at.ns = s->now.ns + STOP_MS * MS_NS;
-    /* This shutdown must write the commit indexes to the log, even if an earlier, aborted
-     * shutdown already did so. */
-    s->lifecycle->stop_noted = false;
-    server_log(s, LOG_INFO, "stopping: transferring leadership");
-}
-
-void server_stop(struct server *s)
-{
-    s->client->stop = STOP_SIGNAL;
-    stop_begin(s);
-}
-
-/* Starts transferring leadership of the group. Returns false if this server is not the
- * leader or is the only voter. Called repeatedly during shutdown, because a transfer can
- * time out, and at first no follower may be ready. */
-static bool transfer_leadership(struct server *s, struct group_state *gs)
-{
-    struct raft_info before, after;
-
-    before = shard_status(gs->shard);
-    if (before.role != RAFT_LEADER || before.config.n_voters == 1) return false;
-    if (before.transferring) return true;
-    shard_transfer(gs->shard, (struct server_id){0}, s->now);
-    after = shard_status(gs->shard);
-    if (after.transferring || before.quiet) group_state_touch(s, gs);
-    return true;
-}
-
-/* Returns whether a reachable replica of a MODE multi shard still lacks writes from this
- * server. Shutdown waits for that replica, because the writes would otherwise be
- * unavailable until the restart. Writes from the last STOP_QUIET_MS are not waited
- * for. */
-static bool has_lagging_site(struct server *s, struct group_state *gs)
-{
-    struct causal_site other;
-
-    if (!shard_is_site(gs->shard)) return false;
-    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &other); i++)
-        if (other.up && other.behind_ns > STOP_QUIET_MS * MS_NS) return true;
-    return false;
-}
-
-static void note_commits(struct server *s)
-{
-    s->lifecycle->stop_noted = true;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL) continue;
-        shard_note_commit(gs->shard);
-        group_state_touch(s, gs);
-    }
-}
-
-static void stop_on_iteration(struct server *s)
-{
-    bool leads = false;
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL) continue;
-        if (transfer_leadership(s, gs) || has_lagging_site(s, gs)) leads = true;
-    }
-    /* Keep running while other servers still forward requests here, so that the requests
-     * get an explicit refusal. If the connection just closed, their outcome would be
-     * UNCERTAIN. */
-    const bool asked = s->route->forwarded_at.ns != 0 &&
-                       s->now.ns < s->route->forwarded_at.ns + STOP_QUIET_MS * MS_NS;
-    if ((leads || asked) && s->now.ns < s->lifecycle->stop_at.ns) return;
-    /* Write each shard's commit index to the write-ahead log. After the restart, this
-     * server can then apply the committed entries without contacting the other
-     * servers. */
-    if (!s->lifecycle->stop_noted) {
-        note_commits(s);
-        return;
-    }
-    if (s->n_syncing > 0 && s->now.ns < s->lifecycle->stop_at.ns + SEC_NS) return;
-    server_exit(s, 0, "stopped");
 }
 
 /* ---- the event loop iteration ---- */

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """SHUTDOWN stops a server as SIGTERM does."""
+import itertools
 import subprocess
+import time
 
 import pytest
 
@@ -71,6 +73,24 @@ def test_a_shutdown_can_be_aborted_and_a_leader_transfers_leadership(make_cluste
     assert "stopping: transferring leadership" in leader.log_text()
     for server in cluster.others(leader):
         assert server.ask("SET", "after", 1) == "OK"
+
+
+def test_clients_of_distant_servers_get_no_error_when_the_leader_stops(make_cluster):
+    cluster = make_cluster(3, partitions=True)
+    leader = cluster.wait_leader()
+    cluster.network.delay(0.07, *itertools.permutations([s.name for s in cluster.servers], 2))
+    first, second = cluster.others(leader)
+    with first.conn() as a, second.conn() as b:
+        sent = 0
+        while leader.is_running:  # Some write is always on its way to the leader.
+            a.send("INCR", "a")
+            b.send("INCR", "b")
+            sent += 1
+            if sent == 5:
+                leader.process.terminate()
+            time.sleep(0.065)
+        for c in a, b:
+            assert [c.read() for _ in range(sent)] == list(range(1, sent + 1))
 
 
 def test_up_reports_a_shutdown_and_exits_with_0_after_the_last(up):  # noqa: F811

@@ -117,7 +117,7 @@ def parse_args() -> argparse.Namespace:
     p = argparse.ArgumentParser(
         prog="bench/run.sh", description="sennit beside etcd and Redis",
         epilog="parts: " + "; ".join(f"{part.name} ({part.title})" for part in PARTS))
-    p.add_argument("--quick", action="store_true", help="short turns, fewer keys")
+    p.add_argument("--quick", action="store_true", help="short rounds, fewer keys")
     p.add_argument("--only", metavar="PART", action="append",
                    choices=[part.name for part in PARTS], help="this part; may be repeated")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")
@@ -152,8 +152,8 @@ def measure_all(args: argparse.Namespace, directory: str) -> tuple[dict[str, Any
                         f"{result['machine']['cpu']}; {result['form']} form")
     say(f"{result['origin']}; data in {directory}")
     result["floor"] = measure_floor(directory)
-    say("\nMedians, and how far turns are from them.  A ratio above 1: sennit is better by that "
-        "factor.")
+    say("\nMedians, and how far the rounds are from them.  A ratio above 1: sennit is better by "
+        "that factor.")
     measured = [measure(part, args.quick, directory) for part in PARTS
                 if part.keys[0 if args.quick else 1] > 0
                 and (not args.only or part.name in args.only)]

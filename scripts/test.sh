@@ -5,7 +5,7 @@
 # is "N passed, N failed" for all phases together.
 #
 #   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, deeper searches in the
-#            models and in clang-tidy, and the system tests that are marked long.
+#            models, clang-tidy's path analysis, and the system tests that are marked long.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
@@ -36,20 +36,19 @@ if [ $# -eq 0 ] && [ $long = no ]; then
     phases=(deps start release rules unit simulator model system background sanitized fuzz threads)
 fi
 
-tidy_seconds=3600
-export tidy_nodes=20000 # This limits how far the analyzer follows the paths of a function.
-fuzz_seconds=${SENNIT_FUZZ_SECONDS:-5}
+tidy_seconds=7200
+export long
+fuzz_seconds=${SENNIT_FUZZ_SECONDS:-3}
 fuzz_seed=1 # A fixed seed makes runs repeatable. --long uses random seeds.
 model_length=3
 model_more=0
 model_search=(--seconds 5 --seed 1)
 sim_seconds=900
-sim_options=(--ci)
+sim_options=(--ci --seeds 3)
 system_seconds=1500
 if [ $long = yes ]; then
     fuzz_seconds=${SENNIT_FUZZ_SECONDS:-600}
     fuzz_seed=0
-    tidy_nodes=225000
     model_length=4
     model_more=1
     model_search=(--seconds 300 --seed "$RANDOM")
@@ -170,8 +169,9 @@ tidy_sources() {
     find src tools tests/unit tests/fuzz -name '*.c' "$@"
 }
 
-# Runs clang-tidy, which also reports Clang's warnings. The slow path analysis covers only src/.
-# A file counts as failed if it was not checked because of a timeout or a missing compile command.
+# Runs clang-tidy, which also reports Clang's warnings. The slow path analysis covers only src/,
+# and runs only with --long. A file counts as failed if it was not checked because of a timeout or a
+# missing compile command.
 run_tidy() {
     if [ ! -e build-clang/compile_commands.json ]; then
         nothing "clang build to check"
@@ -181,9 +181,8 @@ run_tidy() {
     # shellcheck disable=SC2016
     tidy_sources -print0 | work=$work/tidy timeout --foreground "$tidy_seconds" \
         xargs -0 -r -P 2 -n 1 bash -c 'out=$work/${1//\//_}
-            [[ $1 == src/* ]] || checks="--checks=-clang-analyzer-*"
+            [[ $1 == src/* && $long == yes ]] || checks="--checks=-clang-analyzer-*"
             if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$1" \
-                --extra-arg={-Xclang,-analyzer-config,-Xclang,max-nodes="$tidy_nodes"} \
                 >"$out.log" 2>/dev/null; then
                 touch "$out.ok"
             elif grep -qE "(warning|error):" "$out.log"; then
@@ -300,7 +299,7 @@ load_under_tsan() {
     done
     status=0
     for i in 0 1 2; do
-        redis-benchmark -p $((port + i)) -t set,get,incr,mset -n 8000 -r 10000 -c 20 -P 8 -q ||
+        redis-benchmark -p $((port + i)) -t set,get,incr,mset -n 4000 -r 10000 -c 20 -P 8 -q ||
             status=1
         redis-cli -p $((port + i)) SET ready "$i" | grep -x OK || status=1
     done

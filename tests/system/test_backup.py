@@ -253,6 +253,7 @@ def test_a_copy_under_load_has_no_half_of_a_transaction(make_cluster, tmp_path, 
     bank.check(everything(target[0]), acked)
 
 
+@pytest.mark.long
 def test_a_leader_that_dies_in_the_middle_costs_time_only(make_cluster, tmp_path):
     cluster = make_cluster(3)
     fill(cluster[0], 80000, value_bytes=1000)
@@ -274,6 +275,7 @@ def test_a_leader_that_dies_in_the_middle_costs_time_only(make_cluster, tmp_path
     assert all(f"f{i}".encode() in held for i in range(80000))
 
 
+@pytest.mark.long
 def test_the_only_server_dies_in_the_middle_and_no_copy_is_left(make_cluster, tmp_path):
     cluster = make_cluster(1)
     fill(cluster[0], 150000, value_bytes=1000)
@@ -341,7 +343,7 @@ def test_an_interrupted_restore_goes_on(make_cluster, many):
     assert cluster[0].ask("DBSIZE") == 300000
 
 
-@pytest.mark.parametrize("servers", [1, 3])
+@pytest.mark.parametrize("servers", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_a_server_that_dies_while_it_is_restored_into(make_cluster, many, servers):
     """SETs whose outcome is not known are repeated; none is lost or taken for a conflict."""
     cluster = make_cluster(servers)

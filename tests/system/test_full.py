@@ -190,6 +190,7 @@ def test_what_is_written_over_and_over_never_fills_memory(make_cluster, memory_m
         assert int(each.info()["used_memory"]) < memory_mb << 20
 
 
+@pytest.mark.long
 def test_data_larger_than_memory_is_all_there(make_cluster):
     s = make_cluster(1, args=["--memory", "64mb"])[0]
     batches = [range(i, i + 1000) for i in range(0, 200000, 1000)]
@@ -209,6 +210,7 @@ def test_data_larger_than_memory_is_all_there(make_cluster):
     wait_until(lambda: int(s.info()["used_memory"]) < 64 << 20)
 
 
+@pytest.mark.long
 def test_what_writes_to_a_collection_staged_is_given_back(make_cluster):
     """Each ZADD at a random score stages pages that are far larger than its entry."""
     s = make_cluster(1)[0]

@@ -61,6 +61,7 @@ def test_they_survive_kill_9_and_reach_new_servers_by_snapshot(make_cluster):
         assert content(server) == before
 
 
+@pytest.mark.long
 def test_a_backlog_leaves_the_memory_of_every_server_and_comes_back_in_order(make_cluster):
     cluster = make_cluster(3)
     jobs = [b"%0100d" % i for i in range(100000)]
@@ -88,6 +89,7 @@ def test_elements_behind_a_large_one_go_to_the_same_key(one):
         assert c("DBSIZE") == keys + 2
 
 
+@pytest.mark.long
 def test_pipelines_on_large_collections_whose_pages_are_fetched_ahead(three):
     """Runs of commands on one key: pages split, join and go before their command's turn."""
     draw, n = random.Random(1), 30000
@@ -129,6 +131,7 @@ def test_sweeping_keeps_up_with_many_that_are_deleted(one):
     wait_until(lambda: swept(one[0]) == before + 3000, 60)
 
 
+@pytest.mark.long
 def test_a_union_of_many_sets_looks_at_each_member_once(one):
     """Were each looked for in the other sets, that would be 300 million times."""
     keys = [f"{{u}}{i}" for i in range(1000)]

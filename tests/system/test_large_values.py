@@ -155,6 +155,7 @@ def test_what_follows_a_large_request_does_not_pass_it(make_cluster):
     cluster.wait_equal_digests()
 
 
+@pytest.mark.long
 def test_more_large_values_than_memory_wait(make_cluster):
     s = make_cluster(1, args=["--memory", "512mb"])[0]
     value = large(100)
@@ -177,6 +178,7 @@ def test_more_large_values_than_memory_wait(make_cluster):
     assert max(most) < 1500 * MB
 
 
+@pytest.mark.long
 def test_a_new_server_gets_a_large_value_in_its_snapshot(make_cluster):
     cluster = make_cluster(1)
     value = large(80)

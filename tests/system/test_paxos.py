@@ -132,7 +132,7 @@ def test_a_key_is_over_at_all_servers(agreed):
     wait_until(lambda: all(s.ask("KEYS", "p:short") == [] for s in agreed), 20, "it is deleted")
 
 
-@pytest.mark.parametrize("mb", [1, 100])
+@pytest.mark.parametrize("mb", [1, pytest.param(100, marks=pytest.mark.long)])
 def test_a_large_value_is_at_all_servers(agreed, mb):
     value = os.urandom(MB) * mb
     assert agreed[0].conn(timeout=120)("SET", "p:large", value) == "OK"

@@ -73,6 +73,7 @@ def test_a_new_server_gets_what_is_no_longer_in_the_log(make_cluster):
             assert c("GET", "f49999") == b"x" * 100
 
 
+@pytest.mark.long
 def test_a_snapshot_survives_the_death_of_its_receiver(make_cluster):
     """R79, R80: killed in the middle of it, started again, several times."""
     cluster = make_cluster(3, args=KEEP)

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/quorum.h"
 #include "admin/status_state.h"
 #include "base/hash.h"
 #include "meta/record.h"
@@ -87,26 +88,6 @@ static void find_leader(struct shard_view *a)
     }
 }
 
-/* Returns how many of `n` voters must have a write before the client gets its reply, if
- * the keyspace's ACK option allows a reply before the commit. Returns 1 if writes are
- * acknowledged only at commit. */
-static uint32_t acked_by(const struct raft_rules *r, uint32_t n)
-{
-    if (!r->early) return 1;
-    return r->ack == RAFT_ACK_ALL || r->ack >= n ? n : r->ack + 1u;
-}
-
-/* Returns how many of `n` voters must be up for writes to continue, whichever voters
- * fail. This is the largest of the quorums for commit, election and acknowledgement. */
-static uint32_t needed(const struct raft_rules *r, uint32_t n)
-{
-    const uint32_t commit = r->copies > 0 ? r->copies : n / 2 + 1;
-    const uint32_t elect = r->copies > 0 ? n - r->copies + 1 : n / 2 + 1;
-    const uint32_t acked = acked_by(r, n), most = commit > elect ? commit : elect;
-
-    return most > acked ? most : acked;
-}
-
 static void sort_voters(struct shard_view *a)
 {
     for (uint32_t i = 0; i < a->voters.n; i++) {
@@ -133,7 +114,7 @@ static void look_at_set(struct shard_view *a, const struct server_id *ids, uint3
 
     with.voters.n = with.unreachable.n = with.impaired.n = 0;
     with.rules = *rules;
-    with.need = a->has_sites && !a->agree ? 1 : needed(rules, n);
+    with.need = a->has_sites && !a->agree ? 1 : quorum_needed(rules, n);
     for (uint32_t i = 0; i < n && i < RAFT_VOTERS_MAX; i++)
         with.voters.all[with.voters.n++] = ids[i];
     sort_voters(&with);
@@ -390,7 +371,7 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
 static struct bytes refusal_of(const struct shard_view *a)
 {
     if (a->lead == NULL || a->has_sites || a->lead->problem.len > 0 || a->voters.n == 1 ||
-        a->voters.n - a->unreachable.n >= acked_by(&a->rules, a->voters.n))
+        a->voters.n - a->unreachable.n >= quorum_to_acknowledge(&a->rules, a->voters.n))
         return a->lead == NULL ? BYTES_OF("") : a->lead->problem;
     return bytes_of_str(refusal_text(SHARD_LONELY));
 }
@@ -428,8 +409,8 @@ static int32_t count_relays(const struct shard_view *a, struct server_id x,
 
     for (uint32_t i = 0; i < a->gather->n_parts; i++) {
         const struct server_id id = a->gather->parts[i].server;
-        n += id.v != x.v && id.v != y.v && a->gather->parts[i].state == PART_ANSWERED &&
-             links_relay(a->server, id, x).v == 0 && links_relay(a->server, id, y).v == 0;
+        n += a->gather->parts[i].state == PART_ANSWERED &&
+             quorum_may_relay(a->server, id, x, y);
     }
     return n;
 }

@@ -286,6 +286,7 @@ static void serve(struct server *s, struct http_connection *c)
         return;
     }
     const uint64_t start_ns = clock_ns(s);
+    const bool was_waiting = c->exchange.status != NULL;
     uint64_t cost_ns = 0;
 
     /* The request points into `in`, which may have moved since the request was parsed. */
@@ -293,6 +294,8 @@ static void serve(struct server *s, struct http_connection *c)
     if (http_route(s, &c->exchange)) {
         begin_response(s, c);
         cost_ns = SEND_NS + c->out.len * SEND_NS_PER_BYTE;
+    } else if (!was_waiting) {
+        *wake = s->now; /* The next iteration sends the query to the other servers. */
     }
     const uint64_t charge_ns = (cost_ns + clock_ns(s) - start_ns) * COST_FACTOR;
     if (paid_at->ns < s->now.ns) *paid_at = s->now;

@@ -17,7 +17,7 @@ from terminal import on_a_terminal
 from wire import Conn
 
 SUBCOMMANDS = ["server", "up", "status", "keyspace", "cluster", "recover", "backup", "restore",
-               "bench"]
+               "probe", "bench"]
 
 
 def test_version_and_help():
@@ -45,6 +45,7 @@ def test_every_subcommand_has_help_with_an_example(name):
     (["up", "--nosuch"], ["unknown argument '--nosuch'"]),
     (["up", "--nodes", "0"], ["--nodes must be from 1"]),
     (["up", "--nodes"], ["--nodes needs a value"]),
+    (["up", "--http", "x"], ["--http must be off, or a port"]),
     (["up", "--port", "x"], ["--port must be"]),
     (["status", "--server", "nowhere"], ["--server must be HOST:PORT"]),
     (["keyspace"], ["one of create, alter, drop, flush, list, info, conflicts;", "--help"]),
@@ -389,13 +390,15 @@ def test_a_password_file_is_used(make_cluster, tmp_path):
 class Up:
     """sennit up as a process; its servers end with it."""
 
-    def __init__(self, directory, port, nodes=3, program=SENNIT, cwd=None, args=None):
+    def __init__(self, directory, port, nodes=3, program=SENNIT, cwd=None, args=None,
+                 http="off"):
         self.port = port
         self.out = os.path.join(directory, "up.out")
         args = ["--dir", os.path.join(directory, "c")] if args is None else args
         with open(self.out, "wb") as out:
             self.process = subprocess.Popen(
-                [program, "up", "--nodes", str(nodes), "--port", str(port), *args],
+                [program, "up", "--nodes", str(nodes), "--port", str(port),
+                 *(["--http", http] if http else []), *args],
                 stdout=out, stderr=subprocess.STDOUT, cwd=cwd)
 
     def text(self):
@@ -464,10 +467,13 @@ def is_alive(pid):
 
 
 def test_up_starts_is_used_stops_and_comes_back(up):
-    first = up()
+    http_port = ports_for(3)
+    first = up(http=str(http_port))
     first.wait_ready()
     pids = first.pids()
     assert len(pids) == 3
+    assert f"Dashboard: http://127.0.0.1:{http_port}/\n" in first.text()
+    assert run("probe", "live", "--http", f"127.0.0.1:{http_port + 2}").returncode == 0
     for command in re.findall(r"redis-cli -p \d+ SET \S+ hello", first.text()):
         done = subprocess.run(command.split(), capture_output=True, text=True, timeout=15,
                               check=False)
@@ -516,7 +522,7 @@ def test_what_up_prints_works_as_printed(up, tmp_path):
 def test_a_server_in_a_repository_is_not_offered_to_be_committed(tmp_path):
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     ports = ["--client", f"127.0.0.1:{free_port()}", "--peer", f"127.0.0.1:{free_port()}"]
-    with subprocess.Popen([SENNIT, "server", *ports], cwd=tmp_path,
+    with subprocess.Popen([SENNIT, "server", *ports, "--http", "off"], cwd=tmp_path,
                           stderr=subprocess.PIPE, text=True) as server:
         assert any("ready" in line for line in server.stderr)
         server.terminate()

@@ -56,8 +56,8 @@ def test_all_that_a_new_server_makes_has_its_name_synced(make_cluster, unsynced,
 def test_what_lies_above_new_data_is_synced_too(unsynced, tmp_path):
     """sennit up makes a directory for its servers' directories."""
     folder = tmp_path / "cluster"
-    with subprocess.Popen([SENNIT, "up", "--nodes", "1", "--dir", folder, "--port",
-                           str(ports_for(1))], stdout=subprocess.DEVNULL) as up:
+    with subprocess.Popen([SENNIT, "up", "--nodes", "1", "--dir", folder, "--http", "off",
+                           "--port", str(ports_for(1))], stdout=subprocess.DEVNULL) as up:
         wait_until(lambda: (folder / "s1" / "wal").exists() and not unsynced(folder), 20)
         up.send_signal(signal.SIGINT)
         assert up.wait(20) == 0

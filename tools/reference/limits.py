@@ -171,7 +171,6 @@ UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"],
     ("Moving existing keys into a new keyspace (ADOPT)",
      "The option fails with BADPOLICY. Move or delete the keys that have the new prefix first."),
     ("TLS", "Connections to clients and between servers are not encrypted."),
-    ("Metrics over HTTP", "The server accepts `--http` but does not listen there. Use INFO."),
 ]) + """
 
 The command reference lists the [unsupported Redis commands](commands.md#unsupported-commands).

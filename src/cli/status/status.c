@@ -153,7 +153,8 @@ static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
         len += (size_t)snprintf(
             text + len, sizeof text - len, "%s%.*s",
             len == 0
-                ? "no load figures, because the client address is unreachable from here: "
+                ? "no load figures, because the client address is unreachable from here "
+                  "or needs a password: "
                 : ", ",
             (int)s->name.len, (const char *)s->name.at);
     }

@@ -181,7 +181,8 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
     }
     if (s->now.ns < s->sweep_at.ns) return;
     s->sweep_at.ns = s->now.ns + SWEEP_LOOK_MS * MS_NS;
-    struct kv_job *sweep = store_sweep(s->store);
+    struct kv_job *sweep = store_count_ttls(s->store);
+    if (sweep == NULL) sweep = store_sweep(s->store);
     if (sweep != NULL) start(s, sweep, SHARD_JOB_SWEEP, out);
 }
 

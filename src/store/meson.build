@@ -3,6 +3,7 @@ core_sources += files(
     'due.c',
     'pages.c',
     'store.c',
+    'ttl_count.c',
     'verify.c',
     'walk.c',
     'workbench.c',

@@ -61,6 +61,7 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->kept.whole = s->root.gen == 0;
     s->may_be_dead = true;
     due_reset(s);
+    ttl_count_begin(s);
     *found = s->root.gen != 0;
     return s;
 }
@@ -125,6 +126,7 @@ void store_free(struct store *s)
     struct mem *mem = s->config.mem;
 
     fills_free(s);
+    ttl_scan_free(s);
     hand_close(s);
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);
     install_free(s);
@@ -463,6 +465,7 @@ static void memtable_wipe(struct store *s)
     memtable_order(old);
     s->memtable = memtable_new(s->config.mem, &s->grave_small);
     s->memtable->wiped = true;
+    ttl_count_clear(s);
     read_cache_forget(s);
     s->kept.whole = true;
     /* System items (internal records such as locks) survive FLUSHALL, so copy them to the
@@ -490,7 +493,9 @@ static void take_down(struct store *s, const struct node *n)
     uint64_t *entry = index_find(&s->index, n->place, node_key(n));
     struct node *old = entry != NULL ? index_node(entry) : NULL;
     const bool changed = old != NULL && read_cache_is_changed(s, old);
+    const int64_t due_ms = n->what == NODE_RECORD ? node_due_ms(n) : 0;
     struct node *now = old;
+    if (due_ms > 0 || ttl_count_is_active(s)) ttl_count_commit(s, old, n);
     if (old == NULL || read_cache_is_being_written(s, old) || !node_renew(old, n)) {
         now = read_cache_put(s, n);
         if (old == NULL)
@@ -503,9 +508,9 @@ static void take_down(struct store *s, const struct node *n)
     }
     if (!changed) memtable_put(s->memtable, now);
     s->memtable->late |= now->late;
-    if (n->what != NODE_RECORD || node_due_ms(n) <= 0) return;
+    if (due_ms <= 0) return;
     memtable_put_due(s->memtable, now);
-    due_add(s, node_due_ms(n));
+    due_add(s, due_ms);
 }
 
 static uint64_t place_of(const struct effect *e)
@@ -547,6 +552,7 @@ static void enqueue(struct store *s, struct node *n)
      * skip the older version, so `n` inherits its `late` flag, which makes a multi-part
      * checkpoint write the key in its last part. */
     n->late |= hidden->late;
+    n->hides = true;
     node_links(hidden)->hidden = node_change(n);
     node_links(hidden)->next = s->draft.hidden;
     s->draft.hidden = hidden;
@@ -838,4 +844,5 @@ void state_replace(struct store *s, const struct root *root)
     s->count = (struct counts){root->keys, root->system};
     s->count_newest = s->count;
     due_reset(s);
+    ttl_count_begin(s);
 }

@@ -176,6 +176,17 @@ bool store_walk_all(struct store *s, struct key_place from, uint32_t skip,
                     struct key_place *place, struct bytes *key, struct item *out);
 /* Returns the number of keys, including uncommitted changes. */
 uint64_t store_count(const struct store *s);
+struct store_ttls {
+    uint64_t keys;
+    double expiry_sum_ms; /* The sum of the keys' expiry times, as Unix times. */
+};
+/* Returns the totals of the committed keys that have a TTL. The totals are too low until
+ * store_count_ttls() has no more jobs. */
+struct store_ttls store_ttls(const struct store *s);
+/* Returns a read-only background job that counts some more of the keys with a TTL that
+ * were on disk when the store was opened. Returns NULL if all are counted or the store
+ * already has a job. */
+struct kv_job *store_count_ttls(struct store *s);
 /* Looks up a system item (an internal record such as a lock; see data/item.h) and returns
  * true if the item exists. To iterate over system items, start store_walk() at a system
  * item's sort position. A walk that starts at user keys never reaches system items. */

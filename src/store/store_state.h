@@ -34,7 +34,8 @@
  *  S10 While kept.whole is set, every visible key in the engine has a node in `index`.
  *      This does not apply to collection pages.
  *  S11 The nodes in kept.spares are dead. No memtable refers to those that are available
- *      for reuse. */
+ *      for reuse.
+ *  S12 While `ttl_scan` is NULL, `ttls` has the totals of the committed keys with a TTL. */
 #pragma once
 
 #include "base/buf.h"
@@ -54,6 +55,13 @@ enum job_kind {
     JOB_DROP,
     JOB_DIGEST,
     JOB_TAKE_PLACE,
+    JOB_COUNT_TTLS,
+};
+
+/* A number of keys with a TTL, and the sum of their expiry times (ttl_count.c). The high
+ * and the low 32 bits of the times are summed separately, to avoid an overflow. */
+struct ttl_sum {
+    int64_t keys, high_ms, low_ms;
 };
 
 /* The state of the store's background job. A job may access only this struct, the frozen
@@ -93,8 +101,11 @@ struct job {
     bool last;
     /* JOB_DIGEST: the job's own read transaction on the storage engine. */
     struct kv_reader *reader;
-    /* JOB_DIGEST: the decoder of CRDT state in MODE multi, else NULL. */
-    struct cells *cells;
+    union {
+        /* JOB_DIGEST: the decoder of CRDT state in MODE multi, else NULL. */
+        struct cells *cells;
+        struct ttl_scan *ttl_scan; /* JOB_COUNT_TTLS: the scan to continue. */
+    };
     uint64_t digest;
     /* JOB_DIGEST in MODE multi: the hash covers data with a TTL, so the hash depends on
      * the time. */
@@ -212,6 +223,9 @@ struct store {
     uint32_t wipes;
     uint64_t staged, committed;
     struct counts count, count_newest;
+    struct ttl_sum ttls;
+    /* The unfinished count of the keys with a TTL in the storage engine, or NULL. */
+    struct ttl_scan *ttl_scan;
     struct draft draft;
     /* The id for the next new collection: the index of the latest log entry that created
      * a collection, and the number of collections that this entry has created. */
@@ -490,6 +504,29 @@ void due_unpark(struct store *s);
 /* Lowers the cached earliest expiry time to `deadline_ms` if necessary. Call this after
  * committing a key with that expiry time. */
 void due_add(struct store *s, int64_t deadline_ms);
+
+/* ---- the totals of the keys with a TTL: ttl_count.c ---- */
+/* Return the expiry time of a key version, or 0 if it has no TTL or is a deletion. */
+int64_t ttl_of_record(const struct record *r);
+int64_t ttl_of_node(const struct node *n);
+/* Adds (`sign` 1) or subtracts (-1) one key. Does nothing if `expiry_ms` is 0. */
+void ttl_sum_add(struct ttl_sum *sum, int64_t expiry_ms, int64_t sign);
+/* Returns false if no committed key has a TTL. */
+static inline bool ttl_count_is_active(const struct store *s)
+{
+    return s->ttls.keys != 0 || s->ttl_scan != NULL;
+}
+/* Starts to count the storage engine's keys. The store must have no changes in memory. */
+void ttl_count_begin(struct store *s);
+/* Updates the totals just before the key version `n` is committed. `old` is the key's
+ * committed version in memory, or NULL. */
+void ttl_count_commit(struct store *s, const struct node *old, const struct node *n);
+/* Sets the totals to 0, because a wipe has removed all keys. */
+void ttl_count_clear(struct store *s);
+/* Adds the result of a job from store_count_ttls() to the totals. */
+void ttl_count_job_done(struct store *s);
+/* Abandons the count of the storage engine's keys. No job of that count may be running. */
+void ttl_scan_free(struct store *s);
 
 /* Initializes and returns the store's background job. The store must not have a job
  * already. */

@@ -95,9 +95,33 @@ static void verify_spares(const struct store *s)
     }
 }
 
+/* Returns whether a memtable has the key version `n`, or the original of which `n` is a
+ * copy. */
+static bool is_in(const struct memtable *t, const struct node *n)
+{
+    if (t == NULL || n->number >= t->n) return false;
+    const struct node *listed = memtable_node(t, n->number);
+    return listed->place == n->place && bytes_equal(node_key(listed), node_key(n));
+}
+
+/* Subtracts from `ttls` the key versions in a memtable that no later change has replaced. */
+static void subtract_ttls(const struct store *s, const struct memtable *t,
+                          struct ttl_sum *ttls)
+{
+    for (uint32_t i = 0; t != NULL && i < t->n; i++) {
+        const struct node *n = memtable_node(t, i);
+        const int64_t expiry_ms = ttl_of_node(n);
+        if (expiry_ms == 0) continue;
+        const uint64_t *entry = index_find(&s->index, n->place, node_key(n));
+        if (entry != NULL && (t == s->memtable || !is_in(s->memtable, index_node(entry))))
+            ttl_sum_add(ttls, expiry_ms, -1);
+    }
+}
+
 /* Checks that the read cache matches the storage engine, and that every user key is in
- * memory if kept.whole is set (invariant S10). */
-static void verify_engine(const struct store *s)
+ * memory if kept.whole is set (invariant S10). Subtracts from `ttls` the current version of
+ * each key in the engine, unless that version is in a memtable. */
+static void verify_engine(const struct store *s, struct ttl_sum *ttls)
 {
     const struct kv_ops *ops = s->config.kv.ops;
     const bool wiped = s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped);
@@ -117,6 +141,8 @@ static void verify_engine(const struct store *s)
         const struct node *n = entry != NULL ? index_node(entry) : NULL;
         if (key_place_kind((struct key_place){at.place}) != PLACE_KEY) continue;
         check(n != NULL || !s->kept.whole);
+        if (n == NULL || !(is_in(s->memtable, n) || is_in(s->frozen, n)))
+            ttl_sum_add(ttls, n != NULL ? ttl_of_node(n) : ttl_of_record(&r), -1);
         if (n == NULL || node_change(n).v > s->root.index.v) continue;
         check(n->what == NODE_RECORD && bytes_equal(node_record(n), value));
     }
@@ -124,11 +150,19 @@ static void verify_engine(const struct store *s)
 
 void store_verify(const struct store *s)
 {
+    struct ttl_sum ttls = s->ttls;
+
     verify_overlay(s);
     verify_draft(s);
     verify_table(s);
     verify_spares(s);
-    verify_engine(s);
+    verify_engine(s, &ttls);
+    subtract_ttls(s, s->memtable, &ttls);
+    subtract_ttls(s, s->frozen, &ttls);
+    /* The totals of the keys with a TTL cover exactly the committed keys (S12 in
+     * store_state.h). */
+    check(s->ttl_scan != NULL ||
+          (ttls.keys == 0 && ttls.high_ms == 0 && ttls.low_ms == 0));
     if (s->frozen != NULL) verify_frozen(s);
     /* The frozen memtable stays the same while a checkpoint job writes it, and a finished
      * job has no read transaction (S3 in store_state.h). */

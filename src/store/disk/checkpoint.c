@@ -29,7 +29,10 @@ struct kv_job *job_begin(struct store *s, enum job_kind kind,
     root_free(&s->job.root, s->config.mem);
     root_free(&s->job.before, s->config.mem);
     s->job = (struct job){
-        .kv = {.run = run, .writes = kind != JOB_DIGEST, .ops = s->config.kv.ops},
+        .kv = {.run = run,
+               .writes = kind != JOB_DIGEST && kind != JOB_COUNT_TTLS,
+               .is_checkpoint = kind == JOB_CHECKPOINT,
+               .ops = s->config.kv.ops},
         .kind = kind,
         .group = s->config.group,
         .gen = s->root.gen,
@@ -382,6 +385,7 @@ void store_job_done(struct store *s, struct kv_job *kv, int error)
         if (error == 0) state_replace(s, &(struct root){0});
         break;
     case JOB_DIGEST: digest_done(s, error); break;
+    case JOB_COUNT_TTLS: ttl_count_job_done(s); break;
     case JOB_TAKE_PLACE:
         if (error == 0) s->config = s->job.place_of;
         break;

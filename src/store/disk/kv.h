@@ -67,6 +67,7 @@ struct kv_job {
     /* False for a read-only job, such as hashing a shard's data. run() then receives NULL
      * as its transaction. */
     bool writes;
+    bool is_checkpoint; /* The job counts in the statistics of checkpoints. */
     const struct kv_ops *ops;
     uint64_t id; /* Assigned by the server, and reported back when the job is done. */
 };

@@ -141,6 +141,7 @@ static struct node *fill(struct node *n, struct arena *arena, uint64_t number,
     n->more = of->more;
     n->in_block = in_block;
     n->evict_first = is_fleeting(of);
+    n->hides = false;
     n->dead = false;
     n->found = false;
     n->late = of->late || (of->what == NODE_RECORD && item_has_fields(of->type));
@@ -201,12 +202,14 @@ struct node *node_stage_over(struct arena *arena, uint64_t number,
 {
     const size_t size = size_for(of);
     const int8_t more = old->more;
+    const bool hides = old->hides;
 
     check(of->more == 0 && !stays_in_block(of));
     if (size > old->room || lies_in(old, of->key) || lies_in(old, of->meta) ||
         lies_in(old, of->value))
         return fill(with_links(arena, number, 2 * size), arena, number, of);
     fill(old, arena, number, of)->more = more;
+    old->hides = hides;
     return old;
 }
 

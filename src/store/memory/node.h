@@ -46,6 +46,8 @@ struct node {
     /* This key version is not worth keeping in memory once a checkpoint has written
      * it. */
     uint8_t evict_first : 1;
+    /* This uncommitted key version has replaced another uncommitted version. */
+    uint8_t hides       : 1;
     /* A newer version or a copy has replaced this committed key version, so its memory
      * can be reclaimed. */
     uint8_t dead;

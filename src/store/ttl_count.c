@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Counts the committed keys that have a TTL, and sums their expiry times. INFO reports the
+ * results as `expires` and `avg_ttl`.
+ *
+ * The totals are the sum of two parts:
+ *
+ *  1. The keys that the storage engine held when the store was opened, or when a snapshot
+ *     replaced it. They are counted by a scan of the engine's expiry index. The scan has
+ *     its own read transaction, so later checkpoints do not affect it. The first few keys
+ *     are counted immediately, and the rest by background jobs.
+ *  2. The changes since then. Each commit subtracts the key's old version and adds the new
+ *     one.
+ *
+ * The totals are not saved. They therefore need no format of their own, and are right for
+ * data of any version and after a partly written checkpoint. They are too low until the
+ * scan has finished. */
+#include "base/check.h"
+#include "data/multi/crdt_collection.h"
+#include "store/store_state.h"
+
+/* The number of expiry index entries that the event loop reads to start the scan, and
+ * that one job reads. A job takes a few milliseconds if the data is cached. */
+enum { FIRST_ENTRIES = 32, JOB_ENTRIES = 4096 };
+
+struct ttl_scan {
+    struct kv_reader *reader;
+    uint32_t gen;
+    struct ekey next;     /* The index key at which the scan continues. */
+    struct ttl_sum found; /* The result of the last scan_some(). */
+    bool is_done;
+    /* A wipe has removed the scanned keys while a job was running. Only the event loop
+     * accesses this field. */
+    bool is_obsolete;
+};
+
+/* Returns the expiry time of a stored key, or 0 if the key has no TTL. In MODE multi, the
+ * time in a record is that of the next cleanup, which tombstones need too. */
+static int64_t expiry_ms(struct item item)
+{
+    if (item.deadline_ms <= 0 || item.type == ITEM_MARK) return 0;
+    if (meta_is_crdt_collection(item.meta)) (void)crdt_collection_show(&item, 0);
+    return item.deadline_ms;
+}
+
+int64_t ttl_of_record(const struct record *r)
+{
+    return expiry_ms((struct item){.type = r->type,
+                                   .deadline_ms = r->deadline_ms,
+                                   .meta = r->meta,
+                                   .value = r->value});
+}
+
+int64_t ttl_of_node(const struct node *n)
+{
+    struct item item;
+
+    if (n->what != NODE_RECORD) return 0;
+    node_item(n, &item);
+    return expiry_ms(item);
+}
+
+void ttl_sum_add(struct ttl_sum *sum, int64_t expiry_ms, int64_t sign)
+{
+    if (expiry_ms <= 0) return;
+    sum->keys += sign;
+    sum->high_ms += sign * (expiry_ms >> 32);
+    sum->low_ms += sign * (expiry_ms & UINT32_MAX);
+}
+
+struct store_ttls store_ttls(const struct store *s)
+{
+    const struct ttl_sum *sum = &s->ttls;
+
+    if (sum->keys <= 0) return (struct store_ttls){0};
+    return (struct store_ttls){(uint64_t)sum->keys,
+                               (double)sum->high_ms * 0x1p32 + (double)sum->low_ms};
+}
+
+/* ---- changes ---- */
+
+/* Returns the expiry time of the committed version that `n` replaces, if that version is
+ * not in memory. The storage engine is searched only if `n` may replace anything. */
+static int64_t replaced_on_disk(struct store *s, const struct node *n)
+{
+    /* `more` compares `n` with the previous write, not with the committed state. The two
+     * differ if the commit skips that write, or replays the log over newer data. */
+    const bool is_new = n->more > 0 && !n->hides && s->root.towards.v == 0;
+    struct record r;
+    bool hidden;
+
+    if (is_new) return 0;
+    (void)committed_find(s, n->place, node_key(n), &hidden);
+    return !hidden && engine_find(s, n->place, node_key(n), &r) ? ttl_of_record(&r) : 0;
+}
+
+void ttl_count_commit(struct store *s, const struct node *old, const struct node *n)
+{
+    if (key_place_kind((struct key_place){n->place}) != PLACE_KEY) return;
+    if (ttl_count_is_active(s))
+        ttl_sum_add(&s->ttls, old != NULL ? ttl_of_node(old) : replaced_on_disk(s, n),
+                    -1);
+    ttl_sum_add(&s->ttls, ttl_of_node(n), 1);
+}
+
+/* ---- the scan ---- */
+
+static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t entries)
+{
+    struct bytes key, value;
+    bool more = ops->seek(scan->reader, ekey_bytes(&scan->next), &key, &value);
+
+    scan->found = (struct ttl_sum){0};
+    for (; more && ekey_is_of(key, 'T', scan->gen); entries--) {
+        struct data_key at;
+        struct ekey record_key;
+        struct record r;
+        int64_t due_ms;
+
+        if (entries == 0) {
+            memcpy(scan->next.at, key.at, key.len);
+            scan->next.len = (uint32_t)key.len;
+            return;
+        }
+        check(due_key_decode(key, &due_ms, &at));
+        ekey_data(&record_key, scan->gen, at.place, at.suffix);
+        check(ops->get(scan->reader, ekey_bytes(&record_key), &value));
+        check(record_decode(value, &r));
+        ttl_sum_add(&scan->found, ttl_of_record(&r), 1);
+        more = ops->next(scan->reader, &key, &value);
+    }
+    scan->is_done = true;
+}
+
+static void add_found(struct store *s, const struct ttl_scan *scan)
+{
+    s->ttls.keys += scan->found.keys;
+    s->ttls.high_ms += scan->found.high_ms;
+    s->ttls.low_ms += scan->found.low_ms;
+}
+
+void ttl_scan_free(struct store *s)
+{
+    if (s->ttl_scan == NULL) return;
+    s->config.kv.ops->reader_close(s->config.kv.engine, s->ttl_scan->reader);
+    mem_free(s->config.mem, s->ttl_scan, sizeof *s->ttl_scan);
+    s->ttl_scan = NULL;
+}
+
+void ttl_count_clear(struct store *s)
+{
+    s->ttls = (struct ttl_sum){0};
+    if (s->job.kind == JOB_COUNT_TTLS)
+        s->ttl_scan->is_obsolete = true;
+    else
+        ttl_scan_free(s);
+}
+
+void ttl_count_begin(struct store *s)
+{
+    const struct kv kv = s->config.kv;
+    struct ttl_scan scan = {.reader = s->reader, .gen = s->root.gen};
+
+    ttl_count_clear(s);
+    if (scan.gen == 0) return;
+    ekey_kind(&scan.next, 'T', scan.gen);
+    scan_some(kv.ops, &scan, FIRST_ENTRIES);
+    add_found(s, &scan);
+    if (scan.is_done) return;
+    /* The storage engine allows more than two read transactions per shard. */
+    scan.reader = kv.ops->reader_open(kv.engine);
+    check(scan.reader != NULL);
+    s->ttl_scan = mem_alloc(s->config.mem, sizeof scan);
+    *s->ttl_scan = scan;
+}
+
+static int scan_run(struct kv_job *kv, struct kv_txn *txn)
+{
+    (void)txn;
+    scan_some(kv->ops, ((struct job *)kv)->ttl_scan, JOB_ENTRIES);
+    return 0;
+}
+
+struct kv_job *store_count_ttls(struct store *s)
+{
+    if (s->ttl_scan == NULL || store_busy(s)) return NULL;
+
+    struct kv_job *kv = job_begin(s, JOB_COUNT_TTLS, scan_run);
+    s->job.ttl_scan = s->ttl_scan;
+    s->ttl_scan->found = (struct ttl_sum){0};
+    return kv;
+}
+
+void ttl_count_job_done(struct store *s)
+{
+    const struct ttl_scan *scan = s->ttl_scan;
+
+    if (!scan->is_obsolete) add_found(s, scan);
+    if (scan->is_obsolete || scan->is_done) ttl_scan_free(s);
+}

@@ -15,6 +15,7 @@
  *  D1  Except for CONFIG SET, no command here changes what data commands return. */
 #pragma once
 
+#include "admin/backup_time.h"
 #include "controller/controller.h"
 
 /* Statistics of the client connections, which the client module supplies for INFO. */
@@ -35,7 +36,11 @@ struct admin {
     uint64_t deal_seen, deal_epoch;
     struct backup *backups;
     uint32_t n_backups; /* Number of clients with a backup in progress. */
+    struct backup_time backup_time;
     clients_figures_fn *clients;
+    /* The counters at the last CONFIG RESETSTAT, which the INFO command subtracts. */
+    struct server_stats reset_stats;
+    struct shard_counts reset_counts;
     struct status *status; /* See status.h. */
 };
 

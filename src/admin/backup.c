@@ -399,6 +399,10 @@ void backup_command(struct server *s, struct client_ctx *c, const struct command
     case COMMAND_BACKUP_FIX: backup_fix(s, c); return;
     case COMMAND_BACKUP_BEGIN: begin(s, c, args[2]); return;
     case COMMAND_BACKUP_NEXT: next(s, c); return;
+    case COMMAND_BACKUP_DONE:
+        backup_time_set(s);
+        client_ctx_simple(s, c, "OK");
+        return;
     default:
         backup_end(s, c);
         client_ctx_simple(s, c, "OK");

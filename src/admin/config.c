@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "admin/admin.h"
+#include "admin/info.h"
 #include "base/text.h"
 #include "context/setting.h"
 #include "route/task.h"
@@ -228,9 +229,7 @@ void admin_config(struct server *s, const struct command *command,
     } else if (command->id == COMMAND_CONFIG_SET) {
         set(s, args + 2, n_args - 2, r);
     } else {
-        s->stats = (struct server_stats){0};
-        s->counts = (struct shard_counts){0};
-        calls_reset(s);
+        info_reset(s);
         reply_ok(r);
     }
 }

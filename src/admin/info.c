@@ -2,9 +2,14 @@
 /* Implements INFO from the table in stat.def. Sections and fields have Redis' names where
  * Redis has them, so that Redis tools can read the output. A site is one server's replica
  * of a MODE multi shard. */
+#include "admin/info.h"
+
 #include <stdio.h>
 
 #include "admin/admin.h"
+#include "admin/prometheus.h"
+#include "base/counters.h"
+#include "base/json.h"
 #include "base/text.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
@@ -24,10 +29,18 @@ struct info_site {
     uint64_t to_come, behind_ms, bytes_sent;
 };
 
+enum info_format { FORMAT_INFO, FORMAT_JSON, FORMAT_METRICS };
+
 /* The values from which INFO fields are computed. Values that need a scan of all shards
  * or connections are collected only if a requested section uses them. */
 struct info {
     struct server *s;
+    /* With FORMAT_METRICS, the values that no metric uses are not collected, because a
+     * scrape must be fast with thousands of shards. */
+    enum info_format format;
+    /* The counters since the server started or, with FORMAT_INFO, since CONFIG RESETSTAT. */
+    struct server_stats stats;
+    struct shard_counts counts;
     struct present as;
     size_t used, peak;
     struct call_rates rates;
@@ -38,6 +51,7 @@ struct info {
      * local shards. */
     bool counted;
     uint64_t keys[DATABASES], table_bytes, changes, power_losses, locks;
+    struct store_ttls ttls[DATABASES];
     uint32_t led, followed, silent;
 
     struct doubts doubts; /* Prepared and in-doubt cross-shard transactions. */
@@ -62,9 +76,22 @@ struct info {
     uint64_t buckets, ballot_conflicts_recent, agree_waits;
 };
 
-/* Computes the sums over the local shards. Under --present cluster, clients add up the
- * key counts of all masters, so only the keys of shards that this server leads are
- * counted. */
+/* Adds the keys of a replica to the totals of its database. Under --present cluster,
+ * clients add up the key counts of all masters, so only the keys of shards that this server
+ * leads are counted. */
+static void count_keys(struct info *i, const struct group_state *gs)
+{
+    if (gs->group.v == META_GROUP || (i->as.deals && !shard_leads(gs->shard))) return;
+    const uint8_t database = meta_group_database(&i->s->meta, gs->group);
+    const struct store *store = shard_store(gs->shard);
+    const struct store_ttls ttls = store_ttls(store);
+
+    i->keys[database] += store_count(store);
+    i->ttls[database].keys += ttls.keys;
+    i->ttls[database].expiry_sum_ms += ttls.expiry_sum_ms;
+}
+
+/* Computes the sums over the local shards. */
 static void count_shards(struct info *i)
 {
     if (i->counted) return;
@@ -73,17 +100,17 @@ static void count_shards(struct info *i)
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL) continue;
         const struct store *store = shard_store(gs->shard);
-        const struct raft_info raft = shard_status(gs->shard);
         const bool leads = shard_leads(gs->shard);
-        if (gs->group.v != META_GROUP && (leads || !i->as.deals))
-            i->keys[meta_group_database(&i->s->meta, gs->group)] += store_count(store);
         i->table_bytes += store_memtable_bytes(store);
-        i->changes += shard_applied(gs->shard).v - store_base(store).index.v;
-        i->power_losses += raft.power_losses;
-        i->silent += raft.quiet;
         i->locks += shard_locks(gs->shard);
         i->led += leads && !shard_is_site(gs->shard);
         i->followed += !leads;
+        if (i->format == FORMAT_METRICS) continue;
+        const struct raft_info raft = shard_status(gs->shard);
+        i->changes += shard_applied(gs->shard).v - store_base(store).index.v;
+        i->power_losses += raft.power_losses;
+        i->silent += raft.quiet;
+        if (i->format == FORMAT_INFO) count_keys(i, gs);
     }
 }
 
@@ -112,6 +139,7 @@ static void look_at_clients(struct info *i)
 static void look_at_others(struct info *i)
 {
     count_shards(i);
+    if (i->format == FORMAT_METRICS) return;
     i->n_reachable = admin_replicas(i->s, &i->others, &i->position);
     i->n_slaves = i->as.replica || i->as.deals ? 0 : i->n_reachable;
     admin_address_of(i->s, i->as.master, &i->master);
@@ -140,6 +168,7 @@ static void look_at_sites(struct info *i)
 {
     struct server *s = i->s;
 
+    if (i->format == FORMAT_METRICS) return;
     i->sites = mem_zero(s->mem, s->meta.n_servers * sizeof *i->sites);
     for (uint32_t at = 0; at < s->n_slots; at++) {
         struct shard *shard = s->all_groups[at]->shard;
@@ -158,6 +187,7 @@ static void look_at_sites(struct info *i)
 
 static void look_at_acceptors(struct info *i)
 {
+    if (i->format == FORMAT_METRICS) return;
     for (uint32_t at = 0; at < i->s->n_slots; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
@@ -217,9 +247,7 @@ static bool human(struct buf *out, uint64_t bytes)
     return true;
 }
 
-/* Writes a value that only the host knows, such as the CPU time. Returns false if the
- * host does not supply the value. */
-static bool world(const struct server *s, struct buf *out, const char *name)
+bool info_host_value(const struct server *s, struct buf *out, const char *name)
 {
     char v[4096];
 
@@ -232,10 +260,17 @@ static bool fragmentation(const struct info *i, struct buf *out)
     const size_t start = out->len;
     int64_t rss;
 
-    if (!world(i->s, out, "used_memory_rss")) return false;
+    if (!info_host_value(i->s, out, "used_memory_rss")) return false;
     const bool known = parse_i64((struct bytes){out->at + start, out->len - start}, &rss);
     out->len = start;
     return known && decimals(out, 2, (double)rss / (double)i->used);
+}
+
+/* Returns whether the offsets of the clock are reported. They are unknown until the clocks
+ * have been compared. The INFO command prints 0 then, because programs expect the fields. */
+static bool has_clock_offset(const struct info *i)
+{
+    return i->format == FORMAT_INFO || clocks_own(i->s)->state != CLOCK_UNKNOWN;
 }
 
 static uint64_t since_s(const struct server *s, struct instant then)
@@ -278,14 +313,28 @@ static const char *waits_for(const struct info *i)
     return server == NULL ? "" : server->name.at;
 }
 
-/* Writes the lines of the Keyspace section. Keys with a TTL are not counted, but
- * `expires` and `avg_ttl` are printed as 0 because clients expect them. */
+/* Returns the average remaining time of some keys, or 0 if there are none. */
+static uint64_t average_ttl_ms(const struct store_ttls *ttls, struct wall now)
+{
+    const double longest_ms = 0x1p62;
+
+    if (ttls->keys == 0) return 0;
+    const double ms = ttls->expiry_sum_ms / (double)ttls->keys - (double)now.ms;
+    return (uint64_t)(ms < 0 ? 0 : ms > longest_ms ? longest_ms : ms);
+}
+
+/* Writes the lines of the Keyspace section. `keys` includes uncommitted changes and the
+ * totals of the TTLs do not, so `expires` could briefly exceed `keys`. */
 static void put_keys(const struct info *i, struct buf *out)
 {
-    for (uint32_t n = 0; n < DATABASES; n++)
-        if (i->keys[n] > 0)
-            buf_putf(out, "db%u:keys=%llu,expires=0,avg_ttl=0\r\n", n,
-                     (unsigned long long)i->keys[n]);
+    for (uint32_t n = 0; n < DATABASES; n++) {
+        const uint64_t keys = i->keys[n], expires = i->ttls[n].keys;
+        if (keys == 0) continue;
+        buf_putf(out, "db%u:keys=%llu,expires=%llu,avg_ttl=%llu\r\n", n,
+                 (unsigned long long)keys,
+                 (unsigned long long)(expires < keys ? expires : keys),
+                 (unsigned long long)average_ttl_ms(&i->ttls[n], i->s->wall));
+    }
 }
 
 static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
@@ -295,8 +344,6 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 
 /* ---- the rows of stat.def ---- */
 
-#define SECTION(...)
-#define SECTION_ALIASED(...)
 #define STAT(name_, type_, unit_, help_, value_)                                         \
     static bool put_##name_(const struct info *i, struct buf *out)                       \
     {                                                                                    \
@@ -305,16 +352,11 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
         return value_;                                                                   \
     }
 #define LINES(name_, help_, lines_) STAT(name_, LINES, "", help_, (lines_, true))
-#define STAT_ALIASED(name_, old_name_, ...) STAT(name_, __VA_ARGS__)
 #define LINES_ALIASED(name_, old_name_, help_, put_lines_)                               \
     LINES(name_, help_, (put_lines_(i, out, #name_), put_lines_(i, out, #old_name_)))
 #include "admin/stat.def"
-#undef SECTION
-#undef STAT
-#undef LINES
-#undef SECTION_ALIASED
-#undef STAT_ALIASED
-#undef LINES_ALIASED
+
+enum stat_type { STAT_TEXT, STAT_GAUGE, STAT_COUNTER };
 
 static const struct row {
     /* Title of an INFO section, or NULL if this table row describes a field. */
@@ -328,24 +370,63 @@ static const struct row {
     const char *name;
     const char *old_name; /* Earlier name of the section or field, or NULL. */
     bool (*put)(const struct info *i, struct buf *out);
+    enum stat_type type;
+    const char *unit, *help;
+    /* If not NULL, this row only exports the previous row's field under this name. */
+    const char *metric;
 } rows[] = {
 #define SECTION(title_, by_name_, look_)                                                 \
     {.title = title_, .by_name = by_name_, .look = look_},
-#define STAT(name_, ...) {.name = #name_, .put = put_##name_},
+#define FIELD(name_, type_, unit_, help_, ...)                                           \
+    .name = #name_, .put = put_##name_, .type = STAT_##type_, .unit = unit_, .help = help_
+#define STAT(...) {FIELD(__VA_ARGS__)},
+#define EXPORT(name_) {.metric = #name_},
 #define LINES(name_, ...) {.put = put_##name_},
 #define SECTION_ALIASED(title_, old_name_, by_name_, look_)                              \
     {.title = title_, .old_name = old_name_, .by_name = by_name_, .look = look_},
 #define STAT_ALIASED(name_, old_name_, ...)                                              \
-    {.name = #name_, .old_name = #old_name_, .put = put_##name_},
-#define LINES_ALIASED(name_, ...) LINES(name_, __VA_ARGS__)
+    {FIELD(name_, __VA_ARGS__), .old_name = #old_name_},
 #include "admin/stat.def"
-#undef SECTION
-#undef STAT
-#undef LINES
-#undef SECTION_ALIASED
-#undef STAT_ALIASED
-#undef LINES_ALIASED
 };
+enum { ROWS = sizeof rows / sizeof *rows };
+
+static void info_begin(struct info *i, struct server *s, enum info_format format)
+{
+    static const struct client_ctx new_client;
+    const size_t used = s->mem->used, peak = s->route->calls.memory_peak;
+
+    *i = (struct info){
+        .s = s,
+        .format = format,
+        .stats = s->stats,
+        .counts = keyspace_stats_shard_total(s),
+        .as = present_to(s, format == FORMAT_INFO ? s->admin->asking : &new_client),
+        .used = used,
+        .peak = peak > used ? peak : used,
+    };
+    i->rated = calls_rates(s, &i->rates);
+    if (format != FORMAT_INFO) return;
+    counters_add(&i->stats, &s->admin->reset_stats, sizeof i->stats, -1);
+    counters_add(&i->counts, &s->admin->reset_counts, sizeof i->counts, -1);
+}
+
+static void info_end(struct info *i)
+{
+    struct server *s = i->s;
+
+    if (i->others != NULL) admin_replicas_free(s, i->others);
+    if (i->sites != NULL)
+        mem_free(s->mem, i->sites, s->meta.n_servers * sizeof *i->sites);
+}
+
+void info_reset(struct server *s)
+{
+    s->admin->reset_stats = s->stats;
+    s->admin->reset_counts = keyspace_stats_shard_total(s);
+    calls_reset(s);
+}
+
+/* ---- the INFO command ---- */
 
 static bool is_asked(const struct row *section, const struct bytes *asked, uint32_t n)
 {
@@ -389,18 +470,14 @@ static void put_line(const struct row *line, const char *name, const struct info
 void admin_info(struct server *s, const struct bytes *args, uint32_t n_args,
                 struct reply *r)
 {
-    const size_t used = s->mem->used, peak = s->route->calls.memory_peak;
-    struct info i = {.s = s,
-                     .as = present_to(s, s->admin->asking),
-                     .used = used,
-                     .peak = peak > used ? peak : used};
     struct buf text = buf_new(s->mem);
     const char *heading = NULL;
+    struct info i;
 
-    i.rated = calls_rates(s, &i.rates);
-    for (const struct row *row = rows; row < rows + sizeof rows / sizeof *rows; row++) {
+    info_begin(&i, s, FORMAT_INFO);
+    for (const struct row *row = rows; row < rows + ROWS; row++) {
         if (row->title == NULL) {
-            if (heading == NULL) continue;
+            if (heading == NULL || row->metric != NULL) continue;
             put_line(row, row->name, &i, &text);
             if (row->old_name != NULL) put_line(row, row->old_name, &i, &text);
             continue;
@@ -410,8 +487,62 @@ void admin_info(struct server *s, const struct bytes *args, uint32_t n_args,
         buf_putf(&text, "%s# %s\r\n", text.len > 0 ? "\r\n" : "", heading);
         if (row->look != NULL) row->look(&i);
     }
-    if (i.others != NULL) admin_replicas_free(s, i.others);
-    if (i.sites != NULL) mem_free(s->mem, i.sites, s->meta.n_servers * sizeof *i.sites);
+    info_end(&i);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
+}
+
+/* ---- JSON and metrics ---- */
+
+void info_json(struct server *s, struct buf *out)
+{
+    struct buf value = buf_new(s->mem);
+    struct info i;
+
+    info_begin(&i, s, FORMAT_JSON);
+    buf_put_u8(out, '{');
+    for (const struct row *row = rows; row < rows + ROWS; row++) {
+        if (row->look != NULL) row->look(&i);
+        value.len = 0;
+        if (row->name == NULL || !row->put(&i, &value)) continue;
+        json_put_name(out, row->name);
+        if (row->type == STAT_TEXT)
+            json_put_text(out, buf_bytes(&value));
+        else
+            buf_put(out, value.at, value.len);
+    }
+    buf_put_u8(out, '}');
+    info_end(&i);
+    buf_free(&value);
+}
+
+/* Converts an integer number of milliseconds to seconds. */
+static void ms_to_seconds(struct buf *value)
+{
+    int64_t ms = 0;
+
+    check(parse_i64(buf_bytes(value), &ms));
+    value->len = 0;
+    decimals(value, 3, (double)ms / 1000);
+}
+
+void info_export(struct server *s, struct prometheus *p)
+{
+    struct buf value = buf_new(s->mem);
+    struct info i;
+
+    info_begin(&i, s, FORMAT_METRICS);
+    for (const struct row *row = rows; row < rows + ROWS; row++) {
+        if (row->look != NULL) row->look(&i);
+        if (row->metric == NULL) continue;
+        const struct row *field = row - 1;
+        value.len = 0;
+        if (!field->put(&i, &value)) continue;
+        if (strcmp(field->unit, "ms") == 0) ms_to_seconds(&value);
+        prometheus_family(p, row->metric,
+                          field->type == STAT_COUNTER ? "counter" : "gauge", field->help);
+        prometheus_sample(p, buf_bytes(&value));
+    }
+    info_end(&i);
+    buf_free(&value);
 }

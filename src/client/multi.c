@@ -294,12 +294,22 @@ void multi_submit(struct server *s, struct client *c)
         exec_submit(s, c);
 }
 
+/* Names the keyspace in whose statistics EXEC counts: that of the last queued key. */
+static void exec_name_keyspace(struct server *s, const struct client *c)
+{
+    if (c->n_queued == c->n_unrouted && c->client_ctx.n_watches == 0) return;
+    const struct meta_shard *shard = meta_shard(&s->meta, c->client_ctx.queue_group);
+    if (shard != NULL)
+        calls_target(&s->route->calls, shard->keyspace, c->queue_writes, false);
+}
+
 void multi_exec(struct server *s, struct client *c)
 {
     if (!c->multi) {
         client_ctx_plain_error(s, &c->client_ctx, "ERR EXEC without MULTI");
         return;
     }
+    exec_name_keyspace(s, c);
     if (c->client_ctx.failed) {
         multi_reset(c);
         client_ctx_plain_error(s, &c->client_ctx, error_row(ERROR_EXECABORT)->text);

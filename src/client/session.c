@@ -26,6 +26,7 @@ static bool authenticate(struct server *s, struct client *c, struct bytes user,
                          struct bytes password)
 {
     if (!password_matches(s, user, password)) {
+        s->stats.auth_failures++;
         notice_event(
             s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
             "authentication failed for client %llu at %s: wrong user or password",
@@ -290,6 +291,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_BACKUP_FIX:
     case COMMAND_BACKUP_NEXT:
     case COMMAND_BACKUP_END:
+    case COMMAND_BACKUP_DONE:
         backup_command(s, &c->client_ctx, command, args, n_args);
         return;
     }
@@ -440,6 +442,9 @@ void session_command(struct server *s, struct client *c, const struct command *c
             return;
         if (UNLIKELY(!request_command(s, &c->client_ctx, command, args, n_args)))
             multi_across_shards(s, c, args, n_args);
-    } else
+    } else {
+        if ((command->flags & CF_FANOUT) || command->id == COMMAND_WATCH)
+            calls_target_first_key(s, &c->client_ctx, command, args, n_args);
         session_execute(s, c, command, args, n_args);
+    }
 }

@@ -168,6 +168,7 @@ void group_state_job(struct server *s, struct group_state *gs, struct kv_job *jo
     hmap_put(&s->jobs, job->id, gs);
     server_act(s, SERVER_JOB)->job = job;
     latency_begin(s, LATENCY_JOB, job->id);
+    if (s->n_jobs == 0) s->job_began = s->now;
     s->n_jobs++;
 }
 
@@ -234,6 +235,7 @@ void context_begin(struct server *s, const struct server_config *config,
     s->work.apply_max = s->work.apply_left = s->config.limits.apply_work_max;
     s->slots = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
+    s->keyspace_stats.by_id = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);
     s->due = heap_new(s->mem);
     s->scripts = command_scripts(s->mem);
@@ -253,6 +255,7 @@ void context_free(struct server *s)
     mem_free(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping);
     mem_free(s->mem, s->watched, s->groups_cap * sizeof *s->watched);
     event_log_free(s);
+    keyspace_stats_free(s);
     hmap_free(&s->jobs);
     hmap_free(&s->slots);
     meta_free(&s->meta);

@@ -30,6 +30,7 @@
 #include "base/prng.h"
 #include "context/action.h"
 #include "context/config.h"
+#include "context/keyspace_stats.h"
 #include "context/latency.h"
 #include "context/log_repeats.h"
 #include "meta/meta.h"
@@ -138,12 +139,14 @@ struct identity {
  * 100 ms, and longer. */
 enum { ITERATION_SPANS = 5 };
 
+/* Counters since the server started. Every field is a uint64_t counter (base/counters.h). */
 struct server_stats {
-    uint64_t connections, commands, rejected, forwarded, uncertain;
+    uint64_t connections, commands, rejected, auth_failures, forwarded, uncertain;
     /* Counters for cross-shard transactions. */
     uint64_t transactions, transaction_conflicts;
     uint64_t bytes_in, bytes_out, turns, syncs;
     uint64_t turns_took[ITERATION_SPANS];
+    struct duration_histogram wal_sync, checkpoint, iteration;
     /* Clients that were disconnected by maxmemory-clients and by their own output limits,
      * and forwarded requests that this leader has deferred (route/reply_flow.h). */
     uint64_t evicted_clients, output_limit_disconnections, replies_deferred;
@@ -203,7 +206,7 @@ struct server {
     struct store_read_cache kept;
     struct shard_rate transfer_rate;
     struct site_budget site_budget;
-    struct shard_counts counts;
+    struct keyspace_stats_table keyspace_stats;
     struct shard_work work;
     struct notifications notifications;
     struct scripts *scripts; /* The script cache (script/cache.h). */
@@ -239,6 +242,7 @@ struct server {
     struct hmap jobs; /* Maps the id of a running storage job to its group state. */
     uint32_t n_jobs;  /* Number of storage jobs that the host is running. */
     uint64_t next_job;
+    struct instant job_began; /* When the host started the oldest running job. */
 
     /* Two lists of I/O actions, such as sends and disk writes. The server core fills one
      * list while the host (or the simulator) performs the actions of the other. */

@@ -5,6 +5,7 @@
 
 #include "base/ids.h"
 
+struct kv_job;
 struct server;
 
 enum { LATENCY_SAMPLES = 160 };
@@ -41,3 +42,5 @@ void latency_begin(struct server *s, enum latency_event event, uint64_t id);
 /* Records the duration of operation `id`, if latency_begin() was timing that
  * operation. */
 void latency_end(struct server *s, enum latency_event event, uint64_t id);
+/* Records the duration of a storage job that has just finished. */
+void latency_job_done(struct server *s, const struct kv_job *job);

@@ -2,6 +2,7 @@ core_sources += files(
     'config.c',
     'context.c',
     'event_log.c',
+    'keyspace_stats.c',
     'latency.c',
     'log_repeats.c',
     'out_of_space.c',

@@ -234,7 +234,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
     s->transfer_rate.bytes_per_s = l->transfer_bytes_per_s;
     struct shard_config c = {
         .rate = &s->transfer_rate,
-        .counts = &s->counts,
+        .counts = &keyspace_stats_of_group(s, group)->shards,
         .work = &s->work,
         .budget = &s->site_budget,
         .notifications = meta ? NULL : &s->notifications,
@@ -413,6 +413,7 @@ void reconcile_follow(struct server *s)
     }
     keep_view(s);
     follow_level(s);
+    keyspace_stats_follow(s);
     learn_servers(s, &s->meta);
     if (view_is_whole(s)) peers_forget_strangers(s);
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {

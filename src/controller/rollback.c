@@ -210,7 +210,9 @@ void rollback_keep(struct server *s, struct group_state *gs,
         buf_put_u64(&raw, entries[i].index.v);
         buf_put_u32(&raw, (uint32_t)entries[i].payload.len);
         buf_put(&raw, entries[i].payload.at, entries[i].payload.len);
-        s->stats.discarded_entries += count_changes(entries[i].payload);
+        const uint64_t changes = count_changes(entries[i].payload);
+        s->stats.discarded_entries += changes;
+        keyspace_stats_of_group(s, gs->group)->discarded_writes += changes;
     }
     snprintf(name, sizeof name, "shard-%u-term-%llu-%llu-%llu.jsonl", gs->group.v,
              (unsigned long long)entries[n - 1].term.v,

@@ -22,6 +22,7 @@
 #include "host/os/log.h"
 #include "host/os/mac.h"
 #include "host/os/memory.h"
+#include "host/os/usage.h"
 
 enum {
     /* File descriptors wanted for peer connections: two connections with each of up to
@@ -154,7 +155,7 @@ static bool process_text(const struct host *h, const char *name, char *out,
     if (strcmp(name, "total_system_memory") == 0) return memory_text(out, out_bytes);
     if (strcmp(name, "used_cpu_sys") == 0) return cpu_text(true, out, out_bytes);
     if (strcmp(name, "used_cpu_user") == 0) return cpu_text(false, out, out_bytes);
-    if (strcmp(name, "rollback_files") != 0) return false;
+    if (strcmp(name, "rollback_files") != 0) return usage_text(name, out, out_bytes);
     snprintf(out, out_bytes, "%u", loop_rollback_files(h->loop));
     return true;
 }
@@ -331,6 +332,11 @@ static int run_engine(struct host *h, const char *version)
 
     h->engine = kv_lmdb_open(&kc, &error);
     if (h->engine == NULL) return fail(h, 1, error.text);
+    const int usage_error = usage_start(&h->dir);
+    if (usage_error != 0)
+        log_linef(&h->log, LOG_WARNING,
+                  "disk usage will not be reported: cannot start a thread: %s",
+                  strerror(usage_error));
     const int code = data_dir_sync(&h->dir, &why) ? run_loop(h, version)
                                                   : fail(h, why.exit_code, why.text);
     kv_lmdb_close(h->engine);

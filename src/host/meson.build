@@ -41,4 +41,5 @@ host_sources = files(
     'os/priority.c',
     'os/stall_log.c',
     'os/stopwatch.c',
+    'os/usage.c',
 )

@@ -53,6 +53,7 @@ struct peer { /* Another server of the cluster. */
      * restart. */
     struct incarnation incarnation;
     struct clock_heard clock;
+    uint64_t round_trip_ns; /* The duration of the last ping, or 0 before the first. */
 
     /* The next fields time the attempts to reach the peer through a third server when the
      * direct link is broken (relay.c). */

@@ -238,8 +238,7 @@ void pending_reply_error(struct server *s, struct pending_reply *a, enum error_c
     struct reply r = {&a->bytes, 2};
     for (uint32_t i = 0; i < a->replies; i++)
         reply_error(&r, error_row(o)->text);
-    if (a->state == PENDING_REPLY_AWAITING)
-        calls_failed(s, error_row(o)->text, a->replies);
+    if (a->state == PENDING_REPLY_AWAITING) calls_replaced(s, a, error_row(o)->text);
     pending_reply_ready(s, a);
 }
 

@@ -165,10 +165,14 @@ bool request_command(struct server *s, struct client_ctx *c,
     const struct meta_keyspace *keyspace;
     enum error_code o;
     if (!request_route(s, c->database, command, args, n_args, &gs, &keyspace, &o)) {
+        calls_target_first_key(s, c, command, args, n_args);
         if (o == ERROR_CROSSSLOT) return false;
         client_ctx_error_code(s, c, o == ERROR_NONE ? ERROR_SYNTAX : o);
         return true;
     }
+    calls_target(&s->route->calls, keyspace->id, (command->flags & CF_WRITE) != 0,
+                 UNLIKELY(command->flags & CF_LOCK) &&
+                     shard_patience(command, args, n_args) > 0);
     c->routed = s->meta.version;
     struct pending_reply *a = NULL;
     uint64_t withheld_bytes = 0;

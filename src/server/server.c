@@ -123,6 +123,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     multi_budget_begin(s);
     start_begin(s);
     clocks_load(s);
+    backup_time_load(s);
     return s;
 }
 
@@ -169,6 +170,7 @@ void server_iteration_took(struct server *s, uint64_t ns)
          span++)
         upto_ns *= 10;
     s->stats.turns_took[span]++;
+    histogram_add(&s->stats.iteration, ns, 1);
     latency_add(s, LATENCY_LOOP, ns);
 }
 
@@ -273,7 +275,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
 {
     if (s->phase == PHASE_ENDED) return;
     if (s->n_jobs > 0) s->n_jobs--;
-    latency_end(s, LATENCY_JOB, job->id);
+    latency_job_done(s, job);
     throttle_job_done(s);
     s->lifecycle->trim_in_vain = 0;
     if (recover_job_done(s, job, error)) return;
@@ -296,7 +298,7 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     if (error != 0) store_lacks_room(s, error);
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
     renew_some(s);
-    if (clocks_job_done(s, job)) return;
+    if (clocks_job_done(s, job) || backup_time_job_done(s, job)) return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
     /* Every storage job that was not handled above belongs to a Raft group. */
     check(gs != NULL);

@@ -3,6 +3,7 @@ core_sources += files(
     'checkpoint.c',
     'close.c',
     'command_view.c',
+    'counts.c',
     'evaluate.c',
     'expiry.c',
     'follower_read.c',

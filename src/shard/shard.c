@@ -678,6 +678,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
 
     struct raft_info info;
     raft_info(s->raft, &info);
+    if (r.role_changed) counts_on_role_change(s, &info);
     s->unsynced = info.config.rules.memory ||
                   (info.config.n_old > 0 && info.config.old_rules.memory);
     s->ready = s->lead_term.v != 0 && info.ready && info.applied.v == s->applied.v;

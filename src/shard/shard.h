@@ -149,7 +149,8 @@ struct shard_rate {
     struct instant at;    /* Time at which `bytes` was last refilled. */
 };
 
-/* Counters for INFO, summed over all shards of a server. */
+/* Counters for INFO and the metrics, summed over the local replicas of one keyspace. Every
+ * field is a uint64_t counter (base/counters.h). */
 struct shard_counts {
     /* Number of deleted collections (hashes, lists, ...) whose B+tree pages the
      * background cleanup has completely removed. */
@@ -161,6 +162,9 @@ struct shard_counts {
     uint64_t snapshots_sent, snapshots_restarted, snapshots_installed;
     uint64_t conflicts[CONFLICT_END]; /* MODE multi conflicts, by conflict policy. */
     struct paxos_counts paxos;
+    /* Elections that these replicas started, and new terms with a leader that they saw.
+     * The first leader after a replica has started is not a change. */
+    uint64_t elections, leader_changes;
 };
 
 /* The work of all replicas of a server, in units of about one small effect (apply.c). */
@@ -393,6 +397,8 @@ void shard_replay(struct shard *s);
 /* Appends the data that a checkpoint stores beside the keys: the Raft membership and, in
  * MODE multi, the replica's version vector. */
 void shard_save(struct shard *s, const struct raft_config *config, struct buf *out);
+/* Replaces shard_config.counts, the counters that the replica updates. */
+void shard_count_into(struct shard *s, struct shard_counts *counts);
 /* Frees the replica's memory. The data on disk is unchanged. */
 void shard_free(struct shard *s);
 
@@ -713,6 +719,11 @@ MUST_USE bool shard_hear(struct shard *s, struct server_id from, struct bytes bo
  * false if there is no such replica. */
 bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wall,
                 struct causal_site *out);
+/* Sets `from` to the server of the i-th other replica of a MODE multi shard, and `ns` to how
+ * long this replica has been missing a write that the other replica reported, or to 0.
+ * Returns false if there is no such replica. */
+bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
+                          struct server_id *from, uint64_t *ns);
 struct shard_site_info {
     /* Approximate number of keys whose tombstones or expired data await removal. Counting
      * stops at the `count_most` argument of shard_site_info(). Such data is kept until

@@ -458,3 +458,7 @@ bool apply_is_large(const struct shard *s, const struct raft_entry *entry);
 /* Queues a Raft message. The message is sent once the log writes that it depends on
  * (m->after) are durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);
+
+/* ---- counts.c ---- */
+/* Counts the elections and leader changes since the last call. */
+void counts_on_role_change(struct shard *s, const struct raft_info *info);

@@ -195,6 +195,10 @@ struct shard {
     /* Term in which this replica leads; 0 if it is not the leader. */
     struct term lead_term;
     bool ready; /* This replica leads and can evaluate requests. */
+    /* The low bits of raft_info.elections, and the last term with a known leader, as of the
+     * last counts_on_role_change(). */
+    uint32_t counted_elections;
+    struct term counted_term;
     /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
     bool unsynced;
     struct prng prng;

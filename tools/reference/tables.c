@@ -66,16 +66,19 @@ static void print_errors(void)
 /* Old names are left out, because the manual does not document them. */
 static void print_info(void)
 {
-    const char *section;
+    const char *section, *field, *kind, *text;
 
 #define SECTION(title, omitted, ...)                                                     \
     section = title;                                                                     \
     ROW("section", title, yes_no(omitted));
-#define STAT(name, type, unit, help, ...) ROW("stat", section, #name, #type, unit, help);
+#define STAT(name, type, unit, help, ...)                                                \
+    field = #name, kind = #type, text = help;                                            \
+    ROW("stat", section, #name, #type, unit, help);
 #define LINES(prefix, help, ...) ROW("stat", section, #prefix, "LINES", "", help);
-#define SECTION_ALIASED(title, old, ...) SECTION(title, __VA_ARGS__)
-#define STAT_ALIASED(name, old, ...) STAT(name, __VA_ARGS__)
-#define LINES_ALIASED(prefix, old, ...) LINES(prefix, __VA_ARGS__)
+#define EXPORT(name) ROW("export", #name, kind, field, text);
+#define METRIC(name, type, labels, help, ...) ROW("metric", #name, #type, labels, help);
+#define KEYSPACE_METRIC(name, type, scope, labels, help, ...)                            \
+    ROW("keyspace-metric", #name, #type, labels, help);
 #include "admin/stat.def"
 }
 

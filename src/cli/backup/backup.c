@@ -566,7 +566,11 @@ static int take(struct run *r)
     r->manifest = manifest_new(&r->mem);
     r->from = &r->link;
     r->progress = progress_begin("backed up", 0, 0);
-    if (take_all(r)) return print_result(r, "backed up");
+    if (take_all(r)) {
+        /* The backup is complete even if this fails. Older servers lack the command. */
+        (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});
+        return print_result(r, "backed up");
+    }
     backup_dir_discard(&r->dir, &r->manifest);
     return problem("no backup was made; the partial files were removed");
 }

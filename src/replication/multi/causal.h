@@ -331,6 +331,11 @@ struct causal_site {
  * false if there is no such replica. */
 bool causal_site(const struct causal *c, uint32_t i, struct instant now,
                  struct causal_site *out);
+/* Sets `from` to the `i`th other replica, and `ns` to how long this replica has been missing
+ * a change that the other replica has, or to 0. Returns false if there is no such
+ * replica. */
+bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
+                    struct server_id *from, uint64_t *ns);
 /* Returns the bytes of received entries that await delivery. */
 uint64_t causal_buffered(const struct causal *c);
 /* Returns a replica whose status message or entries this replica must receive before it

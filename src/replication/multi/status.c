@@ -74,6 +74,17 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
     return true;
 }
 
+bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
+                    struct server_id *from, uint64_t *ns)
+{
+    if (i >= c->n_peers) return false;
+
+    const struct causal_peer *p = &c->peers[i];
+    *from = p->id;
+    *ns = p->brings.dot.n > 0 ? now.ns - p->brings.since.ns : 0;
+    return true;
+}
+
 uint64_t causal_buffered(const struct causal *c)
 {
     uint64_t bytes = 0;

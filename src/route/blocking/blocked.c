@@ -484,6 +484,7 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     if (!blocking_read(&call, s->wall, s->mem)) return false;
     const uint32_t n_legs = count_legs(s, c, &call, &gs);
     if (n_legs == 0) return false;
+    calls_target_first_key(s, c, command, args, n_args);
     if (s->meta.cluster.feature < META_FEATURE_TYPES) {
         /* The cluster's feature level (protocol version) does not allow the data types of
          * blocking commands yet. Refuse the command here instead of forwarding it: the

@@ -14,10 +14,11 @@ enum {
     WORK_MS = 1,
 };
 
-/* Consecutive calls of one command that were read in the same event loop iteration and
- * share a pending reply. */
+/* Consecutive calls of one command on one keyspace that were read in the same event loop
+ * iteration and share a pending reply. */
 struct call_run {
     struct instant began;
+    struct call_target target;
     uint32_t n;
     uint16_t command;
 };
@@ -87,16 +88,45 @@ static void count(struct server *s, uint32_t command, uint32_t n, uint64_t ns)
     c->buckets[bucket_of(ns / 1000)] += n;
 }
 
+static void count_requests(struct server *s, struct call_target target, uint32_t n,
+                           uint64_t ns)
+{
+    if (n == 0 || target.kind == CALL_UNTIMED) return;
+    struct keyspace_stats *k = keyspace_stats_edit(s, target.keyspace);
+    histogram_add(target.kind == CALL_WRITE ? &k->writes : &k->reads, ns, n);
+}
+
+static void batch_end(struct server *s, struct call_batch *batch, uint64_t ns)
+{
+    for (enum call_kind kind = CALL_READ; kind < CALL_KINDS; kind++) {
+        count_requests(s, (struct call_target){batch->keyspace, kind}, batch->n[kind],
+                       ns);
+        batch->n[kind] = 0;
+    }
+}
+
 /* Records `n` calls that finished in the event loop iteration in which they arrived.
  * calls_end_iteration() determines their duration. */
-static void count_now(struct server *s, uint32_t command, uint32_t n)
+static inline void count_now(struct server *s, uint32_t command,
+                             struct call_target target, uint32_t n)
 {
     struct calls *calls = &s->route->calls;
+    const uint32_t at = target.keyspace % CALL_BATCHES;
+    struct call_batch *batch = &calls->batches[at];
 
     if (calls->n_answered == 0) calls->since = s->now;
     if (calls->now[command] == 0)
         calls->answered[calls->n_answered++] = (uint16_t)command;
     calls->now[command] += n;
+    if (target.kind == CALL_UNTIMED) return;
+    if (UNLIKELY(batch->keyspace != target.keyspace)) {
+        /* Another keyspace has the same index, so its batch ends early. */
+        if (calls->batches_used >> at & 1)
+            batch_end(s, batch, calls_clock(s).ns - calls->since.ns);
+        batch->keyspace = target.keyspace;
+    }
+    batch->n[target.kind] += n;
+    calls->batches_used |= UINT32_C(1) << at;
 }
 
 void calls_end_iteration(struct server *s)
@@ -114,6 +144,8 @@ void calls_end_iteration(struct server *s)
         calls->now[command] = 0;
     }
     calls->n_answered = 0;
+    for (; calls->batches_used != 0; calls->batches_used &= calls->batches_used - 1)
+        batch_end(s, &calls->batches[__builtin_ctz(calls->batches_used)], ns);
 }
 
 /* ---- errors ---- */
@@ -130,10 +162,15 @@ static size_t code_len(struct bytes error)
 
 /* Counts `n` errors under their code. Only servers generate codes, so there are few. If
  * the table is full, a new code counts only toward the total. */
-static void code_count(struct calls *calls, struct bytes error, uint32_t n)
+static void code_count(struct server *s, uint32_t keyspace, struct bytes error,
+                       uint32_t n)
 {
+    struct calls *calls = &s->route->calls;
     const size_t len = code_len(error);
 
+    if (n == 0) return;
+    keyspace_stats_add_errors(keyspace_stats_edit(s, keyspace),
+                              (struct bytes){error.at, len}, n);
     calls->errors += n;
     for (uint32_t i = 0; i < CALL_CODES_MAX && len > 0; i++) {
         struct call_code *code = &calls->codes[i];
@@ -147,7 +184,23 @@ static void code_count(struct calls *calls, struct bytes error, uint32_t n)
 
 void calls_failed(struct server *s, const char *error, uint32_t n)
 {
-    code_count(&s->route->calls, bytes_of_str(error), n);
+    code_count(s, 0, bytes_of_str(error), n);
+}
+
+static struct call_run *runs_of(const struct call_wait *w)
+{
+    return (struct call_run *)(void *)w->runs.at;
+}
+
+void calls_replaced(struct server *s, const struct pending_reply *a, const char *error)
+{
+    const struct call_wait *w = a->waits;
+
+    if (w == NULL)
+        calls_failed(s, error, a->replies);
+    else /* If w->filling is set, calls_ended() counts the first error. */
+        code_count(s, runs_of(w)->target.keyspace, bytes_of_str(error),
+                   a->replies - w->filling);
 }
 
 /* Returns the text of the last reply in `a` if that reply is an error, else an empty
@@ -186,6 +239,18 @@ static bool is_timed(const struct server *s, const struct command *command,
 void calls_begin(struct server *s, const struct command *command, uint32_t n_args)
 {
     if (UNLIKELY(is_timed(s, command, n_args))) s->route->calls.began = calls_clock(s);
+}
+
+void calls_target_first_key(struct server *s, const struct client_ctx *c,
+                            const struct command *command, const struct bytes *args,
+                            uint32_t n_args)
+{
+    const uint32_t at = command_next_key(command, 0, args, n_args);
+    const struct meta_keyspace *k = meta_keyspace_of(&s->meta, c->database,
+                                                     at != 0 ? args[at] : BYTES_OF(""));
+
+    if (k != NULL)
+        calls_target(&s->route->calls, k->id, (command->flags & CF_WRITE) != 0, false);
 }
 
 static bool tells_slow(const struct server *s)
@@ -241,16 +306,19 @@ static struct call_wait *wait_of(struct server *s, struct pending_reply *a)
     return w;
 }
 
-static void run_add(struct call_wait *w, struct instant began, uint32_t command)
+static void run_add(struct call_wait *w, struct instant began, uint32_t command,
+                    struct call_target target)
 {
     if (w->runs.len > 0) {
         struct call_run *last = (struct call_run *)(void *)(w->runs.at + w->runs.len) - 1;
-        if (last->command == command && last->began.ns == began.ns) {
+        if (last->command == command && last->began.ns == began.ns &&
+            last->target.keyspace == target.keyspace &&
+            last->target.kind == target.kind) {
             last->n++;
             return;
         }
     }
-    const struct call_run run = {began, 1, (uint16_t)command};
+    const struct call_run run = {began, target, 1, (uint16_t)command};
     buf_put(&w->runs, &run, sizeof run);
 }
 
@@ -259,11 +327,13 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
 {
     const struct command *command = c->last_command;
     struct pending_reply *a = c->last_answer;
+    const struct call_target target = s->route->calls.target;
 
+    s->route->calls.target = (struct call_target){0};
     if (a != NULL) {
         const struct bytes error = error_of(a);
         if (UNLIKELY(error.len > 0)) {
-            code_count(&s->route->calls, error, 1);
+            code_count(s, target.keyspace, error, 1);
             /* a->mark is the offset of the latest reply in the buffer. Move it past this
              * error, so that a later command that writes no reply does not count the
              * error again. */
@@ -280,20 +350,20 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
     const bool waits = a != NULL && a->state != PENDING_REPLY_READY;
     const bool told = timed(s, c, command, args, n_args, waits);
     if (!waits) {
-        count_now(s, command->id, 1);
+        count_now(s, command->id, target, 1);
         return;
     }
     struct call_wait *w = wait_of(s, a);
     if (w->runs.len == 0 && !told && tells_slow(s))
         slowlog_words(&w->words, command, args, n_args);
-    run_add(w, s->now, command->id);
+    run_add(w, s->now, command->id, target);
 }
 
 /* ---- finishing a call that waited ---- */
 
 void calls_restart(const struct server *s, struct pending_reply *a)
 {
-    if (a->waits != NULL) ((struct call_run *)(void *)a->waits->runs.at)->began = s->now;
+    if (a->waits != NULL) runs_of(a->waits)->began = s->now;
 }
 
 void calls_forget(struct server *s, struct pending_reply *a)
@@ -333,23 +403,25 @@ static bool is_told(struct client_ctx *c, struct instant began, uint64_t ns)
 void calls_ended(struct server *s, struct pending_reply *a)
 {
     const struct call_wait *w = a->waits;
-    const struct call_run *runs = (const struct call_run *)(const void *)w->runs.at;
+    const struct call_run *runs = runs_of(w);
     const size_t n = w->runs.len / sizeof *runs;
 
     if (w->filling) {
         a->mark = 0;
         const struct bytes error = error_of(a);
         if (error.len > 0) {
-            code_count(&s->route->calls, error, 1);
+            code_count(s, runs->target.keyspace, error, 1);
             s->route->calls.of[runs->command].failed++;
         }
     }
     for (size_t i = 0; i < n; i++) {
         const uint64_t ns = s->now.ns - runs[i].began.ns;
-        if (ns == 0)
-            count_now(s, runs[i].command, runs[i].n);
-        else
-            count(s, runs[i].command, runs[i].n, ns);
+        if (ns == 0) {
+            count_now(s, runs[i].command, runs[i].target, runs[i].n);
+            continue;
+        }
+        count(s, runs[i].command, runs[i].n, ns);
+        count_requests(s, runs[i].target, runs[i].n, ns);
     }
     const uint64_t ns = s->now.ns - runs->began.ns;
     const bool told = ns >= s->config.limits.slow_ns &&
@@ -367,11 +439,20 @@ void calls_reset(struct server *s)
     for (uint32_t i = 0; i < COMMAND_END; i++) {
         if (calls->of[i].buckets != NULL)
             mem_free(s->mem, calls->of[i].buckets, CALL_BUCKETS * sizeof(uint64_t));
+        calls->before_reset[i] += calls->of[i].calls + calls->of[i].rejected;
         calls->of[i] = (struct call_stats){0};
     }
     memset(calls->codes, 0, sizeof calls->codes);
     calls->errors = 0;
     calls->n_rates = 0;
+}
+
+uint64_t calls_since_start(const struct server *s, enum command_id command)
+{
+    const struct calls *calls = &s->route->calls;
+
+    return calls->before_reset[command] + calls->of[command].calls +
+           calls->of[command].rejected;
 }
 
 void calls_free(struct server *s)

@@ -12,6 +12,10 @@
  * server that the client is connected to counts the call, even if another server executes
  * the command.
  *
+ * A call that accesses keys is also a request to a keyspace (context/keyspace_stats.h). The
+ * code that routes the command names the keyspace with calls_target(). A transaction is
+ * one request, at EXEC.
+ *
  * A command with a constant amount of work can be slow only because it waited. Of such
  * commands that a connection sent together, the slow log gets the first, and another only
  * if that waited twice as long. Otherwise one pipeline would fill the slow log. All other
@@ -40,6 +44,22 @@ enum {
     CALL_CODES_MAX = 64, /* Maximum number of distinct error codes that are counted. */
     CALL_CODE_MAX = 23,
     RATE_SAMPLES = 17, /* Number of throughput samples, which are taken 100 ms apart. */
+    CALL_BATCHES = 32,
+};
+
+/* The histogram of its keyspace in which a call is counted. */
+enum call_kind { CALL_UNTIMED = 0, CALL_READ, CALL_WRITE, CALL_KINDS };
+
+/* The keyspace that a call accesses. All fields are 0 for a call without keys. */
+struct call_target {
+    uint32_t keyspace;
+    enum call_kind kind;
+};
+
+/* The requests to one keyspace that arrived and finished in this event loop iteration. */
+struct call_batch {
+    uint32_t keyspace;
+    uint32_t n[CALL_KINDS];
 };
 
 /* Statistics of one command. */
@@ -71,6 +91,13 @@ struct calls {
     uint32_t n_answered;
     /* Arrival time of the first call that is counted in the array `now`. */
     struct instant since;
+    struct call_target target; /* Of the command that is being executed. */
+    /* The batch of a keyspace is at the index (keyspace id % CALL_BATCHES). Each batch that
+     * is not empty has its bit set in `batches_used`. */
+    struct call_batch batches[CALL_BATCHES];
+    uint32_t batches_used;
+    /* For each command, the calls that CONFIG RESETSTAT has removed from `of`. */
+    uint64_t before_reset[COMMAND_END];
     struct call_code codes[CALL_CODES_MAX];
     uint64_t errors;
     /* Start time of the command being executed. Set only for commands that may run long,
@@ -100,6 +127,20 @@ struct instant calls_clock(const struct server *s);
 /* Starts timing a client's command if the command may run long. Call this before
  * executing the command. */
 void calls_begin(struct server *s, const struct command *command, uint32_t n_args);
+/* Names the keyspace that the command being executed accesses. LOCK ACQUIRE with WAIT is
+ * not timed, because only the shard's leader knows how long the client was blocked. */
+static inline void calls_target(struct calls *calls, uint32_t keyspace, bool writes,
+                                bool may_wait_for_lock)
+{
+    calls->target = (struct call_target){keyspace, may_wait_for_lock ? CALL_UNTIMED
+                                                   : writes          ? CALL_WRITE
+                                                                     : CALL_READ};
+}
+/* Calls calls_target() with the keyspace of the command's first key. A command without
+ * keys, such as SCAN, counts for the main keyspace of the client's database. */
+void calls_target_first_key(struct server *s, const struct client_ctx *c,
+                            const struct command *command, const struct bytes *args,
+                            uint32_t n_args);
 /* Counts the client's command that was just executed. If the reply is not ready, the call
  * is attached to the pending reply and counted later. */
 void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args,
@@ -113,9 +154,10 @@ void calls_ended(struct server *s, struct pending_reply *a);
 /* Discards the timing records of the commands that wait for the reply `a`, without adding
  * those commands to the statistics. */
 void calls_forget(struct server *s, struct pending_reply *a);
-/* Counts `n` error replies that calls_note() does not see: errors that replace replies
- * already written, or that belong to no command. */
+/* Counts `n` error replies that belong to no command. */
 void calls_failed(struct server *s, const char *error, uint32_t n);
+/* Counts the errors that replace the replies that were already written into `a`. */
+void calls_replaced(struct server *s, const struct pending_reply *a, const char *error);
 /* Adds the commands that arrived and finished in this event loop iteration to the
  * statistics. They all get the same duration, which ends now. */
 void calls_end_iteration(struct server *s);
@@ -123,6 +165,8 @@ void calls_end_iteration(struct server *s);
 void calls_sweep(struct server *s);
 /* Resets the statistics, for CONFIG RESETSTAT. */
 void calls_reset(struct server *s);
+/* Returns how often clients have sent a command, regardless of CONFIG RESETSTAT. */
+uint64_t calls_since_start(const struct server *s, enum command_id command);
 /* Returns the exclusive upper limit of histogram bucket `at`, in microseconds. */
 uint64_t calls_bucket_end_us(uint32_t at);
 /* Frees the statistics and the slow log. */

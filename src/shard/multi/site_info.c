@@ -45,6 +45,12 @@ bool shard_site(struct shard *s, uint32_t i, struct instant now, struct wall wal
     return true;
 }
 
+bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
+                          struct server_id *from, uint64_t *ns)
+{
+    return s->site != NULL && causal_missing(s->site->causal, i, now, from, ns);
+}
+
 struct shard_site_info shard_site_info(struct shard *s, struct wall now,
                                        uint64_t count_most)
 {

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks the table of INFO fields: names are unique, every field has a help text, and
- * text fields have no unit. */
+ * text fields have no unit. Also checks that the metrics have a label for each error code. */
 #include "unit.h"
 
 #include <string.h>
+
+#include "context/keyspace_stats.h"
 
 enum type { TEXT, GAUGE, COUNTER, MANY };
 
@@ -12,21 +14,15 @@ static const struct stat_row {
     enum type type;
     const char *unit, *help;
 } rows[] = {
-#define SECTION(...)
 #define STAT(name_, type_, unit_, help_, value_) {#name_, type_, unit_, help_},
 #define LINES(name_, help_, lines_) {#name_, MANY, "", help_},
-#define SECTION_ALIASED(...)
 #define STAT_ALIASED(name_, old_name_, ...)                                              \
     STAT(name_, __VA_ARGS__) STAT(old_name_, __VA_ARGS__)
 #define LINES_ALIASED(name_, old_name_, ...)                                             \
     LINES(name_, __VA_ARGS__) LINES(old_name_, __VA_ARGS__)
+#define METRIC(name_, type_, labels_, help_, ...) {#name_, MANY, "", help_},
+#define KEYSPACE_METRIC(name_, type_, scope_, ...) METRIC(name_, type_, __VA_ARGS__)
 #include "admin/stat.def"
-#undef SECTION
-#undef STAT
-#undef LINES
-#undef SECTION_ALIASED
-#undef STAT_ALIASED
-#undef LINES_ALIASED
 };
 enum { ROWS = sizeof rows / sizeof rows[0] };
 
@@ -56,12 +52,24 @@ static void only_numbers_have_units(void **state)
         if (rows[i].type == TEXT) assert_string_equal(rows[i].unit, "");
 }
 
+static void each_error_code_has_a_label(void **state)
+{
+    (void)state;
+    struct keyspace_stats k = {0};
+
+#define ERROR_CODE(name_, code_, ...) keyspace_stats_add_errors(&k, BYTES_OF(code_), 1);
+#include "data/error_code.def"
+    assert_string_equal(error_labels[ERROR_LABELS - 1], "(other)");
+    assert_int_equal(k.errors[ERROR_LABELS - 1], 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_two_figures_have_one_name),
         cmocka_unit_test(each_figure_has_help),
         cmocka_unit_test(only_numbers_have_units),
+        cmocka_unit_test(each_error_code_has_a_label),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

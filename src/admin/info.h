@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes the INFO fields of stat.def in formats other than INFO's own. CONFIG RESETSTAT
+ * does not affect the counters in these formats, because their readers compute rates. */
+#pragma once
+
+#include "base/buf.h"
+
+struct server;
+struct prometheus;
+
+/* Appends one JSON object with this server's single-valued INFO fields. A TEXT field is a
+ * string, and the other fields are numbers. Unknown values are omitted. */
+void info_json(struct server *s, struct buf *out);
+/* Writes the INFO fields that stat.def exports as metrics, in base units. */
+void info_export(struct server *s, struct prometheus *p);
+/* Makes the counters of the INFO command start from 0 again, for CONFIG RESETSTAT. */
+void info_reset(struct server *s);
+/* Appends a value that only the host knows, such as the CPU time. Returns false if the
+ * host does not supply the value. */
+bool info_host_value(const struct server *s, struct buf *out, const char *name);

@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Creates, sums and frees the counters of keyspaces. See keyspace_stats.h. */
+#include "context/keyspace_stats.h"
+
+#include "base/counters.h"
+#include "context/context.h"
+
+const char *const error_labels[ERROR_LABELS] = {
+    "BADPOLICY", "BUSYGROUP", "BUSYKEY",  "CLOCKSKEW", "CROSSSLOT",  "DONE",
+    "ERR",       "EXECABORT", "FENCED",   "FULL",      "INVALIDOBJ", "KEYSEXIST",
+    "LOST",      "MODE",      "MOVED",    "NOAUTH",    "NOGROUP",    "NOKEYSPACE",
+    "NOLEADER",  "NOPROTO",   "NOQUORUM", "NOSCRIPT",  "NOTBUSY",    "READONLY",
+    "STALE",     "TRYAGAIN",  "TXNABORT", "UNBLOCKED", "UNCERTAIN",  "WRONGPASS",
+    "WRONGTYPE", "(other)",
+};
+
+const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t keyspace)
+{
+    static const struct keyspace_stats zero;
+
+    if (keyspace == 0) return &s->keyspace_stats.meta;
+    const struct keyspace_stats *k = hmap_find(&s->keyspace_stats.by_id, keyspace);
+    return k != NULL ? k : &zero;
+}
+
+struct keyspace_stats *keyspace_stats_edit(struct server *s, uint32_t keyspace)
+{
+    struct keyspace_stats_table *t = &s->keyspace_stats;
+    struct keyspace_stats *k = hmap_find(&t->by_id, keyspace);
+
+    if (LIKELY(k != NULL)) return k;
+    if (meta_keyspace(&s->meta, keyspace) == NULL) return &t->none;
+    k = mem_zero(s->mem, sizeof *k);
+    hmap_put(&t->by_id, keyspace, k);
+    return k;
+}
+
+struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id group)
+{
+    if (group.v == META_GROUP) return &s->keyspace_stats.meta;
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+    return keyspace_stats_edit(s, shard != NULL ? shard->keyspace : 0);
+}
+
+void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint64_t n)
+{
+    uint32_t at = 0;
+
+    while (at + 1 < ERROR_LABELS && !bytes_equal(code, bytes_of_str(error_labels[at])))
+        at++;
+    k->errors[at] += n;
+}
+
+uint64_t keyspace_stats_errors(const struct keyspace_stats *k)
+{
+    uint64_t total = 0;
+
+    for (uint32_t at = 0; at < ERROR_LABELS; at++)
+        total += k->errors[at];
+    return total;
+}
+
+uint64_t keyspace_stats_conflicts(const struct keyspace_stats *k)
+{
+    uint64_t total = 0;
+
+    for (uint32_t policy = 0; policy < CONFLICT_END; policy++)
+        total += k->shards.conflicts[policy];
+    return total;
+}
+
+struct shard_counts keyspace_stats_shard_total(const struct server *s)
+{
+    const struct keyspace_stats_table *t = &s->keyspace_stats;
+    struct shard_counts total = t->none.shards;
+    uint64_t at = 0, id;
+    void *value;
+
+    counters_add(&total, &t->meta.shards, sizeof total, 1);
+    while (hmap_next(&t->by_id, &at, &id, &value)) {
+        const struct keyspace_stats *k = value;
+        counters_add(&total, &k->shards, sizeof total, 1);
+    }
+    return total;
+}
+
+/* Keeps the counts of the keyspaces that leave the label "(other)", and updates the range
+ * of keyspaces that have this label. */
+static void relabel(struct server *s)
+{
+    struct keyspace_stats_table *t = &s->keyspace_stats;
+    const struct meta *m = &s->meta;
+    const uint32_t last = m->n_keyspaces > KEYSPACE_LABELS_MAX
+                              ? m->keyspaces[KEYSPACE_LABELS_MAX - 1]->id
+                              : 0;
+    uint64_t at = 0, id;
+    void *k;
+
+    while (hmap_next(&t->by_id, &at, &id, &k)) {
+        const bool stays = last != 0 && id > last &&
+                           meta_keyspace(m, (uint32_t)id) != NULL;
+        if (keyspace_is_other(t, (uint32_t)id) && !stays)
+            counters_add(&t->left_other, k, sizeof t->left_other, 1);
+    }
+    t->last_labelled = last;
+}
+
+static void free_dropped(struct server *s)
+{
+    struct keyspace_stats_table *t = &s->keyspace_stats;
+    uint64_t at = 0, id;
+    void *value;
+
+    while (hmap_next(&t->by_id, &at, &id, &value)) {
+        struct keyspace_stats *k = value;
+        if (meta_keyspace(&s->meta, (uint32_t)id) != NULL) continue;
+        counters_add(&t->none.shards, &k->shards, sizeof k->shards, 1);
+        hmap_remove(&t->by_id, id);
+        mem_free(s->mem, k, sizeof *k);
+        at = 0; /* The removal may have moved other entries. */
+    }
+}
+
+void keyspace_stats_follow(struct server *s)
+{
+    struct keyspace_stats_table *t = &s->keyspace_stats;
+
+    if (t->version == s->meta.version_others && t->n_shards == s->meta.n_shards) return;
+    t->version = s->meta.version_others;
+    t->n_shards = s->meta.n_shards;
+    relabel(s);
+    free_dropped(s);
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        const struct group_state *gs = s->all_groups[i];
+        if (gs->shard != NULL)
+            shard_count_into(gs->shard, &keyspace_stats_of_group(s, gs->group)->shards);
+    }
+}
+
+void keyspace_stats_free(struct server *s)
+{
+    uint64_t at = 0, id;
+    void *k;
+
+    while (hmap_next(&s->keyspace_stats.by_id, &at, &id, &k))
+        mem_free(s->mem, k, sizeof(struct keyspace_stats));
+    hmap_free(&s->keyspace_stats.by_id);
+}

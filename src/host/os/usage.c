@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the thread that measures disk and descriptor use. See usage.h. */
+#include "host/os/usage.h"
+
+#include <dirent.h>
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { MEASURE_EVERY_S = 2, STALE_AFTER_S = 30, STAT_BLOCK_BYTES = 512 };
+
+/* A copy of the paths, because the thread outlives the caller's struct. */
+static struct data_dir paths;
+
+static int64_t monotonic_s(void)
+{
+    struct timespec now;
+
+    check(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
+    return now.tv_sec;
+}
+
+/* ---- measurements: each returns -1 if it fails ---- */
+
+static int64_t disk_free_bytes(void)
+{
+    struct statvfs disk;
+
+    return statvfs(paths.wal, &disk) == 0 ? (int64_t)(disk.f_bavail * disk.f_frsize) : -1;
+}
+
+static int64_t disk_size_bytes(void)
+{
+    struct statvfs disk;
+
+    return statvfs(paths.wal, &disk) == 0 ? (int64_t)(disk.f_blocks * disk.f_frsize) : -1;
+}
+
+/* Returns the disk space of the files in a directory. Holes in a file do not count. */
+static int64_t directory_bytes(const char *path)
+{
+    DIR *dir = opendir(path);
+    int64_t bytes = 0;
+    struct stat file;
+
+    if (dir == NULL) return -1;
+    for (const struct dirent *e; (e = readdir(dir)) != NULL;)
+        if (fstatat(dirfd(dir), e->d_name, &file, 0) == 0 && S_ISREG(file.st_mode))
+            bytes += (int64_t)file.st_blocks * STAT_BLOCK_BYTES;
+    closedir(dir);
+    return bytes;
+}
+
+static int64_t wal_bytes(void)
+{
+    return directory_bytes(paths.wal);
+}
+
+static int64_t store_bytes(void)
+{
+    return directory_bytes(paths.store);
+}
+
+static int64_t open_fds(void)
+{
+    struct stat all;
+    int64_t n = 0;
+
+    /* Linux 6.2 and later report the number as the size of the directory. */
+    if (stat("/proc/self/fd", &all) == 0 && all.st_size > 0) return all.st_size;
+    DIR *dir = opendir("/proc/self/fd");
+    if (dir == NULL) return -1;
+    for (const struct dirent *e; (e = readdir(dir)) != NULL;)
+        n += e->d_name[0] != '.';
+    closedir(dir);
+    return n - 1; /* Without the descriptor of `dir`. */
+}
+
+static int64_t max_fds(void)
+{
+    struct rlimit limit;
+
+    return getrlimit(RLIMIT_NOFILE, &limit) == 0 ? (int64_t)limit.rlim_cur : -1;
+}
+
+static int64_t virtual_memory_bytes(void)
+{
+    FILE *f = fopen("/proc/self/statm", "re");
+    long long pages;
+
+    if (f == NULL) return -1;
+    const bool is_read = fscanf(f, "%lld", &pages) == 1;
+    fclose(f);
+    return is_read ? pages * sysconf(_SC_PAGESIZE) : -1;
+}
+
+/* ---- the thread and its results ---- */
+
+static struct measurement {
+    const char *name;
+    int64_t (*measure)(void);
+    _Atomic int64_t value;
+    _Atomic int64_t valid_until_s; /* 0 until the first success. */
+} measurements[] = {
+    {.name = "disk_free_bytes", .measure = disk_free_bytes},
+    {.name = "disk_size_bytes", .measure = disk_size_bytes},
+    {.name = "wal_bytes", .measure = wal_bytes},
+    {.name = "store_bytes", .measure = store_bytes},
+    {.name = "open_fds", .measure = open_fds},
+    {.name = "max_fds", .measure = max_fds},
+    {.name = "virtual_memory_bytes", .measure = virtual_memory_bytes},
+};
+enum { MEASUREMENTS = sizeof measurements / sizeof *measurements };
+
+static void *measure_forever(void *unused)
+{
+    (void)unused;
+    for (;;) {
+        for (struct measurement *m = measurements; m < measurements + MEASUREMENTS; m++) {
+            const int64_t value = m->measure();
+            if (value < 0) continue;
+            m->value = value;
+            m->valid_until_s = monotonic_s() + STALE_AFTER_S;
+        }
+        sleep(MEASURE_EVERY_S);
+    }
+    return NULL;
+}
+
+int usage_start(const struct data_dir *dir)
+{
+    pthread_t thread;
+
+    paths = *dir;
+    const int error = pthread_create(&thread, NULL, measure_forever, NULL);
+    return error != 0 ? error : pthread_detach(thread);
+}
+
+bool usage_text(const char *name, char *out, size_t out_bytes)
+{
+    struct timespec cpu;
+
+    if (strcmp(name, "cpu_seconds") == 0) {
+        if (clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &cpu) != 0) return false;
+        snprintf(out, out_bytes, "%lld.%06ld", (long long)cpu.tv_sec, cpu.tv_nsec / 1000);
+        return true;
+    }
+    for (struct measurement *m = measurements; m < measurements + MEASUREMENTS; m++) {
+        if (strcmp(name, m->name) != 0) continue;
+        if (monotonic_s() >= m->valid_until_s) return false;
+        snprintf(out, out_bytes, "%lld", (long long)m->value);
+        return true;
+    }
+    return false;
+}

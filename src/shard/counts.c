@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Counts a replica's elections and leader changes in the counters of its keyspace (struct
+ * shard_counts). */
+#include "shard/shard_internal.h"
+
+void shard_count_into(struct shard *s, struct shard_counts *counts)
+{
+    s->config.counts = counts;
+}
+
+/* A replica in MODE multi or MODE paxos only elects itself in a local group. */
+void counts_on_role_change(struct shard *s, const struct raft_info *info)
+{
+    struct shard_counts *counts = s->config.counts;
+
+    if (counts == NULL || s->site != NULL || s->acceptor != NULL) return;
+    counts->elections += (uint32_t)info->elections - s->counted_elections;
+    s->counted_elections = (uint32_t)info->elections;
+    if (info->leader.v == 0 || info->term.v == s->counted_term.v) return;
+    counts->leader_changes += s->counted_term.v != 0;
+    s->counted_term = info->term;
+}

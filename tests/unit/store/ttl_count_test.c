@@ -1,0 +1,125 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the background count of the keys with a TTL while the keys change. store_verify()
+ * checks the totals in the other store tests and in the simulator. */
+#include "unit.h"
+
+#include <stdio.h>
+
+#include "mem_test_alloc.h"
+#include "store/disk/kv_memory.h"
+#include "store/store.h"
+
+enum { KEYS = 9000, EXPIRY_MS = 1000000 };
+
+struct rig {
+    struct mem mem;
+    struct kv_memory *engine;
+    struct store *store;
+    struct log_index index;
+};
+
+static void open_store(struct rig *r)
+{
+    const struct store_config config = {
+        .group = {1}, .kv = kv_memory_kv(r->engine), .mem = &r->mem};
+    bool found;
+
+    r->store = store_open(&config, &found);
+}
+
+static void stage(struct rig *r, uint32_t key, struct effect e)
+{
+    char name[16];
+
+    snprintf(name, sizeof name, "k%u", key);
+    if (e.kind != EFFECT_WIPE) e.key = bytes_of_str(name);
+    if (e.kind == EFFECT_PUT) e.type = ITEM_STRING;
+    r->index.v++;
+    store_stage(r->store, r->index, &e);
+}
+
+static void run(struct rig *r, struct kv_job *job)
+{
+    assert_non_null(job);
+    store_job_done(r->store, job, kv_memory_run(r->engine, job, 0));
+}
+
+static void checkpoint(struct rig *r)
+{
+    store_commit(r->store, r->index);
+    run(r, store_checkpoint(r->store, &(struct store_base){.index = r->index}));
+}
+
+/* Writes KEYS keys with a TTL to the storage engine, and opens the store again. */
+static void rig_begin(struct rig *r)
+{
+    *r = (struct rig){.mem = mem_for_test()};
+    r->engine = kv_memory_new(&r->mem);
+    open_store(r);
+    for (uint32_t key = 0; key < KEYS; key++)
+        stage(r, key,
+              (struct effect){
+                  .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
+    checkpoint(r);
+    assert_int_equal(store_ttls(r->store).keys, KEYS);
+    store_free(r->store);
+    open_store(r);
+    assert_true(store_ttls(r->store).keys < 100);
+}
+
+static void rig_end(struct rig *r, uint64_t keys)
+{
+    for (struct kv_job *job; (job = store_count_ttls(r->store)) != NULL;)
+        run(r, job);
+    const struct store_ttls ttls = store_ttls(r->store);
+    assert_int_equal(ttls.keys, keys);
+    assert_int_equal((uint64_t)ttls.expiry_sum_ms, keys * EXPIRY_MS);
+    store_verify(r->store);
+    store_free(r->store);
+    kv_memory_free(r->engine);
+    assert_int_equal(r->mem.used, 0);
+}
+
+static void changes_during_the_count_are_counted_once(void **state)
+{
+    (void)state;
+    struct rig r;
+
+    rig_begin(&r);
+    run(&r, store_count_ttls(r.store));
+    for (uint32_t key = 0; key < 100; key++) {
+        stage(&r, key, (struct effect){.kind = EFFECT_PUT});
+        stage(&r, 100 + key, (struct effect){.kind = EFFECT_CLEAR});
+        /* The commit skips the delete, and sees a new key that is still on disk. */
+        stage(&r, 200 + key, (struct effect){.kind = EFFECT_CLEAR});
+        stage(&r, 200 + key,
+              (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED});
+    }
+    checkpoint(&r);
+    rig_end(&r, KEYS - 300);
+}
+
+static void a_wipe_discards_a_running_count(void **state)
+{
+    (void)state;
+    struct rig r;
+
+    rig_begin(&r);
+    struct kv_job *job = store_count_ttls(r.store);
+    stage(&r, 0, (struct effect){.kind = EFFECT_WIPE});
+    stage(&r, 0,
+          (struct effect){
+              .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .deadline_ms = EXPIRY_MS});
+    store_commit(r.store, r.index);
+    run(&r, job);
+    rig_end(&r, 1);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(changes_during_the_count_are_counted_once),
+        cmocka_unit_test(a_wipe_discards_a_running_count),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

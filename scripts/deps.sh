@@ -26,8 +26,10 @@ test_packages=(
     systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
     prometheus curl # The prometheus package includes promtool.
     chromium
+    man-db
 )
 long_packages=(
+    zsh fish
     debootstrap systemd-container buildah git
     fonts-inter # For the screenshot of the dashboard.
 )

@@ -154,11 +154,15 @@ def zsh_option(option: Option) -> str:
     return f"*{option.name}=[{description}]:{placeholder}:{action}"
 
 
+def zsh_word(word: str, description: str) -> str:
+    quoted = shlex.quote(brief(description).replace(":", r"\:"))
+    return rf"{word}\:{quoted}" if description else word
+
+
 def zsh(program: Program) -> str:
     cases = []
     for c in contexts(program):
-        words = " ".join(word + (r"\:" + shlex.quote(brief(text).replace(":", r"\:")) if text else "")
-                         for word, text in c.words)
+        words = " ".join(zsh_word(word, text) for word, text in c.words)
         action = "_files -/" if c.takes_directory else f"(({words}))" if words else " "
         specs = [*map(zsh_option, c.options), f"*:argument:{action}"]
         lines = " \\\n        ".join(["_arguments", *map(shlex.quote, specs)])

@@ -28,7 +28,8 @@ def prose(text: str) -> str:
 
 def sentence(text: str) -> str:
     """Formats a description from the help as a sentence."""
-    if not re.match(r"[a-z]+(, [a-z]+)*(:| or )", text):  # Keep a list of literal words as it is.
+    # Keep the case of literal words, as in "auto, always or never (...)" or "wait: how long".
+    if not re.match(r"[a-z]+(, [a-z]+)*(:| or [a-z]+($|[,\[]| \())", text):
         text = text[:1].upper() + text[1:]
     return prose(text if text.endswith(".") else text + ".")
 
@@ -59,10 +60,12 @@ def format_block(block: Block) -> list[str]:
 
 def format_command(command: Command, shown: list[Block]) -> list[str]:
     """Formats the section of a command, without the blocks that are already `shown`."""
-    out = [f'.SS "sennit {escape(command.name)}"', sentence(command.summary), ".PP"]
+    out = [f'.SS "sennit {escape(command.name)}"', ".in +4n"]
     for form in command.usage:
-        out += [syntax(form), ".br"]
-    out.pop()
+        out += [".ti -4n", syntax(form)]
+    out.append(".in")
+    if not command.blocks or command.blocks[0].kind != "text" or " " in command.name:
+        out += [".PP", sentence(command.summary)]
     names = [sub.name.split()[1] for sub in command.subcommands]
     for block in command.blocks:
         lists_subcommands = block.rows and block.rows[0][0] in names

@@ -7,7 +7,6 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/grid.h"
 #include "host/config/config_files.h"
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"
@@ -48,41 +47,40 @@ void print_config_problems(const struct config_problems *p)
     if (omitted > 0) problem("%u more problems are not shown", omitted);
 }
 
-static void put_source(struct grid *g, const struct config *c, enum setting_id id,
-                       const struct memory_size *memory)
+static void print_source(const struct config *c, enum setting_id id)
 {
+    const char *limit_file = c->available_memory.limit_file;
     char where[CONFIG_WHERE_MAX];
 
     config_where(c, id, where);
     if (c->sources[id].origin == CONFIG_FROM_FILE)
-        grid_putf(g, TONE_PLAIN, "%.200s:%u", c->config_file, c->sources[id].line);
+        printf("%s:%u\n", c->config_file, c->sources[id].line);
     else if (c->sources[id].origin != CONFIG_FROM_DEFAULT)
-        grid_putf(g, TONE_PLAIN, "%s", where);
-    else if (id != SETTING_MEMORY && id != SETTING_KEPT)
-        grid_putf(g, TONE_PLAIN, "default");
+        printf("%s\n", where);
+    else if (id == SETTING_MEMORY || id == SETTING_KEPT)
+        printf("default: half of %s\n",
+               limit_file[0] != 0 ? limit_file : "the machine's memory");
     else
-        grid_putf(g, TONE_PLAIN, "default: half of %.200s",
-                  memory->limit_file[0] != 0 ? memory->limit_file
-                                             : "the machine's memory");
+        printf("default\n");
 }
 
+/* Prints a table of all settings. The columns have fixed widths, so that one long value
+ * does not separate every other value from its source. */
 static void print_values(const struct config *c)
 {
-    static const struct grid_column columns[] = {
-        {"SETTING", GRID_TEXT}, {"VALUE", GRID_TEXT}, {"SOURCE", GRID_TEXT}};
-    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
     char value[CONFIG_PATH_MAX + 1];
+    struct endpoint http;
 
-    g.width = 0; /* A folded table would separate the values from their sources. */
+    printf("%-28s  %-21s  %s\n", "SETTING", "VALUE", "SOURCE");
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag) continue;
         config_value_with_unit(c, id, value, sizeof value);
-        grid_putf(&g, TONE_PLAIN, "%s", settings[id].name);
-        grid_put(&g, bytes_of_str(value[0] != 0 ? value : "-"), TONE_PLAIN);
-        put_source(&g, c, id, &c->available_memory);
+        if (id == SETTING_HTTP && value[0] == 0 &&
+            endpoint_default_http(&c->client, &http))
+            endpoint_text(&http, value);
+        printf("%-28s  %-21s  ", settings[id].name, value[0] != 0 ? value : "-");
+        print_source(c, id);
     }
-    grid_print(&g, stdout, color_is_supported());
-    grid_free(&g);
 }
 
 static int check_config(int n, const char *const *args)

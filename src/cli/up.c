@@ -930,6 +930,22 @@ static bool parse_number(const char *text, int64_t lo, int64_t hi, int64_t *out)
     return parse_i64(bytes_of_str(text), out) && *out >= lo && *out <= hi;
 }
 
+/* Removes the SENNIT_* variables that describe one particular server, such as its
+ * addresses or password, so that the local servers do not inherit them. The settings that
+ * CONFIG SET can change, such as SENNIT_LOG_LEVEL, apply to every local server. */
+static void unset_server_variables(void)
+{
+    char name[CONFIG_VARIABLE_MAX];
+
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        config_variable(id, name);
+        if (!settings[id].is_flag || settings[id].may_set || getenv(name) == NULL)
+            continue;
+        problem("up: ignoring %s, which applies only to `sennit server`", name);
+        unsetenv(name);
+    }
+}
+
 int command_up(int n, const char *const *args)
 {
     struct up up = {.n = 0};
@@ -951,6 +967,7 @@ int command_up(int n, const char *const *args)
     const int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n > 0) return usage_error("up: unknown argument '%s'", words.all[0]);
+    unset_server_variables();
     if (!parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
         return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
     if (strlen(dir) > 2900)

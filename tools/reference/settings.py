@@ -7,14 +7,15 @@ from page import code, constant, print_page, rows, sentence, size, table
 
 INTRODUCTION = """
 Settings configure one server. Replication is configured per keyspace, with
-[keyspace options](keyspace-options.md). A setting has the same name in all three places where
-you can give it:
+[keyspace options](keyspace-options.md). A setting has the same name wherever you give it.
+[Configure a server](../operations/configure.md) shows each way.
 
 | Place | Syntax | Effect |
 | --- | --- | --- |
 | Config file | `request-timeout = 2s` | The server reads the file at startup. |
-| Flag of `sennit server` | `--request-timeout 2s` | A flag overrides the config file. |
-| Running server | `CONFIG SET request-timeout 2s` | The change lasts until the server restarts. |
+| Environment | `SENNIT_REQUEST_TIMEOUT=2s` | A variable overrides the config file. |
+| Flag of `sennit server` | `--request-timeout 2s` | A flag overrides the variable. |
+| Running server | `CONFIG SET request-timeout 2s` | CONFIG REWRITE saves the change in the file. |
 
 `CONFIG GET *` returns the current values. For the password and the cluster secret, CONFIG GET
 returns only the file names.
@@ -23,7 +24,9 @@ returns only the file names.
 FLAGS = """
 ## Flags
 
-Every flag except `--config` can also be a line of the [config file](#config-file).
+Every flag can also be an environment variable, and every flag except `--config` can be a line of
+the [config file](#config-file). In these three places, `true`, `on` and `1` also mean `yes`, and
+`false`, `off` and `0` also mean `no`.
 """
 
 NOTES = f"""
@@ -51,12 +54,6 @@ NOTES = f"""
 - **`--notify-keyspace-events`:** See [pub/sub and keyspace notifications](../guides/pubsub.md).
 """
 
-CONFIG_ONLY = """
-## Settings without a flag
-
-These settings can be changed only with CONFIG SET, so a restart resets them.
-"""
-
 READ_ONLY = """
 ## Read-only settings
 
@@ -75,12 +72,12 @@ because the meaning of a bare number depends on where it appears:
 
 - In CONFIG GET and CONFIG SET, a time without a unit is in milliseconds. Add `ms` when you copy
   such a value into a config file.
-- In a flag or config file, `request-timeout`, `replace-after` and `max-clock-skew` read a bare
+- At startup, `request-timeout`, `replace-after` and `max-clock-skew` read a bare
   number as seconds. If that many seconds exceed the setting's maximum, the number is read as
   milliseconds.
-- In a flag or config file, all other times without a unit are in milliseconds.
+- At startup, all other times without a unit are in milliseconds.
 
-If a flag or the config file has a time without a unit, the server logs a warning with the value
+If a flag, variable or file has a time without a unit, the server logs a warning with the value
 that it uses. `slowlog-log-slower-than` takes no unit and is always in microseconds, as in Redis.
 
 ## Config file
@@ -142,11 +139,7 @@ print_page(
     "Settings", "src/context/setting.def", INTRODUCTION, FLAGS,
     table(["Flag", "Values", "Default", "CONFIG SET can change it", "Description"],
           ([code("--" + s.name), values(s), default(s), s.may_set, description(s)] for s in flags)),
-    NOTES, CONFIG_ONLY,
-    table(["Setting", "Values", "Default", "Description"],
-          ([code(s.name), values(s), default(s), description(s)]
-           for s in others if s.may_set == "yes")),
-    READ_ONLY,
+    NOTES, READ_ONLY,
     table(["Setting", "Value"],
-          ([code(s.name), description(s)] for s in others if s.may_set == "no")),
+          ([code(s.name), description(s)] for s in others)),
     SYNTAX)

@@ -120,8 +120,11 @@ static void check_data_directory(const struct config *c, struct config_problems 
     } else if (access(directory, W_OK | X_OK) != 0) {
         const int error = errno;
         describe_denial(directory, W_OK | X_OK, details);
-        config_fail(problems, "%s: cannot write to %s: %s%s", where, directory,
-                    strerror(error), details);
+        /* The default is relative, and the check may run elsewhere than the server. */
+        const bool is_default = c->sources[SETTING_DATA].origin == CONFIG_FROM_DEFAULT;
+        (is_default ? config_warn : config_fail)(problems, "%s: cannot write to %s: %s%s",
+                                                 where, directory, strerror(error),
+                                                 details);
     }
 }
 

@@ -108,6 +108,23 @@ static void put_description(struct buf *out, const char *help)
     buf_free(&text);
 }
 
+/* Describes the valid values of a setting. */
+static void describe_values(const struct setting *at, char out[SETTING_WANTED_MAX])
+{
+    const char *text = at->wants;
+
+    if (setting_is_number(at)) {
+        setting_wanted(at, out);
+        out[strcspn(out, ";")] = 0; /* The rest is advice for CONFIG SET. */
+        return;
+    }
+    if (at->kind == SETTING_IS_NAME) text = "up to 64 letters, digits, '_', '.' or '-'";
+    if (at->kind == SETTING_IS_PATH) text = "a path";
+    if (at->kind == SETTING_IS_ENDPOINT_OR_OFF) text = "HOST:PORT or off";
+    if (at->kind == SETTING_IS_OUTPUT_LIMITS) text = "groups such as pubsub 64mb 16mb 60";
+    snprintf(out, SETTING_WANTED_MAX, "%s", text);
+}
+
 static void put_sample_setting(struct buf *out, enum setting_id id)
 {
     const struct setting *at = &settings[id];
@@ -115,11 +132,8 @@ static void put_sample_setting(struct buf *out, enum setting_id id)
 
     buf_putf(out, "\n");
     put_description(out, at->help);
-    if (setting_is_number(at))
-        setting_wanted(at, wanted);
-    else
-        snprintf(wanted, sizeof wanted, "%s", at->wants);
-    buf_putf(out, "# Value: %.*s.\n", (int)strcspn(wanted, ";"), wanted);
+    describe_values(at, wanted);
+    buf_putf(out, "# Value: %s.\n", wanted);
     if (at->may_set) buf_putf(out, "# CONFIG SET can change it without a restart.\n");
     config_default_text(id, value);
     buf_putf(out, "#%s =%s%s\n", at->name, value[0] != 0 ? " " : "", value);

@@ -235,18 +235,22 @@ static const char *write_failure(struct assessment *a, const struct meta_shard *
 
 /* Returns the age of the data in a MODE multi replica. A replica that reaches no other
  * replica cannot know which writes it lacks, so the time since the last contact counts. */
-static uint64_t multi_lag_ns(struct assessment *a, const struct meta_shard *shard)
+static uint64_t multi_lag_ns(struct assessment *a, const struct shard *replica)
 {
     const struct server *s = a->server;
     struct instant heard = s->started;
+    struct server_id from;
+    uint64_t most_ns = 0, ns;
+    uint32_t n = 0;
+    bool any_responds = false;
 
-    for (uint32_t i = 0; i < shard->n_voters; i++) {
-        const struct server_id id = shard->voters[i];
-        if (id.v == s->identity.server.v) continue;
-        if (view_of(a, id)->responds) return 0;
-        if (peer_heard(s, id).ns > heard.ns) heard = peer_heard(s, id);
+    for (; shard_missing_writes(replica, n, s->now, &from, &ns); n++) {
+        if (ns > most_ns) most_ns = ns;
+        any_responds |= view_of(a, from)->responds;
+        if (peer_heard(s, from).ns > heard.ns) heard = peer_heard(s, from);
     }
-    return shard->n_voters > 1 ? s->now.ns - heard.ns : 0;
+    ns = n > 0 && !any_responds ? s->now.ns - heard.ns : 0;
+    return ns > most_ns ? ns : most_ns;
 }
 
 /* Fills `out` with the health of the local replica, and adds its lag to the assessment.
@@ -259,7 +263,7 @@ static bool examine_replica(struct assessment *a, const struct meta_shard *shard
 
     if (replica == NULL) return false;
     raft_health(shard_raft(replica), s->now, out);
-    const uint64_t lag_ns = a->multi   ? multi_lag_ns(a, shard)
+    const uint64_t lag_ns = a->multi   ? multi_lag_ns(a, replica)
                             : a->paxos ? 0
                                        : out->lag_ns;
     if (lag_ns / MS_NS > a->result.replica_lag_ms)

@@ -384,6 +384,7 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall wall
         watch(&p->lacks, &c->on_disk, &p->vector, now);
         watch(&p->brings, &p->vector, c->config.bug_asks_buffered ? &c->vector : &c->read,
               now);
+        causal_age_update(&p->age, &p->vector, &c->vector, now);
     }
     out->joined = causal_has_joined(c);
     out->settled = causal_settle(c, wall, forgets);

@@ -63,6 +63,16 @@ struct causal_lag {
     struct instant since;
 };
 
+/* Measures how far this replica trails a peer while writes keep arriving. struct
+ * causal_lag cannot, because it tracks the next missing write, which arrives soon even if
+ * the backlog is hours long. This struct tracks the newest missing write instead. */
+struct causal_age {
+    struct dot target; /* The write to wait for; target.n is 0 if nothing is missing. */
+    struct instant target_at; /* When the peer was seen to have `target`. */
+    /* This replica has the writes that the peer had at this time. */
+    struct instant current_at;
+};
+
 /* The state of a peer's send cursor, the position in the local log from which entries are
  * sent to that peer. */
 enum causal_cursor {
@@ -104,6 +114,7 @@ struct causal_peer {
 
     struct causal_lag lacks;  /* A change that is durable here and missing on the peer. */
     struct causal_lag brings; /* A change that the peer has and that is missing here. */
+    struct causal_age age;
     /* True if the peer replied with a CUT message, which means that its log no longer has
      * the entries that are missing here. */
     bool cut;
@@ -389,3 +400,11 @@ bool causal_settle_waits(const struct causal *c, const struct causal_peer *p);
 /* Returns true if this replica is new and has caught up with an existing replica, but the
  * caller has not yet confirmed that by passing `ready` to causal_members(). */
 bool causal_has_joined(const struct causal *c);
+
+/* ---- status.c ---- */
+/* Updates `age` from the version vectors of the peer and of this replica. */
+void causal_age_update(struct causal_age *age, const struct vector *peer,
+                       const struct vector *own, struct instant now);
+/* Returns how long ago this replica is last known to have had the peer's writes, or 0 if
+ * no write is missing. For a steady backlog, the result is one to two times its age. */
+uint64_t causal_age_ns(const struct causal_age *age, struct instant now);

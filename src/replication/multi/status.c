@@ -74,6 +74,28 @@ bool causal_site(const struct causal *c, uint32_t i, struct instant now,
     return true;
 }
 
+void causal_age_update(struct causal_age *age, const struct vector *peer,
+                       const struct vector *own, struct instant now)
+{
+    const struct dot old = age->target;
+    uint64_t largest_gap = 0;
+
+    if (old.n > 0 && vector_sees(peer, old) && !vector_sees(own, old)) return;
+    *age = (struct causal_age){.target_at = now,
+                               .current_at = old.n > 0 ? age->target_at : now};
+    for (uint32_t i = 0; i < peer->n; i++) {
+        const uint64_t n = vector_of(own, peer->at[i].writer);
+        if (peer->at[i].n <= n + largest_gap) continue;
+        largest_gap = peer->at[i].n - n;
+        age->target = peer->at[i];
+    }
+}
+
+uint64_t causal_age_ns(const struct causal_age *age, struct instant now)
+{
+    return age->target.n > 0 ? now.ns - age->current_at.ns : 0;
+}
+
 bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
                     struct server_id *from, uint64_t *ns)
 {
@@ -81,7 +103,10 @@ bool causal_missing(const struct causal *c, uint32_t i, struct instant now,
 
     const struct causal_peer *p = &c->peers[i];
     *from = p->id;
-    *ns = p->brings.dot.n > 0 ? now.ns - p->brings.since.ns : 0;
+    /* `brings` visits every writer, so it also finds a few writes that never arrive. */
+    const uint64_t stalled_ns = p->brings.dot.n > 0 ? now.ns - p->brings.since.ns : 0;
+    const uint64_t age_ns = causal_age_ns(&p->age, now);
+    *ns = age_ns > stalled_ns ? age_ns : stalled_ns;
     return true;
 }
 

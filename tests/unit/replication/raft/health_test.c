@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the health summary of a Raft replica (src/replication/raft/raft_health.c). */
+#include "rig.h"
+
+#include "replication/raft/raft_health.h"
+
+#define HOUR_NS (3600 * SEC_NS)
+
+static struct raft_health health_of(const struct rig *rig)
+{
+    struct raft_health health;
+
+    raft_health(rig->raft, rig->now, &health);
+    return health;
+}
+
+/* Delivers a heartbeat of leader 1 that follows entry 1 and echoes the current time. */
+static void heartbeat(struct rig *rig, uint64_t leader_last, uint8_t flags)
+{
+    rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
+                                    .flags = flags,
+                                    .from = {1},
+                                    .term = {1},
+                                    .index = {1},
+                                    .log_term = {1},
+                                    .commit = {1},
+                                    .last = {leader_last},
+                                    .stamp_ns = rig->now.ns});
+    rig_durable(rig);
+}
+
+static void follow(struct rig *rig)
+{
+    rig_open_voter(rig, 2, 3);
+    assert_false(health_of(rig).had_leader);
+    rig_append(rig, 1, 1, 0, 0, TERMS(1), 1);
+    rig_durable(rig);
+    rig_apply(rig);
+    rig_tick_after(rig, 200 * MS_NS);
+    heartbeat(rig, 1, 0);
+}
+
+static void lag_is_the_age_of_the_missing_entries(void **state)
+{
+    (void)state;
+    struct rig rig;
+
+    follow(&rig);
+    for (uint32_t i = 0; i < 40; i++) {
+        rig_tick_after(&rig, 500 * MS_NS);
+        heartbeat(&rig, 2, 0);
+    }
+    assert_int_equal(health_of(&rig).lag_ns, 20 * SEC_NS);
+    assert_int_equal(health_of(&rig).leaderless_ns, 0);
+
+    rig_append(&rig, 1, 1, 1, 1, TERMS(1), 2);
+    rig_durable(&rig);
+    rig_apply(&rig);
+    rig_tick_after(&rig, 100 * MS_NS);
+    assert_int_equal(health_of(&rig).lag_ns, 0);
+    rig_close(&rig);
+}
+
+static void idle_time_does_not_count_as_lag(void **state)
+{
+    (void)state;
+    struct rig rig;
+
+    follow(&rig);
+    heartbeat(&rig, 1, RAFT_IDLE);
+    assert_true(rig.out.quiet);
+    rig_tick_after(&rig, HOUR_NS);
+    assert_int_equal(health_of(&rig).lag_ns, 0);
+
+    rig_step(&rig, (struct raft_event){.kind = RAFT_SILENT, .peer = {1}});
+    rig_tick_after(&rig, 3 * SEC_NS);
+    const struct raft_health health = health_of(&rig);
+    assert_int_equal(health.leader.v, 0);
+    assert_true(health.had_leader);
+    assert_int_equal(health.lag_ns, 3 * SEC_NS);
+    assert_int_equal(health.leaderless_ns, 3 * SEC_NS);
+    rig_close(&rig);
+}
+
+static void time_as_leader_does_not_count_as_lag(void **state)
+{
+    (void)state;
+    struct rig rig;
+
+    rig_open_voter(&rig, 1, 3);
+    rig_lead(&rig);
+    rig_tick_after(&rig, HOUR_NS); /* The leader has lost its quorum and steps down. */
+    rig_tick_after(&rig, 300 * MS_NS);
+    const struct raft_health health = health_of(&rig);
+    assert_int_equal(health.leader.v, 0);
+    assert_true(health.had_leader);
+    assert_int_equal(health.lag_ns, 300 * MS_NS);
+    assert_int_equal(health.leaderless_ns, 300 * MS_NS);
+    rig_close(&rig);
+}
+
+static void a_leader_lists_a_voter_that_needs_repair(void **state)
+{
+    (void)state;
+    struct rig rig;
+
+    rig_open_voter(&rig, 1, 3);
+    rig_lead(&rig);
+    assert_int_equal(health_of(&rig).n_impaired, 0);
+    struct raft_msg refusal = rig_refusal(&rig, 3, rig.raft->log.last.v, 0, 0);
+    refusal.flags |= RAFT_NEEDS_REPAIR;
+    rig_recv(&rig, refusal);
+    const struct raft_health health = health_of(&rig);
+    assert_int_equal(health.n_impaired, 1);
+    assert_int_equal(health.impaired[0].v, 3);
+    rig_close(&rig);
+}
+
+static void a_single_voter_reports_its_stuck_disk(void **state)
+{
+    (void)state;
+    struct rig rig;
+
+    rig_open_voter(&rig, 1, 1);
+    for (uint32_t i = 0; i < 3; i++) {
+        rig_tick_after(&rig, SEC_NS);
+        rig_durable(&rig);
+    }
+    assert_int_not_equal(rig_propose(&rig, "x").v, 0);
+    rig_turn(&rig);
+    rig_tick_after(&rig, SEC_NS);
+    assert_false(health_of(&rig).disk_stuck);
+    rig_tick_after(&rig, 4 * SEC_NS);
+    assert_true(health_of(&rig).disk_stuck);
+    rig_durable(&rig);
+    assert_false(health_of(&rig).disk_stuck);
+    rig_close(&rig);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(lag_is_the_age_of_the_missing_entries),
+        cmocka_unit_test(idle_time_does_not_count_as_lag),
+        cmocka_unit_test(time_as_leader_does_not_count_as_lag),
+        cmocka_unit_test(a_leader_lists_a_voter_that_needs_repair),
+        cmocka_unit_test(a_single_voter_reports_its_stuck_disk),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -147,6 +147,7 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
 
     loop->exiting = true;
     loop->exit_code = a->code;
+    if (a->code != SERVER_AGAIN) notify_stopping(&loop->systemd);
     log_stall(loop, loop_now(loop).ns, true);
     if (a->text != NULL && a->text[0] != 0)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
@@ -366,6 +367,7 @@ static void end_iteration(struct loop *loop)
     if (!loop->exiting) record_iteration_time(loop);
     busy_thread_set_working(loop->busy, false);
     report_results(loop);
+    if (!loop->exiting) notify_stage(&loop->systemd, server_stage(loop->server));
 }
 
 /* ---- thread results and signals ---- */
@@ -409,6 +411,7 @@ static void on_stop_signal(uv_signal_t *handle, int number)
     if (!loop_event(loop, "stop", (uint64_t)number, 0)) return;
     loop->stopping = true;
     loop->stop_ns = now_ns;
+    notify_stopping(&loop->systemd);
     log_linef(loop->log, LOG_INFO, "stopping (%s)",
               number == SIGINT ? "SIGINT" : "SIGTERM");
     server_stop(loop->server);
@@ -601,6 +604,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
 int loop_run(struct loop *loop, struct server *server)
 {
     loop->server = server;
+    loop->systemd = notify_new(loop->log);
     fatal_lend_trace(&loop->trace);
     check(uv_signal_start(&loop->terminate, on_stop_signal, SIGTERM) == 0);
     check(uv_signal_start(&loop->interrupt, on_stop_signal, SIGINT) == 0);

@@ -19,6 +19,7 @@
 #include "host/net/busy_thread.h"
 #include "host/net/socket_batch.h"
 #include "host/os/fatal.h"
+#include "host/os/notify.h"
 #include "host/os/stall_log.h"
 #include "host/os/stopwatch.h"
 
@@ -204,6 +205,7 @@ struct loop {
     struct trace trace;
     struct stopwatch watch;
     struct stall_log stalls;
+    struct notify systemd;
 };
 
 /* Must be called before each event is passed to the core. Begins an iteration if

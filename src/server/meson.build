@@ -4,6 +4,7 @@ core_sources += files(
     'recover.c',
     'role_log.c',
     'server.c',
+    'stage.c',
     'start.c',
     'stop.c',
 )

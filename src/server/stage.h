@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports how far the startup of a server has come, so that the host can pass this on to
+ * a service manager. */
+#pragma once
+
+struct server;
+
+enum server_stage {
+    STAGE_RECOVERING, /* The server reads its own disk. */
+    STAGE_JOINING,    /* The server is not a member of a cluster yet. */
+    /* The server is a member and has recovered its log, but it needs other servers to
+     * learn the cluster metadata. */
+    STAGE_SYNCING,
+    STAGE_SERVING, /* The server accepts clients, with or without a quorum. */
+};
+
+enum server_stage server_stage(const struct server *s);

@@ -3,6 +3,7 @@
 #include "http/routes.h"
 
 #include "admin/availability.h"
+#include "admin/metrics.h"
 #include "admin/status.h"
 #include "base/text.h"
 #include "http/assets.h"
@@ -51,6 +52,12 @@ static void serve_ready(struct server *s, struct http_exchange *x)
     if (reason != NULL)
         http_response_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
     buf_free(&name);
+}
+
+static void serve_metrics(struct server *s, struct http_exchange *x)
+{
+    x->response.content_type = "text/plain; version=0.0.4; charset=utf-8";
+    metrics_write(s, &x->response.body);
 }
 
 static void serve_status(struct server *s, struct http_exchange *x)
@@ -107,6 +114,7 @@ static const struct route_row *find_route(struct bytes path)
     static const struct route_row routes[] = {
         {"/livez", serve_live, HTTP_CLASS_LIVE, true},
         {"/readyz", serve_ready, HTTP_CLASS_READY, true},
+        {"/metrics", serve_metrics, HTTP_CLASS_OTHER, true},
         {"/api/status", serve_status, HTTP_CLASS_OTHER, false},
         {"/api/events", serve_events, HTTP_CLASS_OTHER, false},
     };

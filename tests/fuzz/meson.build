@@ -11,6 +11,7 @@ fuzz_targets = [
     ['crdt', 'crdt_fuzz.c'],
     ['dump', 'dump_fuzz.c'],
     ['frame', 'frame_fuzz.c'],
+    ['http', ['http_fuzz.c', '../unit/http/rig.c']],
     ['json', 'json_fuzz.c'],
     ['manifest', ['manifest_fuzz.c', '../../src/cli/backup/manifest.c']],
     ['merge', 'merge_fuzz.c'],

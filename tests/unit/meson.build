@@ -81,6 +81,7 @@ unit_tests = [
     ['route/stats/calls', ['server/half_server.c', 'route/stats/calls_test.c']],
     ['peer/clock', ['peer/clock_test.c']],
     ['client/client', ['server/half_server.c', 'client/client_test.c']],
+    ['http/http', ['http/rig.c', 'http/http_test.c']],
     ['controller/force', ['server/half_server.c', 'controller/force_test.c']],
     ['controller/keyspace', ['controller/keyspace_test.c']],
     ['context/log_repeats', ['context/log_repeats_test.c']],

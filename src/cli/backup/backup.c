@@ -250,6 +250,9 @@ static enum step begin(struct run *r, struct manifest_shard *s)
         if (reply == NULL) return STEP_AGAIN;
         if (reply->kind != VALUE_ERROR) return head_read(r, reply, s);
         if (is_transient_error(reply) || is_code(reply, "FULL")) return again(r, reply);
+        if (is_code(reply, "NOAUTH"))
+            return failed(r, "a shard's leader requires a password (NOAUTH); pass the "
+                             "password with --password-file FILE");
         if (!is_code(reply, "MOVED")) {
             again(r, reply);
             return failed(r, r->from->error);

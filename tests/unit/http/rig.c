@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the host and the stubs that rig.h describes. */
+#include "http/rig.h"
+
+#include <stdlib.h>
+
+#include "admin/availability.h"
+#include "admin/metrics.h"
+#include "admin/status.h"
+#include "base/hash.h"
+#include "mem_test_alloc.h"
+
+static struct rig *rig_of(const struct server *s)
+{
+    return s->config.world;
+}
+
+static struct instant read_clock(void *world)
+{
+    const struct rig *r = world;
+
+    return (struct instant){r->s.now.ns + r->busy_ns};
+}
+
+static void add_keyspace(struct rig *r, struct meta_keyspace *k, struct bytes name)
+{
+    memcpy(k->name.at, name.at, name.len);
+    k->name.len = (uint8_t)name.len;
+    hmap_put(&r->s.meta.by_name, hash64(name), k);
+}
+
+struct rig *rig_new(const char *password)
+{
+    struct rig *r = calloc(1, sizeof *r);
+
+    check(r != NULL);
+    r->mem = mem_for_test();
+    r->send_bytes_max = SIZE_MAX;
+    r->metrics_bytes = 10;
+    const struct server_config config = {
+        .advertise_client = BYTES_OF("db.example:6379"),
+        .advertise_http = BYTES_OF("admin.example:8379"),
+        .password = bytes_of_str(password),
+        .mem = &r->mem,
+        .clock = read_clock,
+        .world = r,
+    };
+    context_begin(&r->s, &config, (struct instant){SEC_NS}, (struct wall){0});
+    r->s.phase = PHASE_RUNNING;
+    add_keyspace(r, &r->up, BYTES_OF("up"));
+    add_keyspace(r, &r->down, BYTES_OF("down"));
+    http_begin(&r->s);
+    for (uint32_t i = 0; i < RIG_CONNECTIONS; i++)
+        r->connections[i].received = buf_new(&r->mem);
+    return r;
+}
+
+void rig_free(struct rig *r)
+{
+    http_free(&r->s);
+    context_free(&r->s);
+    for (uint32_t i = 0; i < RIG_CONNECTIONS; i++)
+        buf_free(&r->connections[i].received);
+    check(r->mem.used == 0 && r->n_open_status == 0);
+    free(r);
+}
+
+void rig_open(struct rig *r, uint64_t id)
+{
+    server_http_open(&r->s, (struct conn_id){id}, BYTES_OF("127.0.0.1:5"), true);
+}
+
+void rig_input(struct rig *r, uint64_t id, struct bytes data)
+{
+    while (data.len > 0) {
+        size_t len;
+        uint8_t *at = server_http_space(&r->s, (struct conn_id){id}, &len);
+
+        if (len > data.len) len = data.len;
+        memcpy(at, data.at, len);
+        server_http_data(&r->s, (struct conn_id){id}, len);
+        data = (struct bytes){data.at + len, data.len - len};
+    }
+}
+
+static size_t perform_send(struct rig *r, const struct server_action *a)
+{
+    struct rig_connection *c = &r->connections[a->conn.v];
+    const size_t most = c->never_reads ? 0 : r->send_bytes_max;
+    const size_t taken = a->bytes.len < most ? a->bytes.len : most;
+
+    check(!c->is_closed && a->bytes.len > 0);
+    buf_put(&c->received, a->bytes.at, taken);
+    check(http_sent(&r->s, a->conn, taken));
+    if (taken > 0 && taken < a->bytes.len) check(http_writable(&r->s, a->conn));
+    return taken;
+}
+
+bool rig_iterate(struct rig *r, uint64_t ms)
+{
+    struct server_actions actions;
+    size_t taken = 0;
+
+    r->s.now.ns += r->busy_ns + ms * MS_NS;
+    r->busy_ns = 0;
+    http_end_iteration(&r->s);
+    context_hand_out(&r->s, &actions);
+    for (uint32_t i = 0; i < actions.n; i++) {
+        const struct server_action *a = &actions.at[i];
+        struct rig_connection *c = &r->connections[a->conn.v];
+
+        if (a->kind == SERVER_SEND) taken += perform_send(r, a);
+        if (a->kind == SERVER_CLOSE) c->is_closed = true;
+        if (a->kind == SERVER_PAUSE) c->is_paused = true;
+        if (a->kind == SERVER_RESUME) c->is_paused = false;
+        r->n_logged += a->kind == SERVER_LOG;
+    }
+    return taken > 0;
+}
+
+/* ---- stubs ---- */
+
+void metrics_write(struct server *s, struct buf *out)
+{
+    struct rig *r = rig_of(s);
+
+    memset(buf_extend(out, r->metrics_bytes), 'm', r->metrics_bytes);
+    r->busy_ns += r->metrics_cost_ns;
+    r->n_scrapes++;
+}
+
+struct status_request *status_open(struct server *s)
+{
+    rig_of(s)->n_open_status++;
+    return (struct status_request *)(void *)s; /* A placeholder that is not NULL. */
+}
+
+bool status_write(struct server *s, struct status_request *request, struct buf *out)
+{
+    (void)request;
+    if (!rig_of(s)->status_waits) buf_putf(out, "{status}");
+    return !rig_of(s)->status_waits;
+}
+
+void status_close(struct server *s, struct status_request *request)
+{
+    (void)request;
+    check(rig_of(s)->n_open_status > 0);
+    rig_of(s)->n_open_status--;
+}
+
+void events_write(struct server *s, uint64_t after_id, struct buf *out)
+{
+    (void)s;
+    buf_putf(out, "{after %llu}", (unsigned long long)after_id);
+}
+
+struct availability availability_of(struct server *s, const struct meta_keyspace *k)
+{
+    const bool writable = k == &rig_of(s)->up;
+
+    return (struct availability){.writable = writable,
+                                 .reason = writable ? NULL : "no leader"};
+}
+
+const char *availability_not_ready(struct server *s)
+{
+    return rig_of(s)->not_ready;
+}

@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "controller/bootstrap.h"
 #include "peer/clocks.h"
 #include "route/outage.h"
 
@@ -211,6 +212,7 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
     case COMMAND_CONFIG_RESETSTAT: admin_config(s, command, args, n_args, r); return;
     case COMMAND_INFO: admin_info(s, args, n_args, r); return;
     case COMMAND_ROLE: reply_role(s, c, r); return;
+    case COMMAND_SERVER_INIT: bootstrap_command(s, r); return;
     case COMMAND_SERVER_LIST:
         c->reads_names = true;
         admin_servers(s, r);

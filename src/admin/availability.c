@@ -313,6 +313,7 @@ static bool policy_tolerates_failure(const struct assessment *a)
 static const char *out_of_service(const struct server *s)
 {
     if (s->phase >= PHASE_STOPPING || s->removed) return "stopping";
+    if (s->waits_for != NULL) return s->waits_for;
     return s->phase != PHASE_RUNNING || s->keys_at.ns != 0 ? "starting" : NULL;
 }
 

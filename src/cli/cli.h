@@ -97,7 +97,7 @@ struct subcommand {
     const char *what; /* One-line summary of the subcommand, for the help text. */
     const char *help; /* Detailed help, with examples. */
 };
-enum { SUBCOMMANDS_MAX = 8 };
+enum { SUBCOMMANDS_MAX = 16 };
 
 /* A command that has subcommands, such as `sennit cluster`. */
 struct family {

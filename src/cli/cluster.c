@@ -11,6 +11,7 @@
 
 #include "base/check.h"
 #include "cli/cli.h"
+#include "cli/cluster_init.h"
 #include "cli/cluster_wait.h"
 #include "cli/grid.h"
 #include "cli/json.h"
@@ -19,6 +20,8 @@
 enum { POLL_MS = 300, STUCK_MS = 5000 };
 
 static const struct subcommand subcommands[] = {
+    {"init", 0, 0, "init [--wait] [--timeout TIME] [--json]",
+     "create the cluster of the servers in a --join list", CLUSTER_INIT_HELP},
     {"list", 0, 0, "list [--json]", "list the servers and their replica counts",
      "  Prints one line per server: its state, zone and addresses, the number of\n"
      "  shards that it stores and leads, and the number of shards that must still move\n"
@@ -90,7 +93,9 @@ static const struct family family = {
     "                           server can take the replicas\n"
     "  --no-wait                return without waiting for completion (Ctrl-C also\n"
     "                           stops only the waiting)\n"
-    "  --timeout TIME           wait: how long to wait (default 5m); 0 checks once\n"
+    "  --wait                   init: wait for servers that are still starting\n"
+    "  --timeout TIME           init, wait: how long to wait (default 5m); 0 checks "
+    "once\n"
     "  --max-lag TIME           wait: how far a replica may lag (default 1s)\n"
     "  --json                   print JSON\n" HELP_YES HELP_COLOR HELP_SERVER,
     "example: list the servers, then move all replicas off s3\n"
@@ -100,7 +105,7 @@ static const struct family family = {
 struct options {
     const struct subcommand *sub;
     struct words words; /* The subcommand's name and its arguments. */
-    bool shrink, no_wait, force, yes, json, coloured;
+    bool shrink, no_wait, awaits_servers, force, yes, json, coloured;
     struct wait_options wait;
 };
 
@@ -525,8 +530,12 @@ static int check_flags(const struct options *o)
                            o->sub->name);
     if (o->force && !is_sub(o, "failover"))
         return usage_error("cluster %s: --force applies only to failover", o->sub->name);
-    if ((o->wait.timeout != NULL || o->wait.max_lag != NULL) && !is_sub(o, "wait"))
-        return usage_error("cluster %s: --timeout and --max-lag apply only to wait",
+    if (o->awaits_servers && !is_sub(o, "init"))
+        return usage_error("cluster %s: --wait applies only to init", o->sub->name);
+    const bool has_timeout = o->wait.timeout != NULL && !is_sub(o, "init");
+    if ((has_timeout || o->wait.max_lag != NULL) && !is_sub(o, "wait"))
+        return usage_error("cluster %s: --timeout and --max-lag apply only to wait "
+                           "(--timeout also to init)",
                            o->sub->name);
     return 0;
 }
@@ -539,6 +548,7 @@ int command_cluster(int n, const char *const *args)
     const struct option options[] = {
         {"--shrink", .set = &o.shrink},
         {"--no-wait", .set = &o.no_wait},
+        {"--wait", .set = &o.awaits_servers},
         {"--force", .set = &o.force},
         {"--yes", .set = &o.yes},
         {"--json", .set = &o.json},
@@ -556,6 +566,9 @@ int command_cluster(int n, const char *const *args)
     o.sub = family_find(&family, &o.words);
     if (o.sub == NULL || check_flags(&o) != 0) return 2;
     if (is_sub(&o, "join")) return join(o.words.n == 2 ? o.words.all[1] : NULL);
+    if (is_sub(&o, "init"))
+        return cluster_init(
+            &target, &(struct init_options){o.wait.timeout, o.awaits_servers, o.json});
     o.wait.json = o.json;
     if (is_sub(&o, "wait")) return cluster_wait(&target, &o.wait);
 

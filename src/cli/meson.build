@@ -2,6 +2,7 @@ cli_sources = files(
     'cli.c',
     'client.c',
     'cluster.c',
+    'cluster_init.c',
     'cluster_wait.c',
     'config_command.c',
     'grid.c',

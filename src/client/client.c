@@ -604,6 +604,11 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         const struct command *container;
         const struct command *command = command_find(parsed.args, parsed.n_args,
                                                      &container);
+        if (UNLIKELY(s->waits_for != NULL) && waiting_refuses(s, c, command)) {
+            at += parsed.used;
+            c->client_ctx.choked = exceeds_limits(s, c, 2);
+            continue;
+        }
         if (must_wait(s, c, command, parsed.args, parsed.n_args)) return at;
         if (UNLIKELY(s->client->wide.is_limited) &&
             wide_read_waits(s, c, command, parsed.args, parsed.n_args))
@@ -830,7 +835,7 @@ void clients_go_on(struct server *s)
  * cluster that lost its disk. The wait ends early when a second server joins. */
 static bool serves_keys(struct server *s)
 {
-    if (s->identity.state == IDENTITY_CLAIMED) return false;
+    if (s->identity.state == IDENTITY_CLAIMED || s->waits_for != NULL) return false;
     if (s->now.ns < s->keys_at.ns && s->meta.n_servers <= 1) return false;
     /* Without the cluster's time, the server cannot tell which keys have expired. */
     if (clocks_wait(s)) return false;

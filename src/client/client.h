@@ -327,3 +327,8 @@ void token_resume(struct server *s, struct client *c, struct bytes text);
 void clients_prepare(struct server *s);
 /* Computes the client statistics for INFO. */
 clients_figures_fn clients_add_up;
+
+/* ---- waiting.c ---- */
+/* Replies with an error and returns true if the command needs a cluster. Call this only
+ * while the server waits for its cluster (s->waits_for). */
+bool waiting_refuses(struct server *s, struct client *c, const struct command *command);

@@ -19,6 +19,7 @@ core_sources += files(
     'token.c',
     'unknown.c',
     'wait.c',
+    'waiting.c',
     'watch.c',
     'wide_reads.c',
 )

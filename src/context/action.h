@@ -28,7 +28,8 @@ enum server_action_kind {
     /* Exit with `code`; `text` is the reason. The core must not be called afterwards. */
     SERVER_EXIT,
     /* Open the client port, because the server has recovered its data and knows its
-     * identity. */
+     * identity. A server that waits for its cluster (controller/bootstrap.h) emits this
+     * action twice: first with the reason in `text`, and later as a member. */
     SERVER_READY,
     /* Keep a copy of the frame in `bytes`. During a long event loop iteration, send the
      * frame on peer connection `conn` every BUSY_NOTICE_MS, between whole frames. */

@@ -49,5 +49,6 @@ struct server_limits server_limits_default(void)
         .latency_ns = 100 * MS_NS,
         .script_limit_ns = SCRIPT_LIMIT_DEFAULT_NS,
         .cross_shard = 1,
+        .removed_exit_code = 1,
     };
 }

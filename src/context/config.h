@@ -18,6 +18,7 @@
 #define SERVER_BYTES_MAX (UINT64_C(1) << 44)
 enum {
     SERVER_CLIENTS_MAX = 1000000,
+    SERVER_JOIN_MAX = 32,      /* Maximum number of addresses in --join. */
     SERVER_ENTRIES_MAX = 4096, /* Maximum number of log entries in one Raft message. */
 };
 #define SERVER_TIMEOUT_MIN_NS (10 * MS_NS)
@@ -99,6 +100,9 @@ struct server_limits {
     /* If 1, an outage closes the client's connection instead of returning an error
      * (--disconnect-on-outage). */
     uint32_t hang_up;
+    /* If 1, a server without data replaces the unreachable member of the same name. */
+    uint32_t replace_lost;
+    uint32_t removed_exit_code; /* Exit code after a removal from the cluster. */
 };
 /* Returns the default value of every limit. */
 struct server_limits server_limits_default(void);
@@ -129,8 +133,8 @@ struct server_config {
     /* The "host:port" address of the HTTP endpoint, or empty if there is none. */
     struct bytes advertise_http;
     struct bytes zone;
-    /* Peer address ("host:port") of a server of the cluster to join. If empty, a new
-     * server creates a new cluster. */
+    /* Peer address ("host:port") of a server of the cluster to join, or several such
+     * addresses separated by commas. If empty, a new server creates a new cluster. */
     struct bytes join;
     struct bytes password; /* Client password, or empty if there is none. */
     struct bytes secret;   /* Cluster secret, or empty if there is none. */

@@ -179,6 +179,9 @@ struct server {
     /* The server executes no commands on keys before this time. The field is set to 0
      * once the server has started to serve keys. */
     struct instant keys_at;
+    /* NULL unless this server waits for its cluster to be found, created or completed.
+     * Then a sentence that says why (controller/bootstrap.h). */
+    const char *waits_for;
     /* Like group_state.patient_until, for work that may depend on any server. */
     struct instant patient_until;
     struct server_stats stats;

@@ -124,6 +124,7 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_NAME:
     case SETTING_IS_PATH:
     case SETTING_IS_ENDPOINT:
+    case SETTING_IS_ENDPOINTS:
     case SETTING_IS_OUTPUT_LIMITS:
     case SETTING_IS_ENDPOINT_OR_OFF: return false;
     case SETTING_IS_EVENTS: return event_flags_read(text, out);

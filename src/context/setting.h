@@ -23,6 +23,7 @@ enum setting_kind {
     SETTING_IS_PATH,
     SETTING_IS_ENDPOINT,        /* An address of the form HOST:PORT. */
     SETTING_IS_ENDPOINT_OR_OFF, /* An address of the form HOST:PORT, or "off". */
+    SETTING_IS_ENDPOINTS,       /* One or more HOST:PORT, separated by commas. */
     SETTING_IS_OUTPUT_LIMITS,   /* A struct output_limits (output_limits.h). */
     /* The remaining kinds are stored as numbers. setting_read() parses them and
      * setting_text() formats them. */

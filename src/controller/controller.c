@@ -2,6 +2,8 @@
 /* Creates and frees the controller's state. controller.h describes the module. */
 #include "controller/controller.h"
 
+#include "controller/bootstrap.h"
+
 void controller_begin(struct server *s)
 {
     s->controller = mem_zero(s->mem, sizeof *s->controller);
@@ -19,6 +21,7 @@ void controller_group_free(struct server *s, struct group_state *gs)
 void controller_free(struct server *s)
 {
     closings_free(s);
+    bootstrap_free(s);
     buf_free(&s->controller->absences);
     mem_free(s->mem, s->controller, sizeof *s->controller);
 }

@@ -77,6 +77,8 @@ struct keyspace_refused {
 };
 
 struct controller {
+    /* The state of bootstrap.c, or NULL if this server never waited for its cluster. */
+    struct bootstrap *bootstrap;
     /* A snapshot replaced the meta shard's state, so the metadata must be rebuilt. */
     bool meta_rebuild;
     /* The metadata version that the local replicas were last compared with. */

@@ -25,7 +25,10 @@ static void admitted(struct server *s, struct request *r,
 void admit_join(struct server *s, struct conn_id way, struct incarnation incarnation,
                 const struct join *j)
 {
-    const struct meta_command order = {.kind = META_COMMAND_JOIN,
+    const bool replaces = j->replace_lost &&
+                          s->meta.cluster.feature >= META_FEATURE_BOOTSTRAP;
+    const struct meta_command order = {.kind = replaces ? META_COMMAND_REJOIN
+                                                        : META_COMMAND_JOIN,
                                        .name = j->name,
                                        .client = j->client,
                                        .peer = j->peer,

@@ -1,5 +1,6 @@
 core_sources += files(
     'absence.c',
+    'bootstrap.c',
     'controller.c',
     'failover.c',
     'force.c',

@@ -9,6 +9,7 @@
 #include "controller/controller.h"
 #include "meta/functions.h"
 #include "peer/clocks.h"
+#include "peer/probe.h"
 
 enum {
     PLAN_MS = 200,
@@ -539,7 +540,10 @@ static void found_cluster(struct server *s, struct meta_change *change)
     text_set(&self.client, s->config.advertise_client);
     text_set(&self.peer, s->config.advertise_peer);
     text_set(&self.zone, s->config.zone);
-    meta_found(change, s->identity.cluster, s->config.feature, &self);
+    const struct probes *list = probes_of(s);
+    const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
+    meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0,
+               &self);
 }
 
 static void plan(struct server *s)
@@ -559,6 +563,7 @@ static void plan(struct server *s)
     if (!s->meta.founded)
         found_cluster(s, &change);
     else if (!closings_settle(s, &change) && !force_plan(s, &change) &&
+             !meta_finish_forming(&s->meta, &judge, &change) &&
              !meta_returned(&s->meta, &judge, &change) &&
              !meta_raise(&s->meta, speaks, s, &change))
         (void)meta_plan(&s->meta, &judge, &s->controller->planner, &change);
@@ -680,6 +685,16 @@ static void tell_settled(struct server *s)
 
 /* ---- requests to the meta leader ---- */
 
+/* Returns how long the member with this name has been unreachable, or 0 if unknown. */
+static uint64_t absence_of(const struct server *s, struct bytes name)
+{
+    const struct meta_server *member = meta_server_named(&s->meta, name);
+
+    if (s->config.mutant == MUTANT_replace_without_delay) return UINT64_MAX;
+    if (member == NULL || s->controller->plans_since.ns == 0) return 0;
+    return absence_ns(s, member->id);
+}
+
 /* Evaluates, on the meta leader, a server's request to join the cluster. Writes the
  * metadata updates to `change`, and the decision to `reply` as an encoded struct
  * joined. */
@@ -690,8 +705,16 @@ static void evaluate_join(struct server *s, const struct meta_command *o,
     struct server_id id;
     struct buf why = buf_new(s->mem);
     const struct meta_joiner joiner = {
-        o->name, o->client,      o->peer,
-        o->zone, o->incarnation, s->config.mutant == MUTANT_same_id};
+        .name = o->name,
+        .client = o->client,
+        .peer = o->peer,
+        .zone = o->zone,
+        .incarnation = o->incarnation,
+        .bug_same_id = s->config.mutant == MUTANT_same_id ||
+                       s->config.mutant == MUTANT_replace_same_id,
+        .replace_lost = o->kind == META_COMMAND_REJOIN,
+        .absent_ns = absence_of(s, o->name),
+    };
     struct joined j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
     if (j.ok) {
         j.cluster = s->identity.cluster;
@@ -730,7 +753,8 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
     }
     switch (o.kind) {
     case META_COMMAND_NONE: evaluate_command(s, args, n_args, change, reply); return;
-    case META_COMMAND_JOIN: evaluate_join(s, &o, change, reply); return;
+    case META_COMMAND_JOIN:
+    case META_COMMAND_REJOIN: evaluate_join(s, &o, change, reply); return;
     case META_COMMAND_DATABASE:
         meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
         return;

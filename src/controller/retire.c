@@ -257,7 +257,7 @@ void retire_all(struct server *s)
         kept = kept && gs->controller->retiring == RETIRE_KEPT;
     }
     if (kept)
-        server_exit(s, 1,
+        server_exit(s, (int)s->config.limits.removed_exit_code,
                     "this server was removed from the cluster or replaced by another "
                     "server. Its data directory can be deleted, but check rollback/ "
                     "first for writes that exist nowhere else. To rejoin, start with an "

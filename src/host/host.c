@@ -254,11 +254,9 @@ static int run_server(struct host *h, const char *version)
 {
     const struct config *c = h->config;
     char client[CONFIG_ENDPOINT_TEXT], peer[CONFIG_ENDPOINT_TEXT];
-    char join[CONFIG_ENDPOINT_TEXT] = "";
 
     endpoint_text(&c->advertise_client, client);
     endpoint_text(&c->advertise_peer, peer);
-    if (c->join.host[0] != 0) endpoint_text(&c->join, join);
 
     struct server_config sc = {
         .name = bytes_of_str(c->name),
@@ -266,7 +264,7 @@ static int run_server(struct host *h, const char *version)
         .advertise_peer = bytes_of_str(peer),
         .advertise_http = bytes_of_str(loop_advertised_http(h->loop)),
         .zone = bytes_of_str(c->zone),
-        .join = bytes_of_str(join),
+        .join = bytes_of_str(c->join),
         .password = {h->secrets->password.at, h->secrets->password.len},
         .secret = {h->secrets->cluster.at, h->secrets->cluster.len},
         .version = version,

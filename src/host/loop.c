@@ -170,15 +170,17 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     loop->ended = loop->conns.count == 0;
 }
 
-static void listen_for_clients(struct loop *loop)
+static void listen_for_clients(struct loop *loop, const char *waiting)
 {
     char text[LOOP_ERROR_MAX];
 
     admin_socket_open(loop);
-    if (listeners_open(&loop->for_clients, conn_on_client, text))
-        log_linef(loop->log, LOG_INFO, "ready: clients are served on %s", text);
-    else
+    if (!listeners_open(&loop->for_clients, conn_on_client, text))
         begin_exit(loop, &(struct server_action){.code = 1, .text = text});
+    else if (waiting != NULL)
+        log_linef(loop->log, LOG_INFO, "listening on %s while %s", text, waiting);
+    else
+        log_linef(loop->log, LOG_INFO, "ready: clients are served on %s", text);
 }
 
 static void on_rollback_again(uv_timer_t *timer)
@@ -254,7 +256,7 @@ static void perform(struct loop *loop, const struct server_action *a)
         break;
     case SERVER_LOG: log_line(loop->log, a->level, a->text); break;
     case SERVER_EXIT: begin_exit(loop, a); break;
-    case SERVER_READY: listen_for_clients(loop); break;
+    case SERVER_READY: listen_for_clients(loop, a->text); break;
     case SERVER_BUSY_NOTICE:
         if (c != NULL && c->state == CONN_OPEN) busy_thread_add(loop->busy, c, a->bytes);
         break;

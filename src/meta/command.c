@@ -11,7 +11,7 @@
 enum { KEYSPACES_MAX = 1024, GROUPS_MAX = 16384 };
 
 void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
-                const struct meta_server *founder)
+                uint32_t forming, const struct meta_server *founder)
 {
     const struct meta_cluster cluster = {
         .id = id,
@@ -19,6 +19,7 @@ void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
         .next_server = SERVER_FOUNDER + 1,
         .next_keyspace = KEYSPACE_DEFAULT + 1,
         .next_group = GROUP_DEFAULT + 1,
+        .forming = forming,
     };
     struct meta_server server = *founder;
     struct meta_keyspace keyspace = {

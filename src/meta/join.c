@@ -13,6 +13,11 @@
  * acknowledgements given under that id. If the old disk reappears before server 2 is
  * deleted, a server started on that disk is still a useful member.
  *
+ * A server with --replace-lost needs no SERVER REPLACE, provided that the member has been
+ * unreachable for REPLACE_ABSENT_MS and each of its shards has another reachable replica.
+ * Safety does not depend on that time: if the member was only partitioned, it is drained
+ * and removed like any other server.
+ *
  * An open record is stored with the server's own id as its successor. Version 0.1.0 can
  * read such a record and ignores the meaning. The record stops being open when the server
  * becomes reachable again, or on SERVER ACTIVATE. */
@@ -20,7 +25,12 @@
 
 #include "base/buf.h"
 #include "meta/meta.h"
+#include "meta/place.h"
 #include "meta/record.h"
+
+/* Longer than a restart takes, so that a second server with the same name does not
+ * replace a member that is only restarting. */
+enum { REPLACE_ABSENT_MS = 3000 };
 
 static bool is_alive(const struct meta_judge *judge, struct server_id id)
 {
@@ -102,6 +112,32 @@ static const struct meta_server *somebody(const struct meta *m,
     return NULL;
 }
 
+/* Returns whether a server other than `id` is reachable and has a replica of `shard`. */
+static bool has_other_replica(const struct meta_judge *judge,
+                              const struct meta_shard *shard, struct server_id id)
+{
+    for (uint8_t i = 0; i < shard->n_voters; i++)
+        if (shard->voters[i].v != id.v && is_alive(judge, shard->voters[i])) return true;
+    for (uint8_t i = 0; i < shard->n_learners; i++)
+        if (shard->learners[i].v != id.v && is_alive(judge, shard->learners[i]))
+            return true;
+    return false;
+}
+
+/* Returns a keyspace with a shard whose data may exist only on server `id`, or NULL. */
+static const struct meta_keyspace *stored_only_on(const struct meta *m,
+                                                  const struct meta_judge *judge,
+                                                  struct server_id id)
+{
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        const struct meta_shard *shard = m->shards[i];
+        if (shard->group.v != META_GROUP && meta_server_has(shard, id) &&
+            !has_other_replica(judge, shard, id))
+            return meta_keyspace(m, shard->keyspace);
+    }
+    return NULL;
+}
+
 /* Returns whether the joining server may replace the member `old`, which has the same
  * name. If not, writes the reason to `why`. */
 static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
@@ -110,7 +146,16 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
 {
     const char *name = old->name.at;
     const bool same_place = bytes_equal(meta_text_bytes(&old->peer), j->peer);
+    const bool automatic = j->replace_lost && !is_open(old);
 
+    if (automatic &&
+        (is_alive(judge, old->id) || j->absent_ns < REPLACE_ABSENT_MS * MS_NS)) {
+        buf_putf(why,
+                 "member '%s' is still reachable, or was a moment ago; --replace-lost "
+                 "replaces only a member that is down",
+                 name);
+        return false;
+    }
     if (is_alive(judge, old->id)) {
         if (same_place)
             buf_putf(why, "member '%s' is still reachable at this address", name);
@@ -121,7 +166,14 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
                      name);
         return false;
     }
-    if (is_open(old) || !is_counted_on(m, old->id)) return true;
+    /* A forming cluster has no data that an operator would have to give up. */
+    if (is_open(old) || !is_counted_on(m, old->id) || m->cluster.forming != 0)
+        return true;
+    if (automatic) {
+        const struct meta_keyspace *k = stored_only_on(m, judge, old->id);
+        if (k == NULL) return true;
+        buf_putf(why, "keyspace '%s' has no other reachable replica, so ", k->name.at);
+    }
     const struct meta_server *asked = somebody(m, judge, old);
     buf_putf(
         why,
@@ -173,6 +225,33 @@ bool meta_returned(const struct meta *m, const struct meta_judge *judge,
         return true;
     }
     return false;
+}
+
+/* ---- forming ---- */
+
+bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
+                         struct meta_change *out)
+{
+    struct meta_cluster cluster = m->cluster;
+    uint32_t joined = 0;
+
+    if (cluster.forming == 0) return false;
+    for (uint32_t i = 0; i < m->n_servers; i++) {
+        if (m->servers[i]->state != SERVER_ACTIVE) return false;
+        joined += is_alive(judge, m->servers[i]->id);
+    }
+    if (joined < cluster.forming) return false;
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        const struct meta_shard *shard = m->shards[i];
+        if (!shard->settled || shard->n_voters < place_voters(joined, 3, false))
+            return false;
+        /* With two servers, the second replica is a learner. */
+        if (shard->group.v != META_GROUP && shard->n_voters + shard->n_learners < 2)
+            return false;
+    }
+    cluster.forming = 0;
+    record_put_cluster(out->effects, &cluster, false);
+    return true;
 }
 
 /* ---- becoming a member ---- */

@@ -96,6 +96,8 @@ enum {
      * the status FORWARD_DEFERRED (route/reply_flow.h). */
     META_FEATURE_REPLY_LIMIT = 4,
     META_FEATURE_WINDOW = 4, /* The WINDOW message: flow control in MODE multi. */
+    /* Feature level for PROBE frames, forming clusters and --replace-lost. */
+    META_FEATURE_BOOTSTRAP = 4,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
@@ -118,6 +120,9 @@ struct meta_cluster {
     struct cluster_id id;
     uint32_t feature;
     uint32_t next_server, next_keyspace, next_group;
+    /* The number of servers that a cluster created by SERVER INIT waits for before it
+     * serves clients. 0 once the cluster has formed, and in any other cluster. */
+    uint32_t forming;
 };
 
 /* The membership states of a server, and the commands that change them:
@@ -358,6 +363,9 @@ struct meta_joiner {
     /* A deliberate bug for testing the simulator's checks: a server that lost its disk
      * gets its old id back. */
     bool bug_same_id;
+    bool replace_lost; /* The joining server has --replace-lost. */
+    /* How long the member with the same name has been unreachable. */
+    uint64_t absent_ns;
 };
 
 /* The health of a server as seen by the meta leader. */
@@ -387,9 +395,9 @@ struct meta_change {
 };
 
 /* Writes the first log entry of a new cluster: the cluster record, server 1, the meta
- * shard, and keyspace `default` with its shard. */
+ * shard, and keyspace `default` with its shard. See meta_cluster for `forming`. */
 void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
-                const struct meta_server *founder);
+                uint32_t forming, const struct meta_server *founder);
 /* Evaluates a KEYSPACE command. CREATE, ALTER and DROP append metadata updates to `out`
  * and write a reply, or write only an error reply. Committing the updates only starts the
  * change, so the reply is the keyspace id, with which the caller watches the metadata for
@@ -435,10 +443,14 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge,
  * server that lost its disk never gets its old id back, because the votes and
  * acknowledgements given under that id are lost. Such a server gets a new id immediately
  * if the old id was only a learner of the meta shard. Otherwise the server must wait
- * until an operator runs SERVER REPLACE. */
+ * until an operator runs SERVER REPLACE, unless it has --replace-lost. */
 bool meta_join(const struct meta *m, const struct meta_judge *judge,
                const struct meta_joiner *joiner, struct meta_change *out,
                struct server_id *id, struct buf *why);
+/* Ends the forming of a new cluster once it has all its servers, and its shards have
+ * their replicas. Returns true if an update was appended to `out`. */
+bool meta_finish_forming(const struct meta *m, const struct meta_judge *judge,
+                         struct meta_change *out);
 /* Evaluates SERVER REPLACE with a single name: allows the next server that joins under
  * that name to replace the unreachable member `old`. Appends any metadata update to `out`
  * and writes a reply. */

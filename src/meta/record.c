@@ -115,6 +115,7 @@ void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool 
     buf_put_u32(&v, c->next_server);
     buf_put_u32(&v, c->next_keyspace);
     buf_put_u32(&v, c->next_group);
+    if (c->forming != 0) buf_put_u32(&v, c->forming);
     put(effects, BYTES_OF("c"), &v, fresh);
 }
 
@@ -272,6 +273,7 @@ bool record_cluster_decode(struct bytes in, struct meta_cluster *out)
     if (!get_u32(&c, &v.next_server)) return false;
     if (!get_u32(&c, &v.next_keyspace)) return false;
     if (!get_u32(&c, &v.next_group)) return false;
+    if (cursor_left(&c) > 0 && (!get_u32(&c, &v.forming) || v.forming == 0)) return false;
     if (cursor_left(&c) != 0) return false;
     *out = v;
     return true;

@@ -285,5 +285,6 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
         record_put_shard(out->effects, &s, begins == 0);
     }
     cluster.id = id;
+    cluster.forming = 0;
     record_put_cluster(out->effects, &cluster, false);
 }

@@ -14,6 +14,7 @@
  *
  * If the link between two servers is broken, they connect through a third server
  * (relay.h). */
+#include "meta/record.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
@@ -30,12 +31,6 @@ enum {
     STRANGERS_MAX = 64,
     SILENT_MS = 5000, /* A connection that receives nothing for this long is closed. */
 };
-
-static size_t address_len(const char *address)
-{
-    const size_t len = strlen(address);
-    return len < META_ADDRESS_MAX ? len : META_ADDRESS_MAX;
-}
 
 bool peer_is_dialed_directly(const struct peer *p)
 {
@@ -88,17 +83,17 @@ struct peer_conn *peer_conn_new(struct server *s, bool dialed)
     return conn_new(s, (struct conn_id){s->peer->next_conn}, dialed);
 }
 
-static struct conn_id dial(struct server *s, const char *address, struct server_id id)
+static struct peer_conn *dial(struct server *s, struct bytes address, struct server_id id)
 {
     struct peer_conn *c = peer_conn_new(s, true);
     c->state = PEER_DIALING;
     c->id = id;
-    const size_t len = address_len(address);
-    memcpy(c->address, address, len);
+    memcpy(c->address, address.at,
+           address.len < META_ADDRESS_MAX ? address.len : META_ADDRESS_MAX);
     struct server_action *a = server_act(s, SERVER_DIAL);
     a->conn = c->conn;
     a->text = c->address;
-    return c->conn;
+    return c;
 }
 
 void peer_notify_lost(struct server *s, struct server_id id)
@@ -221,6 +216,7 @@ static void conn_lost(struct server *s, struct peer_conn *c)
 
 void peer_conn_close(struct server *s, struct peer_conn *c, const char *why)
 {
+    probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     if (peer_conn_is_tunnel(c)) {
         relay_close(s, c);
     } else {
@@ -297,6 +293,7 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
     const bool was_up = c->state == PEER_UP && id.v != 0, joins = c == s->peer->join_conn;
     char address[sizeof c->address], name[META_LABEL_MAX];
     memcpy(address, c->address, sizeof address);
+    if (c->probe != NULL) probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     conn_lost(s, c);
     if (joins)
         notice_event(s, NOTICE_JOINING, 0, LOG_INFO, "lost the connection with %s: %s",
@@ -318,17 +315,22 @@ void peers_dial_due(struct server *s)
         /* Allow this attempt the full handshake timeout before the next one. If the
          * attempt fails sooner, conn_lost() schedules an earlier retry. */
         p->dial_at.ns = s->now.ns + GREETING_MS * MS_NS;
-        dial(s, p->address.at, p->id);
+        dial(s, meta_text_bytes(&p->address), p->id);
     }
 }
 
 static bool has_timed_out(const struct server *s, const struct peer_conn *c)
 {
-    const uint64_t greeting_ms = c == s->peer->join_conn ? JOIN_GREETING_MS
-                                 : c->joining            ? JOINING_MS
-                                                         : GREETING_MS;
-    if (c->state != PEER_UP || is_stranger(c))
+    const bool joins = c == s->peer->join_conn;
+    const uint64_t greeting_ms = joins || c->probe != NULL ? JOIN_GREETING_MS
+                                 : c->joining              ? JOINING_MS
+                                                           : GREETING_MS;
+    if (c->state != PEER_UP || is_stranger(c) || c->probe != NULL)
         return s->now.ns >= c->opened.ns + greeting_ms * MS_NS;
+    /* With a --join list, another member can be tried if this one does not reply. */
+    if (joins && s->peer->probes != NULL)
+        return s->now.ns >=
+               c->opened.ns + s->config.limits.request_timeout_ns + SILENT_MS * MS_NS;
     return c->id.v != 0 && c != s->peer->join_conn &&
            s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
 }
@@ -352,10 +354,7 @@ void peers_close_timed_out(struct server *s)
     }
 }
 
-struct conn_id peer_dial_join(struct server *s)
+struct peer_conn *peer_dial_address(struct server *s, struct bytes address)
 {
-    char address[META_ADDRESS_MAX + 1] = {0};
-    const struct bytes to = s->config.join;
-    memcpy(address, to.at, to.len < META_ADDRESS_MAX ? to.len : META_ADDRESS_MAX);
     return dial(s, address, (struct server_id){0});
 }

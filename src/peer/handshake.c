@@ -48,6 +48,7 @@ void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for wha
      * only at debug level. */
     const bool waits = c->dialed && c->joiner;
     char label[PEER_LABEL_MAX];
+    probe_end(s, c, PROBE_NO_REPLY, bytes_of_str(why));
     s->stats.peer_refused++;
     notice_event(s, NOTICE_REFUSED, notice_of(c->address, why),
                  waits ? LOG_DEBUG : LOG_WARNING,
@@ -128,7 +129,7 @@ static void proof_of(const struct server *s, bool dialer, const uint8_t nonce[16
     s->config.mac(s->config.secret, (struct bytes){message, sizeof message}, out);
 }
 
-static void send_proof(struct server *s, struct peer_conn *c, const uint8_t nonce[16])
+void peer_send_proof(struct server *s, struct peer_conn *c, const uint8_t nonce[16])
 {
     uint8_t proof[32];
     proof_of(s, c->dialed, nonce, proof);
@@ -382,6 +383,12 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
         peer_refuse(s, c, "malformed handshake");
         return false;
     }
+    /* A --join list may contain this server under a name that it does not recognize. */
+    if (f->cluster.v != 0 && f->incarnation.v == s->incarnation.v) {
+        peer_conn_close(s, c, "connected to itself");
+        return false;
+    }
+    probes_note_hello(s, c, f, &h);
     const char *why = hello_refusal(s, c, f, &h);
     c->joiner = f->cluster.v == 0 && f->from.v == 0;
     c->claimed = is_claimed(s, c, f, &h) && h.secret == (s->config.secret.len > 0);
@@ -391,7 +398,7 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
         const bool outlived = !c->dialed && f->cluster.v != 0 &&
                               f->cluster.v == s->identity.was.v;
         if ((foreign || outlived) && s->config.secret.len > 0 && h.secret)
-            send_proof(s, c, h.nonce);
+            peer_send_proof(s, c, h.nonce);
         if (foreign)
             refuse_foreign(s, c, why);
         else
@@ -404,21 +411,27 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
     c->feature = h.feature;
     if (!c->dialed) peer_send_hello(s, c);
     if (s->config.secret.len == 0) return conn_is_up(s, c);
-    send_proof(s, c, h.nonce);
+    peer_send_proof(s, c, h.nonce);
     return true;
 }
 
-bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
+bool peer_proof_is_valid(const struct server *s, const struct peer_conn *c,
+                         const struct frame *f)
 {
     uint8_t want[32];
     uint8_t differs = 0;
     proof_of(s, !c->dialed, c->nonce, want);
     for (size_t i = 0; f->body.len == sizeof want && i < sizeof want; i++)
         differs |= (uint8_t)(want[i] ^ f->body.at[i]);
+    return f->body.len == sizeof want && differs == 0;
+}
+
+bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
+{
     /* When the server that accepted the connection refuses it, that server sends a PROOF
      * of the cluster secret without a HELLO, to authenticate the refusal. */
     const bool to_refuse = c->dialed && !c->hello_got;
-    if (f->body.len != sizeof want || differs != 0 || (!c->hello_got && !to_refuse)) {
+    if (!peer_proof_is_valid(s, c, f) || (!c->hello_got && !to_refuse)) {
         peer_refuse(s, c, "wrong cluster secret");
         return false;
     }
@@ -504,7 +517,7 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
                     s->config.feature, sender);
     if (is_from_recovered_member(s, c, f) && what == REFUSED_RECOVERED)
         server_exit(
-            s, 1,
+            s, (int)s->config.limits.removed_exit_code,
             "the cluster was recovered without this server: %s now belongs to a new "
             "cluster (sennit recover). This data directory may hold writes that exist "
             "nowhere else. To join, start with an empty data directory and --join",

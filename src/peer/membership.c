@@ -48,6 +48,8 @@ void peer_send_join(struct server *s, struct peer_conn *c)
         .client = s->config.advertise_client,
         .peer = s->config.advertise_peer,
         .zone = s->config.zone,
+        .replace_lost = s->config.limits.replace_lost != 0 &&
+                        c->feature >= META_FEATURE_BOOTSTRAP,
     };
     const struct frame head = peer_frame_head(s, c, FRAME_JOIN);
     const size_t at = frame_begin(&c->out, &head);
@@ -121,14 +123,24 @@ bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f
     return false;
 }
 
+/* Returns the address through which to join, which is empty while none is known. */
+static struct bytes join_address(const struct server *s)
+{
+    return s->peer->probes != NULL ? s->peer->probes->member : s->config.join;
+}
+
 void peers_join_on_iteration(struct server *s)
 {
     if (s->peer->join_conn != NULL || s->now.ns < s->peer->join_at.ns) return;
+    const struct bytes member = join_address(s);
+    if (member.len == 0) return;
     s->peer->join_at.ns = s->now.ns + SEC_NS;
-    s->peer->join_conn = peer_conn_find(s, peer_dial_join(s));
+    s->peer->join_conn = peer_dial_address(s, member);
 }
 
 struct instant peers_join_wake(const struct server *s)
 {
-    return s->peer->join_conn == NULL ? s->peer->join_at : (struct instant){0};
+    const bool is_due = s->peer->join_conn == NULL && join_address(s).len > 0;
+
+    return is_due ? s->peer->join_at : (struct instant){0};
 }

@@ -9,6 +9,7 @@ core_sources += files(
     'membership.c',
     'moved.c',
     'peer.c',
+    'probe.c',
     'receive.c',
     'relay.c',
     'send.c',

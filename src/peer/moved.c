@@ -89,17 +89,38 @@ static bool is_dialed(const struct server *s, struct bytes address)
     return false;
 }
 
-/* Connects to the --join address while the meta shard has no leader. At other times the
+static bool misses_a_peer(const struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->peer->all, &at, &key, &value))
+        if (((const struct peer *)value)->way == NULL) return true;
+    return s->peer->all.count == 0;
+}
+
+/* Returns the --join address to try now, or an empty one. The addresses of a list are
+ * tried in turn, and only while a member is unreachable. */
+static struct bytes next_join_address(const struct server *s)
+{
+    const struct probes *list = s->peer->probes;
+
+    if (list == NULL) return s->config.join;
+    if (!misses_a_peer(s)) return (struct bytes){0};
+    return list->at[s->peer->join_turns++ % list->n].address;
+}
+
+/* Connects to a --join address while the meta shard has no leader. At other times the
  * address is not used, because it may now belong to an unrelated server. */
 static void look_for_others(struct server *s)
 {
     const struct group_state *root = server_group_state_find(
         s, (struct group_id){META_GROUP});
-    const struct bytes join = s->config.join;
 
-    if (join.len == 0 || bytes_equal(join, s->config.advertise_peer)) return;
     if (root == NULL || root->shard == NULL || shard_leader(root->shard).v != 0) return;
-    if (!is_dialed(s, join)) (void)peer_dial_join(s);
+    const struct bytes join = next_join_address(s);
+    if (join.len == 0 || bytes_equal(join, s->config.advertise_peer)) return;
+    if (!is_dialed(s, join)) (void)peer_dial_address(s, join);
 }
 
 static const struct meta_server *who_shares(const struct server *s)

@@ -147,6 +147,7 @@ void peers_begin(struct server *s, const struct peers_events *events)
     p->spare = mem_alloc(s->mem, PEER_SPARE_BYTES);
     p->entries = mem_zero(s->mem, SERVER_ENTRIES_MAX * sizeof *p->entries);
     clock_begin(&p->clock, s->now, s->wall);
+    probes_begin(s);
 }
 
 void peers_free(struct server *s)
@@ -163,6 +164,7 @@ void peers_free(struct server *s)
         at = 0;
     }
     clocks_free(s);
+    probes_free(s);
     hmap_free(&s->peer->all);
     hmap_free(&s->peer->conns);
     mem_free(s->mem, s->peer->spare, PEER_SPARE_BYTES);

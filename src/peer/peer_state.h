@@ -15,6 +15,7 @@
 #include "peer/idle_heartbeat.h"
 #include "peer/links.h"
 #include "peer/peer.h"
+#include "peer/probe.h"
 #include "peer/relay.h"
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
@@ -51,6 +52,7 @@ struct peer_conn {
      * that cluster. That happens after this server has lost its disk
      * (server/lost_disk.c). */
     bool claimed;
+    struct probe *probe; /* Set if this connection is a probe (probe.h). */
     struct buf in;
     struct buf out; /* Encoded frames waiting to be sent. */
     bool send_busy;
@@ -98,11 +100,13 @@ struct peers {
     struct hmap conns; /* Maps a connection id to its struct peer_conn. */
     struct hmap all;   /* Maps a server id to its struct peer. */
     struct peer_conn *join_conn;
+    struct probes *probes; /* NULL unless --join has several addresses. */
     /* Time of the next attempt to connect to the --join address. */
     struct instant join_at;
     /* Identifies the process run of the joining server for which "join request is
      * waiting" was last logged, so that the line is logged only once per run. */
     struct incarnation joiner_told;
+    uint32_t join_turns; /* Selects the address of a --join list to try next (moved.c). */
     /* Time of the next announcement of changed addresses (moved.c). */
     struct instant moved_at;
     /* Number of consecutive periodic checks that found another member using one of this
@@ -138,8 +142,8 @@ struct peers {
     struct clock_job *clock_job;
 };
 
-/* Opens a connection to the --join address, and returns the connection's id. */
-struct conn_id peer_dial_join(struct server *s);
+/* Opens a connection to an address at which no particular server is expected. */
+struct peer_conn *peer_dial_address(struct server *s, struct bytes address);
 
 /* Returns whether the connection runs through a relay. */
 static inline bool peer_conn_is_tunnel(const struct peer_conn *c)
@@ -203,6 +207,11 @@ void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for wha
 void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
 /* Queues this server's HELLO with a new nonce. */
 void peer_send_hello(struct server *s, struct peer_conn *c);
+/* Queues the proof of the cluster secret for the other server's `nonce`. */
+void peer_send_proof(struct server *s, struct peer_conn *c, const uint8_t nonce[16]);
+/* Returns whether the PROOF frame `f` proves that its sender knows the cluster secret. */
+bool peer_proof_is_valid(const struct server *s, const struct peer_conn *c,
+                         const struct frame *f);
 /* Returns whether the other server's feature level is below the cluster's. */
 bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c);
 /* Writes the refusal text for a server whose feature level is too low. */
@@ -224,6 +233,24 @@ bool peer_on_join(struct server *s, struct peer_conn *c, const struct frame *f);
 /* Handles the reply to this server's join request. Closes and frees the connection, and
  * returns false. */
 bool peer_on_joined(struct server *s, struct peer_conn *c, const struct frame *f);
+
+/* ---- probe.c ---- */
+/* Allocates the state of the probes if --join has several addresses. */
+void probes_begin(struct server *s);
+/* Frees the state of the probes. */
+void probes_free(struct server *s);
+/* Records the result of the probe on `c`. Does nothing if `c` is not an open probe. */
+void probe_end(struct server *s, const struct peer_conn *c, enum probe_result result,
+               struct bytes text);
+/* Handles any frame on a connection that is a probe. Returns false if the connection was
+ * closed and freed. */
+bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f);
+/* Replies to another server's PROBE frame. Returns false if the connection was closed and
+ * freed. */
+bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame *f);
+/* Notes a HELLO in which a member of a cluster addresses this server by name. */
+void probes_note_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
+                       const struct hello *h);
 
 /* ---- moved.c ---- */
 /* Handles a MOVED message, which announces a server's new address. Returns false if the

@@ -120,6 +120,7 @@ static bool on_notice(struct server *s, struct peer_conn *c, struct bytes body)
 
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
+    if (c->probe != NULL) return probe_on_frame(s, c, f);
     if (f->kind == FRAME_REFUSED) return peer_on_refused(s, c, f);
     if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.far.v) {
         peer_refuse(s, c, "the frame is not from the other end of the tunnel");
@@ -148,6 +149,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_JOINED:
     case FRAME_BATCH:
     case FRAME_BUSY:
+    case FRAME_PROBE:
     case FRAME_PIECE: break;
     case FRAME_REFUSED:
     case FRAME_KIND_END: check(false);
@@ -158,6 +160,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     }
     if (is_notice) return on_notice(s, c, f->body);
     if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
+    if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
     if (f->kind == FRAME_BATCH && f->body.len == 0) {
         if (!c->dialed) peer_send_ping(s, c);

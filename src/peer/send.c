@@ -25,6 +25,10 @@ void peer_bulk_free(struct server *s, struct bulk *b)
 struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
                              enum frame_kind kind)
 {
+    /* A member that sends a probe hides its identity, so that the probed server does not
+     * use the connection for messages. */
+    if (c->probe != NULL)
+        return (struct frame){.kind = kind, .incarnation = s->incarnation};
     return (struct frame){
         .kind = kind,
         .cluster = s->identity.cluster,

@@ -57,8 +57,9 @@ void start_begin(struct server *s);
 /* Processes the write-ahead log's output during startup, by restoring the recovered
  * records. */
 void start_wal_out(struct server *s, const struct wal_out *out);
-/* Keeps asking to join the cluster until this server has an id. */
-void start_join_on_iteration(struct server *s);
+/* Keeps looking for the cluster and asking to join until this server has an id, or
+ * creates the cluster after SERVER INIT. */
+void start_on_iteration(struct server *s);
 /* Handles the reply to this server's join request. */
 void start_joined(struct server *s, const struct joined *j);
 /* Frees the write-ahead log, any job that is saving the server's identity, and the

@@ -804,7 +804,8 @@ void server_end_iteration(struct server *s, struct server_actions *out)
         more = multi_budget_end_iteration(s) || more;
         more = more || s->n_dirty > 0 || s->route->throttle.retries;
     }
-    if (s->phase == PHASE_JOINING) start_join_on_iteration(s);
+    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NOT)
+        start_on_iteration(s);
     if (s->client->stop == STOP_COMMAND) stop_begin(s);
     if (s->phase == PHASE_STOPPING) {
         stop_on_iteration(s);

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Starts a server: loads or creates its identity, and recovers its replicas from the
- * store and the write-ahead log. There are three cases:
+ * store and the write-ahead log. There are four cases:
  *
  *    no identity, no --join   Creates a single-server cluster with a random cluster id.
  *    no identity, --join      Asks a member for an identity, then follows the meta shard.
+ *    no identity, --join list Joins, or waits for SERVER INIT (controller/bootstrap.c).
  *    identity                 Recovers the log. --join is only used to find the other
  *                             servers if their addresses changed (peer/moved.c).
  *
@@ -22,6 +23,7 @@
 #include "base/file_error.h"
 #include "base/hash.h"
 #include "context/out_of_space.h"
+#include "controller/bootstrap.h"
 #include "meta/record.h"
 #include "server/lifecycle.h"
 
@@ -295,7 +297,7 @@ void start_wal_out(struct server *s, const struct wal_out *out)
 
 static void found(struct server *s)
 {
-    name_take(s);
+    s->identity.state = IDENTITY_SOUND;
     s->identity.cluster.v = prng_next(&s->prng) | 1;
     s->identity.server.v = 1;
     if (s->config.claim_ns > 0) s->keys_at.ns = s->now.ns + s->config.claim_ns;
@@ -347,6 +349,7 @@ static void begin_to_join(struct server *s)
         return;
     }
     s->phase = PHASE_JOINING;
+    bootstrap_wait(s);
 }
 
 void start_begin(struct server *s)
@@ -385,17 +388,22 @@ void start_begin(struct server *s)
         server_exit(s, 2, "this directory contains no sennit data");
         return;
     }
-    if (s->config.join.len == 0) {
-        found(s);
-        return;
-    }
     name_take(s);
-    begin_to_join(s);
+    if (s->config.join.len == 0)
+        found(s);
+    else
+        begin_to_join(s);
 }
 
-void start_join_on_iteration(struct server *s)
+void start_on_iteration(struct server *s)
 {
-    if (s->lifecycle->identity_job == NULL && s->identity.server.v == 0)
+    if (bootstrap_on_iteration(s)) {
+        server_log(s, LOG_INFO,
+                   "creating the cluster: all servers in --join are without data");
+        found(s);
+    }
+    if (s->phase == PHASE_JOINING && s->lifecycle->identity_job == NULL &&
+        s->identity.server.v == 0)
         peers_join_on_iteration(s);
 }
 
@@ -411,6 +419,7 @@ static void not_joined(struct server *s, struct bytes why)
                     (const char *)why.at + 4);
         return;
     }
+    bootstrap_join_refused(s, why);
     if (hash == s->lifecycle->join_why) return;
     s->lifecycle->join_why = hash;
     server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s",

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the bodies of HELLO, JOIN, JOINED and PIECE frames (frame.h). Each
+/* Encodes and decodes the bodies of HELLO, JOIN, JOINED, PROBE and PIECE frames (frame.h). Each
  * body has exactly one encoding, and the decoders reject trailing bytes. */
 #include "wire/frame.h"
 
@@ -60,17 +60,19 @@ void join_encode(struct buf *out, const struct join *j)
     buf_put_blob(out, j->client);
     buf_put_blob(out, j->peer);
     buf_put_blob(out, j->zone);
+    if (j->replace_lost) buf_put_u8(out, 1);
 }
 
 bool join_decode(struct bytes in, struct join *out)
 {
     struct cursor c = cursor_of(in);
-    struct join j;
+    struct join j = {.replace_lost = false};
 
     if (!get_text(&c, WIRE_NAME_MAX, &j.name)) return false;
     if (!get_text(&c, WIRE_ADDRESS_MAX, &j.client)) return false;
     if (!get_text(&c, WIRE_ADDRESS_MAX, &j.peer)) return false;
     if (!get_text(&c, WIRE_ADDRESS_MAX, &j.zone)) return false;
+    if (get_flag(&c, &j.replace_lost) && !j.replace_lost) return false;
     if (cursor_left(&c) != 0) return false;
 
     *out = j;
@@ -100,6 +102,25 @@ bool joined_decode(struct bytes in, struct joined *out)
     if (j.ok && (j.cluster.v == 0 || j.server.v == 0)) return false;
 
     *out = j;
+    return true;
+}
+
+void probe_encode(struct buf *out, const struct probe_body *p)
+{
+    buf_put_u64(out, p->list_hash);
+    buf_put_u8(out, p->flag);
+    buf_put_blob(out, p->text);
+}
+
+bool probe_decode(struct bytes in, struct probe_body *out)
+{
+    struct cursor c = cursor_of(in);
+    struct probe_body p;
+
+    if (!get_u64(&c, &p.list_hash) || !get_flag(&c, &p.flag)) return false;
+    if (!get_blob(&c, &p.text) || cursor_left(&c) != 0) return false;
+
+    *out = p;
     return true;
 }
 

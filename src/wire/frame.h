@@ -59,6 +59,9 @@ enum frame_kind {
     /* A server is alive, but in a long event loop iteration (src/peer/busy.h). Since
      * feature level 4. */
     FRAME_BUSY,
+    /* Asks or reports whether a server without a cluster agrees to a new one
+     * (src/peer/probe.h). Since feature level 4. */
+    FRAME_PROBE,
     FRAME_KIND_END,
 };
 
@@ -195,6 +198,7 @@ struct join {
     /* The joining server's name, the addresses that it advertises to clients and to other
      * servers, and its zone. */
     struct bytes name, client, peer, zone;
+    bool replace_lost; /* The server has --replace-lost. Since feature level 4. */
 };
 /* Appends the body of a FRAME_JOIN to `out`. */
 void join_encode(struct buf *out, const struct join *j);
@@ -211,6 +215,19 @@ struct joined {
 void joined_encode(struct buf *out, const struct joined *j);
 /* Decodes the body of a FRAME_JOINED. Returns false if the body is malformed. */
 MUST_USE bool joined_decode(struct bytes in, struct joined *out);
+
+struct probe_body {
+    uint64_t list_hash; /* Hash of the sender's --join list, or 0 if it has no list. */
+    /* In a request: an operator has asked for the cluster to be created. In a reply: the
+     * sender objects to a new cluster. */
+    bool flag;
+    /* In a reply: the objection, or else the problems that the sender has found. */
+    struct bytes text;
+};
+/* Appends the body of a FRAME_PROBE to `out`. */
+void probe_encode(struct buf *out, const struct probe_body *p);
+/* Decodes the body of a FRAME_PROBE. Returns false if the body is malformed. */
+MUST_USE bool probe_decode(struct bytes in, struct probe_body *out);
 
 /* The size of the header of a FRAME_PIECE body. Such a frame carries one chunk of a
  * message that is too long for a FRAME_BATCH. */

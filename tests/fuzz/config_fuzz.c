@@ -46,7 +46,7 @@ static void check_endpoint(const struct endpoint *e)
 
 static void finish(struct config *c)
 {
-    check_endpoint(&c->join);
+    check(memchr(c->join, 0, sizeof c->join) != NULL);
     config_finish(c, &problems);
     for (unsigned i = 0; i < problems.n_listed; i++)
         check(problems.listed[i].text[0] != 0);

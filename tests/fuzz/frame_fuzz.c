@@ -156,6 +156,7 @@ static void walk_body(const struct frame *f, struct mem *mem)
         struct join join;
         struct joined joined;
         struct piece piece;
+        struct probe_body probe;
     } got;
     bool known = false;
 
@@ -175,6 +176,10 @@ static void walk_body(const struct frame *f, struct mem *mem)
     case FRAME_PIECE:
         known = piece_decode(f->body, &got.piece);
         if (known) piece_encode(&again, &got.piece);
+        break;
+    case FRAME_PROBE:
+        known = probe_decode(f->body, &got.probe);
+        if (known) probe_encode(&again, &got.probe);
         break;
     case FRAME_BATCH: walk_messages(f->body, mem); break;
     case FRAME_PROOF:

@@ -222,6 +222,47 @@ static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint 
         (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
 }
 
+/* Returns whether the comma-separated `list` contains `address`. */
+static bool list_has(const char *list, const char *address)
+{
+    for (size_t len; *list != 0; list += len + (list[len] == ',')) {
+        len = strcspn(list, ",");
+        if (len == strlen(address) && memcmp(list, address, len) == 0) return true;
+    }
+    return false;
+}
+
+/* Parses addresses that are separated by commas. Spaces after a comma are dropped. */
+static bool set_endpoints(const struct place *p, struct bytes v, char *out,
+                          struct config_error *why)
+{
+    char list[CONFIG_PATH_MAX + 1] = "", text[CONFIG_ENDPOINT_TEXT];
+    size_t len = 0, n = 0;
+
+    for (size_t start = 0, end = 0; end <= v.len; end++) {
+        struct endpoint e;
+        if (end < v.len && v.at[end] != ',') continue;
+        const struct bytes one = v.len > 0 ? (struct bytes){v.at + start, end - start}
+                                           : v;
+        if (!set_endpoint(p, one, &e, why)) return false;
+        endpoint_text(&e, text);
+        if (list_has(list, text)) return refuse(why, "%s lists %s twice", p->where, text);
+        if (one.len < v.len && endpoint_is_wildcard(&e))
+            return refuse(why, "%s lists %s, which is not the address of one server",
+                          p->where, text);
+        if (++n > SERVER_JOIN_MAX || len + 1 + strlen(text) >= sizeof list)
+            return refuse(why, "%s can have at most %d addresses and %d bytes", p->where,
+                          SERVER_JOIN_MAX, CONFIG_PATH_MAX);
+        len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", n > 1 ? "," : "",
+                                text);
+        while (end + 1 < v.len && v.at[end + 1] == ' ')
+            end++;
+        start = end + 1;
+    }
+    memcpy(out, list, len + 1);
+    return true;
+}
+
 static bool set_output_limits(const struct place *p, struct bytes v,
                               struct output_limits *out, struct config_error *why)
 {
@@ -310,6 +351,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     case SETTING_IS_NAME: return set_name(p, v, field, why);
     case SETTING_IS_PATH: return set_path(p, v, field, why);
     case SETTING_IS_ENDPOINT: return set_endpoint(p, v, field, why);
+    case SETTING_IS_ENDPOINTS: return set_endpoints(p, v, field, why);
     case SETTING_IS_ENDPOINT_OR_OFF:
         c->http_off = bytes_equal_nocase(v, "off");
         return c->http_off || set_endpoint(p, v, field, why);
@@ -347,7 +389,8 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
     check(at->is_flag);
     if (setting_is_number(at)) {
         setting_text(at, number_in(c, id), text);
-    } else if (at->kind == SETTING_IS_NAME || at->kind == SETTING_IS_PATH) {
+    } else if (at->kind == SETTING_IS_NAME || at->kind == SETTING_IS_PATH ||
+               at->kind == SETTING_IS_ENDPOINTS) {
         snprintf(out, out_bytes, "%s", (const char *)field);
         return;
     } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
@@ -443,6 +486,12 @@ static void check_values(const struct config *c, struct config_problems *problem
             problems,
             "%s: clients and peers cannot share port %u; change --client or --peer",
             where, (unsigned)c->client.port);
+    config_where(c, SETTING_REPLACE_LOST, where);
+    if (c->replace_lost && (c->name[0] == 0 || c->join[0] == 0))
+        config_fail(problems,
+                    "%s requires --name and --join, which identify the member to replace "
+                    "and its cluster",
+                    where);
     config_where(c, SETTING_MEMORY, where);
     if (c->memory_bytes > 0 && c->memory_bytes < CONFIG_MEMORY_LEAST)
         config_fail(problems, "%s must be at least 64mb, or 0 for unlimited", where);

@@ -56,7 +56,11 @@ struct config {
     char config_file[CONFIG_PATH_MAX + 1];
     char password_file[CONFIG_PATH_MAX + 1];
     char secret_file[CONFIG_PATH_MAX + 1];
-    struct endpoint client, peer, http, join, advertise_client, advertise_peer;
+    struct endpoint client, peer, http, advertise_client, advertise_peer;
+    /* The addresses of --join, each formatted by endpoint_text(), separated by commas. */
+    char join[CONFIG_PATH_MAX + 1];
+    bool replace_lost;
+    uint64_t removed_exit_code;
     /* Host name of this machine, or empty if unknown. This is not a setting. */
     char machine[CONFIG_HOST_MAX + 1];
     bool http_off; /* `--http off` was given. An empty `http` means the default. */

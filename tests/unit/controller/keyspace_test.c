@@ -143,7 +143,7 @@ static struct server *rig_new(void)
     rooms_give(&rooms, &s, NULL);
     s.config.limits.request_timeout_ns = 5 * SEC_NS;
     meta_init(&s.meta, &mem, META_FEATURE);
-    meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE,
+    meta_found(&(struct meta_change){&effects}, (struct cluster_id){7}, META_FEATURE, 0,
                &founder);
     apply(&s, &effects);
     assert_true(

@@ -43,6 +43,7 @@ static struct group_state *open_world(void)
     memset(&world, 0, sizeof world);
     world.mem = mem_for_test();
     world.s.mem = &world.mem;
+    world.s.config.limits.removed_exit_code = 3;
     rooms_give(&world.rooms, &world.s, &world.gs);
     world.s.group_state_timers = heap_new(&world.mem);
     world.s.due = heap_new(&world.mem);
@@ -93,7 +94,7 @@ void server_exit(struct server *s, int code, const char *format, ...)
 {
     (void)s;
     (void)format;
-    assert_int_equal(code, 1);
+    assert_int_equal(code, 3);
     world.n_exits++;
 }
 

@@ -17,14 +17,20 @@ struct call {
 
 static char said[400]; /* The reason why the last join request was refused. */
 
-static bool join(struct meta_world *w, struct call c, uint32_t *id)
+/* Asks to join. If `absent_ms` is not 0, the server has --replace-lost, and the member
+ * with its name has been unreachable for that long. */
+static bool rejoin(struct meta_world *w, struct call c, uint64_t absent_ms, uint32_t *id)
 {
     struct server_id got = {0};
     struct buf why = buf_new(&w->mem);
     const struct meta_judge judge = meta_world_judge(w);
-    const struct meta_joiner joiner = {bytes_of_str(c.name), bytes_of_str(c.client),
-                                       bytes_of_str(c.peer), bytes_of_str(c.zone),
-                                       {c.incarnation},      false};
+    const struct meta_joiner joiner = {.name = bytes_of_str(c.name),
+                                       .client = bytes_of_str(c.client),
+                                       .peer = bytes_of_str(c.peer),
+                                       .zone = bytes_of_str(c.zone),
+                                       .incarnation = {c.incarnation},
+                                       .replace_lost = absent_ms != 0,
+                                       .absent_ns = absent_ms * MS_NS};
     const bool ok = meta_join(&w->meta, &judge, &joiner,
                               &(struct meta_change){&w->effects}, &got, &why);
 
@@ -35,6 +41,11 @@ static bool join(struct meta_world *w, struct call c, uint32_t *id)
     meta_world_commit(w);
     *id = got.v;
     return ok;
+}
+
+static bool join(struct meta_world *w, struct call c, uint32_t *id)
+{
+    return rejoin(w, c, 0, id);
 }
 
 static void a_server_that_asks_again_gets_the_same_id(void **state)
@@ -123,6 +134,44 @@ static void another_life_waits_for_an_operator_and_is_told_his_words(void **stat
     assert_string_equal(meta_world_members(&w, 1), "1 3 4");
     assert_string_equal(meta_world_members(&w, 0), "1 3 4");
     assert_null(meta_server(&w.meta, (struct server_id){2}));
+    meta_world_free(&w);
+}
+
+static void replace_lost_waits_until_the_member_is_down(void **state)
+{
+    (void)state;
+    const struct call moved = {"n2", "h9:6379", "h9:16379", "", 9};
+    struct meta_world w;
+    uint32_t id;
+
+    lose(&w);
+    assert_false(rejoin(&w, moved, 1000, &id));
+    w.silent = 0;
+    assert_false(rejoin(&w, moved, 60000, &id));
+    assert_non_null(strstr(said, "member 'n2' is still reachable"));
+    assert_true(strncmp(said, "ERR ", 4) != 0);
+    w.silent = 1u << 2;
+    assert_true(rejoin(&w, moved, 60000, &id));
+    assert_int_equal(id, 4);
+    meta_world_free(&w);
+}
+
+static void replace_lost_does_not_give_up_the_only_replica(void **state)
+{
+    (void)state;
+    struct meta_world w;
+    uint32_t id;
+
+    lose(&w);
+    struct meta_shard shard = *meta_shard(&w.meta, (struct group_id){1});
+    shard.n_voters = 1;
+    shard.voters[0].v = 2;
+    record_put_shard(&w.effects, &shard, false);
+    meta_world_commit(&w);
+    assert_false(rejoin(&w, next_incarnation, 60000, &id));
+    assert_non_null(strstr(said, "keyspace 'default' has no other reachable replica"));
+    assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2"), "+OK\r\n");
+    assert_true(rejoin(&w, next_incarnation, 60000, &id));
     meta_world_free(&w);
 }
 
@@ -266,6 +315,8 @@ int main(void)
         cmocka_unit_test(a_server_that_lost_its_disk_never_gets_its_old_id),
         cmocka_unit_test(another_life_waits_for_an_operator_and_is_told_his_words),
         cmocka_unit_test(no_voter_is_given_up_for_a_life_that_ends_at_once),
+        cmocka_unit_test(replace_lost_waits_until_the_member_is_down),
+        cmocka_unit_test(replace_lost_does_not_give_up_the_only_replica),
         cmocka_unit_test(who_is_there_is_not_replaced),
         cmocka_unit_test(a_life_that_comes_and_one_that_goes_are_one_seat),
         cmocka_unit_test(another_life_may_come_at_another_address),

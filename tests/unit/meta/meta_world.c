@@ -34,7 +34,7 @@ void meta_world_found(struct meta_world *w, const char *zone)
     meta_text_set(&founder.peer, BYTES_OF("h1:16379"));
     meta_text_set(&founder.zone, bytes_of_str(zone));
     meta_found(&(struct meta_change){&w->effects}, (struct cluster_id){77}, META_FEATURE,
-               &founder);
+               0, &founder);
     meta_world_commit(w);
 }
 
@@ -65,12 +65,11 @@ struct server_id meta_world_join(struct meta_world *w, const char *zone)
     snprintf(name, sizeof name, "n%u", w->meta.cluster.next_server);
     snprintf(client, sizeof client, "h%u:6379", w->meta.cluster.next_server);
     snprintf(peer, sizeof peer, "h%u:16379", w->meta.cluster.next_server);
-    const struct meta_joiner joiner = {bytes_of_str(name),
-                                       bytes_of_str(client),
-                                       bytes_of_str(peer),
-                                       bytes_of_str(zone),
-                                       {1},
-                                       false};
+    const struct meta_joiner joiner = {.name = bytes_of_str(name),
+                                       .client = bytes_of_str(client),
+                                       .peer = bytes_of_str(peer),
+                                       .zone = bytes_of_str(zone),
+                                       .incarnation = {1}};
     const struct meta_judge judge = meta_world_judge(w);
     check(meta_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &id,
                     &why));

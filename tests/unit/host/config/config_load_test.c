@@ -166,6 +166,10 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
         out[n++] = "localhost:7001";
         out[n++] = "[::1]:7001";
         break;
+    case SETTING_IS_ENDPOINTS:
+        out[n++] = "localhost:7001";
+        out[n++] = "db1:7001, [::1]:7001";
+        break;
     case SETTING_IS_WORD:
         for (const struct setting_word *w = at->words; w->word != NULL; w++)
             out[n++] = w->word;

@@ -92,7 +92,7 @@ static void flags_are_taken_in_both_forms(void **state)
     assert_int_equal(c.request_timeout_ns, 250 * MS_NS);
     assert_int_equal(c.log_level, LOG_DEBUG);
     assert_true(c.http_off);
-    assert_string_equal(c.join.host, "db2");
+    assert_string_equal(c.join, "db2:17001");
 }
 
 static void a_flag_beats_the_file(void **state)

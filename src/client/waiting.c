@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Limits the commands of a server that waits for its cluster (s->waits_for). Such a
+ * server executes only the commands that need no cluster. */
+#include "client/client.h"
+
+static bool needs_cluster(const struct command *command)
+{
+    if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS)
+        return false;
+    switch ((int)command->id) {
+    case COMMAND_PING:
+    case COMMAND_ECHO:
+    case COMMAND_AUTH:
+    case COMMAND_HELLO:
+    case COMMAND_QUIT:
+    case COMMAND_INFO:
+    case COMMAND_CLIENT_SETNAME:
+    case COMMAND_CLIENT_SETINFO:
+    case COMMAND_CONFIG_GET:
+    case COMMAND_SHUTDOWN:
+    case COMMAND_SERVER_INIT: return false;
+    }
+    return true;
+}
+
+bool waiting_refuses(struct server *s, struct client *c, const struct command *command)
+{
+    if (command == NULL || !needs_cluster(command)) return false;
+    if (!c->client_ctx.authenticated) {
+        client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+        return true;
+    }
+    struct buf text = buf_new(s->mem);
+    buf_putf(&text, "LOADING %s", s->waits_for);
+    buf_put_u8(&text, 0);
+    client_ctx_error(s, &c->client_ctx, (const char *)text.at);
+    buf_free(&text);
+    return true;
+}

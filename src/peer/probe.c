@@ -1,0 +1,213 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends probes and replies to them. See probe.h. */
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "peer/peer_state.h"
+
+/* Members connect to an unreachable member at least every 5 s. A cluster that has not
+ * connected for twice that time no longer counts as an objection. */
+enum { CLAIM_VALID_MS = 10000 };
+
+/* ---- the list ---- */
+
+static bool sorts_before(struct bytes a, struct bytes b)
+{
+    const int order = memcmp(a.at, b.at, a.len < b.len ? a.len : b.len);
+
+    return order != 0 ? order < 0 : a.len < b.len;
+}
+
+static void insert_sorted(struct probes *all, struct bytes address)
+{
+    uint32_t i = all->n++;
+
+    check(all->n <= SERVER_JOIN_MAX);
+    for (; i > 0 && sorts_before(address, all->at[i - 1].address); i--)
+        all->at[i].address = all->at[i - 1].address;
+    all->at[i].address = address;
+}
+
+void probes_begin(struct server *s)
+{
+    const struct bytes list = s->config.join;
+
+    if (list.len == 0 || memchr(list.at, ',', list.len) == NULL) return;
+    struct probes *all = s->peer->probes = mem_zero(s->mem, sizeof *all);
+    for (size_t start = 0, i = 0; i <= list.len; i++) {
+        if (i < list.len && list.at[i] != ',') continue;
+        insert_sorted(all, (struct bytes){list.at + start, i - start});
+        start = i + 1;
+    }
+    for (uint32_t i = 0; i < all->n; i++)
+        all->list_hash = hash64_seed(all->at[i].address, all->list_hash);
+}
+
+void probes_free(struct server *s)
+{
+    if (s->peer->probes != NULL)
+        mem_free(s->mem, s->peer->probes, sizeof *s->peer->probes);
+}
+
+struct probes *probes_of(const struct server *s)
+{
+    return s->peer->probes;
+}
+
+/* ---- probing ---- */
+
+void probe_copy_text(char *out, size_t out_bytes, struct bytes text)
+{
+    const size_t len = text.len < out_bytes ? text.len : out_bytes - 1;
+
+    for (size_t i = 0; i < len; i++)
+        out[i] = (char)(text.at[i] >= ' ' && text.at[i] <= '~' ? text.at[i] : '?');
+    out[len] = 0;
+}
+
+void probes_start_round(struct server *s, bool sends_init)
+{
+    struct probes *all = s->peer->probes;
+
+    check(all->n_open == 0);
+    all->n_open = all->n;
+    all->sends_init = sends_init;
+    for (uint32_t i = 0; i < all->n; i++) {
+        struct probe *p = &all->at[i];
+        *p = (struct probe){.address = p->address, .is_open = true};
+        peer_dial_address(s, p->address)->probe = p;
+    }
+}
+
+void probe_end(struct server *s, const struct peer_conn *c, enum probe_result result,
+               struct bytes text)
+{
+    if (c->probe == NULL || !c->probe->is_open) return;
+    c->probe->is_open = false;
+    c->probe->result = result;
+    probe_copy_text(c->probe->text, sizeof c->probe->text, text);
+    s->peer->probes->n_open--;
+}
+
+/* Records the result, and closes and frees the connection. Returns false. */
+static bool finish(struct server *s, struct peer_conn *c, enum probe_result result,
+                   struct bytes text)
+{
+    probe_end(s, c, result, text);
+    peer_conn_close(s, c, "probed");
+    return false;
+}
+
+static void send_probe(struct server *s, struct peer_conn *c, const struct probe_body *b)
+{
+    const struct frame head = peer_frame_head(s, c, FRAME_PROBE);
+    const size_t at = frame_begin(&c->out, &head);
+
+    probe_encode(&c->out, b);
+    frame_end(&c->out, at);
+}
+
+static bool handshake_done(struct server *s, struct peer_conn *c)
+{
+    const struct probes *all = s->peer->probes;
+
+    if (c->probe->cluster.v != 0) return finish(s, c, PROBE_MEMBER, BYTES_OF(""));
+    if (c->feature < META_FEATURE_BOOTSTRAP)
+        return finish(s, c, PROBE_OBJECTS, BYTES_OF("runs an older version of sennit"));
+    c->state = PEER_UP;
+    send_probe(s, c,
+               &(struct probe_body){.list_hash = all->list_hash,
+                                    .flag = all->sends_init && c->probe == all->at});
+    return true;
+}
+
+static bool on_hello(struct server *s, struct peer_conn *c, const struct frame *f,
+                     const struct hello *h)
+{
+    c->hello_got = true;
+    c->feature = h->feature;
+    c->probe->cluster = f->cluster;
+    c->probe->incarnation = f->incarnation;
+    probe_copy_text(c->probe->name, sizeof c->probe->name, h->name);
+    if (s->config.secret.len == 0) return handshake_done(s, c);
+    peer_send_proof(s, c, h->nonce);
+    return true;
+}
+
+bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
+{
+    struct hello hello;
+    struct probe_body reply;
+
+    if (f->kind == FRAME_REFUSED && f->body.len > 0)
+        return finish(s, c, PROBE_NO_REPLY,
+                      (struct bytes){f->body.at + 1, f->body.len - 1});
+    if (f->kind == FRAME_HELLO && !c->hello_got && hello_decode(f->body, &hello))
+        return on_hello(s, c, f, &hello);
+    if (f->kind == FRAME_PROOF && c->hello_got && c->state != PEER_UP)
+        return peer_proof_is_valid(s, c, f)
+                   ? handshake_done(s, c)
+                   : finish(s, c, PROBE_NO_REPLY, BYTES_OF("wrong cluster secret"));
+    if (f->kind != FRAME_PROBE || c->state != PEER_UP || !probe_decode(f->body, &reply))
+        return finish(s, c, PROBE_NO_REPLY, BYTES_OF("unexpected reply"));
+    if (reply.list_hash != s->peer->probes->list_hash)
+        return finish(s, c, PROBE_OBJECTS, BYTES_OF("has a different --join list"));
+    return finish(s, c, reply.flag ? PROBE_OBJECTS : PROBE_EMPTY, reply.text);
+}
+
+/* ---- being probed ---- */
+
+void probes_note_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
+                       const struct hello *h)
+{
+    struct probes *all = s->peer->probes;
+
+    if (all == NULL || c->dialed || f->cluster.v == 0 ||
+        !bytes_equal(h->to_name, bytes_of_str(s->identity.name)))
+        return;
+    all->claimed_at = s->now;
+    probe_copy_text(all->claimed_by, sizeof all->claimed_by, h->name);
+}
+
+/* Returns whether this server knows that a cluster exists, and if so writes how. An
+ * unanswered join request counts, because its reply may make this server a member. */
+static bool knows_cluster(const struct server *s, char out[PROBE_TEXT_MAX])
+{
+    const struct probes *all = s->peer->probes;
+
+    if (s->identity.cluster.v != 0 || s->peer->join_conn != NULL) {
+        snprintf(out, PROBE_TEXT_MAX, "is joining a cluster");
+        return true;
+    }
+    if (all->claimed_at.ns == 0 ||
+        s->now.ns >= all->claimed_at.ns + CLAIM_VALID_MS * MS_NS)
+        return false;
+    snprintf(out, PROBE_TEXT_MAX,
+             "is a member of the cluster of server '%s', which must be added to --join",
+             all->claimed_by);
+    return true;
+}
+
+bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame *f)
+{
+    struct probes *all = s->peer->probes;
+    struct probe_body request, reply = {.list_hash = 0};
+    char objection[PROBE_TEXT_MAX];
+
+    if (c->dialed || c->joining || c->id.v != 0 || !probe_decode(f->body, &request)) {
+        peer_refuse(s, c, "unexpected or malformed probe");
+        return false;
+    }
+    if (all != NULL) {
+        reply.list_hash = all->list_hash;
+        reply.flag = knows_cluster(s, objection);
+        reply.text = bytes_of_str(reply.flag ? objection : all->problem);
+        if (request.flag && request.list_hash == all->list_hash &&
+            f->incarnation.v != s->incarnation.v)
+            all->received_init = true;
+    }
+    /* A connection carries one request, so that unread replies cannot pile up. */
+    c->joining = true;
+    send_probe(s, c, &reply);
+    return true;
+}

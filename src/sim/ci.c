@@ -89,17 +89,17 @@ static void tell_failure(const struct run_options *order, const struct report *r
 
 static bool wants(const struct ci_options *order, uint32_t plan)
 {
-    return order->plan == NULL || strcmp(order->plan, plans[plan].name) == 0;
+    return order->plan == NULL || strcmp(order->plan, plan_at(plan)->name) == 0;
 }
 
 static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct tally *t = ctx;
-    const uint32_t plan = i % n_plans;
+    const uint32_t plan = i % plan_count();
 
     if (!wants(t->order, plan)) return false;
-    out->plan = &plans[plan];
-    out->seed = t->order->first_seed + i / n_plans;
+    out->plan = plan_at(plan);
+    out->seed = t->order->first_seed + i / plan_count();
     out->seconds_max = t->order->run_seconds_max;
     return true;
 }
@@ -108,7 +108,7 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
                       const struct report *report)
 {
     struct tally *t = ctx;
-    const uint32_t plan = i % n_plans;
+    const uint32_t plan = i % plan_count();
 
     for (uint32_t k = 0; k < MARK_END; k++)
         t->marks[plan][k] += report->marks[k];
@@ -126,7 +126,7 @@ static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
  * that the plan must cover (mark, see report.h) occurred with at least one seed. */
 static void plan_verdict(struct tally *t, uint32_t plan)
 {
-    const struct plan *p = &plans[plan];
+    const struct plan *p = plan_at(plan);
     bool ok = t->bad[plan] == 0;
 
     printf("%-12s %u seeds passed, %u failed;", p->name, t->good[plan], t->bad[plan]);
@@ -146,15 +146,15 @@ static void plan_verdict(struct tally *t, uint32_t plan)
 static void run_plans(struct tally *t)
 {
     const struct run_batch batch = {
-        .n = t->order->seeds * n_plans,
+        .n = t->order->seeds * plan_count(),
         .jobs = t->order->jobs,
         .ctx = t,
         .next = plan_next,
         .done = plan_done,
     };
-    check(n_plans <= PLANS_MAX);
+    check(plan_count() <= PLANS_MAX);
     run_batch(&batch);
-    for (uint32_t i = 0; i < n_plans; i++)
+    for (uint32_t i = 0; i < plan_count(); i++)
         if (wants(t->order, i)) plan_verdict(t, i);
     fflush(stdout);
 }
@@ -204,8 +204,8 @@ static void run_replays(struct tally *t)
 {
     uint32_t same = 0, n = 0;
 
-    for (uint32_t i = 0; i < n_plans; i += 3, n++) {
-        struct run_options order = {.plan = &plans[i],
+    for (uint32_t i = 0; i < plan_count(); i += 3, n++) {
+        struct run_options order = {.plan = plan_at(i),
                                     .seed = t->order->first_seed,
                                     .seconds_max = t->order->run_seconds_max};
         struct report first, second;

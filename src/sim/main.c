@@ -124,8 +124,8 @@ static void read_keep(struct run_options *run, const char *keep)
 static void list(void)
 {
     printf("plans\n");
-    for (uint32_t i = 0; i < n_plans; i++)
-        printf("%-12s %s\n", plans[i].name, plans[i].about);
+    for (uint32_t i = 0; i < plan_count(); i++)
+        printf("%-12s %s\n", plan_at(i)->name, plan_at(i)->about);
     printf("\nmutants\n");
     mutants_list();
 }
@@ -134,11 +134,11 @@ static int run_seed(const struct arguments *a)
 {
     int failed = 0;
 
-    for (uint32_t i = 0; i < n_plans; i++) {
+    for (uint32_t i = 0; i < plan_count(); i++) {
         struct run_options order = a->run;
         struct report r;
-        if (order.plan != NULL && order.plan != &plans[i]) continue;
-        order.plan = &plans[i];
+        if (order.plan != NULL && order.plan != plan_at(i)) continue;
+        order.plan = plan_at(i);
         if (a->here) run_here(&order);
         run_in_child(&order, &r);
         const bool ok = r.verdict == REPORT_PASSED;
@@ -176,7 +176,7 @@ int main(int argc, char **argv)
         a.ci.seeds_file = a.ci.plan == NULL ? "tests/seeds/failed.txt" : NULL;
         return ci_run(&a.ci);
     case MODE_LONG:
-        if (a.ci.seeds == 0) a.ci.seeds = (10000 + n_plans - 1) / n_plans;
+        if (a.ci.seeds == 0) a.ci.seeds = (10000 + plan_count() - 1) / plan_count();
         a.ci.replays = true;
         return ci_run(&a.ci);
     case MODE_MUTANTS:

@@ -23,6 +23,8 @@ sim_sources = files(
     'checkers/stalls.c',
     'checkers/streams_check.c',
     'checkers/trees.c',
+    'faults/bootstrap.c',
+    'faults/bootstrap_plans.c',
     'faults/disaster.c',
     'faults/errnos.c',
     'faults/faults.c',

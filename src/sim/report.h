@@ -78,6 +78,10 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(outcasts, "old members that exited after a recovery without them")              \
     MARK(replaced, "servers that returned after all their replicas moved")               \
     MARK(renewed, "servers that rejoined after losing their disk")                       \
+    MARK(inits, "clusters created by SERVER INIT")                                       \
+    MARK(forming_wipes, "disks lost while the cluster was forming")                      \
+    MARK(start_overs, "forming clusters that the operator discarded")                    \
+    MARK(kept_out, "iterations of an empty server that the cluster refused")             \
     MARK(config_changes, "membership changes")                                           \
     MARK(silences, "replicas that became idle")                                          \
     MARK(wakes, "idle replicas that woke")                                               \

@@ -12,6 +12,7 @@
 
 #include "sim/checkers/checks.h"
 #include "sim/checkers/paxos_members.h"
+#include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/workloads/client.h"
@@ -41,8 +42,8 @@ static bool converged(struct world *w)
 {
     /* Test whether the replicas have converged only after every 64th simulation event,
      * because the test is slower than processing an event. */
-    return w->time.happened % 64 == 0 && checks_converged(w, NULL) &&
-           sites_converged(w, NULL);
+    return w->time.happened % 64 == 0 && bootstrap_has_formed(w) &&
+           checks_converged(w, NULL) && sites_converged(w, NULL);
 }
 
 static void wait_converged(struct world *w, uint64_t limit_ns, const char *when)
@@ -104,6 +105,11 @@ static void set_up(struct world *w)
     const bool recovers = (w->plan->traits & PLAN_RECOVERS) != 0;
     const uint32_t n = alone ? 1 : recovers ? DISASTER_MEMBERS : lost_disk_members(w);
 
+    bootstrap_run_begin(w);
+    if (w->plan->start == START_INIT_DURING_FAULTS) {
+        world_start(w, 0);
+        return;
+    }
     for (uint32_t i = 0; i < n; i++) {
         (void)world_run(w, w->time.now_ns + prng_below(&w->faults, SEC_NS), NULL);
         world_start(w, i);

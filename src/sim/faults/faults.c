@@ -2,6 +2,7 @@
 /* Begins and ends the faults of a run's schedule. plan.h describes each kind of fault. */
 #include "sim/checkers/checks.h"
 #include "sim/checkers/sites.h"
+#include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/faults/restored_disk.h"
@@ -496,6 +497,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_LOST: lost_disk_begin(w, number); return false;
     case FAULT_COPY: restored_disk_save(m); return true;
     case FAULT_OUTCAST: cast_out(w, m, false); return true;
+    case FAULT_EMPTY_DISK: return bootstrap_fault_begin(w, f, m);
     case FAULT_START:
         if (!m->started && !m->removed && m->power) world_start(w, m->index);
         return false;
@@ -558,6 +560,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_START: break;
     case FAULT_COPY: restored_disk_restore(m); break;
     case FAULT_OUTCAST: cast_out(w, m, true); break;
+    case FAULT_EMPTY_DISK: bootstrap_fault_end(w, f, m); break;
     case FAULT_DEAF_AT_FAILOVER: deafen(w, m->index, true); break;
     case FAULT_DISASTER: disaster_recovers(w); break;
     case FAULT_FORCE: end_trouble(w, number); break;

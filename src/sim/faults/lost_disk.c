@@ -3,6 +3,7 @@
  * lost_disk.h. */
 #include "sim/faults/lost_disk.h"
 
+#include "sim/faults/bootstrap.h"
 #include "sim/workloads/client.h"
 
 enum { LOOK_MS = 200 };
@@ -142,7 +143,8 @@ static void lose(struct world *w, uint64_t number, struct machine *m)
 
 /* A timer callback that drives the lost-disk fault with this `number`. Waits until the
  * cluster can tolerate the loss of a disk, and then wipes the disk. Afterwards, sends
- * SERVER REPLACE from time to time until the restarted server is ready. */
+ * SERVER REPLACE from time to time until the restarted server is ready, unless the
+ * servers have --replace-lost. */
 static void on_look(void *ctx, uint64_t number, uint64_t unused)
 {
     struct world *w = ctx;
@@ -153,7 +155,7 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
     (void)unused;
     if (f->b == 0) {
         if (w->calm) return;
-        f->b = is_there && one_may_go(w);
+        f->b = is_there && bootstrap_has_formed(w) && one_may_go(w);
         if (f->b != 0) lose(w, number, m);
     } else if (is_there) {
         w->report.marks[MARK_renewed]++;
@@ -162,7 +164,7 @@ static void on_look(void *ctx, uint64_t number, uint64_t unused)
             timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * SEC_NS),
                         on_found, w, finder(w)->index, number + 1);
         return;
-    } else if (prng_chance(&w->faults, 150)) {
+    } else if (w->bootstrap == NULL && prng_chance(&w->faults, 150)) {
         clients_server(w, META_COMMAND_RENEW, f->a, 0);
     }
     look_later(w, number);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of all plans. plan.h describes the fields. Each row of `faults` is {kind,
+/* The main table of plans. plan.h describes the fields. Each row of `faults` is {kind,
  * minimum count, maximum count, minimum duration in ms, maximum duration in ms, minimum
  * n, maximum n}. */
 #include "sim/faults/plan.h"
@@ -7,7 +7,7 @@
 #include "sim/workloads/workload.h"
 
 /* clang-format off */
-const struct plan plans[] = {
+static const struct plan plans[] = {
     {
         .name = "alone",
         .about = "one server: kills, power cuts, a slow disk",
@@ -1806,7 +1806,17 @@ const struct plan plans[] = {
     },
 };
 /* clang-format on */
-const uint32_t n_plans = sizeof plans / sizeof plans[0];
+enum { N_PLANS = sizeof plans / sizeof plans[0] };
+
+uint32_t plan_count(void)
+{
+    return N_PLANS + n_bootstrap_plans;
+}
+
+const struct plan *plan_at(uint32_t index)
+{
+    return index < N_PLANS ? &plans[index] : &bootstrap_plans[index - N_PLANS];
+}
 
 bool plan_reserves_keyspace(const struct plan *plan)
 {
@@ -1817,7 +1827,7 @@ bool plan_reserves_keyspace(const struct plan *plan)
 
 const struct plan *plan_named(const char *name)
 {
-    for (uint32_t i = 0; i < n_plans; i++)
-        if (strcmp(plans[i].name, name) == 0) return &plans[i];
+    for (uint32_t i = 0; i < plan_count(); i++)
+        if (strcmp(plan_at(i)->name, name) == 0) return plan_at(i);
     return NULL;
 }

@@ -111,7 +111,29 @@ enum fault_kind {
     FAULT_COPY,
     /* Partitions the server from all others and sends SERVER REMOVE. */
     FAULT_OUTCAST,
+    /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk. */
+    FAULT_EMPTY_DISK,
     FAULT_KIND_END,
+};
+
+/* The variants of FAULT_EMPTY_DISK. See bootstrap.h. */
+enum empty_disk {
+    /* The machine loses its disk, unless the cluster already serves clients. */
+    EMPTY_BEFORE_FORMING = 1,
+    /* All other machines run with empty disks, and get their disks back afterwards. */
+    EMPTY_MAJORITY,
+    /* The spare machine (PLAN_FOUND) runs a server with the machine's name. */
+    EMPTY_TWIN,
+};
+
+/* How the cluster is created. */
+enum plan_start {
+    START_WITH_FOUNDER =
+        0,      /* One server starts without --join, and the others join it. */
+    START_INIT, /* All servers have the same --join list and wait for SERVER INIT. */
+    /* Like START_INIT, but the faults and the clients start before the cluster exists.
+     * FAULT_START starts all machines but the first. */
+    START_INIT_DURING_FAULTS,
 };
 
 /* The SERVER commands that the operator sends. RENEW is SERVER REPLACE for a server that
@@ -231,6 +253,7 @@ struct plan {
     uint32_t shards;
     uint32_t faults_ms;
     uint32_t traits;
+    enum plan_start start;
     bool queue_clients; /* Adds clients that block for jobs. See job_queues.h. */
     /* Adds clients with a cache and keyspace events. See client_caching.h. */
     bool caching_clients;
@@ -285,8 +308,13 @@ struct plan {
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
-extern const struct plan plans[];
-extern const uint32_t n_plans;
+/* The plans of bootstrap_plans.c. */
+extern const struct plan bootstrap_plans[];
+extern const uint32_t n_bootstrap_plans;
+/* Returns the number of all plans. */
+uint32_t plan_count(void);
+/* Returns the plan with this index, which must be below plan_count(). */
+const struct plan *plan_at(uint32_t index);
 /* Returns the plan with this name, or NULL. */
 const struct plan *plan_named(const char *name);
 /* Returns whether the keyspace under test ("own") is reserved for the collection clients

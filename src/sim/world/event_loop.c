@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/stalls.h"
+#include "sim/faults/bootstrap.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
 #include "sim/workloads/cluster_backup.h"
@@ -240,6 +241,7 @@ static void run_iteration(struct machine *m)
     if (wake.ns != 0)
         timeline_at(&w->time, machine_to_world_ns(m, wake.ns), on_wake, w,
                     machine_event_key(m), l->wake_number);
+    bootstrap_check(w, m->index);
     checks_after_iteration(w, m->index);
     stalls_after_iteration(m);
 }
@@ -262,7 +264,7 @@ static uint32_t machine_at(const struct world *w, const char *address)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (strcmp(w->machines[i].peer_address, address) == 0) return i;
-    return UINT32_MAX;
+    return bootstrap_resolve(w, address);
 }
 
 static void dial(struct machine *m, struct conn_id conn, const char *address)
@@ -270,6 +272,8 @@ static void dial(struct machine *m, struct conn_id conn, const char *address)
     struct world *w = m->world;
     const uint32_t target = machine_at(w, address);
 
+    /* The machine has a new address, and nothing replies at the old one. */
+    if (target == UINT32_MAX && w->bootstrap != NULL) return;
     if (target == UINT32_MAX)
         world_fail(w, "%s dials \"%s\", which is no machine's address", m->name, address);
     struct net_stream *s = net_dial(&w->net, m->index, m->process->number, conn, target,
@@ -350,8 +354,9 @@ static void perform(struct machine *m, const struct server_action *a, const char
     case SERVER_EXIT: machine_handle_exit(m, a->code, text); break;
     case SERVER_BUSY_NOTICE: work_add_notice(m, a->conn, a->bytes); break;
     case SERVER_READY:
-        l->ready = true;
-        world_log(w, "%s is ready", m->name);
+        l->listens = true;
+        l->ready = a->text == NULL;
+        world_log(w, "%s is %s", m->name, l->ready ? "ready" : text);
         break;
     }
 }
@@ -394,7 +399,7 @@ static enum net_accept_result on_accept(void *ctx, struct net_stream *s)
 
     if (!m->power) return NET_NOBODY;
     if (l == NULL || m->recovering) return NET_REFUSED;
-    if (!s->peer && !l->ready) return NET_REFUSED;
+    if (!s->peer && !l->listens) return NET_REFUSED;
     s->ends[1].process = l->number;
     s->ends[1].conn = (struct conn_id){l->next_conn};
     l->next_conn += 2;

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
 #include "sim/checkers/sites.h"
+#include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/restored_disk.h"
 #include "sim/workloads/workload.h"
@@ -85,7 +86,7 @@ void world_start(struct world *w, uint32_t index)
     m->wanted = true;
     m->anchor_ns = w->time.now_ns;
     m->anchor_local_ns = prng_range(&w->servers, 1, 100 * SEC_NS);
-    const struct server_config config = {
+    struct server_config config = {
         .recover = m->recovering ? RECOVER_DO : RECOVER_NOT,
         .name = bytes_of_str(m->name),
         .advertise_client = bytes_of_str(m->client_address),
@@ -110,6 +111,7 @@ void world_start(struct world *w, uint32_t index)
         .mac = mac,
         .world = w,
     };
+    bootstrap_configure(w, &config);
     world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, l->number,
               n_files);
     checks_incarnation_begins(w, index);
@@ -166,6 +168,7 @@ void world_wipe(struct world *w, uint32_t index)
     m->kv = kv_memory_new(&w->mem);
     checks_wiped(w, index);
     sites_wiped(w, index);
+    bootstrap_wiped(w, index);
 }
 
 void world_stop(struct world *w, uint32_t index)

@@ -32,6 +32,7 @@ enum {
 };
 static_assert(EXPIRY_NODE + 1 == NET_NODES_MAX, "nodes");
 
+struct bootstrap_run;
 struct clients;
 struct session_clients;
 struct shard_backup_client;
@@ -116,6 +117,7 @@ struct process {
     struct server *server;
     struct mem mem;
     bool ready, stopping;
+    bool listens; /* The client port is open, possibly before the server is ready. */
     /* A disk read failed, so the checker allows the process to exit with an error. */
     bool saw_read_error;
     bool engine_failed; /* The storage engine failed, so the process must exit. */
@@ -271,6 +273,7 @@ struct world {
     struct collection_clients *collection_clients;
     /* The running workload (workload.h). NULL until the clients start. */
     struct workload_run *workload_run;
+    struct bootstrap_run *bootstrap; /* NULL unless the plan uses a --join list. */
     struct checks *checks;
     struct report report;
 };

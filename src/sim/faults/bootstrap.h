@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs the plans in which all servers have the same --join list and --replace-lost
+ * (bootstrap_plans.c). The list has host names, which differ from the addresses that the
+ * servers advertise. With half of the seeds, a server with a new disk also gets a new
+ * address. From a random time until the end of the run, init jobs send SERVER INIT to
+ * random servers. No operator sends SERVER REPLACE.
+ *
+ * The checker verifies these rules, in addition to those of checks.h and linear.h:
+ *
+ *  I1  There are never two clusters. A new cluster may appear only if no disk holds the
+ *      previous cluster, and the previous cluster never served clients.
+ *  I2  No cluster is created before SERVER INIT.
+ *  I3  A cluster serves clients only after as many servers as the list has have joined.
+ *  I4  A server with an empty disk never gets an id that a disk has had before. It can
+ *      therefore not vote or acknowledge in place of a state that it has forgotten.
+ *  I5  A server with an empty disk is not admitted while the member with its name is
+ *      running, or while the cluster has lost a majority of its disks. */
+#pragma once
+
+#include "sim/world/world.h"
+
+/* Starts the init jobs, if the plan uses a --join list. Call this before any server
+ * starts. */
+void bootstrap_run_begin(struct world *w);
+/* Adds the --join list and --replace-lost to `config`, if the plan uses them. */
+void bootstrap_configure(const struct world *w, struct server_config *config);
+/* Returns the machine with the host name and port `address`, or UINT32_MAX. */
+uint32_t bootstrap_resolve(const struct world *w, const char *address);
+/* Records that the machine has a new, empty disk. */
+void bootstrap_wiped(struct world *w, uint32_t machine);
+/* Returns whether the cluster has started to serve clients. Always true in plans without
+ * a --join list. */
+bool bootstrap_has_formed(const struct world *w);
+/* Begins a FAULT_EMPTY_DISK on `m`. Returns whether the fault must be ended later. */
+bool bootstrap_fault_begin(struct world *w, const struct fault *f, struct machine *m);
+/* Ends a FAULT_EMPTY_DISK. */
+void bootstrap_fault_end(struct world *w, const struct fault *f, struct machine *m);
+/* Checks the rules I1 to I5 after an event loop iteration of the machine's server. */
+void bootstrap_check(struct world *w, uint32_t machine);

@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+# Build from the top of the source tree: docker build -t sennit -f packaging/container/Dockerfile .
+ARG BASE=docker.io/library/debian:12-slim
+
+FROM ${BASE} AS build
+COPY scripts/deps.sh /src/scripts/
+RUN /src/scripts/deps.sh server
+COPY . /src
+ARG MESON_OPTIONS=
+RUN /src/scripts/install.sh ${MESON_OPTIONS}
+
+FROM ${BASE}
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends \
+        libhttp-parser2.9 liblmdb0 libssl3 liburing2 libuv1 \
+    && rm -rf /var/lib/apt/lists/* \
+    && groupadd --gid 10001 sennit \
+    && useradd --uid 10001 --gid 10001 --home-dir /data --no-log-init \
+        --shell /usr/sbin/nologin sennit \
+    && install -d -o sennit -g sennit -m 0700 /data
+COPY --from=build /usr/local/bin/sennit /usr/local/bin/
+
+# The user is a number, so that Kubernetes can verify that it is not root.
+USER 10001:10001
+ENV SENNIT_DATA=/data SENNIT_CLIENT=0.0.0.0:6379
+VOLUME /data
+WORKDIR /data
+# Clients, HTTP and other servers.
+EXPOSE 6379 8379 16379
+# The check is for liveness. If it required a quorum, an orchestrator could restart all servers.
+HEALTHCHECK --interval=5s --timeout=5s --retries=12 --start-period=1m \
+    CMD ["sennit", "probe", "live"]
+ENTRYPOINT ["sennit"]
+CMD ["server"]

@@ -1,0 +1,184 @@
+# SPDX-License-Identifier: Apache-2.0
+# Three servers. docs/operations/containers.md shows how to set the image and create the secret.
+---
+# Gives each pod a DNS name. The names must resolve before the pods are ready, because a pod becomes
+# ready only after it has reached the other pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: sennit-peers
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: sennit
+  ports:
+    - {name: client, port: 6379}
+    - {name: http, port: 8379}
+    - {name: peer, port: 16379}
+---
+# Sends clients to the ready pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: sennit
+spec:
+  selector:
+    app.kubernetes.io/name: sennit
+  ports:
+    - {name: client, port: 6379}
+    - {name: http, port: 8379}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: sennit
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: sennit
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: sennit
+spec:
+  serviceName: sennit-peers
+  replicas: 3
+  # With the default policy, Kubernetes would wait forever for the first pod to become ready.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: sennit
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: sennit
+    spec:
+      automountServiceAccountToken: false
+      # The service links of a service named sennit would be variables such as SENNIT_PORT.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: sennit
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: sennit
+          image: sennit:0.3.0
+          env:
+            - name: SENNIT_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - name: DOMAIN
+              value: sennit-peers.$(NAMESPACE).svc
+            - name: SENNIT_ADVERTISE_CLIENT
+              value: $(SENNIT_NAME).$(DOMAIN):6379
+            - name: SENNIT_ADVERTISE_PEER
+              value: $(SENNIT_NAME).$(DOMAIN):16379
+            - name: SENNIT_JOIN
+              value: sennit-0.$(DOMAIN):16379,sennit-1.$(DOMAIN):16379,sennit-2.$(DOMAIN):16379
+            # A pod whose volume was lost takes its old place in the cluster.
+            - name: SENNIT_REPLACE_LOST
+              value: "yes"
+            - name: SENNIT_PASSWORD_FILE
+              value: /etc/sennit/password
+            - name: SENNIT_CLUSTER_SECRET_FILE
+              value: /etc/sennit/cluster-secret
+          ports:
+            - {name: client, containerPort: 6379}
+            - {name: http, containerPort: 8379}
+            - {name: peer, containerPort: 16379}
+          # The startup probe allows an hour for opening a large data directory.
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # A ready pod may still lag, so a pod that is stopped first lets the replicas catch up.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sennit, cluster, wait, --timeout, 45s,
+                          --password-file, /etc/sennit/password]
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+            limits: {memory: 2Gi}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secrets, mountPath: /etc/sennit, readOnly: true}
+      volumes:
+        - name: secrets
+          secret:
+            secretName: sennit
+            defaultMode: 288  # 0440
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 20Gi}
+---
+# Creates the cluster. If the cluster exists, the command changes nothing.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: sennit-init
+spec:
+  # A Job cannot be changed, so it must be gone before a new image is applied.
+  ttlSecondsAfterFinished: 600
+  template:
+    spec:
+      restartPolicy: OnFailure
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: init
+          image: sennit:0.3.0
+          args: [cluster, init, --wait, --server, "sennit-0.sennit-peers:6379",
+                 --password-file, /etc/sennit/password]
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: secrets, mountPath: /etc/sennit, readOnly: true}
+      volumes:
+        - name: secrets
+          secret:
+            secretName: sennit
+            defaultMode: 288  # 0440
+            items:
+              - {key: password, path: password}

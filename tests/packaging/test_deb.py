@@ -1,0 +1,222 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds the package in clean roots of Debian 12 and 13, and uses it under a real systemd."""
+import functools
+import os
+import pathlib
+import shutil
+
+import pytest
+
+from cluster import wait_until
+from examples import block, run_block
+from nspawn import Machine, succeeds, write_hosts
+from roots import APT, copy_source, run
+
+pytestmark = pytest.mark.long
+each_suite = pytest.mark.parametrize("suite", ["bookworm", "trixie"])
+ADMIN = "redis-cli -s /var/lib/sennit/admin.sock"
+
+
+def eventually(function, *args):
+    wait_until(lambda: succeeds(function, *args), 90, str(args), every_s=0.5)
+
+
+def build(builder, directory, setup=":"):
+    """Builds the packages from a copy of the source in `directory`. Returns the build's output."""
+    copy_source(builder / directory)
+    options = os.environ.get("DEB_BUILD_OPTIONS", "")
+    return builder.run(f"{setup}; DEB_BUILD_OPTIONS='{options}' /{directory}/scripts/deb.sh")
+
+
+@pytest.fixture(scope="module")
+def built(roots, scratch):
+    """built(suite) returns the root in which the package was built, and the build's output."""
+    @functools.cache
+    def once(suite):
+        builder = roots.builder(suite).copy(scratch / f"builder-{suite}")
+        return builder, build(builder, "src")
+    return once
+
+
+@pytest.fixture
+def deb(built, suite):
+    path, = (built(suite)[0] / "src/build-deb").glob("sennit_*.deb")
+    return path
+
+
+@pytest.fixture
+def boot(roots, suite, deb, work, network, keep):
+    """boot(NAME...) returns running machines that have the package in /root, not yet installed."""
+    def machines(*names):
+        template = roots.with_systemd(suite).copy(work / "template")
+        shutil.copy(deb, template / "root")
+        template.run(f"{APT} install --download-only /root/{deb.name}")
+        write_hosts(template / "etc/hosts", network, {name: [name] for name in names})
+        started = [keep(Machine(template.copy(work / name), network, name)) for name in names]
+        for machine in started:
+            machine.wait_booted()
+        return started
+    return machines
+
+
+def install(machine):
+    run_block(machine.sh, "install.md", "apt-get install")
+
+
+def newer_version(deb, work, directory):
+    """Puts a package with a higher version in place of the one in `directory`."""
+    unpacked = work / "unpacked"
+    run("dpkg-deb", "--raw-extract", deb, unpacked)
+    run("sed", "-i", "s/^Version: .*/&+1/", unpacked / "DEBIAN/control")
+    (directory / deb.name).unlink()
+    run("dpkg-deb", "-Znone", "--build", unpacked, directory)
+    shutil.rmtree(unpacked)
+
+
+@each_suite
+def test_the_package_builds_without_warnings_and_passes_lintian(built, suite):
+    builder, output = built(suite)
+    assert [line for line in output.splitlines() if "warning:" in line] == []
+    print(builder.run("lintian --allow-root --fail-on error,warning --display-info "
+                      "/src/build-deb/*.deb"))
+
+
+def test_two_builds_are_identical(built):
+    builder, _ = built("bookworm")
+    build(builder, "home/another/path", "umask 077; export TZ=Pacific/Kiritimati LANG=C")
+    first, second = ({path.name: path.read_bytes() for path in (builder / name).glob("*.deb")}
+                     for name in ("src/build-deb", "home/another/path/build-deb"))
+    assert len(first) == 2
+    assert [name for name in first if first[name] != second[name]] == []
+
+
+@each_suite
+def test_the_package_runs_in_a_minimal_root_and_purges_cleanly(roots, suite, deb, work):
+    root = roots.minimal(suite).copy(work / "root")
+    shutil.copy(deb, root / "tmp/package.deb")
+    root.run(f"{APT} install /tmp/package.deb")
+    root.run("runuser -u sennit -- sennit config check --config /etc/sennit/sennit.conf "
+             "--data /var/lib/sennit")
+    assert root.run("sennit config sample") == (root / "etc/sennit/sennit.conf").read_text()
+    root.run("dpkg --purge sennit")
+    left = root.run("find / -xdev -name '*sennit*'; dpkg-statoverride --list '*sennit*' || true")
+    assert left.split() == ["/var/lib/sennit"]
+
+
+@each_suite
+def test_install_run_upgrade_and_purge(boot, deb, work):
+    m, = boot("db1")
+    install(m)
+    assert (m.show("sennit", "ActiveState"), m.show("sennit", "UnitFileState")) == \
+        ("inactive", "disabled")
+    assert m.sh("ls -A /var/lib/sennit") == ""
+    assert m.sh("systemd-analyze verify sennit.service sennit@b.service") == ""
+    m.sh("cd /usr/share; ls sennit/sennit.rules.yml sennit/grafana-dashboard.json "
+         "bash-completion/completions/sennit zsh/vendor-completions/_sennit "
+         "fish/vendor_completions.d/sennit.fish doc/sennit/operations/runbook.md")
+
+    # The sandbox leaves the server everything that it uses.
+    run_block(m.sh, "install.md", "enable --now")
+    eventually(m.sh, "redis-cli SET greeting hello | grep -x OK")
+    pid = m.show("sennit", "MainPID")
+    assert m.show("sennit", "StatusText") == "serving clients"
+    assert "memfd:lock.mdb" in m.sh(f"cat /proc/{pid}/maps")
+    assert "boot id unavailable" not in m.sh("journalctl --unit=sennit")
+    if pathlib.Path("/proc/sys/kernel/io_uring_disabled").exists():
+        disabled = m.sh("cat /proc/sys/kernel/io_uring_disabled") != "0"
+        assert disabled or "io_uring" in m.sh(f"ls -l /proc/{pid}/fd")
+    assert m.sh(f"{ADMIN} CONFIG SET slowlog-max-len 77; {ADMIN} CONFIG REWRITE") == "OK\nOK"
+    m.sh("echo 'client = 127.0.0.1:6380' >/etc/sennit/b.conf; systemctl enable --now sennit@b")
+
+    # An upgrade keeps the process and the changed config file.
+    newer_version(deb, work, m.root / "root")
+    run_block(m.sh, "upgrade.md", "apt-get install")
+    assert m.show("sennit", "MainPID") == pid
+    assert m.sh(f"readlink /proc/{pid}/exe").endswith("(deleted)")
+    assert m.show("sennit", "NeedDaemonReload") == "no"
+    assert m.sh("redis-cli GET greeting") == "hello"
+    assert m.sh("stat -c '%U %a' /etc/sennit/sennit.conf") == "sennit 640"
+
+    # A crashed server is restarted, here without io_uring.
+    m.sh("mkdir /run/systemd/system/sennit.service.d; "
+         r"printf '[Service]\nSystemCallFilter=~io_uring_setup\n' "
+         ">/run/systemd/system/sennit.service.d/filter.conf; systemctl daemon-reload")
+    m.sh(f"kill -9 {pid}")
+    eventually(m.sh, "redis-cli GET greeting | grep -x hello")
+    assert m.show("sennit", "NRestarts") == "1"
+    assert "io_uring" not in m.sh(f"ls -l /proc/{m.show('sennit', 'MainPID')}/fd")
+    assert m.sh("redis-cli CONFIG GET slowlog-max-len").endswith("77")
+
+    run_block(m.sh, "install.md", "apt-get purge")
+    assert m.sh("systemctl list-units --no-legend --state=active 'sennit*'") == ""
+    assert m.sh("ls /etc/sennit") == "b.conf"
+    install(m)
+    assert [m.show(unit, "UnitFileState") for unit in ("sennit", "sennit@b")] == ["disabled"] * 2
+    m.sh("systemctl start sennit sennit@b")
+    eventually(m.sh, "redis-cli GET greeting | grep -x hello")
+
+    # A server with a configuration error is not restarted.
+    m.sh("echo 'memory = much' >>/etc/sennit/sennit.conf")
+    assert not succeeds(m.sh, "systemctl restart sennit")
+    assert (m.show("sennit", "SubState"), m.show("sennit", "ExecMainStatus")) == ("failed", "2")
+
+
+@pytest.mark.parametrize("suite", ["bookworm"])
+def test_the_unit_works_under_usr_local_and_with_another_data_directory(built, boot):
+    builder, _ = built("bookworm")
+    builder.run("DESTDIR=/staged /src/scripts/install.sh -Dwhole=false -Doptimization=0")
+    m, = boot("db1")
+    install(m)
+    m.sh("dpkg --purge sennit; userdel sennit; rmdir /var/lib/sennit")  # Leaves the libraries.
+    run("cp", "--archive", builder / "staged/usr/local", m.root / "usr")
+    run_block(m.sh, "install.md", "systemd-sysusers")
+    m.sh("install -d -o sennit /srv/sennit; mkdir /etc/systemd/system/sennit.service.d")
+    (m.root / "etc/systemd/system/sennit.service.d/override.conf").write_text(
+        block("deploy.md", "[Service]"))
+    m.sh("systemctl daemon-reload; systemctl start sennit")
+    eventually(m.sh, "redis-cli -s /srv/sennit/admin.sock CONFIG REWRITE | grep -x OK")
+
+
+@pytest.mark.parametrize("suite", ["bookworm"])
+def test_three_machines_follow_the_manual(boot):
+    db1, db2, db3 = machines = boot("db1", "db2", "db3")
+    settings = block("deploy.md", "name = db1\n")
+    for m in machines:
+        install(m)
+    run_block(db1.sh, "deploy.md", "/dev/urandom")
+    for m in machines:
+        for name in ("password", "cluster-secret") if m is not db1 else ():
+            shutil.copyfile(db1.root / f"etc/sennit/{name}", m.root / f"etc/sennit/{name}")
+        run_block(m.sh, "deploy.md", "chmod 640")
+        with open(m.root / "etc/sennit/sennit.conf", "a") as file:
+            file.write(settings.replace("name = db1", f"name = {m.name}"))
+        run_block(m.sh, "deploy.md", "enable --now sennit\n")
+        assert "waiting to join" in m.show("sennit", "StatusText")
+    run_block(db1.sh, "deploy.md", "cluster init --server")
+    eventually(run_block, db1.sh, "deploy.md", "$ sennit status")
+    assert db1.sh(f"{ADMIN} SET greeting hello") == "OK"
+    for m in machines:
+        run_block(m.sh, "upgrade.md", "systemctl restart")
+
+    # A second server on one machine joins. After its removal, systemd does not restart it.
+    (db1.root / "etc/sennit/b.conf").write_text(block("deploy.md", "name = db1b"))
+    run_block(db1.sh, "deploy.md", "sennit@b")
+    eventually(db1.sh, "sennit status --server /var/lib/sennit/admin.sock | grep '4 of 4 servers'")
+    db1.sh("sennit cluster remove db1b --server /var/lib/sennit/admin.sock")
+    wait_until(lambda: db1.show("sennit@b", "SubState") == "failed", 60, every_s=0.5)
+    assert db1.show("sennit@b", "NRestarts") == "0"
+
+    # A member without its data and without `join` executes itself again inside the sandbox.
+    db3.sh("systemctl stop sennit; find /var/lib/sennit -mindepth 1 -delete; "
+           "sed -i '/^join/d' /etc/sennit/sennit.conf; systemctl start sennit")
+    wait_until(lambda: "waiting to join" in db3.show("sennit", "StatusText"), 60, every_s=0.5)
+    assert "restarting to join" in db3.sh("journalctl --unit=sennit")
+    assert (db3.show("sennit", "SubState"), db3.show("sennit", "NRestarts")) == ("running", "0")
+
+    # One machine starts without a quorum.
+    for m in machines:
+        m.sh("systemctl stop sennit")
+        assert m.show("sennit", "Result") == "success"
+    db1.sh("systemctl start sennit")
+    db2.sh("systemctl start sennit")
+    eventually(db2.sh, f"{ADMIN} GET greeting | grep -x hello")

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Checks the packaging files without building anything."""
+import re
+import shutil
+
+import pytest
+import yaml
+from kubernetes.client import models
+
+from cluster import SENNIT
+from roots import SOURCE, run
+
+MANIFESTS = SOURCE / "packaging/kubernetes/sennit.yaml"
+
+
+def test_all_packages_have_the_version_of_the_program():
+    version = re.search(r"\d+\.\d+\.\d+", run(SENNIT, "--version"))[0]
+    assert (SOURCE / "debian/changelog").read_text().startswith(f"sennit ({version}) ")
+    assert set(re.findall(r"image: sennit:(.*)", MANIFESTS.read_text())) == {version}
+
+
+def test_the_debian_package_lists_the_libraries_that_the_server_needs():
+    def libraries(text):
+        return set(re.findall(r"\S+-dev\b", text)) - {"libc6-dev"}
+    assert libraries((SOURCE / "debian/control").read_text()) == \
+        libraries(run(SOURCE / "scripts/deps.sh", "--list", "server"))
+
+
+@pytest.mark.parametrize("name", ["sennit.service", "sennit@.service"])
+def test_systemd_accepts_the_units_and_rates_them_as_hardened(name, tmp_path):
+    built = SOURCE / "build/packaging" / name
+    if not built.exists():
+        pytest.skip("build/ is not configured")
+    unit = tmp_path / name.replace("@", "@b")
+    unit.write_text(re.sub(r'(?m)^ExecStart="[^"]*"', f'ExecStart="{SENNIT}"', built.read_text()))
+    assert run("systemd-analyze", "verify", "--man=no", unit) == ""
+    run("systemd-analyze", "security", "--offline=true", "--threshold=20", unit)  # 2.0 of 10
+
+
+def test_docker_compose_accepts_the_compose_file(tmp_path):
+    shutil.copy(SOURCE / "packaging/container/compose.yaml", tmp_path)
+    (tmp_path / "secrets").mkdir()
+    (tmp_path / "secrets/password").touch()
+    (tmp_path / "secrets/cluster-secret").touch()
+    services = yaml.safe_load(run("docker-compose", "config", cwd=tmp_path))["services"]
+    assert sorted(services) == ["init", "s1", "s2", "s3"]
+    assert all(str(port).startswith("127.0.0.1:")
+               for service in services.values() for port in service.get("ports", []))
+
+
+def check_schema(value, kind, path):
+    """Checks a value against a model of Kubernetes' Python client, which is generated from the
+    OpenAPI schema. The model's constructor rejects missing fields."""
+    if match := re.fullmatch(r"list\[(.*)\]", kind):
+        assert isinstance(value, list), path
+        return [check_schema(item, match[1], f"{path}[]") for item in value]
+    if match := re.fullmatch(r"dict\(str, (.*)\)", kind):
+        return {key: check_schema(item, match[1], f"{path}.{key}") for key, item in value.items()}
+    if not hasattr(models, kind):
+        assert kind in ("object", type(value).__name__), f"{path} must have the type {kind}"
+        return value
+    model = getattr(models, kind)
+    names = {key: name for name, key in model.attribute_map.items()}
+    assert set(value) <= set(names), f"{path} has unknown fields: {set(value) - set(names)}"
+    return model(**{names[key]: check_schema(item, model.openapi_types[names[key]], f"{path}.{key}")
+                    for key, item in value.items()})
+
+
+def check_manifests(text):
+    return [check_schema(item, item["apiVersion"].split("/")[-1].upper() + item["kind"],
+                         item["kind"]) for item in yaml.load_all(text, yaml.CSafeLoader)]
+
+
+def test_the_manifests_match_the_kubernetes_schema_and_each_other():
+    peers, clients, budget, servers, _ = check_manifests(MANIFESTS.read_text())
+    assert servers.spec.template.metadata.labels == servers.spec.selector.match_labels == \
+        peers.spec.selector == clients.spec.selector == budget.spec.selector.match_labels
+    assert servers.spec.service_name == peers.metadata.name
+    assert peers.spec.publish_not_ready_addresses and peers.spec.cluster_ip == "None"
+    assert servers.spec.pod_management_policy == "Parallel" and budget.spec.max_unavailable == 1
+
+
+@pytest.mark.parametrize("right, wrong", [
+    ("readinessProbe", "readynessProbe"), ('"yes"', "yes"), ("serviceName: sennit-peers", "")])
+def test_the_schema_check_finds_mistakes(right, wrong):
+    with pytest.raises((AssertionError, ValueError)):
+        check_manifests(MANIFESTS.read_text().replace(right, wrong))

@@ -189,6 +189,7 @@ static bool is_wanted(struct server *s, const struct status_event *e, bool is_hi
         e->server.len > META_NAME_MAX || e->keyspace.len > META_NAME_MAX ||
         e->text.len > EVENT_LOG_TEXT_MAX)
         return false;
+    if (e->origin == s->incarnation.v) return false;
     /* A full log may have dropped this very event. */
     if (log->n == EVENT_LOG_MAX && (int64_t)e->until_ms <= log->at[0]->time.ms)
         return false;

@@ -94,7 +94,7 @@ bool status_write(struct server *s, struct status_request *r, struct buf *out)
 {
     const struct status *status = s->admin->status;
 
-    if (!status_is_member(s)) {
+    if (!status_is_member(s) || s->waits_for != NULL) {
         status_document_put_alone(s, out);
         return true;
     }

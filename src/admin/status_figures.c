@@ -6,7 +6,9 @@
 
 #include "admin/admin.h"
 #include "admin/availability.h"
+#include "admin/info.h"
 #include "admin/status_state.h"
+#include "context/keyspace_stats.h"
 #include "route/stats/slowlog.h"
 #include "shard/multi/conflict_log.h"
 
@@ -16,6 +18,7 @@ enum {
     SHOWN_BYTES_MAX = 160,
     SHOWN_WORDS_MAX = 8,
 };
+_Static_assert((int)STATUS_BUCKETS == (int)HISTOGRAM_BUCKETS, "the wire format is fixed");
 
 static bool is_zero(const struct status_keyspace *k)
 {
@@ -34,9 +37,15 @@ static uint32_t put_keyspaces(struct server *s, struct buf *out)
         const struct meta_keyspace *k = i == 0 ? NULL : s->meta.keyspaces[i - 1];
         const uint32_t id = k == NULL ? 0 : k->id;
         if (n == KEYSPACE_RECORDS_MAX) return id;
-        const struct status_record r = {
+        const struct keyspace_stats *stats = keyspace_stats_of(s, id);
+        struct status_record r = {
             .kind = STATUS_RECORD_KEYSPACE,
-            .as.keyspace = {.id = id, .lag_ms = availability_of(s, k).replica_lag_ms}};
+            .as.keyspace = {.id = id,
+                            .lag_ms = availability_of(s, k).replica_lag_ms,
+                            .errors = keyspace_stats_errors(stats),
+                            .conflicts = keyspace_stats_conflicts(stats)}};
+        memcpy(r.as.keyspace.reads, stats->reads.buckets, sizeof r.as.keyspace.reads);
+        memcpy(r.as.keyspace.writes, stats->writes.buckets, sizeof r.as.keyspace.writes);
         if (is_zero(&r.as.keyspace)) continue;
         status_record_put(out, &r);
         n++;
@@ -154,9 +163,11 @@ void status_figures_put(struct server *s, struct buf *out)
     struct buf info = buf_new(s->mem), keyspaces = buf_new(s->mem);
     struct status_record r = {.kind = STATUS_RECORD_SERVER};
 
+    info_json(s, &info);
     r.as.server.keyspaces_end = status_is_member(s) ? put_keyspaces(s, &keyspaces) : 0;
     r.as.server.version = bytes_of_str(s->config.version);
     r.as.server.info = buf_bytes(&info);
+    memcpy(r.as.server.wal_sync, s->stats.wal_sync.buckets, sizeof r.as.server.wal_sync);
     status_record_put(out, &r);
     buf_put(out, keyspaces.at, keyspaces.len);
     put_slow_commands(s, out);

@@ -6,6 +6,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,6 +20,7 @@
 #include "host/loop.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
+#include "host/os/launch.h"
 #include "host/os/log.h"
 #include "host/os/mac.h"
 #include "host/os/memory.h"
@@ -160,12 +162,29 @@ static bool process_text(const struct host *h, const char *name, char *out,
     return true;
 }
 
+/* Writes a value of this server's profile (struct status_profile). Returns false if the
+ * value is unknown or unavailable. */
+static bool profile_text(const struct config *c, const char *name, char *out,
+                         size_t out_bytes)
+{
+    char path[PATH_MAX];
+
+    if (strcmp(name, "launch") == 0) return launch_describe(out, out_bytes);
+    if (strcmp(name, "usable_memory") == 0)
+        return snprintf(out, out_bytes, "%llu",
+                        (unsigned long long)c->available_memory.bytes) > 0;
+    return strcmp(name, "data_directory") == 0 && realpath(c->data, path) != NULL &&
+           (size_t)snprintf(out, out_bytes, "%s", path) < out_bytes;
+}
+
 static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
 {
     const struct host *h = ctx;
     const struct setting *at = setting_find(bytes_of_str(name));
 
-    if (at == NULL) return process_text(h, name, out, out_bytes);
+    if (at == NULL)
+        return process_text(h, name, out, out_bytes) ||
+               profile_text(h->config, name, out, out_bytes);
     if (at == &settings[SETTING_LOG_LEVEL])
         snprintf(out, out_bytes, "%s", log_level_name(h->log.level));
     else if (at == &settings[SETTING_BIND])

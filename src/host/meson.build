@@ -34,6 +34,7 @@ host_sources = files(
     'os/clock.c',
     'os/entropy.c',
     'os/fatal.c',
+    'os/launch.c',
     'os/log.c',
     'os/mac.c',
     'os/memory.c',

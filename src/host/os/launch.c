@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Finds out from /proc and the environment how this process was started. See launch.h. */
+#include "host/os/launch.h"
+
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "host/config/config.h"
+
+enum { PROC_TEXT_MAX = 16384, CONTAINER_ID_SHOWN = 12 };
+
+struct lines {
+    char *at;
+    size_t len, cap;
+    bool failed;
+};
+
+static void add_line(struct lines *l, const char *text, size_t len)
+{
+    if (l->failed || len + 2 > l->cap - l->len || memchr(text, '\n', len) != NULL) {
+        l->failed = true;
+        return;
+    }
+    memcpy(l->at + l->len, text, len);
+    l->len += len;
+    l->at[l->len++] = '\n';
+    l->at[l->len] = 0;
+}
+
+static void add_string(struct lines *l, const char *text)
+{
+    add_line(l, text, strlen(text));
+}
+
+/* Reads the start of a file, adds a terminating zero, and returns the length. */
+static size_t read_proc(const char *path, char text[PROC_TEXT_MAX])
+{
+    FILE *file = fopen(path, "re");
+    const size_t len = file == NULL ? 0 : fread(text, 1, PROC_TEXT_MAX - 1, file);
+
+    if (file != NULL) (void)fclose(file);
+    text[len] = 0;
+    return len;
+}
+
+/* A shell in a terminal or a CI job may also run inside a service. The unit is this
+ * server's own only if systemd started this very process. */
+static bool add_systemd_unit(struct lines *l)
+{
+    const char *pid = getenv("SYSTEMD_EXEC_PID");
+    char text[PROC_TEXT_MAX];
+
+    if (pid == NULL || strtol(pid, NULL, 10) != getpid()) return false;
+    read_proc("/proc/self/cgroup", text);
+    const char *end = strstr(text, ".service\n");
+    if (end == NULL) return false;
+    const char *unit = end;
+    while (unit > text && unit[-1] != '/')
+        unit--;
+    add_string(l, strstr(text, "/user@") != NULL ? "systemd-user" : "systemd");
+    add_line(l, unit, (size_t)(end - unit) + strlen(".service"));
+    return true;
+}
+
+/* Adds the container if this process is its main process, or the child of the container's
+ * init. Docker mounts /etc/hostname from a directory that is named after the container. */
+static bool add_container(struct lines *l)
+{
+    static const char directory[] = "/docker/containers/";
+    const char *pod = getenv("HOSTNAME");
+    char text[PROC_TEXT_MAX];
+
+    if (getpid() != 1 && getppid() != 1) return false;
+    if (getenv("KUBERNETES_SERVICE_HOST") != NULL && pod != NULL) {
+        add_string(l, "kubernetes");
+        add_string(l, pod);
+        return true;
+    }
+    read_proc("/proc/self/mountinfo", text);
+    const char *id = strstr(text, directory);
+    if (id != NULL) id += strlen(directory);
+    if (id == NULL || strspn(id, "0123456789abcdef") < CONTAINER_ID_SHOWN) {
+        /* The command line of a container's main process is useless outside it. */
+        l->failed = getpid() == 1;
+        return l->failed;
+    }
+    add_string(l, "docker");
+    add_line(l, id, CONTAINER_ID_SHOWN);
+    return true;
+}
+
+/* Adds the environment variables that hold settings. Other variables may hold secrets. */
+static void add_settings(struct lines *l)
+{
+    for (uint32_t i = 0; i < SETTINGS; i++) {
+        char name[CONFIG_VARIABLE_MAX], text[CONFIG_VARIABLE_MAX + PATH_MAX];
+        config_variable((enum setting_id)i, name);
+        const char *value = getenv(name);
+        if (value == NULL || *value == 0) continue;
+        if ((size_t)snprintf(text, sizeof text, "%s=%s", name, value) >= sizeof text)
+            l->failed = true;
+        add_string(l, text);
+    }
+}
+
+static void add_command_line(struct lines *l)
+{
+    char text[PROC_TEXT_MAX], directory[PATH_MAX], program[PATH_MAX];
+    const size_t len = read_proc("/proc/self/cmdline", text), first = strlen(text) + 1;
+    const ssize_t program_len = readlink("/proc/self/exe", program, sizeof program - 1);
+
+    /* env(1) would take a path with '=' for a variable. */
+    l->failed = first >= len || strcmp(text + first, "server") != 0 ||
+                len == PROC_TEXT_MAX - 1 || program_len <= 0 ||
+                memchr(program, '=', (size_t)program_len) != NULL ||
+                getcwd(directory, sizeof directory) == NULL;
+    if (l->failed) return;
+    add_string(l, "command");
+    add_string(l, "-C");
+    add_string(l, directory);
+    add_settings(l);
+    add_line(l, program, (size_t)program_len);
+    for (size_t at = first; at < len; at += strlen(text + at) + 1)
+        add_string(l, text + at);
+}
+
+bool launch_describe(char *out, size_t out_bytes)
+{
+    struct lines l = {.at = out, .cap = out_bytes};
+
+    if (!add_systemd_unit(&l) && !add_container(&l)) add_command_line(&l);
+    return !l.failed;
+}

@@ -9,11 +9,12 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "admin/availability.h"
 #include "admin/status_state.h"
+#include "base/histogram.h"
 #include "base/json.h"
 #include "meta/record.h"
 #include "peer/links.h"
+#include "peer/probe.h"
 
 enum { TEXT_SHOWN_MAX = 256, WORDS_SHOWN_MAX = 16 };
 
@@ -92,7 +93,10 @@ static void put_server(struct server *s, const struct meta_server *server,
         if (links_relay(s, server->id, s->meta.servers[i]->id).v != 0)
             json_pair_str(out, NULL, s->meta.servers[i]->name.at);
     json_close(out, ']');
-    json_pair_null(out, "round_trip_us");
+    const struct peer *p = peer_find(s, server->id);
+    const uint64_t round_trip_ns = reachable && p != NULL ? p->round_trip_ns : 0;
+    json_pair_int_or_null(out, "round_trip_us", round_trip_ns != 0,
+                          (int64_t)(round_trip_ns / 1000));
     put_figures(part == NULL ? BYTES_OF("") : buf_bytes(&part->records), out);
     json_close(out, '}');
 }
@@ -208,8 +212,8 @@ static void put_head(struct server *s, const struct gather *g, struct wall time,
     status_health_put(s, g, health, out);
     json_close(out, '}');
     json_open(out, "bucket_limits_us", '[');
-    for (uint32_t i = 0; i + 1 < STATUS_BUCKETS; i++)
-        json_pair_uint(out, NULL, UINT64_C(50) << i);
+    for (uint32_t i = 0; i + 1 < HISTOGRAM_BUCKETS; i++)
+        json_pair_uint(out, NULL, histogram_limit_ns(i) / 1000);
     json_close(out, ']');
     json_open(out, "servers", '[');
 }
@@ -246,25 +250,25 @@ void status_document_put(struct server *s, const struct health_check *c,
 }
 
 /* Explains why a server is not a running member yet. */
-static void explain_alone(struct server *s, const char *name, struct cluster_health *out)
+static void explain_alone(const struct server *s, const char *name,
+                          struct cluster_health *out)
 {
-    const char *reason = availability_not_ready(s);
-    const bool waits_for_init = reason != NULL && strstr(reason, "init") != NULL;
-    const char *state = "is starting and reads its data from disk";
-    const char *help = "wait; the server log shows the progress";
+    const char *state = s->waits_for != NULL        ? s->waits_for
+                        : s->phase == PHASE_JOINING ? "joining a cluster"
+                                                    : "reading its data from disk";
+    int len = 0;
 
-    if (waits_for_init) {
-        state = "belongs to no cluster yet";
-        help = "if this is a new cluster, create it with sennit cluster init; otherwise "
-               "check that a server in the --join list is running";
+    /* The first clause of `waits_for` is the state, and the rest explains the state. */
+    while (state[len] != 0 && state[len] != ':' && state[len] != ';')
+        len++;
+    snprintf(out->summary, sizeof out->summary, "%s serves no requests yet: it is %.*s",
+             name[0] != 0 ? name : "This server", len, state);
+    snprintf(out->advice.help, sizeof out->advice.help, "%s",
+             state[len] != 0 ? state + len + 1 + (state[len + 1] == ' ')
+                             : "wait; if this persists, the server log shows why");
+    if (s->waits_for != NULL && s->identity.server.v == 0 &&
+        probes_of(s)->member.len == 0)
         out->advice.remedy.kind = REMEDY_INIT;
-    } else if (s->phase == PHASE_JOINING) {
-        state = "is joining a cluster";
-        help = "wait; if this persists, the server log shows why";
-    }
-    snprintf(out->summary, sizeof out->summary, "%s serves no requests: it %s",
-             name[0] != 0 ? name : "This server", state);
-    snprintf(out->advice.help, sizeof out->advice.help, "%s", help);
 }
 
 void status_document_put_alone(struct server *s, struct buf *out)

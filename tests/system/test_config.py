@@ -3,6 +3,7 @@
 import codecs
 import fcntl
 import os
+import pathlib
 import re
 import shutil
 import subprocess
@@ -240,16 +241,18 @@ def test_rewrite_keeps_the_encoding_and_other_edits(use_file, tmp_path, mark, en
 
 
 @needs_root
-def test_rewrite_keeps_the_owner_and_mode(use_file, tmp_path):
+def test_rewrite_keeps_the_owner_mode_and_attributes(use_file, tmp_path):
     path = tmp_path / "a.conf"
     server = use_file(path)
     os.chown(path, NOBODY, 1)
     path.chmod(0o640)
+    os.setxattr(path, "trusted.note", b"kept")
     assert server.ask("CONFIG", "SET", "maxclients", "73") == "OK"
     assert server.ask("CONFIG", "REWRITE") == "OK"
     assert path.read_text() == "maxclients = 73\n"
     st = path.stat()
     assert (st.st_uid, st.st_gid, st.st_mode & 0o7777) == (NOBODY, 1, 0o640)
+    assert os.getxattr(path, "trusted.note") == b"kept"
 
 
 def test_rewrite_names_the_flags_and_variables_that_override_it(use_file, tmp_path):
@@ -303,7 +306,31 @@ def test_rewrite_refuses_what_it_cannot_save(use_file, tmp_path, one):
         assert path.read_bytes() == content
 
 
-def test_rewrite_on_a_full_or_read_only_disk(small_disk, use_file, tmp_path):  # noqa: F811
+@needs_root
+def test_rewrite_as_an_unprivileged_user(make_cluster, public_dir):
+    """The directory has the layout of the package: sticky, and writable for the server's group."""
+    path = pathlib.Path(public_dir, "a.conf")
+    path.write_text("# mine\n")
+    os.chown(public_dir, 0, NOBODY)
+    os.chmod(public_dir, 0o1770)
+    server = make_cluster(0).new_server(args=["--config", str(path)])
+    server.binary, server.data = f"{public_dir}/sennit", f"{public_dir}/data"
+    command = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups",
+               *server.command()]
+    server.command = lambda join=None: command
+    server.start()
+    wait_until(lambda: server.ask("CONFIG", "SET", "maxclients", "70") == "OK", 20)
+    for owner, mode, text in ((0, 0o666, "cannot keep the owner"), (NOBODY, 0o440, "cannot write")):
+        os.chown(path, owner, NOBODY)
+        path.chmod(mode)
+        assert_refused(server, text)
+    assert sorted(os.listdir(public_dir)) == ["a.conf", "data", "sennit"]
+    path.chmod(0o640)
+    assert server.ask("CONFIG", "REWRITE") == "OK"
+    assert path.read_text() == "# mine\nmaxclients = 70\n"
+
+
+def test_rewrite_on_unsuitable_file_systems(small_disk, use_file, tmp_path):  # noqa: F811
     disk = tmp_path / small_disk(1)
     server = use_file(disk / "a.conf", b"# mine\n")
     (disk / "filler").write_bytes(bytes(shutil.disk_usage(disk).free))
@@ -314,6 +341,9 @@ def test_rewrite_on_a_full_or_read_only_disk(small_disk, use_file, tmp_path):  #
     assert_refused(server, "Read-only file system; mount the directory read-write")
     assert os.listdir(disk) == ["a.conf"] and (disk / "a.conf").read_text() == "# mine\n"
     subprocess.run(["mount", "-o", "remount,rw", disk], check=True)
+    subprocess.run(["mount", "--bind", disk / "a.conf", disk / "a.conf"], check=True)
+    assert_refused(server, "the file is a mount point")
+    subprocess.run(["umount", disk / "a.conf"], check=True)
     assert server.ask("CONFIG", "REWRITE") == "OK"
     assert (disk / "a.conf").read_text() == "# mine\nmaxclients = 76\n"
 

@@ -26,6 +26,8 @@ CASES = [
     ("sennit config check --config my", {"my.conf", "mydir"}),
     ("sennit status --color=a", {"auto", "always"}),
     ("sennit keyspace create k MODE p", {"paxos", "primary"}),
+    ("sennit cluster in", {"init"}),
+    ("sennit server --replace-l", {"--replace-lost"}),
     ("sennit probe r", {"ready"}),
     ("sennit backup my", {"mydir"}),
 ]

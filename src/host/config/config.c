@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "base/text.h"
+#include "host/config/text_file.h"
 
 #define FLAG(id, field, ...) [SETTING_##id] = offsetof(struct config, field),
 #define SETTING(id, ...)
@@ -266,7 +267,11 @@ static bool set_endpoints(const struct place *p, struct bytes v, char *out,
 static bool set_output_limits(const struct place *p, struct bytes v,
                               struct output_limits *out, struct config_error *why)
 {
-    if (output_limits_read(v, out) == NULL) return true;
+    uint8_t spaced[CONFIG_LINE_MAX];
+
+    if (v.len <= sizeof spaced &&
+        output_limits_read(plain_spaces(v, spaced), out) == NULL)
+        return true;
     return refuse(
         why,
         "%s must be one value with groups of CLASS HARD SOFT SECONDS, such as "

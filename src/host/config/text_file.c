@@ -171,6 +171,18 @@ struct bytes plain_trim(struct bytes b)
     return b;
 }
 
+struct bytes plain_spaces(struct bytes b, uint8_t *out)
+{
+    size_t len = 0;
+
+    while (b.len > 0) {
+        const size_t n = blank_at(b);
+        out[len++] = n > 0 ? ' ' : b.at[0];
+        skip(&b, n > 0 ? n : 1);
+    }
+    return (struct bytes){out, len};
+}
+
 /* ---- values ---- */
 
 /* Parses a quoted value. `in` starts after the opening quote. Returns NULL, or an error

@@ -32,6 +32,9 @@ bool plain_is_text(struct bytes b);
 MUST_USE bool plain_line(struct bytes *text, struct bytes *line);
 /* Returns `b` without leading and trailing whitespace, including no-break spaces. */
 struct bytes plain_trim(struct bytes b);
+/* Copies `b` to `out`, which must hold b.len bytes, with an ordinary space for each
+ * whitespace character. Returns the copy. */
+struct bytes plain_spaces(struct bytes b, uint8_t *out);
 /* Extracts the value from the rest of a line by removing quotes and any comment. `out`
  * must hold in.len bytes. Returns NULL, or an error message. */
 MUST_USE const char *plain_value(struct bytes in, uint8_t *out, size_t *len);

@@ -108,6 +108,18 @@ static void a_flag_beats_the_file(void **state)
     assert_string_equal(c.zone, "east");
 }
 
+static void output_limits_may_be_separated_by_any_whitespace(void **state)
+{
+    struct config c;
+    struct config_error why;
+
+    (void)state;
+    assert_true(from_text(&c, &why,
+                          "client-output-buffer-limit = pubsub\t1mb\xc2\xa0"
+                          "0 0"));
+    assert_int_equal(c.client_output_limits.of[CLIENT_CLASS_PUBSUB].hard_bytes, 1 << 20);
+}
+
 static void an_unknown_name_is_told_with_its_line(void **state)
 {
     struct config c;
@@ -363,6 +375,7 @@ int main(void)
         cmocka_unit_test(without_flags_it_is_a_server_on_loopback),
         cmocka_unit_test(flags_are_taken_in_both_forms),
         cmocka_unit_test(a_flag_beats_the_file),
+        cmocka_unit_test(output_limits_may_be_separated_by_any_whitespace),
         cmocka_unit_test(an_unknown_name_is_told_with_its_line),
         cmocka_unit_test(a_path_with_quotes_around_it_is_no_new_directory),
         cmocka_unit_test(wrong_flags_are_told),

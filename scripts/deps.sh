@@ -31,7 +31,7 @@ test_packages=(
 long_packages=(
     zsh fish
     debootstrap systemd-container buildah git
-    fonts-inter # For the screenshot of the dashboard.
+    fonts-inter pngquant # For the screenshot of the dashboard.
 )
 bench_packages=(
     redis-server redis-tools

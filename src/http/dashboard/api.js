@@ -150,7 +150,8 @@ export class EventFeed {
     this.#runId = reply.run_id;
     this.#lastId = reply.events.at(-1)?.id ?? this.#lastId;
     const added = reply.events.map((event) => ({ ...event, key: `${reply.run_id}/${event.id}` }));
-    this.events = [...added.reverse(), ...this.events].slice(0, EVENTS_MAX);
+    // Events that other servers report can arrive after later events.
+    this.events = [...added.reverse(), ...this.events].sort((a, b) => b.time_ms - a.time_ms).slice(0, EVENTS_MAX);
   }
 }
 

@@ -21,9 +21,13 @@ import { LEVELS, dashboardUrl, icon, name } from './widgets.js';
  * @param {Content[]} content
  */
 function banner(id, tone, label, sentence, ...content) {
+  const [main, ...details] = sentence.split(/(?<=;) /);
   return h('section.banner', { id, key: id, class: tone, 'aria-labelledby': `${id}-title` },
     icon(tone),
-    h('div', {}, h('h2', { id: `${id}-title` }, label), h('p.sentence', {}, sentence), ...content));
+    h('div', {},
+      h('h2', { id: `${id}-title` }, label),
+      h('p.sentence', {}, main, details.length > 0 && h('span', {}, ` ${details.join(' ')}`)),
+      ...content));
 }
 
 /**

@@ -68,6 +68,8 @@ function toleranceCell({ health: { writable, failures_tolerated: tolerated } }) 
 
 /** @param {Keyspace} keyspace */
 function lagCell({ lag_ms: ms, lag_entries: entries }) {
+  // A replica that is down reports no lag in time, but the others know how many entries it lacks.
+  if (!ms && entries) return h('td.number', {}, plural(entries, 'entry', 'entries'));
   return h('td.number', { class: (ms ?? 0) > LAG_WARNING_MS ? 'warning' : !ms && 'quiet' },
     duration(ms),
     entries ? h('small', {}, plural(entries, 'entry', 'entries')) : null);

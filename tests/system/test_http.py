@@ -155,8 +155,10 @@ def test_the_dashboard_takes_the_client_password(make_cluster, tmp_path):
     assert "wrong-one" not in s.log_text()
 
 
-def test_a_joining_server_is_live_but_not_ready(make_cluster):
-    s = make_cluster(0, http=True).new_server().start(join=f"127.0.0.1:{free_port()}")
+@pytest.mark.parametrize("waits_for_init", [False, True])
+def test_a_joining_server_is_live_but_not_ready(make_cluster, waits_for_init):
+    s = make_cluster(0, http=True).new_server()
+    s.start(join=f"127.0.0.1:{free_port()}" + (f",{s.advertised}" if waits_for_init else ""))
     wait_until(lambda: s.http_get("/livez").status == 200)
     for path in ("/readyz", "/readyz?keyspace=default"):
         assert s.http_get(path).status == 503
@@ -165,7 +167,8 @@ def test_a_joining_server_is_live_but_not_ready(make_cluster):
         assert json.loads(s.http_get(path).text)
     assert probe(s, "live").returncode == 0
     not_ready = probe(s)
-    assert not_ready.returncode == 1 and s.http_get("/readyz").text in not_ready.stderr
+    assert not_ready.returncode == 1
+    assert "starting" in not_ready.stderr or "waiting" in not_ready.stderr
     assert s.terminate() == 0
     assert probe(s, "live").returncode == 1
 

@@ -589,7 +589,7 @@ static int create(lua_State *L)
     return 1;
 }
 
-int json_open(lua_State *L)
+int cjson_open(lua_State *L)
 {
     create(L);
     lua_setglobal(L, "cjson");

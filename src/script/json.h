@@ -11,4 +11,4 @@
 #include <lua.h>
 
 /* Sets the Lua global `cjson`. This is a lua_CFunction that returns no values. */
-int json_open(lua_State *L);
+int cjson_open(lua_State *L);

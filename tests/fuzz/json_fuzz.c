@@ -43,7 +43,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf why = buf_new(&mem);
     struct bytes text = {data, size};
 
-    sandbox_add(sandbox, json_open);
+    sandbox_add(sandbox, cjson_open);
     const bool done = sandbox_run(sandbox, bound, run, &text, &why);
     check(done || why.len > 0);
     sandbox_free(sandbox);

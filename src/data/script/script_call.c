@@ -480,7 +480,7 @@ static const luaL_Reg strangers[] = {
 int script_open(lua_State *L)
 {
     library_open_rest(L);
-    json_open(L);
+    cjson_open(L);
     msgpack_open(L);
     struct_open(L);
     bit_open(L);

@@ -24,7 +24,7 @@ static int begin(void **state)
     f->said = buf_new(&f->mem);
     f->sandbox = sandbox_new(&f->mem);
     sandbox_add(f->sandbox, library_open_rest);
-    sandbox_add(f->sandbox, json_open);
+    sandbox_add(f->sandbox, cjson_open);
     *state = f;
     return 0;
 }

@@ -62,6 +62,7 @@ struct peer_conn {
     struct buf piece; /* The pieces received so far of a large incoming message. */
     uint64_t piece_stream, piece_total;
     struct instant opened, heard, ping_at;
+    struct instant ping_sent; /* When the oldest ping without a reply was sent, or 0. */
     /* One shared heartbeat per connection replaces the Raft heartbeats of idle groups
      * (idle_heartbeat.c). `out_vouches` has the groups that the heartbeats sent on this
      * connection cover, and `in_vouches` those that the received heartbeats cover. */

@@ -118,6 +118,17 @@ static bool on_notice(struct server *s, struct peer_conn *c, struct bytes body)
     return false;
 }
 
+/* Handles an empty BATCH frame: a ping on an accepted connection, or else the reply to a
+ * ping. */
+static void on_ping(struct server *s, struct peer_conn *c)
+{
+    struct peer *p = peer_find(s, c->id);
+
+    if (!c->dialed) peer_send_ping(s, c);
+    if (p != NULL && c->ping_sent.ns != 0) p->round_trip_ns = s->now.ns - c->ping_sent.ns;
+    c->ping_sent.ns = 0;
+}
+
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (c->probe != NULL) return probe_on_frame(s, c, f);
@@ -163,7 +174,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
     if (f->kind == FRAME_BATCH && f->body.len == 0) {
-        if (!c->dialed) peer_send_ping(s, c);
+        on_ping(s, c);
         return true;
     }
     if (c->id.v == 0 || !s->wal_open) return true;

@@ -204,6 +204,7 @@ void peers_flush(struct server *s, bool tunnels)
             s->now.ns >= c->ping_at.ns) {
             peer_send_ping(s, c);
             c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;
+            if (c->ping_sent.ns == 0) c->ping_sent = s->now;
         }
         if (c->pong_due && c->state == PEER_UP) peer_send_ping(s, c);
         c->pong_due = false;

@@ -430,6 +430,11 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
     (void)format;
 }
 
+void backup_time_set(struct server *s)
+{
+    (void)s;
+}
+
 /* ---- tests ---- */
 
 /* A backup must contain every entry that was in the log at BACKUP BEGIN, and a majority

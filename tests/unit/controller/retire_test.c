@@ -131,6 +131,12 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
     return &world.target;
 }
 
+struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id group)
+{
+    (void)group;
+    return &s->keyspace_stats.none;
+}
+
 bool meta_server_has(const struct meta_shard *shard, struct server_id id)
 {
     (void)shard;

@@ -264,7 +264,8 @@ static int run_failing(struct kv_job *kv, struct kv_txn *txn)
 
 static void fail_job(struct world *w, struct store *s, struct kv_job *job)
 {
-    struct failing f = {{run_failing, job->writes, job->ops, 0}, job};
+    struct failing f = {{.run = run_failing, .writes = job->writes, .ops = job->ops},
+                        job};
 
     assert_int_equal(run(w, &f.kv), ENOSPC);
     store_job_done(s, job, ENOSPC);
@@ -1428,7 +1429,8 @@ static void a_reader_sees_one_commit_until_it_is_renewed(void **state)
         readers[i] = e.kv.ops->reader_open(e.kv.engine);
     for (int turn = 0; turn < 200; turn++) {
         const struct kv_state before = now;
-        struct kv_trial t = {{kv_trial_run, true, e.kv.ops, 0}, &rng, &now, 0};
+        struct kv_trial t = {
+            {.run = kv_trial_run, .writes = true, .ops = e.kv.ops}, &rng, &now, 0};
 
         if (turn % 5 == 4) t.error = ECANCELED;
         assert_int_equal(e.run(&e, &t.kv), t.error);

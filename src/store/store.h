@@ -59,7 +59,7 @@
  * store. For a value that the engine stores in pieces, a result has only the length; read
  * the bytes with store_read().
  *
- * The invariants S1 to S11 are in store_state.h. */
+ * The invariants S1 to S12 are in store_state.h. */
 #pragma once
 
 #include "data/item.h"

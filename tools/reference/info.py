@@ -5,7 +5,8 @@ from page import code, print_page, rows, sentence, table
 INTRODUCTION = """
 `INFO [section ...]` reports the state of the one server that receives the command. Fields that
 Redis also has keep their Redis names, so that Redis monitoring tools can read them.
-[Monitoring](../operations/monitor.md) explains which fields to watch. The section Multi
+[Monitoring](../operations/monitor.md) explains which fields to watch, and many fields are also
+[metrics](metrics.md). A field whose value is not known is omitted. The section Multi
 has its earlier heading `# Sites` unless you request the section with `INFO multi`.
 
 | Type | Meaning |

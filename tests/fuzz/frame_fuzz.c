@@ -79,7 +79,7 @@ static void check_json(struct bytes text, struct mem *mem)
     struct buf object = buf_new(mem);
 
     if (json_is_flat_object(text)) check(utf8_is_printable(text));
-    cjson_open(&object, NULL, '{');
+    json_open(&object, NULL, '{');
     json_pair_text(&object, "text", text);
     json_close(&object, '}');
     check(json_is_flat_object(buf_bytes(&object)));

@@ -12,7 +12,7 @@
 #include "base/utf8.h"
 #include "meta/record.h"
 
-enum { PATH_TEXT_MAX = 4096 };
+enum { PATH_TEXT_MAX = 4096, RAISED_MB_MIN = 64 };
 
 bool shell_put_word(struct buf *out, struct bytes word)
 {
@@ -185,9 +185,10 @@ static uint64_t raised_limit_mb(const struct status_profile *p)
 {
     const uint64_t limit = p->memory_limit >> 20,
                    most = (p->memory_available >> 20) / 4 * 3;
-    const uint64_t raised = 2 * limit < most ? 2 * limit : most;
+    const uint64_t wanted = 2 * limit > RAISED_MB_MIN ? 2 * limit : RAISED_MB_MIN;
+    const uint64_t raised = wanted < most ? wanted : most;
 
-    return raised > limit + limit / 10 ? raised : 0;
+    return p->memory_limit != 0 && raised > limit + limit / 10 ? raised : 0;
 }
 
 /* Every replica stores the same data, so the followers need the memory too. */

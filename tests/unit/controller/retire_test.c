@@ -131,6 +131,13 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
     return &world.target;
 }
 
+const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
+{
+    (void)m;
+    (void)id;
+    return NULL;
+}
+
 struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id group)
 {
     (void)group;

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The alert rules and the Grafana dashboard work with real servers and a real Prometheus."""
+import json
+import pathlib
+import re
+import subprocess
+import urllib.parse
+import urllib.request
+
+import pytest
+
+import sites
+from cluster import ROOT, Cluster, free_port, run, wait_until
+
+MONITORING = pathlib.Path(ROOT, "packaging", "monitoring")
+MANUAL = pathlib.Path(ROOT, "docs", "operations")
+RULES = (MONITORING / "sennit.rules.yml").read_text()
+DASHBOARD = json.loads((MONITORING / "grafana-dashboard.json").read_text())
+QUERIES = [target["expr"] for panel in DASHBOARD["panels"] for target in panel.get("targets", [])]
+VARIABLES = {"$job": "sennit", "$keyspace": ".*", "$__rate_interval": "1m", "$__range": "1m"}
+
+
+class Prometheus:
+    """Runs Prometheus with the configuration that the manual prints, at shorter intervals."""
+
+    def __init__(self, cluster, directory):
+        rules = re.sub(r"(?m)^( +for:) (\d+)m$", r"\1 \2s", RULES)
+        (directory / "sennit.rules.yml").write_text(rules)
+        config = re.search(r"```yaml\n(.*?)```", (MANUAL / "monitor.md").read_text(), re.S)[1]
+        config = config.replace("15s", "500ms").replace("/usr/share/sennit/", "")
+        targets = json.dumps([f"127.0.0.1:{server.http_port}" for server in cluster])
+        (directory / "prometheus.yml").write_text(re.sub(r"\[.*\]", targets, config))
+        self.address = f"127.0.0.1:{free_port()}"
+        self.process = subprocess.Popen(
+            ["prometheus", f"--config.file={directory}/prometheus.yml", "--log.level=warn",
+             f"--storage.tsdb.path={directory}/data", f"--web.listen-address={self.address}"])
+
+    def api(self, path, **parameters):
+        url = f"http://{self.address}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
+        with urllib.request.urlopen(url, timeout=15) as response:
+            return json.load(response)["data"]
+
+    def query(self, expression):
+        return self.api("query", query=expression)["result"]
+
+    def firing(self):
+        return {(alert["labels"]["alertname"],
+                 alert["labels"].get("keyspace", alert["labels"].get("instance")))
+                for alert in self.api("alerts")["alerts"] if alert["state"] == "firing"}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Three servers that have done everything that some metric needs in order to appear."""
+    with Cluster(3, http=True) as cluster:
+        sites.create(cluster, "cart")
+        backup = tmp_path_factory.mktemp("backup") / "new"
+        result = run("backup", "--server", f"127.0.0.1:{cluster[0].port}", backup)
+        assert result.returncode == 0, result.stderr
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def prometheus(cluster, tmp_path_factory):
+    prometheus = Prometheus(cluster, tmp_path_factory.mktemp("prometheus"))
+    try:
+        wait_until(lambda: len(prometheus.query("up == 1")) == 3, 60, every_s=0.2)
+        yield prometheus
+    finally:
+        prometheus.process.kill()
+        prometheus.process.wait(10)
+
+
+@pytest.mark.parametrize("arguments", ["check rules --lint-fatal sennit.rules.yml",
+                                       "test rules sennit.rules.test.yml"])
+def test_promtool_accepts_the_rules(arguments):
+    subprocess.run(["promtool", *arguments.split()], cwd=MONITORING, check=True)
+
+
+def test_every_alert_has_a_runbook_section_and_a_test():
+    alerts = re.findall(r"- alert: (\w+)", RULES)
+    anchors = [alert.lower() for alert in alerts]
+    assert re.findall(r"runbook_url: \S+/runbook\.md#(\w+)", RULES) == anchors
+    assert re.findall(r"(?m)^## (.*)", (MANUAL / "runbook.md").read_text()) == alerts
+    assert re.findall(r"(?m)^\| \[(Sennit\w+)", (MANUAL / "monitor.md").read_text()) == alerts
+    tests = (MONITORING / "sennit.rules.test.yml").read_text()
+    assert set(re.findall(r'alertname="(\w+)"', tests)) == set(alerts)
+
+
+def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard(cluster):
+    used = set(re.findall(r"\b(?:sennit|process)_\w+", RULES + json.dumps(DASHBOARD)))
+    codes = re.search(r'code=~"(.*?)"', RULES)[1].split("|")
+    assert len(used) > 20
+
+    def nothing_is_missing():
+        metrics = cluster[0].http_get("/metrics").text
+        missing = used - set(re.findall(r"(?m)^\w+", metrics))
+        assert not missing, missing
+        assert not set(codes) - set(re.findall(r'code="(\w+)"', metrics))
+        return 'le="0.1024"' in metrics
+    wait_until(nothing_is_missing, every_s=0.2)
+
+
+def test_every_query_of_the_dashboard_returns_data(cluster, prometheus):
+    waiting = {re.sub(r"\$\w+", lambda name: VARIABLES[name[0]], query) for query in QUERIES}
+
+    def all_have_data():
+        for command in (("SET", "word", "x"), ("GET", "word"), ("INCR", "word"),
+                        ("KEYSPACE", "DIGEST", "default")):
+            cluster[0].ask(*command)
+        for query in list(waiting):
+            if any(series["value"][1] != "NaN" for series in prometheus.query(query)):
+                waiting.remove(query)
+        assert not waiting, waiting
+        return True
+    wait_until(all_have_data, every_s=0.5)
+    for variable, value in zip(DASHBOARD["templating"]["list"][1:], ("sennit", "cart")):
+        match, label = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]).groups()
+        assert value in prometheus.api(f"label/{label}/values",
+                                       **{"match[]": match.replace("$job", "sennit")})
+
+
+def test_alerts_fire_when_two_servers_are_killed_and_end_when_they_return(cluster, prometheus):
+    def firing():  # The machine that runs the tests may have a full or slow disk.
+        return {alert for alert in prometheus.firing() if "Disk" not in alert[0]}
+    wait_until(lambda: not firing(), every_s=0.2)
+    expected = {("SennitNoLeader", "default"), ("SennitNoLeader", "(meta)"),
+                ("SennitWritesRefused", "default"), ("SennitNoFailureTolerated", "default")}
+    for server in cluster.servers[1:]:
+        server.kill9()
+        expected.add(("SennitDown", f"127.0.0.1:{server.http_port}"))
+
+    def all_fire():
+        assert cluster[0].ask("SET", "word", "y") != "OK"
+        assert not expected - firing(), expected - firing()
+        return True
+    wait_until(all_fire, 60, every_s=0.5)
+    assert not firing() & {("SennitClusterDown", None), ("SennitNoLeader", "cart")}
+    rules = prometheus.api("rules")["groups"][0]["rules"]
+    assert {rule["health"] for rule in rules} == {"ok"}
+
+    for server in cluster.servers[1:]:
+        server.start()
+    # SennitWritesRefused lasts until the errors have left its range of two minutes.
+    wait_until(lambda: firing() <= {("SennitWritesRefused", "default")}, 60, every_s=0.2)

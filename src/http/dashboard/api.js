@@ -132,7 +132,7 @@ export function fetchStatus() {
   return get('api/status');
 }
 
-/** Collects the server's events. Events from before a restart of the server are kept. */
+/** Collects the server's events. */
 export class EventFeed {
   /** @type {(ClusterEvent & {key: string})[]} The newest event is first. */
   events = [];
@@ -146,6 +146,7 @@ export class EventFeed {
     if (reply.run_id !== this.#runId && this.#lastId > 0) {
       reply = await get('api/events?after=0'); // The ids restart with the server.
       this.#lastId = 0;
+      this.events = []; // A restarted server gets the earlier events from another server.
     }
     this.#runId = reply.run_id;
     this.#lastId = reply.events.at(-1)?.id ?? this.#lastId;

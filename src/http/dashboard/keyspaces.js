@@ -86,8 +86,8 @@ function row({ history, status }, keyspace) {
   const p99 = (rates) => history.percentile(requests(rates));
   const isIdle = !now || requestRate(now) === 0;
   const { level, summary } = keyspace.health;
-  // A summary has the form "effect: cause". The row shows the effect, and the banner may name the cause.
-  const cause = summary.replace(/^.*?: /, '');
+  // A summary has the form "effect: cause; details". The banner may already name the cause.
+  const cause = summary.replace(/^.*?: /, '').split('; ')[0];
   const problem = level !== 'healthy' && !status.health.summary.includes(cause) && cause;
   return h('tr', { key: keyspace.name, class: level === 'unavailable' && 'failed' },
     nameCell(keyspace),

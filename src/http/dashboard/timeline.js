@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The timeline of the events that the page's server has recorded, newest first. */
+/* The timeline of the cluster's events, newest first. */
 
 import { h } from './dom.js';
 import { plural } from './format.js';
@@ -18,7 +18,7 @@ function item({ key, severity, time_ms: timeMs, kind, text }) {
 }
 
 /** @param {Page} page */
-export function timelineSection({ status, events, choices, choose }) {
+export function timelineSection({ events, choices, choose }) {
   const matches = events.filter((event) => !choices.onlyProblems || event.severity !== 'info');
   const listed = choices.allEvents ? matches : matches.slice(0, FIRST_EVENTS);
   const tools = h('label', {},
@@ -27,7 +27,7 @@ export function timelineSection({ status, events, choices, choose }) {
   return section('timeline', { title: 'Timeline', tools },
     listed.length > 0
       ? scroller('Events', h('ol.events', {}, listed.map(item)))
-      : h('p.empty', {}, `${status.server} has recorded no ${choices.onlyProblems ? 'problems' : 'events'} since it started.`),
+      : h('p.empty', {}, `No ${choices.onlyProblems ? 'problems' : 'events'} have been recorded.`),
     matches.length > FIRST_EVENTS
       && expander(choices.allEvents, plural(matches.length, 'event'), () => choose({ allEvents: !choices.allEvents })));
 }

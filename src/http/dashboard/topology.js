@@ -124,7 +124,7 @@ function keyspaceRows({ status, choices, choose }, servers, keyspace) {
     ...shards.slice(0, isExpanded ? Infinity : FIRST_UNHEALTHY_SHARDS).map((shard) => shardRow(servers, shard, null)),
     shards.length > FIRST_UNHEALTHY_SHARDS && h('tr', { key: 'more' },
       h('td.more', {}, h('button', { type: 'button', onclick },
-        isExpanded ? 'Show fewer' : `Show ${shards.length - FIRST_UNHEALTHY_SHARDS} more shards`)),
+        isExpanded ? 'Show fewer' : `Show ${plural(shards.length - FIRST_UNHEALTHY_SHARDS, 'more shard')}`)),
       cells(servers, () => [])),
   ];
 }

@@ -118,7 +118,7 @@ def parse_help(name: str, summary: str, text: str, settings: list[Setting]) -> C
     options = []
     for term, description in (row for block in blocks for row in block.rows):
         flag, _, placeholder = term.partition(" ")
-        if flag.startswith("--"):
+        if flag.startswith("--") and all(option.name != flag for option in options):
             choices = choices_of(placeholder, values.get(flag, description))
             options.append(Option(flag, placeholder, description, choices))
     return Command(name, summary, usage, blocks, options)

@@ -2,7 +2,7 @@
 /* The configuration of a server: the value of each setting in context/setting.def, and
  * the place where the value was given.
  *
- *      config_default() ─► config_parse.h: file, variables, flags ─► config_finish()
+ *      config_default() ─► config_parse.h ─► config_finish()
  *
  * This code does no I/O, so that a fuzzer can cover every path. config_load.h reads the
  * files. A configuration with errors must not be used to run a server. */
@@ -113,8 +113,8 @@ bool endpoint_is_wildcard(const struct endpoint *e);
 
 /* Sets every field to its default. */
 void config_default(struct config *c);
-/* Parses `value` and stores it with its source. If the value is invalid, returns false and
- * writes an error that names the source to `why`. */
+/* Parses `value` and stores it with its source. If the value is invalid, returns false
+ * and writes an error that names the source to `why`. */
 MUST_USE bool config_set_value(struct config *c, enum setting_id id,
                                struct config_source source, struct bytes value,
                                struct config_error *why);

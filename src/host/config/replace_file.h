@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replaces the content of a file that the operator owns, atomically and durably:
  *
- *      replace_file_begin()   resolves symbolic links, locks the directory, reads the file
+ *      replace_file_begin()   resolves links, locks the directory and reads the file
  *      replace_file_commit()  writes and syncs a temporary file, and renames it
  *      replace_file_end()     releases everything; also required after a failure
  *

@@ -236,6 +236,15 @@ static void assert_same(const struct config *a, const struct config *b, const ch
     }
 }
 
+/* Sets the variables that a setting requires, or unsets them for any other setting. */
+static void give_prerequisites(enum setting_id id)
+{
+    const bool needed = id == SETTING_REPLACE_LOST;
+
+    assert_int_equal(setenv("SENNIT_NAME", needed ? "s1" : "", 1), 0);
+    assert_int_equal(setenv("SENNIT_JOIN", needed ? "localhost:7001" : "", 1), 0);
+}
+
 static void try_value(const struct setting *at, const char *name, const char *value)
 {
     static struct config by_flag, by_file;
@@ -274,6 +283,7 @@ static void every_flag_is_read_from_every_file(void **state)
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         const struct setting *at = &settings[id];
         if (!at->is_flag || id == SETTING_CONFIG) continue;
+        give_prerequisites(id);
         const size_t n = values_of(at, values, room);
         for (size_t i = 0; i < n; i++) {
             try_value(at, at->name, values[i]);
@@ -294,6 +304,7 @@ static void what_config_get_tells_is_read_as_the_same(void **state)
     (void)state;
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag || id == SETTING_CONFIG) continue;
+        give_prerequisites(id);
         for (size_t i = values_of(&settings[id], values, room); i-- > 0;) {
             snprintf(flag, sizeof flag, "--%s=%s", settings[id].name, values[i]);
             assert_true(load(&c, &why, 2, (const char *const[]){"--insecure", flag}));

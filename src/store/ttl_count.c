@@ -38,7 +38,10 @@ struct ttl_scan {
 static int64_t expiry_ms(struct item item)
 {
     if (item.deadline_ms <= 0 || item.type == ITEM_MARK) return 0;
-    if (meta_is_crdt_collection(item.meta)) (void)crdt_collection_show(&item, 0);
+    /* The store does not know the shard's mode, and accepts any metadata with any value. */
+    if (meta_is_crdt_collection(item.meta) && item.value.len <= STORE_PIECE_BYTES &&
+        crdt_collection_is_decodable(item.value))
+        (void)crdt_collection_show(&item, 0);
     return item.deadline_ms;
 }
 

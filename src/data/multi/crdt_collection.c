@@ -52,20 +52,35 @@ struct stored {
     struct cursor mass;
 };
 
+static bool stored_decode(struct bytes value, struct stored *s)
+{
+    *s = (struct stored){0};
+    if (value.len == 0) return true;
+    struct cursor in = cursor_of(value);
+    if (!get_u8(&in, &s->string) || !get_blob(&in, &s->cells.value)) return false;
+    for (struct stored_tree *t = s->types; t < s->types + CRDT_COLLECTION_TYPES; t++)
+        if (!get_varint(&in, &t->begun) || !get_varint(&in, &t->until_ms) ||
+            !get_blob(&in, &t->value))
+            return false;
+    s->mass = in;
+    return true;
+}
+
 static struct stored stored_of(struct bytes value)
 {
-    struct stored s = {0};
+    struct stored s;
 
-    if (value.len == 0) return s;
-    struct cursor in = cursor_of(value);
     /* Decoding cannot fail, because this server encoded the value itself. Servers never
      * send a whole encoded CRDT collection to each other. */
-    check(get_u8(&in, &s.string) && get_blob(&in, &s.cells.value));
-    for (struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++)
-        check(get_varint(&in, &t->begun) && get_varint(&in, &t->until_ms) &&
-              get_blob(&in, &t->value));
-    s.mass = in;
+    check(stored_decode(value, &s));
     return s;
+}
+
+bool crdt_collection_is_decodable(struct bytes value)
+{
+    struct stored s;
+
+    return stored_decode(value, &s);
 }
 
 void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t,

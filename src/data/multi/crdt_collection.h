@@ -226,6 +226,8 @@ void crdt_collection_close(struct crdt_collection *b);
  * most recently created one that is neither empty nor expired (B2 in the header of this
  * file). Returns false if there is no such collection. */
 bool crdt_collection_show(struct item *item, int64_t now_ms);
+/* Returns whether crdt_collection_show() can decode a value of unknown origin. */
+bool crdt_collection_is_decodable(struct bytes value);
 /* Returns whether the key has any element or a string value, and so counts in the shard's
  * number of keys. The key's TTL is ignored, so the result does not depend on the clock.
  * cell_is_key() is the same test for a plain string. */

@@ -19,6 +19,7 @@ enum {
      * The time covers the detection of a hung leader and a repeated election. */
     FAILOVER_TIMEOUTS = 5,
     CACHED_SERVERS = 16,
+    BATCH_SHARDS = 32,
 };
 
 /* ---- servers ---- */
@@ -95,6 +96,7 @@ struct tally {
     bool can_elect; /* Enough voters work for writes, whoever the writer is. */
     bool responds;  /* Enough voters respond, although they may be unable to write. */
     bool any_refuses;
+    uint32_t responding;
     int32_t spare; /* Number of voters that may still fail. */
 };
 
@@ -155,6 +157,7 @@ static void count_voters(struct assessment *a, const struct raft_health *local,
     t->can_write &= working >= (a->multi ? 1 : quorum_with_leader(rules, n));
     t->can_elect &= working >= needed;
     t->responds &= responding >= (a->multi ? 1 : quorum_to_commit(rules, n));
+    t->responding = responding;
     a->lacks_redundancy |= n <= needed;
     const int32_t spare = (int32_t)healthy - (int32_t)needed;
     if (spare < t->spare) t->spare = spare;
@@ -255,11 +258,10 @@ static uint64_t multi_lag_ns(struct assessment *a, const struct shard *replica)
 
 /* Fills `out` with the health of the local replica, and adds its lag to the assessment.
  * Returns false if requests are not routed by a local replica. */
-static bool examine_replica(struct assessment *a, const struct meta_shard *shard,
+static bool examine_replica(struct assessment *a, const struct shard *replica,
                             struct raft_health *out)
 {
     const struct server *s = a->server;
-    struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
 
     if (replica == NULL) return false;
     raft_health(shard_raft(replica), s->now, out);
@@ -272,10 +274,30 @@ static bool examine_replica(struct assessment *a, const struct meta_shard *shard
     return out->config->n_voters > 0;
 }
 
-static void assess_shard(struct assessment *a, const struct meta_shard *shard)
+/* Assesses a shard without reading the local replica, which costs many cache misses. That
+ * is possible for an idle replica, which has a leader, is up to date, and has the members
+ * that the cluster metadata lists. Returns false if the replica must be read. */
+static bool assess_idle_shard(struct assessment *a, const struct meta_shard *shard,
+                              const struct group_state *gs)
+{
+    if (group_state_replica(gs) == NULL || gs->timer.place != 0 || gs->dirty ||
+        gs->syncing || !shard->settled)
+        return false;
+    const struct tally t = count_members(a, shard, NULL);
+    if (!t.can_elect || t.any_refuses || !has_learners(a, shard)) return false;
+    /* MODE multi has no timer for the writes of an unreachable replica. */
+    if (a->multi && t.responding < shard->n_voters) return false;
+    if (t.spare < a->result.failures_tolerated)
+        a->result.failures_tolerated = t.spare > 0 ? t.spare : 0;
+    return true;
+}
+
+static void assess_shard(struct assessment *a, const struct meta_shard *shard,
+                         const struct group_state *gs)
 {
     struct raft_health health;
-    const struct raft_health *local = examine_replica(a, shard, &health) ? &health : NULL;
+    const bool has_replica = examine_replica(a, group_state_replica(gs), &health);
+    const struct raft_health *local = has_replica ? &health : NULL;
     const struct tally t = count_members(a, shard, local);
     struct server_id writer = local != NULL ? local->leader
                                             : remote_writer(a, shard->group, &t);
@@ -288,6 +310,32 @@ static void assess_shard(struct assessment *a, const struct meta_shard *shard)
     a->result.shards_leaderless += sees_elections ? writer.v == 0 : !t.responds;
     if (spare < a->result.failures_tolerated) a->result.failures_tolerated = spare;
     if (a->result.reason == NULL) a->result.reason = failure;
+}
+
+/* Assesses up to BATCH_SHARDS shards of a keyspace, starting at number `first`. Returns
+ * false if there are no further shards. The separate loops overlap their cache misses. */
+static bool assess_batch(struct assessment *a, uint32_t keyspace, uint32_t first)
+{
+    const struct meta_shard *shards[BATCH_SHARDS];
+    const struct group_state *groups[BATCH_SHARDS];
+    uint32_t n = 0;
+
+    for (; n < BATCH_SHARDS; n++) {
+        shards[n] = meta_shard_of(&a->server->meta, keyspace, first + n);
+        if (shards[n] == NULL) break;
+        mem_prefetch(&shards[n]->group);
+        mem_prefetch(shards[n]->voters);
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        groups[i] = server_group_state_find(a->server, shards[i]->group);
+        if (groups[i] == NULL) continue;
+        mem_prefetch(&groups[i]->shard);
+        mem_prefetch(&groups[i]->syncing);
+    }
+    for (uint32_t i = 0; i < n; i++)
+        if (!assess_idle_shard(a, shards[i], groups[i]))
+            assess_shard(a, shards[i], groups[i]);
+    return n == BATCH_SHARDS;
 }
 
 /* ---- keyspaces ---- */
@@ -327,13 +375,13 @@ struct availability availability_of(struct server *s, const struct meta_keyspace
         .paxos = k != NULL && k->policy.mode == MODE_PAXOS,
         .result = {.reason = out_of_service(s), .failures_tolerated = INT32_MAX},
     };
-    const struct meta_shard *shard;
+    uint32_t first = 0;
 
     if (k != NULL && k->state != KEYSPACE_ACTIVE)
         return (struct availability){.reason = "the keyspace is being created or dropped",
                                      .failures_tolerated = -1};
-    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, keyspace, i)) != NULL; i++)
-        assess_shard(&a, shard);
+    while (assess_batch(&a, keyspace, first))
+        first += BATCH_SHARDS;
     if (a.result.failures_tolerated == INT32_MAX ||
         (a.lacks_redundancy && !policy_tolerates_failure(&a)))
         a.result.failures_tolerated = -1;

@@ -101,6 +101,7 @@ def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard
     wait_until(nothing_is_missing, every_s=0.2)
 
 
+@pytest.mark.long
 def test_every_query_of_the_dashboard_returns_data(cluster, prometheus):
     waiting = {re.sub(r"\$\w+", lambda name: VARIABLES[name[0]], query) for query in QUERIES}
 

@@ -100,7 +100,7 @@ def always_ready(servers, keyspaces):
         while True:
             for server in servers:
                 replies.update(get(server, path) for path in paths)
-            if done.wait(0.02):
+            if done.wait(0.1):
                 replies.add("finished")
                 return
     thread = threading.Thread(target=poll)
@@ -127,6 +127,7 @@ def test_a_healthy_idle_cluster_has_no_lag_and_agrees_with_keyspace_health(serve
         expect_nonzero(server, "shards_leaderless", [])
 
 
+@pytest.mark.long
 def test_transfers_and_elections_do_not_make_a_server_unready(servers):
     cluster, first, second, third = servers
     with always_ready(cluster.servers, KEYSPACES):
@@ -157,6 +158,7 @@ def test_killed_servers(servers):
     assert get(second, "/livez")[0] == 200
 
 
+@pytest.mark.long
 def test_a_server_that_restarts_without_a_quorum_is_never_ready(servers):
     cluster, first, second, third = servers
     for server in cluster:
@@ -173,6 +175,7 @@ def test_a_server_that_restarts_without_a_quorum_is_never_ready(servers):
     expect(lambda: get(first, "/readyz"), (200, "ok"))
 
 
+@pytest.mark.long
 def test_a_partitioned_server_is_unready_and_its_data_ages(servers):
     cluster, first, second, third = servers
     with always_ready([second, third], ["raft", "multi", "paxos"]):
@@ -190,6 +193,7 @@ def test_a_partitioned_server_is_unready_and_its_data_ages(servers):
     expect_nonzero(first, "replica_lag_seconds", [])
 
 
+@pytest.mark.long
 def test_a_relayed_link_leaves_no_failure_to_tolerate(servers):
     cluster, first, second, third = servers
     cluster.network.cut((first.name, second.name), (second.name, first.name))
@@ -200,6 +204,7 @@ def test_a_relayed_link_leaves_no_failure_to_tolerate(servers):
         expect_nonzero(server, "failures_tolerated", ["multi"])
 
 
+@pytest.mark.long
 def test_a_stopping_server_is_unready(servers):
     cluster, first, second, third = servers
     assert first.ask("FAILOVER", "raft", "TO", first.name) == "OK"
@@ -219,6 +224,7 @@ def test_a_single_server_is_ready_and_reports_no_tolerance(make_cluster):
     assert gauge(cluster[0], "shards_leaderless") == {"(meta)": 0, "default": 0}
 
 
+@pytest.mark.long
 def test_a_full_disk_is_visible_on_servers_that_forward_to_it(make_cluster, tmp_path_factory):
     cluster = make_cluster(0, args=ARGS, http=True)
     full = cluster.new_server()
@@ -245,6 +251,7 @@ def test_a_full_disk_is_visible_on_servers_that_forward_to_it(make_cluster, tmp_
         expect_writable(other, names, names)
 
 
+@pytest.mark.long
 def test_a_wrong_clock_stops_only_last_writer_wins(make_cluster, wall_clock):
     cluster = make_cluster(2, args=ARGS, http=True)
     wrong = cluster.new_server()

@@ -84,10 +84,8 @@ static uint32_t announced_level(const struct server *s)
     return s->peer->says != 0 ? s->peer->says : s->config.feature;
 }
 
-/* Adjusts the feature level that this server announces, if a refusal was caused by that
- * level. Returns true if the next HELLO will use a different level. */
-static bool adjust_announced_level(struct server *s, const struct peer_conn *c,
-                                   enum refused_for what, struct bytes why)
+bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
+                                 enum refused_for what, struct bytes why)
 {
     const size_t len = sizeof too_new - 1;
 
@@ -491,8 +489,8 @@ bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *
     char label[PEER_LABEL_MAX];
     const char *sender = peer_label(s, c, label);
     if (f->body.len > 0 &&
-        adjust_announced_level(s, c, (enum refused_for)what,
-                               (struct bytes){f->body.at + 1, f->body.len - 1})) {
+        peer_adjust_announced_level(s, c, (enum refused_for)what,
+                                    (struct bytes){f->body.at + 1, f->body.len - 1})) {
         peer_conn_close(s, c, "reconnecting at a different feature level");
         return false;
     }

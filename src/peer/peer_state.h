@@ -206,6 +206,10 @@ void peer_refuse_for(struct server *s, struct peer_conn *c, enum refused_for wha
 /* Logs the refusal, sends a REFUSED frame with the generic code REFUSED_OTHER and the
  * text `why`, and closes and frees the connection. */
 void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
+/* Adjusts the feature level that this server announces, if a refusal was caused by that
+ * level. Returns true if the next HELLO will use a different level. */
+bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
+                                 enum refused_for what, struct bytes why);
 /* Queues this server's HELLO with a new nonce. */
 void peer_send_hello(struct server *s, struct peer_conn *c);
 /* Queues the proof of the cluster secret for the other server's `nonce`. */

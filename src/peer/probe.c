@@ -139,9 +139,11 @@ bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f
     struct hello hello;
     struct probe_body reply;
 
-    if (f->kind == FRAME_REFUSED && f->body.len > 0)
-        return finish(s, c, PROBE_NO_REPLY,
-                      (struct bytes){f->body.at + 1, f->body.len - 1});
+    if (f->kind == FRAME_REFUSED && f->body.len > 0) {
+        const struct bytes why = {f->body.at + 1, f->body.len - 1};
+        (void)peer_adjust_announced_level(s, c, (enum refused_for)f->body.at[0], why);
+        return finish(s, c, PROBE_NO_REPLY, why);
+    }
     if (f->kind == FRAME_HELLO && !c->hello_got && hello_decode(f->body, &hello))
         return on_hello(s, c, f, &hello);
     if (f->kind == FRAME_PROOF && c->hello_got && c->state != PEER_UP)

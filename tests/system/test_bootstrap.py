@@ -16,7 +16,7 @@ MODES = ("raft", "primary", "multi", "paxos")
 def listed(make_cluster, n=3, args=(), password=None):
     """Returns a cluster of n servers that have the same --join list and are not started.
     The list names the servers differently from the addresses that they advertise."""
-    cluster = make_cluster(0, password=password)
+    cluster = make_cluster(0, password=password, http=True)
     for _ in range(n):
         cluster.new_server()
     join = ",".join(f"localhost:{s.peer_port}" for s in cluster.servers)
@@ -80,6 +80,10 @@ def test_servers_wait_for_init_which_creates_one_cluster(make_cluster, tmp_path)
                     ("KEYSPACE", "LIST"), ("SELECT", "1")):
         reply = cluster.ask(a, *command)
         assert isinstance(reply, Error) and reply.code == "LOADING", (command, reply)
+    assert a.http_get("/livez").status == 200
+    assert a.http_get("/readyz").status == 503
+    for path in ("/metrics", "/api/status", "/api/events"):
+        assert a.http_get(path, "sesame").status == 200, path
     status = run("status", "--server", f"127.0.0.1:{a.port}", *password)
     assert status.returncode != 0
     assert f"sennit cluster init --server 127.0.0.1:{a.port}" in status.stderr

@@ -61,7 +61,7 @@ static struct effect written(const char *key, bool fresh)
 static void a_cluster_comes_back(void **state)
 {
     (void)state;
-    const struct meta_cluster sent = {{7}, 1, 2, 3, 4};
+    const struct meta_cluster sent = {{7}, 1, 2, 3, 4, 0};
     struct meta_cluster got;
 
     record_put_cluster(&effects, &sent, true);
@@ -72,6 +72,7 @@ static void a_cluster_comes_back(void **state)
     assert_int_equal(got.next_server, 2);
     assert_int_equal(got.next_keyspace, 3);
     assert_int_equal(got.next_group, 4);
+    assert_int_equal(got.forming, 0);
     ASSERT_ONLY_WHOLE(e.value, record_cluster_decode, struct meta_cluster);
 }
 

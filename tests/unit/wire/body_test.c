@@ -76,7 +76,7 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     struct buf b = buf_new(&mem);
     struct join got;
     const struct join sent = {BYTES_OF("n2"), BYTES_OF("10.0.0.2:6379"),
-                              BYTES_OF("10.0.0.2:16379"), BYTES_OF("")};
+                              BYTES_OF("10.0.0.2:16379"), BYTES_OF(""), false};
 
     join_encode(&b, &sent);
     assert_true(join_decode(buf_bytes(&b), &got));
@@ -84,7 +84,12 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     assert_true(bytes_equal(got.client, sent.client));
     assert_true(bytes_equal(got.peer, sent.peer));
     assert_true(bytes_equal(got.zone, sent.zone));
+    assert_false(got.replace_lost);
     ASSERT_ONLY_WHOLE(&b, join_decode, struct join);
+
+    b.len = 0;
+    join_encode(&b, &(struct join){.replace_lost = true});
+    assert_true(join_decode(buf_bytes(&b), &got) && got.replace_lost);
     buf_free(&b);
 }
 

@@ -49,6 +49,13 @@ static const struct travels {
     {{.kind = META_COMMAND_DATABASE, .databases = {3}}, TEXT("\2\10DATABASE\4\3\0\0\0")},
     {{.kind = META_COMMAND_SWAP, .databases = {3, 6}},
      TEXT("\2\4SWAP\10\3\0\0\0\6\0\0\0")},
+    {{.kind = META_COMMAND_REJOIN,
+      .name = TEXT("n"),
+      .client = TEXT("c:1"),
+      .peer = TEXT("p:2"),
+      .zone = TEXT(""),
+      .incarnation = {0x0102030405060708}},
+     TEXT("\6\6REJOIN\1n\3c:1\3p:2\0\10\10\7\6\5\4\3\2\1")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 

@@ -138,6 +138,19 @@ static const struct meta_keyspace *stored_only_on(const struct meta *m,
     return NULL;
 }
 
+/* Returns whether a majority of the meta shard's voters is reachable. A leader that has
+ * just lost its majority must not propose a replacement. That entry could commit much
+ * later, when the member is back and the joining server is gone. */
+static bool has_majority(const struct meta *m, const struct meta_judge *judge)
+{
+    const struct meta_shard *root = meta_shard(m, (struct group_id){META_GROUP});
+    uint32_t alive = 0;
+
+    for (uint8_t i = 0; i < root->n_voters; i++)
+        alive += is_alive(judge, root->voters[i]);
+    return alive > root->n_voters / 2u;
+}
+
 /* Returns whether the joining server may replace the member `old`, which has the same
  * name. If not, writes the reason to `why`. */
 static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
@@ -154,6 +167,10 @@ static bool may_succeed(const struct meta *m, const struct meta_judge *judge,
                  "member '%s' is still reachable, or was a moment ago; --replace-lost "
                  "replaces only a member that is down",
                  name);
+        return false;
+    }
+    if (automatic && !has_majority(m, judge)) {
+        buf_putf(why, "no majority of the cluster is reachable");
         return false;
     }
     if (is_alive(judge, old->id)) {

@@ -150,6 +150,9 @@ static void replace_lost_waits_until_the_member_is_down(void **state)
     assert_false(rejoin(&w, moved, 60000, &id));
     assert_non_null(strstr(said, "member 'n2' is still reachable"));
     assert_true(strncmp(said, "ERR ", 4) != 0);
+    w.silent = 1u << 2 | 1u << 3;
+    assert_false(rejoin(&w, moved, 60000, &id));
+    assert_non_null(strstr(said, "no majority"));
     w.silent = 1u << 2;
     assert_true(rejoin(&w, moved, 60000, &id));
     assert_int_equal(id, 4);

@@ -18,13 +18,8 @@ from wire import Conn  # noqa: E402
 
 PORT = int(os.environ.get("PORT", "6379"))
 IMAGE = os.path.join(ROOT, "docs", "images", "dashboard.png")
-# The options and the requests per second of each keyspace.
-KEYSPACES = {
-    "orders": ("MODE raft SHARDS 3", 600),
-    "flags": ("MODE paxos", 100),
-    "cache": ("MODE primary ACK async DURABILITY memory", 2000),
-    "carts": ("MODE multi CONFLICT lww", 300),
-}
+# The requests per second for each example keyspace of `sennit up`.
+RATES = {"cache": 1500, "orders": 400, "bank": 600, "config": 100, "cart": 300}
 
 
 @contextlib.contextmanager
@@ -47,10 +42,11 @@ def main():
         stack.enter_context(running("up", "--dir", directory, "--port", PORT))
         wait_until(lambda: run("status", "--server", servers[0]).returncode == 0, 60, every_s=0.5)
         client = stack.enter_context(Conn(PORT))
-        for name, (options, rate) in KEYSPACES.items():
-            assert client("KEYSPACE", "CREATE", name, *options.split()) == "OK"
+        wait_until(lambda: all(name.encode() in client("KEYSPACE", "LIST") for name in RATES))
+        assert client("KEYSPACE", "CREATE", "tickets", "MODE", "raft", "SHARDS", 3) == "OK"
+        for name, rate in {**RATES, "tickets": 200}.items():
             stack.enter_context(running(
-                "bench", "--keyspace", name, "--mix", "get=3,set=1", "--keys", 5000,
+                "bench", "--keyspace", name, "--mix", "get=3,set=1", "--keys", 5000, "--value", 8,
                 "--rate", rate, "--clients", 12, "--seconds", 300, "--server", ",".join(servers)))
         browser = stack.enter_context(Browser())
         browser.open(f"http://127.0.0.1:{PORT + 2000}")

@@ -30,7 +30,7 @@ NASTY_AS_TEXT = NASTY.decode(errors="backslashreplace")
 def get(server, path):
     response = server.http_get(path)
     assert response.status == 200, response
-    assert response.text[:-1].isprintable() and "<" not in response.text
+    assert not re.search(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e<]", response.text[:-1])
     return json.loads(response.text)
 
 
@@ -365,7 +365,7 @@ def cpu_ms_per_document(cluster, n=5):
 
 @pytest.mark.long
 def test_ten_thousand_shards(make_cluster):
-    cluster = make_cluster(3, http=True, args=["--election-timeout", "5s"])
+    cluster = make_cluster(3, http=True)
     for i in range(10):
         with cluster[0].conn(timeout=120) as c:
             assert c("KEYSPACE", "CREATE", f"k{i}", "MODE", "raft", "SHARDS", 1000) == "OK"

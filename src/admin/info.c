@@ -35,8 +35,6 @@ enum info_format { FORMAT_INFO, FORMAT_JSON, FORMAT_METRICS };
  * or connections are collected only if a requested section uses them. */
 struct info {
     struct server *s;
-    /* With FORMAT_METRICS, the values that no metric uses are not collected, because a
-     * scrape must be fast with thousands of shards. */
     enum info_format format;
     /* The counters since the server started or, with FORMAT_INFO, since CONFIG RESETSTAT. */
     struct server_stats stats;
@@ -50,11 +48,10 @@ struct info {
     /* True once count_shards() has filled in the fields below, which are sums over the
      * local shards. */
     bool counted;
-    uint64_t keys[DATABASES], table_bytes, changes, power_losses, locks;
+    struct shard_totals totals;
+    uint64_t keys[DATABASES], changes, power_losses;
     struct store_ttls ttls[DATABASES];
-    uint32_t led, followed, silent;
-
-    struct doubts doubts; /* Prepared and in-doubt cross-shard transactions. */
+    uint32_t silent;
 
     /* Address of the master, if this server appears as a replica. */
     struct address master;
@@ -91,6 +88,19 @@ static void count_keys(struct info *i, const struct group_state *gs)
     i->ttls[database].expiry_sum_ms += ttls.expiry_sum_ms;
 }
 
+void info_add_shard(const struct server *s, const struct group_state *gs,
+                    struct shard_totals *totals)
+{
+    if (gs->shard == NULL) return;
+    const bool leads = shard_leads(gs->shard);
+
+    totals->table_bytes += store_memtable_bytes(shard_store(gs->shard));
+    totals->locks += shard_locks(gs->shard);
+    totals->led += leads && !shard_is_site(gs->shard);
+    totals->followed += !leads;
+    doubts_add(s, gs, &totals->doubts);
+}
+
 /* Computes the sums over the local shards. */
 static void count_shards(struct info *i)
 {
@@ -99,13 +109,8 @@ static void count_shards(struct info *i)
     for (uint32_t at = 0; at < i->s->n_slots; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL) continue;
+        info_add_shard(i->s, gs, &i->totals);
         const struct store *store = shard_store(gs->shard);
-        const bool leads = shard_leads(gs->shard);
-        i->table_bytes += store_memtable_bytes(store);
-        i->locks += shard_locks(gs->shard);
-        i->led += leads && !shard_is_site(gs->shard);
-        i->followed += !leads;
-        if (i->format == FORMAT_METRICS) continue;
         const struct raft_info raft = shard_status(gs->shard);
         i->changes += shard_applied(gs->shard).v - store_base(store).index.v;
         i->power_losses += raft.power_losses;
@@ -114,18 +119,13 @@ static void count_shards(struct info *i)
     }
 }
 
-static void look_at_transactions(struct info *i)
-{
-    i->doubts = doubts_look(i->s);
-}
-
 /* Writes the ids of the shards that in-doubt transactions wait for, separated by spaces.
  * Returns false if there are none. */
 static bool put_awaited(const struct info *i, struct buf *out)
 {
-    for (uint32_t at = 0; at < i->doubts.n_groups; at++)
-        buf_putf(out, "%s%u", at > 0 ? " " : "", i->doubts.groups[at].v);
-    return i->doubts.n_groups > 0;
+    for (uint32_t at = 0; at < i->totals.doubts.n_groups; at++)
+        buf_putf(out, "%s%u", at > 0 ? " " : "", i->totals.doubts.groups[at].v);
+    return i->totals.doubts.n_groups > 0;
 }
 
 static void look_at_clients(struct info *i)
@@ -139,7 +139,6 @@ static void look_at_clients(struct info *i)
 static void look_at_others(struct info *i)
 {
     count_shards(i);
-    if (i->format == FORMAT_METRICS) return;
     i->n_reachable = admin_replicas(i->s, &i->others, &i->position);
     i->n_slaves = i->as.replica || i->as.deals ? 0 : i->n_reachable;
     admin_address_of(i->s, i->as.master, &i->master);
@@ -168,7 +167,6 @@ static void look_at_sites(struct info *i)
 {
     struct server *s = i->s;
 
-    if (i->format == FORMAT_METRICS) return;
     i->sites = mem_zero(s->mem, s->meta.n_servers * sizeof *i->sites);
     for (uint32_t at = 0; at < s->n_slots; at++) {
         struct shard *shard = s->all_groups[at]->shard;
@@ -187,7 +185,6 @@ static void look_at_sites(struct info *i)
 
 static void look_at_acceptors(struct info *i)
 {
-    if (i->format == FORMAT_METRICS) return;
     for (uint32_t at = 0; at < i->s->n_slots; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
@@ -526,14 +523,16 @@ static void ms_to_seconds(struct buf *value)
     decimals(value, 3, (double)ms / 1000);
 }
 
-void info_export(struct server *s, struct prometheus *p)
+void info_export(struct server *s, const struct shard_totals *totals,
+                 struct prometheus *p)
 {
     struct buf value = buf_new(s->mem);
     struct info i;
 
     info_begin(&i, s, FORMAT_METRICS);
+    i.totals = *totals;
+    look_at_clients(&i);
     for (const struct row *row = rows; row < rows + ROWS; row++) {
-        if (row->look != NULL) row->look(&i);
         if (row->metric == NULL) continue;
         const struct row *field = row - 1;
         value.len = 0;

@@ -3,16 +3,27 @@
  * does not affect the counters in these formats, because their readers compute rates. */
 #pragma once
 
-#include "base/buf.h"
+#include "txn/transact.h"
 
-struct server;
 struct prometheus;
+
+/* The sums over the local replicas that both INFO and the metrics report. */
+struct shard_totals {
+    uint64_t table_bytes, locks;
+    uint32_t led, followed;
+    struct doubts doubts; /* Prepared and in-doubt cross-shard transactions. */
+};
+/* Adds the local replica of a group, if there is one, to `totals`. */
+void info_add_shard(const struct server *s, const struct group_state *gs,
+                    struct shard_totals *totals);
 
 /* Appends one JSON object with this server's single-valued INFO fields. A TEXT field is a
  * string, and the other fields are numbers. Unknown values are omitted. */
 void info_json(struct server *s, struct buf *out);
-/* Writes the INFO fields that stat.def exports as metrics, in base units. */
-void info_export(struct server *s, struct prometheus *p);
+/* Writes the INFO fields that stat.def exports as metrics, in base units. Visits no
+ * shards: the caller has collected `totals` from all groups. */
+void info_export(struct server *s, const struct shard_totals *totals,
+                 struct prometheus *p);
 /* Makes the counters of the INFO command start from 0 again, for CONFIG RESETSTAT. */
 void info_reset(struct server *s);
 /* Appends a value that only the host knows, such as the CPU time. Returns false if the

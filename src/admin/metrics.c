@@ -2,9 +2,10 @@
 /* Writes the METRIC rows of stat.def, which are the metrics with labels and the
  * histograms. info.c writes the metrics that are also INFO fields.
  *
- * The text format requires the samples of one metric to be adjacent. A scrape therefore
- * first collects one struct series for each value of the label `keyspace`, in a single
- * pass over the shards. Each metric then loops over those structs. */
+ * The text format requires the samples of one metric to be adjacent, so a scrape has three
+ * phases: it sums the local replicas, collects one struct series for each value of the
+ * label `keyspace`, and writes the metrics. Keyspaces and servers may come and go between
+ * two steps, so a scrape holds copies and ids, and no pointers into the cluster metadata. */
 #include "admin/metrics.h"
 
 #include <stdio.h>
@@ -15,19 +16,31 @@
 #include "admin/prometheus.h"
 #include "base/counters.h"
 
+/* One step ends when it has visited this many shards or written this many bytes. A step
+ * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards, or a metric. */
+enum { STEP_SHARDS = 500, STEP_BYTES = 128 << 10 };
+
+/* MODE multi: for how long a write that server `from` has is missing here. */
+struct multi_lag {
+    struct server_id from;
+    uint64_t ns;
+};
+
 /* The values for one keyspace label: a keyspace, "(other)", "(meta)" or "(none)". */
 struct series {
-    struct bytes label;
-    const struct keyspace_stats *stats;
+    char label[META_NAME_MAX + 1];
+    struct keyspace_stats stats;
     uint64_t keys;
     /* The worst values of the keyspaces with this label. */
     int32_t failures_tolerated; /* -1 if no such keyspace tolerates failures. */
     uint64_t replica_lag_ns;
     uint32_t shards_leaderless;
-    /* MODE multi: for each server, in the order of meta.servers, the age in ns of its
-     * oldest write that is missing here, or -1 if the server shares no shard with this
-     * server. NULL if this server has no MODE multi replica of these keyspaces. */
-    int64_t *multi_lag_ns;
+    struct buf multi_lags; /* One struct multi_lag for each server that shares a shard. */
+};
+
+/* A keyspace whose shards must be visited, and the index of its series. */
+struct visit {
+    uint32_t keyspace, series;
 };
 
 /* The labels that a metric has samples for. */
@@ -35,12 +48,18 @@ enum scope { KEYSPACES, WITH_META, WITH_NONE };
 
 struct scrape {
     struct server *s;
-    struct prometheus *p;
+    struct prometheus *p, writer; /* `p` points to `writer`. */
     /* The series of "(meta)", then of the keyspaces and "(other)", then of "(none)". */
     struct series *series;
-    uint32_t n_series;
-    struct keyspace_stats other;
-    bool is_up[META_SERVERS_MAX + 1]; /* In the order of meta.servers, then false. */
+    uint32_t n_series, series_cap;
+    struct visit *visits;
+    uint32_t n_visits;
+    struct shard_totals totals;
+    /* The progress: the next index in server.all_groups, in `visits` and in `metrics`. */
+    uint32_t next_group, next_visit, next_metric;
+    /* Whether each server is reachable in this step: in the order of meta.servers, then
+     * false for an unknown server. */
+    bool is_up[META_SERVERS_MAX + 1];
 };
 
 /* ---- collecting ---- */
@@ -68,29 +87,35 @@ static struct server_id key_counter(const struct scrape *m,
     return m->s->identity.server;
 }
 
+static void raise_lag(struct buf *lags, struct multi_lag lag)
+{
+    struct multi_lag *all = (struct multi_lag *)(void *)lags->at;
+
+    for (size_t i = 0; i < lags->len / sizeof lag; i++) {
+        if (all[i].from.v != lag.from.v) continue;
+        if (lag.ns > all[i].ns) all[i].ns = lag.ns;
+        return;
+    }
+    buf_put(lags, &lag, sizeof lag);
+}
+
 /* Records how far a MODE multi replica lags behind each other replica. Nothing is known
  * about the writes of an unreachable server, so they may be as old as the last contact. */
 static void collect_multi_lag(const struct scrape *m, struct series *series,
                               const struct shard *replica)
 {
     const struct server *s = m->s;
-    const size_t bytes = s->meta.n_servers * sizeof *series->multi_lag_ns;
-    struct server_id from;
-    uint64_t ns;
+    struct multi_lag lag;
 
-    if (series->multi_lag_ns == NULL)
-        series->multi_lag_ns = memset(mem_alloc(s->mem, bytes), 0xff, bytes);
-    for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &from, &ns); i++) {
-        const uint32_t at = meta_server_place(&s->meta, from);
-        if (at == s->meta.n_servers) continue;
-        if (!m->is_up[at]) {
-            const uint64_t heard_ns = peer_heard(s, from).ns;
+    for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &lag.from, &lag.ns);
+         i++) {
+        if (!is_up(m, lag.from)) {
+            const uint64_t heard_ns = peer_heard(s, lag.from).ns;
             const uint64_t away_ns = s->now.ns -
                                      (heard_ns != 0 ? heard_ns : s->started.ns);
-            if (away_ns > ns) ns = away_ns;
+            if (away_ns > lag.ns) lag.ns = away_ns;
         }
-        if ((int64_t)ns > series->multi_lag_ns[at])
-            series->multi_lag_ns[at] = (int64_t)ns;
+        raise_lag(&series->multi_lags, lag);
     }
 }
 
@@ -125,13 +150,15 @@ static void collect_health(struct server *s, struct series *series,
         series->replica_lag_ns = a.replica_lag_ms * MS_NS;
 }
 
-static struct series *series_add(struct scrape *m, struct bytes label,
-                                 const struct keyspace_stats *stats)
+static void series_add(struct scrape *m, const char *label,
+                       const struct keyspace_stats *stats)
 {
+    check(m->n_series < m->series_cap);
     struct series *series = &m->series[m->n_series++];
 
-    *series = (struct series){.label = label, .stats = stats, .failures_tolerated = -1};
-    return series;
+    *series = (struct series){
+        .stats = *stats, .failures_tolerated = -1, .multi_lags = buf_new(m->s->mem)};
+    snprintf(series->label, sizeof series->label, "%.*s", META_NAME_MAX, label);
 }
 
 static struct bytes name_of(const struct meta_text *name)
@@ -139,30 +166,49 @@ static struct bytes name_of(const struct meta_text *name)
     return (struct bytes){(const uint8_t *)name->at, name->len};
 }
 
-static void collect(struct scrape *m)
+/* Creates the series with their counters, and lists the keyspaces to visit. */
+static void copy_counters(struct scrape *m)
 {
-    struct server *s = m->s;
+    const struct server *s = m->s;
     const struct keyspace_stats_table *table = &s->keyspace_stats;
+    bool has_other = false;
 
-    for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        m->is_up[i] = admin_is_up(s, s->meta.servers[i]->id);
-    struct series *series = series_add(m, BYTES_OF("(meta)"), &table->meta);
-    collect_health(s, series, NULL);
-    m->other = table->left_other;
-    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
+    series_add(m, "(meta)", &table->meta);
+    for (uint32_t i = 0; i < m->n_visits; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];
         const struct keyspace_stats *stats = keyspace_stats_of(s, k->id);
         if (!keyspace_is_other(table, k->id)) {
-            series = series_add(m, name_of(&k->name), stats);
+            series_add(m, k->name.at, stats);
         } else {
-            if (series->stats != &m->other)
-                series = series_add(m, BYTES_OF("(other)"), &m->other);
-            counters_add(&m->other, stats, sizeof *stats, 1);
+            if (!has_other) series_add(m, "(other)", &table->left_other);
+            has_other = true;
+            counters_add(&m->series[m->n_series - 1].stats, stats, sizeof *stats, 1);
         }
-        collect_health(s, series, k);
-        collect_shards(m, series, k);
+        m->visits[i] = (struct visit){k->id, m->n_series - 1};
     }
-    series_add(m, BYTES_OF("(none)"), &table->none);
+    series_add(m, "(none)", &table->none);
+}
+
+/* Visits some more shards. Returns true when all have been visited. */
+static bool collect(struct scrape *m)
+{
+    struct server *s = m->s;
+    uint32_t shards = 0;
+
+    for (; m->next_group < s->n_slots; m->next_group++, shards++) {
+        if (shards >= STEP_SHARDS) return false;
+        info_add_shard(s, s->all_groups[m->next_group], &m->totals);
+    }
+    for (; m->next_visit < m->n_visits; m->next_visit++) {
+        const struct visit *visit = &m->visits[m->next_visit];
+        const struct meta_keyspace *k = meta_keyspace(&s->meta, visit->keyspace);
+        if (k == NULL) continue;
+        if (shards > 0 && shards + k->policy.shards > STEP_SHARDS) return false;
+        collect_health(s, &m->series[visit->series], k);
+        collect_shards(m, &m->series[visit->series], k);
+        shards += k->policy.shards;
+    }
+    return true;
 }
 
 /* ---- samples ---- */
@@ -194,13 +240,14 @@ static void put_errors(struct prometheus *p, const struct keyspace_stats *stats)
 
 static void put_multi_lag(const struct scrape *m, const struct series *k)
 {
-    const struct meta *meta = &m->s->meta;
+    const struct multi_lag *lags =
+        (const struct multi_lag *)(const void *)k->multi_lags.at;
 
-    for (uint32_t i = 0; k->multi_lag_ns != NULL && i < meta->n_servers; i++) {
-        if (k->multi_lag_ns[i] < 0) continue;
-        const size_t mark = prometheus_label(m->p, "from",
-                                             name_of(&meta->servers[i]->name));
-        prometheus_seconds(m->p, (uint64_t)k->multi_lag_ns[i]);
+    for (size_t i = 0; i < k->multi_lags.len / sizeof *lags; i++) {
+        const struct meta_server *from = meta_server(&m->s->meta, lags[i].from);
+        if (from == NULL) continue;
+        const size_t mark = prometheus_label(m->p, "from", name_of(&from->name));
+        prometheus_seconds(m->p, lags[i].ns);
         prometheus_labels_cut(m->p, mark);
     }
 }
@@ -285,28 +332,55 @@ static void put_metric(const struct scrape *m, const struct metric *metric)
         return;
     }
     for (uint32_t i = metric->scope != WITH_META; i < end; i++) {
-        prometheus_label(m->p, "keyspace", m->series[i].label);
+        prometheus_label(m->p, "keyspace", bytes_of_str(m->series[i].label));
         metric->put(m, &m->series[i]);
         prometheus_labels_cut(m->p, 0);
     }
 }
 
-void metrics_write(struct server *s, struct buf *out)
+struct scrape *metrics_open(struct server *s, struct buf *out)
 {
     enum { SPECIAL_LABELS = 3 };
-    const size_t bytes = (s->meta.n_keyspaces + SPECIAL_LABELS) * sizeof(struct series);
-    struct prometheus p = prometheus_new(out);
+    struct scrape *m = mem_zero(s->mem, sizeof *m);
 
-    /* Write the INFO fields first, so that the reported memory use excludes the output. */
-    info_export(s, &p);
-    struct scrape m = {.s = s, .p = &p, .series = mem_alloc(s->mem, bytes)};
-    collect(&m);
-    for (size_t i = 0; i < sizeof metrics / sizeof *metrics; i++)
-        put_metric(&m, &metrics[i]);
-    for (uint32_t i = 0; i < m.n_series; i++)
-        if (m.series[i].multi_lag_ns != NULL)
-            mem_free(s->mem, m.series[i].multi_lag_ns,
-                     s->meta.n_servers * sizeof(int64_t));
-    mem_free(s->mem, m.series, bytes);
-    prometheus_free(&p);
+    m->s = s;
+    m->writer = prometheus_new(out);
+    m->p = &m->writer;
+    m->n_visits = s->meta.n_keyspaces;
+    m->visits = mem_alloc(s->mem, (m->n_visits + 1) * sizeof *m->visits);
+    m->series_cap = m->n_visits + SPECIAL_LABELS;
+    m->series = mem_alloc(s->mem, m->series_cap * sizeof *m->series);
+    copy_counters(m);
+    collect_health(s, &m->series[0], NULL);
+    return m;
+}
+
+bool metrics_write(struct scrape *m)
+{
+    const struct meta *meta = &m->s->meta;
+    const size_t end = m->p->out->len + STEP_BYTES;
+
+    for (uint32_t i = 0; i < meta->n_servers; i++)
+        m->is_up[i] = admin_is_up(m->s, meta->servers[i]->id);
+    m->is_up[meta->n_servers] = false;
+    if (m->next_metric == 0) {
+        if (!collect(m)) return false;
+        info_export(m->s, &m->totals, m->p);
+    }
+    do
+        put_metric(m, &metrics[m->next_metric++]);
+    while (m->next_metric < sizeof metrics / sizeof *metrics && m->p->out->len < end);
+    return m->next_metric == sizeof metrics / sizeof *metrics;
+}
+
+void metrics_close(struct scrape *m)
+{
+    struct mem *mem = m->s->mem;
+
+    for (uint32_t i = 0; i < m->n_series; i++)
+        buf_free(&m->series[i].multi_lags);
+    mem_free(mem, m->series, m->series_cap * sizeof *m->series);
+    mem_free(mem, m->visits, (m->n_visits + 1) * sizeof *m->visits);
+    prometheus_free(m->p);
+    mem_free(mem, m, sizeof *m);
 }

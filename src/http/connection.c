@@ -295,7 +295,8 @@ static void serve(struct server *s, struct http_connection *c)
         begin_response(s, c);
         cost_ns = SEND_NS + c->out.len * SEND_NS_PER_BYTE;
     } else if (!was_waiting) {
-        *wake = s->now; /* The next iteration sends the query to the other servers. */
+        /* The next iteration sends the query to the other servers, or continues a scrape. */
+        *wake = s->now;
     }
     const uint64_t charge_ns = (cost_ns + clock_ns(s) - start_ns) * COST_FACTOR;
     if (paid_at->ns < s->now.ns) *paid_at = s->now;

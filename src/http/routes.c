@@ -57,7 +57,10 @@ static void serve_ready(struct server *s, struct http_exchange *x)
 static void serve_metrics(struct server *s, struct http_exchange *x)
 {
     x->response.content_type = "text/plain; version=0.0.4; charset=utf-8";
-    metrics_write(s, &x->response.body);
+    if (x->scrape == NULL) x->scrape = metrics_open(s, &x->response.body);
+    if (!metrics_write(x->scrape)) return;
+    metrics_close(x->scrape);
+    x->scrape = NULL;
 }
 
 static void serve_status(struct server *s, struct http_exchange *x)
@@ -149,12 +152,14 @@ bool http_route(struct server *s, struct http_exchange *x)
     else if (route->is_public || x->status != NULL ||
              http_access_check(s, x->client, request, &x->response))
         route->serve(s, x);
-    return x->status == NULL;
+    return x->status == NULL && x->scrape == NULL;
 }
 
 void http_exchange_end(struct server *s, struct http_exchange *x)
 {
     if (x->status != NULL) status_close(s, x->status);
+    if (x->scrape != NULL) metrics_close(x->scrape);
     x->status = NULL;
+    x->scrape = NULL;
     buf_free(&x->response.body);
 }

@@ -17,6 +17,7 @@ struct http_exchange {
     struct http_response response;
     /* The query of the other servers that /api/status is waiting for, or NULL. */
     struct status_request *status;
+    struct scrape *scrape; /* The unfinished output of /metrics, or NULL. */
 };
 
 /* Returns the class of a request. */

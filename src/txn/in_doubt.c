@@ -319,20 +319,15 @@ static void note_late(struct doubts *d, const struct txn_open *o, struct group_i
             note_group(d, txn_group(&o->txn, i));
 }
 
-struct doubts doubts_look(const struct server *s)
+void doubts_add(const struct server *s, const struct group_state *gs, struct doubts *d)
 {
-    struct doubts d = {0};
+    const struct txn_open *o;
+    uint32_t prepared = 0;
+    uint64_t at = 0;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct group_state *gs = s->all_groups[i];
-        const struct txn_open *o;
-        uint32_t prepared = 0;
-        uint64_t at = 0;
-        if (group_state_leads(gs)) (void)shard_n_open(gs->shard, &prepared);
-        d.prepared += prepared;
-        while (prepared > 0 && (o = shard_open_next(gs->shard, &at)) != NULL)
-            if (o->state == TXN_PREPARED && s->now.ns >= o->since.ns + LATE_MS * MS_NS)
-                note_late(&d, o, gs->group);
-    }
-    return d;
+    if (group_state_leads(gs)) (void)shard_n_open(gs->shard, &prepared);
+    d->prepared += prepared;
+    while (prepared > 0 && (o = shard_open_next(gs->shard, &at)) != NULL)
+        if (o->state == TXN_PREPARED && s->now.ns >= o->since.ns + LATE_MS * MS_NS)
+            note_late(d, o, gs->group);
 }

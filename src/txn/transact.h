@@ -47,8 +47,8 @@ struct doubts {
      * transaction counted in `late`. */
     struct group_id groups[8];
 };
-/* Returns the current statistics on prepared transactions. */
-struct doubts doubts_look(const struct server *s);
+/* Adds the prepared transactions of one group to the statistics `d`. */
+void doubts_add(const struct server *s, const struct group_state *gs, struct doubts *d);
 
 /* ---- internal to src/txn ---- */
 /* Sends a transaction's outcome to a shard. */

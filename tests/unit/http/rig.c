@@ -120,13 +120,25 @@ bool rig_iterate(struct rig *r, uint64_t ms)
 
 /* ---- stubs ---- */
 
-void metrics_write(struct server *s, struct buf *out)
+struct scrape *metrics_open(struct server *s, struct buf *out)
 {
     struct rig *r = rig_of(s);
 
     memset(buf_extend(out, r->metrics_bytes), 'm', r->metrics_bytes);
     r->busy_ns += r->metrics_cost_ns;
     r->n_scrapes++;
+    return (struct scrape *)(void *)out;
+}
+
+bool metrics_write(struct scrape *m)
+{
+    (void)m;
+    return true;
+}
+
+void metrics_close(struct scrape *m)
+{
+    (void)m;
 }
 
 struct status_request *status_open(struct server *s)

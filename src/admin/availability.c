@@ -42,6 +42,8 @@ struct assessment {
     /* True if some shard would tolerate no failure even if all its servers were up. */
     bool lacks_redundancy;
     struct availability result;
+    /* The voters of the last idle shard, as a voter_set(). */
+    uint64_t idle_voters;
     /* The servers that were examined last, because most shards have the same servers. */
     struct server_view cache[CACHED_SERVERS];
 };
@@ -274,6 +276,20 @@ static bool examine_replica(struct assessment *a, const struct shard *replica,
     return out->config->n_voters > 0;
 }
 
+/* Returns the shard's voters with one bit per server id. Returns 0 if an id is too large,
+ * or if the shard also depends on learners. */
+static uint64_t voter_set(const struct meta_shard *shard)
+{
+    uint64_t set = 0;
+
+    if (shard->n_voters == 1 && shard->n_learners > 0) return 0;
+    for (uint32_t i = 0; i < shard->n_voters; i++) {
+        if (shard->voters[i].v >= 64) return 0;
+        set |= UINT64_C(1) << shard->voters[i].v;
+    }
+    return set;
+}
+
 /* Assesses a shard without reading the local replica, which costs many cache misses. That
  * is possible for an idle replica, which has a leader, is up to date, and has the members
  * that the cluster metadata lists. Returns false if the replica must be read. */
@@ -283,12 +299,15 @@ static bool assess_idle_shard(struct assessment *a, const struct meta_shard *sha
     if (group_state_replica(gs) == NULL || gs->timer.place != 0 || gs->dirty ||
         gs->syncing || !shard->settled)
         return false;
+    const uint64_t voters = voter_set(shard);
+    if (voters != 0 && voters == a->idle_voters) return true;
     const struct tally t = count_members(a, shard, NULL);
     if (!t.can_elect || t.any_refuses || !has_learners(a, shard)) return false;
     /* MODE multi has no timer for the writes of an unreachable replica. */
     if (a->multi && t.responding < shard->n_voters) return false;
     if (t.spare < a->result.failures_tolerated)
         a->result.failures_tolerated = t.spare > 0 ? t.spare : 0;
+    a->idle_voters = voters;
     return true;
 }
 

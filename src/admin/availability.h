@@ -39,5 +39,5 @@ struct availability {
  * reply. */
 struct availability availability_of(struct server *s, const struct meta_keyspace *k);
 /* Returns NULL if clients should use this server. Otherwise returns the reason:
- * "starting", "stopping" or "no quorum". */
+ * "starting", "stopping", "no quorum", or what a server without a cluster waits for. */
 const char *availability_not_ready(struct server *s);

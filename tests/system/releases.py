@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds released versions of sennit from the history of this repository."""
+import fcntl
 import os
 import shutil
 import subprocess
@@ -13,7 +14,7 @@ LEVEL_3 = "4e1c9e570a2a738f2309dab67297a6611b520d05"
 
 
 def build_release(commit, source, *options):
-    """Builds a commit in the empty directory `source`, and returns the path of the program."""
+    """Builds a commit in the empty directory `source`."""
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True,
                              check=False)
     if archive.returncode != 0:
@@ -26,4 +27,18 @@ def build_release(commit, source, *options):
         made = subprocess.run(command, cwd=source, env=env, capture_output=True, text=True,
                               check=False)
         assert made.returncode == 0, made.stdout[-4000:] + made.stderr[-4000:]
-    return os.path.join(source, "build", "sennit")
+
+
+def released(commit, tmp_path_factory, *options):
+    """Returns the program of a commit. It is built once per test run, without optimization."""
+    shared = tmp_path_factory.getbasetemp()
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        shared = shared.parent
+    source = shared / commit
+    with open(shared / f"{commit}.lock", "w", encoding="ascii") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        program = source / "build" / "sennit"
+        if not program.exists():
+            source.mkdir(exist_ok=True)
+            build_release(commit, str(source), "-Doptimization=0", *options)
+    return str(program)

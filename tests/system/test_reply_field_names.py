@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Structured replies end with the standard field names, and keep the released names."""
 import json
-import os
 
 import pytest
 
 from cluster import Cluster, run, wait_until
-from releases import LEVEL_3, build_release
+from test_upgrade_level_3 import old  # noqa: F401 (a fixture)
 
 PROBLEM = {"problem": "trouble"}
 SHARD_NAMES = {
@@ -28,8 +27,8 @@ def without_duplicates(pairs):
 
 def assert_ends_with(row, old_names):
     assert list(row)[-len(old_names):] == list(old_names)
-    for new, old in old_names.items():
-        assert row[new] == row[old], (new, row)
+    for new, alias in old_names.items():
+        assert row[new] == row[alias], (new, row)
 
 
 @pytest.fixture(scope="module")
@@ -74,10 +73,8 @@ def test_conflicts(pair):
     assert as_dict(rows[0])["other-values"] != []
 
 
-def test_json_has_the_standard_names_with_a_released_server(tmp_path):
-    old = os.environ.get("SENNIT_LEVEL_3") or build_release(LEVEL_3, str(tmp_path), "-Dwhole=false",
-                                                            "-Doptimization=0")
-    with Cluster(1, binary=os.path.abspath(old)) as cluster:
+def test_json_has_the_standard_names_with_a_released_server(old):  # noqa: F811
+    with Cluster(1, binary=old) as cluster:
         assert b"problem" not in cluster[0].ask("SERVER", "LIST")[0]
         server, status = (
             json.loads(run(*command, "--json", "--server", f"127.0.0.1:{cluster[0].port}").stdout,

@@ -9,7 +9,7 @@ import pytest
 
 from cluster import SENNIT, run, wait_until
 from load import Load, RedisPyLoad
-from releases import LEVEL_1, build_release
+from releases import LEVEL_1, released
 from test_histories import KEYS, History
 from test_multi_operations import Work
 from wire import table, text
@@ -25,7 +25,7 @@ def old(tmp_path_factory):
     given = os.environ.get("SENNIT_OLD")
     if given:
         return os.path.abspath(given)
-    return build_release(LEVEL_1, str(tmp_path_factory.mktemp("released")), "-Doptimization=0")
+    return released(LEVEL_1, tmp_path_factory)
 
 
 def level_of(cluster, server):

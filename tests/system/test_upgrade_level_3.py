@@ -10,7 +10,7 @@ import pytest
 
 from cluster import SENNIT, run, wait_until
 from load import Load
-from releases import LEVEL_3, build_release
+from releases import LEVEL_3, released
 from test_multi_operations import Work
 from test_upgrade import AT_A_RESTART, is_refused, level_of
 from wire import Error
@@ -25,8 +25,7 @@ def old(tmp_path_factory):
     given = os.environ.get("SENNIT_LEVEL_3")
     if given:
         return os.path.abspath(given)
-    return build_release(LEVEL_3, str(tmp_path_factory.mktemp("released")), "-Dwhole=false",
-                         "-Doptimization=0")
+    return released(LEVEL_3, tmp_path_factory, "-Dwhole=false")
 
 
 def wait_until_safe(server):

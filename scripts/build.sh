@@ -24,7 +24,7 @@ release)
     dir=build
     ;;
 asan)
-    options=(-Db_sanitize=address,undefined -Dslow_checks=true -Doptimization=1)
+    options=('-Db_sanitize=address,undefined' -Dslow_checks=true -Doptimization=1)
     ;;
 tsan)
     options=(-Db_sanitize=thread -Doptimization=1 "${line_numbers_only[@]}")
@@ -32,7 +32,7 @@ tsan)
     ;;
 clang)
     cc=clang
-    options=(-Db_sanitize=address,undefined -Db_lundef=false -Dslow_checks=true
+    options=('-Db_sanitize=address,undefined' -Db_lundef=false -Dslow_checks=true
         -Doptimization=1 -Dfuzzers=true "${line_numbers_only[@]}"
         -Dc_link_args=-fuse-ld=lld) # lld is faster, and about 140 programs are linked.
     targets=(meson-test-prereq fuzzers)

@@ -7,7 +7,7 @@
 #   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, deeper searches in the
 #            models, clang-tidy's path analysis, and the system tests that are marked long.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 
 every_phase=(deps release clang tsan format rules unit sanitized fuzz threads simulator model
     system tidy)
@@ -36,6 +36,7 @@ if [ $# -eq 0 ] && [ $long = no ]; then
     phases=(deps start release rules unit simulator model system background sanitized fuzz threads)
 fi
 
+package_groups=(build test)
 tidy_seconds=7200
 export long
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-3}
@@ -48,13 +49,14 @@ sim_options=(--ci --seeds 3)
 system_seconds=1500
 if [ $long = yes ]; then
     fuzz_seconds=${SENNIT_FUZZ_SECONDS:-600}
+    package_groups+=(long)
     fuzz_seed=0
     model_length=4
     model_more=1
     model_search=(--seconds 300 --seed "$RANDOM")
     sim_seconds=14400
     sim_options=(--long)
-    system_seconds=7200
+    system_seconds=14400
     export SENNIT_LONG=1
 fi
 
@@ -134,6 +136,21 @@ run_rules() {
     expect "links, paths and functions in the docs exist" tools/docs_check.py
     expect "flake8 finds nothing in any Python" /usr/bin/python3 -m flake8
     expect "mypy accepts the tools and the models" check_types
+    expect "shellcheck finds nothing in any shell script" check_shell
+    expect "yamllint finds nothing in any YAML" yamllint --strict packaging
+    expect "the dashboard passes its linters and its type check" check_dashboard
+}
+
+check_shell() {
+    shellcheck .ci/run {bench,packaging,scripts,tools}/*.sh debian/sennit.{postinst,postrm,prerm}
+}
+
+install_node_packages() {
+    npm ci --prefix "tests/$1" --no-audit --no-fund --silent
+}
+
+check_dashboard() {
+    install_node_packages browser && npm run --prefix tests/browser lint
 }
 
 # The models use the same names for their files, so each model is checked separately.
@@ -278,6 +295,7 @@ run_fuzzers() {
         return
     fi
     export -f fuzz_one
+    # shellcheck disable=SC2016
     work=$work xargs -0 -P 2 -I{} bash -c 'fuzz_one "$1" "$2" "$3"' fuzz {} "$fuzz_seconds" "$fuzz_seed" \
         <"$work/targets" >"$log" 2>&1
     cat "$log"
@@ -291,7 +309,7 @@ run_fuzzers() {
 load_under_tsan() {
     local port=$((12000 + RANDOM % 9000)) dir=$work/threads up i status
     export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
-    build-tsan/sennit up --nodes 3 --dir "$dir" --port "$port" &
+    build-tsan/sennit up --nodes 3 --dir "$dir" --port "$port" --http off &
     up=$!
     for ((i = 0; i < 300; i++)); do
         redis-cli -p $((port + 2)) SET ready yes 2>/dev/null | grep -qx OK && break
@@ -325,8 +343,10 @@ run_system() {
         nothing "system test"
         return
     fi
-    expect "npm ci" npm ci --prefix tests/system --no-audit --no-fund --silent
-    expect "npm ci of the applications" npm ci --prefix tests/apps --no-audit --no-fund --silent
+    local suite
+    for suite in system apps browser; do
+        expect "npm ci in tests/$suite" install_node_packages $suite
+    done
     system_tests -n 6 --dist loadfile # The tests mostly wait.
     local status=$? last good bad again
     last=$(grep -E '(passed|failed|error)s?.* in [0-9.]+s' "$log" | tail -n 1)
@@ -351,7 +371,8 @@ run_system() {
 }
 
 system_tests() {
-    timeout -s INT -k 60 "$system_seconds" /usr/bin/python3 -m pytest tests/system tests/apps -q \
+    timeout -s INT -k 60 "$system_seconds" /usr/bin/python3 -m pytest -q \
+        tests/{system,apps,browser,packaging} \
         -o cache_dir="$work/pytest" --tb=short --durations=10 "$@" >"$log" 2>&1
 }
 
@@ -359,7 +380,7 @@ run_phase() {
     case "$1" in
     deps)
         phase "dependencies"
-        expect "all packages are installed" scripts/deps.sh build test
+        expect "all packages are installed" scripts/deps.sh "${package_groups[@]}"
         ;;
     background)
         phase "phases that ran in the background: ${background_phases[*]}"

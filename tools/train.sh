@@ -112,6 +112,7 @@ trap 'exit 130' INT TERM
 # Try three times, because a port may be in use, or a busy machine may cause a leader change.
 for _ in 1 2 3; do
     train >training.log 2>&1 # Not inside `if`, which would disable set -e.
+    # shellcheck disable=SC2181
     if [ $? -eq 0 ]; then
         echo "/* Rewriting this file makes the build recompile the server with the new profile. */" >"$stamp"
         exit 0

@@ -3,8 +3,8 @@
 """Measures how long one GET /metrics occupies the event loop of a server with many shards.
 
 A scrape takes several event loop iterations. The results are the CPU time of all of them, and
-the longest iteration according to the server's own histogram, which other load inflates. The CPU's caches are emptied before each request, as they
-would be after a scrape interval.
+the longest iteration according to the server's own histogram, which other load inflates.
+The CPU's caches are emptied before each request, as they would be after a scrape interval.
 """
 import argparse
 import re

@@ -58,6 +58,7 @@ int64_t ttl_of_node(const struct node *n)
     struct item item;
 
     if (n->what != NODE_RECORD) return 0;
+    if (LIKELY(n->meta_len != CRDT_COLLECTION_META.len)) return node_record_expiry_ms(n);
     node_item(n, &item);
     return expiry_ms(item);
 }

@@ -186,6 +186,13 @@ static inline struct bytes node_page(const struct node *n)
 /* Returns the earliest expiry time of the key and its hash fields, or 0 if there is
  * none. */
 int64_t node_due_ms(const struct node *n);
+/* Returns the expiry time in the record of the key version `n`, or 0 if `n` is a tombstone. */
+static inline int64_t node_record_expiry_ms(const struct node *n)
+{
+    const uint8_t *record = n->data + (n->key_len > STORE_KEY_INLINE ? 0 : n->key_len);
+
+    return record[0] == ITEM_MARK ? 0 : (int64_t)load_u64le(record + 2);
+}
 /* Returns the index of the log entry that wrote this version. */
 struct log_index node_change(const struct node *n);
 /* Fills *out with the type, value and metadata of the key version `n`, which must not be

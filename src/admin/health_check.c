@@ -2,9 +2,9 @@
 /* Runs health checks, and remembers since when each keyspace has been in its state.
  * status_state.h says when a check runs.
  *
- * A check has three steps: collect a report from every server, assess the keyspaces, and
- * write the document if a client waits for one. The last two steps are spread over event
- * loop iterations. The cluster metadata may change between those iterations, so the check
+ * A check collects a report from every server, adds this server's statistics, assesses
+ * the keyspaces, and writes the document if a client waits for one. Each step gets its own
+ * event loop iteration, and the last two are spread over several. The cluster metadata may change between those iterations, so the check
  * refers to keyspaces by id. */
 #include <stdlib.h>
 #include <string.h>
@@ -142,16 +142,6 @@ void health_check_stop(struct server *s)
     buf_free(&c->lists.shards);
 }
 
-static void finish_gather(struct server *s, struct health_check *c)
-{
-    struct buf figures = buf_new(s->mem);
-
-    if (c->gather->ask == REPORT_ASK_STATUS) status_figures_put(s, &figures);
-    gather_add_own(s, c->gather, buf_bytes(&figures));
-    buf_free(&figures);
-    c->step = CHECK_ASSESS;
-}
-
 static void assess_one(struct server *s, struct health_check *c,
                        const struct meta_keyspace *k)
 {
@@ -279,7 +269,12 @@ bool health_check_step(struct server *s)
     case CHECK_IDLE: return false;
     case CHECK_GATHER:
         if (!gather_ended(s, c->gather)) return false;
-        finish_gather(s, c);
+        gather_add_own(s, c->gather);
+        c->step = CHECK_FIGURES;
+        break;
+    case CHECK_FIGURES:
+        if (has_figures) status_figures_put(s, &c->gather->parts[0].records);
+        c->step = CHECK_ASSESS;
         break;
     case CHECK_ASSESS: assess_some(s, c); break;
     case CHECK_WRITE:

@@ -133,9 +133,11 @@ static void put_conflicts(struct server *s, struct buf *out)
     struct buf key = buf_new(s->mem), resolution = buf_new(s->mem);
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < s->n_slots; i++) {
-        const struct shard *replica = group_state_replica(s->all_groups[i]);
-        struct recent_conflict c = {.group = s->all_groups[i]->group};
+    for (uint32_t i = 0; i < s->meta.n_shards; i++) {
+        if (!meta_has_sites(&s->meta, s->meta.shards[i])) continue;
+        struct recent_conflict c = {.group = s->meta.shards[i]->group};
+        const struct shard *replica = group_state_replica(
+            server_group_state_find(s, c.group));
         for (uint32_t k = 0;
              replica != NULL && shard_conflict_at(replica, k, &c.conflict); k++)
             if (!insert_conflict(all, &n, &c)) break;

@@ -71,7 +71,7 @@ struct status_lists {
 };
 
 struct health_check {
-    enum { CHECK_IDLE = 0, CHECK_GATHER, CHECK_ASSESS, CHECK_WRITE } step;
+    enum { CHECK_IDLE = 0, CHECK_GATHER, CHECK_FIGURES, CHECK_ASSESS, CHECK_WRITE } step;
     struct gather *gather;
     struct instant began;
     struct wall began_wall;

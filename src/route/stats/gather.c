@@ -231,13 +231,12 @@ struct gather_task {
     gather_reply_fn *reply;
 };
 
-void gather_add_own(struct server *s, struct gather *g, struct bytes figures)
+void gather_add_own(struct server *s, struct gather *g)
 {
     struct gather_part *own = &g->parts[0];
 
     if (own->state == PART_ANSWERED) return;
     own->state = PART_ANSWERED;
-    buf_put(&own->records, figures.at, figures.len);
     own->n_rows = g->own == NULL ? report_replicas(s, g->keyspace, &own->rows, &own->body)
                                  : digests_rows(s, g->own, &own->rows);
 }
@@ -250,7 +249,7 @@ static bool gather_step(struct server *s, struct task *t)
     if (!w->gather->begun && must_wait(s, w->gather)) return false;
     if (!w->gather->begun) gather_begin(s, w->gather);
     if (!gather_ended(s, w->gather)) return false;
-    gather_add_own(s, w->gather, BYTES_OF(""));
+    gather_add_own(s, w->gather);
     w->reply(s, w->gather, &r);
     return true;
 }

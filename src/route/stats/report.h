@@ -157,9 +157,8 @@ struct gather *gather_open(struct server *s, enum report_kind ask, uint32_t keys
 /* Returns whether the collection of reports `g` is complete: every server has replied,
  * timed out or been disconnected. */
 bool gather_ended(struct server *s, const struct gather *g);
-/* Adds this server's own report to `g`, which must have ended. `figures` holds this
- * server's status records. */
-void gather_add_own(struct server *s, struct gather *g, struct bytes figures);
+/* Adds this server's own report to `g`, which must have ended. */
+void gather_add_own(struct server *s, struct gather *g);
 /* Releases a reference to the collection of reports `g`, and frees `g` if that was the
  * last reference. */
 void gather_close(struct server *s, struct gather *g);

@@ -17,7 +17,7 @@
 #include "base/counters.h"
 
 /* One step ends when it has visited this many shards or written this many bytes. A step
- * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards, or a metric. */
+ * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards. */
 enum { STEP_SHARDS = 500, STEP_BYTES = 128 << 10 };
 
 /* MODE multi: for how long a write that server `from` has is missing here. */
@@ -55,8 +55,8 @@ struct scrape {
     struct visit *visits;
     uint32_t n_visits;
     struct shard_totals totals;
-    /* The progress: the next index in server.all_groups, in `visits` and in `metrics`. */
-    uint32_t next_group, next_visit, next_metric;
+    /* The progress: the next index in server.all_groups, `visits`, `metrics` and `series`. */
+    uint32_t next_group, next_visit, next_metric, next_series;
     /* Whether each server is reachable in this step: in the order of meta.servers, then
      * false for an unknown server. */
     bool is_up[META_SERVERS_MAX + 1];
@@ -322,20 +322,27 @@ static const struct metric {
 #include "admin/stat.def"
 };
 
-static void put_metric(const struct scrape *m, const struct metric *metric)
+/* Writes the next metric, or only its samples for the next keyspace label. */
+static void put_next(struct scrape *m)
 {
-    const uint32_t end = m->n_series - (metric->scope != WITH_NONE);
+    const struct metric *metric = &metrics[m->next_metric];
 
-    prometheus_family(m->p, metric->name, metric->type, metric->help);
-    if (!metric->by_keyspace) {
-        metric->put(m, NULL);
-        return;
+    if (m->next_series == 0) {
+        prometheus_family(m->p, metric->name, metric->type, metric->help);
+        m->next_series = metric->scope != WITH_META;
     }
-    for (uint32_t i = metric->scope != WITH_META; i < end; i++) {
-        prometheus_label(m->p, "keyspace", bytes_of_str(m->series[i].label));
-        metric->put(m, &m->series[i]);
+    const uint32_t end = metric->by_keyspace ? m->n_series - (metric->scope != WITH_NONE)
+                                             : 0;
+    if (!metric->by_keyspace) metric->put(m, NULL);
+    if (m->next_series < end) {
+        const struct series *series = &m->series[m->next_series++];
+        prometheus_label(m->p, "keyspace", bytes_of_str(series->label));
+        metric->put(m, series);
         prometheus_labels_cut(m->p, 0);
     }
+    if (m->next_series < end) return;
+    m->next_series = 0;
+    m->next_metric++;
 }
 
 struct scrape *metrics_open(struct server *s, struct buf *out)
@@ -363,12 +370,12 @@ bool metrics_write(struct scrape *m)
     for (uint32_t i = 0; i < meta->n_servers; i++)
         m->is_up[i] = admin_is_up(m->s, meta->servers[i]->id);
     m->is_up[meta->n_servers] = false;
-    if (m->next_metric == 0) {
+    if (m->next_metric == 0 && m->next_series == 0) {
         if (!collect(m)) return false;
         info_export(m->s, &m->totals, m->p);
     }
     do
-        put_metric(m, &metrics[m->next_metric++]);
+        put_next(m);
     while (m->next_metric < sizeof metrics / sizeof *metrics && m->p->out->len < end);
     return m->next_metric == sizeof metrics / sizeof *metrics;
 }

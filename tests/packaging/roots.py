@@ -86,10 +86,11 @@ class Cache:
     def builder(self, suite):
         """Returns a root with lintian and the build dependencies that debian/control lists."""
         control = (SOURCE / "debian/control").read_bytes()
+        digest = hashlib.sha256(control.split(b"\n\n")[0]).hexdigest()[:8]
 
         def create(path):
             root = self.minimal(suite).copy(path)
             (root / "tmp/source/debian").mkdir(parents=True)
             (root / "tmp/source/debian/control").write_bytes(control)
             root.run(f"{APT} build-dep /tmp/source; {APT} install lintian; apt-get clean")
-        return self._get(f"{suite}-builder-{hashlib.sha256(control).hexdigest()[:8]}", create)
+        return self._get(f"{suite}-builder-{digest}", create)

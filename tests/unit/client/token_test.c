@@ -12,22 +12,6 @@ enum { SHARDS_MAX = 256, TEXT_MAX = 20000 };
 
 /* ---- stubs for other modules ---- */
 
-void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
-{
-    struct reply r = pending_reply_now(c);
-
-    reply_error(&r, text);
-    pending_reply_now_done(s, c);
-}
-
-void client_ctx_simple(struct server *s, struct client_ctx *c, const char *text)
-{
-    struct reply r = pending_reply_now(c);
-
-    reply_simple(&r, text);
-    pending_reply_now_done(s, c);
-}
-
 /* If not 0, this server has a MODE multi replica (site) of shard 7, with entries up to
  * this index. If 0, the server has no replicas. */
 static uint64_t site_has;

@@ -23,13 +23,6 @@ void request_submit(struct server *s, struct request *r)
     assert_ptr_equal(r, submitted);
 }
 
-void client_ctx_error(struct server *s, struct client_ctx *c, const char *text)
-{
-    (void)s;
-    (void)c;
-    (void)text;
-}
-
 bool reconcile_tell(struct server *s, const struct meta_command *order)
 {
     (void)s;

@@ -138,7 +138,7 @@ static void a_full_map_is_told_and_nothing_is_lost(void **state)
     struct kv_lmdb *l = kv_lmdb_open(&config, &error);
     assert_non_null(l);
     const struct kv kv = kv_lmdb_kv(l);
-    struct filler job = {{fill_up, true, kv.ops, 0}, 10};
+    struct filler job = {{.run = fill_up, .writes = true, .ops = kv.ops}, 10};
     assert_int_equal(kv_lmdb_run(l, &job.kv), 0);
     job.n = 1000;
     assert_int_equal(kv_lmdb_run(l, &job.kv), EOVERFLOW);
@@ -175,7 +175,7 @@ static void a_write_that_was_cut_short_is_told_as_why(void **state)
     remove_files();
     struct kv_lmdb *l = must_open();
     const struct kv kv = kv_lmdb_kv(l);
-    struct filler job = {{fill_up, true, kv.ops, 0}, 10};
+    struct filler job = {{.run = fill_up, .writes = true, .ops = kv.ops}, 10};
     assert_int_equal(kv_lmdb_run(l, &job.kv), 0);
     assert_int_equal(getrlimit(RLIMIT_FSIZE, &before), 0);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &small), 0);

@@ -12,6 +12,7 @@ from wire import encode
 
 IDLE_SHARE = 0.05  # of a core: 0.02 is promised, the rest is for a busy machine
 SHARD_BYTES = 10_000  # of an idle one, on each server that has a replica
+BUFFER_BYTES = 1 << 20  # Connection buffers grow once, whatever the number of shards.
 
 
 def keyspaces(cluster, shards):
@@ -64,7 +65,7 @@ def many_shards(cluster, shards, within_s):
                within_s, "every shard has a leader", 0.5)
     wait_until(lambda: all_silent(cluster.servers), within_s, "all are silent", 0.5)
     for s, was in zip(cluster.servers, before):
-        per_shard = (number(s, "used_memory") - was) / shards
+        per_shard = (number(s, "used_memory") - was - BUFFER_BYTES) / shards
         print(f"{s.name}: {per_shard:.0f} bytes for each shard")
         assert per_shard < SHARD_BYTES
 

@@ -222,9 +222,9 @@ static void say_cut_off(const struct shard_view *a, struct health *h)
             "partitioned, or they are down",
             a->server->identity.name, others);
     say(h->help,
-        "query another server (sennit status --server %s); start the servers that are "
-        "down, or fix the network; if their data is permanently lost, see sennit recover "
-        "--help",
+        "start the servers that are down; if they are running, fix the network or query "
+        "another server (sennit status --server %s); if their data is permanently lost, "
+        "see sennit recover --help",
         server == NULL ? "HOST:PORT" : server->client.at);
 }
 

@@ -70,6 +70,14 @@ static bool relays(const struct world *w)
     return w->plan->workload == &workload_links || w->seed % 2 == 0;
 }
 
+/* Returns whether servers in this run check the cluster's health and exchange events, as
+ * real servers do. Only a third of the seeds do so, because the checks add messages that
+ * slow down a run. */
+static bool keeps_timeline(const struct world *w)
+{
+    return w->plan->workload == &workload_event_logs || w->seed % 3 == 0;
+}
+
 void world_start(struct world *w, uint32_t index)
 {
     struct machine *m = &w->machines[index];
@@ -97,7 +105,7 @@ void world_start(struct world *w, uint32_t index)
         .version = "0.1.0",
         .feature = m->feature,
         .without_relay = !relays(w),
-        .without_timeline = w->plan->workload != &workload_event_logs,
+        .without_timeline = !keeps_timeline(w),
         .process_id = (uint32_t)(1000 + l->number),
         .client_port = 6379,
         .seed = prng_next(&w->servers),

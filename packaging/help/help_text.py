@@ -115,7 +115,7 @@ def parse_help(name: str, summary: str, text: str, settings: list[Setting]) -> C
     words = [match[1] for form in usage if (match := re.match(rf"sennit {name} ([a-z-]+)", form))]
     blocks = [parse_block(block, words) for block in others]
     values = {"--" + s.name: s.values for s in settings if name == "server"}
-    options = []
+    options: list[Option] = []
     for term, description in (row for block in blocks for row in block.rows):
         flag, _, placeholder = term.partition(" ")
         if flag.startswith("--") and all(option.name != flag for option in options):

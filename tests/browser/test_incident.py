@@ -29,6 +29,7 @@ def test_the_dashboard_explains_an_alert_and_its_commands_end_it(
     browser.open(survivor.http_url)
     print(browser.wait_text("#health", "have failed since"))
     look("incident")
+    assert "sennit bench" not in browser.text("body")
     with contextlib.ExitStack() as started:
         commands = []
         for _ in killed:  # The page shows the command for one server at a time.

@@ -31,6 +31,14 @@ export function isBenchable({ name, policy }) {
 }
 
 /**
+ * Returns whether the page may suggest a benchmark, which would be wrong during an incident.
+ * @param {Status} status
+ */
+export function maySuggestBench({ health, servers }) {
+  return health.level !== 'unavailable' && servers.every((server) => server.reachable);
+}
+
+/**
  * @param {Status} status
  * @param {string[]} options
  */

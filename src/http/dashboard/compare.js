@@ -4,7 +4,7 @@
 
 import { META } from './api.js';
 import { bar } from './chart.js';
-import { benchCommand, commandBox, createCommand, isBenchable } from './command.js';
+import { benchCommand, commandBox, createCommand, isBenchable, maySuggestBench } from './command.js';
 import { writeDiagram } from './diagram.js';
 import { h } from './dom.js';
 import { compareNames, latency, plural } from './format.js';
@@ -120,7 +120,7 @@ export function compareSection(page) {
   const note = 'The path of one write. Solid replicas must have the write before OK; dashed replicas may get it later.';
   return section('compare', { title: 'Compare the modes', note },
     h('div.columns', {}, columns.map((column) => modeColumn(page, column, longest))),
-    lacksWrites && names.length > 1 && h('div.hint', {},
+    lacksWrites && names.length > 1 && maySuggestBench(page.status) && h('div.hint', {},
       h('p', {}, h('strong', {}, 'Measure the modes. '), 'This command writes 1,000 test keys to each keyspace in turn:'),
       commandBox(page, benchCommand(page.status, '--keyspace', names.join(','), '--rate', '500', '--seconds', '5'))));
 }

@@ -3,7 +3,7 @@
 
 import { META } from './api.js';
 import { sparkline } from './chart.js';
-import { benchCommand, commandBox } from './command.js';
+import { benchCommand, commandBox, maySuggestBench } from './command.js';
 import { h, visible } from './dom.js';
 import { UNKNOWN, compareNames, count, duration, latency, plural, rate } from './format.js';
 import { HISTORY_MS, requestRate, requests } from './history.js';
@@ -129,7 +129,7 @@ export function keyspacesSection(page) {
       ? table('Keyspace list', COLUMNS, keyspaces.map((keyspace) => row(page, keyspace)))
       : h('p.empty', {}, 'No keyspace matches the filter.'),
     more,
-    lastMinute && requestRate(lastMinute) === 0 && h('div.hint', {},
+    lastMinute && requestRate(lastMinute) === 0 && maySuggestBench(status) && h('div.hint', {},
       h('p', {}, h('strong', {}, 'No traffic right now. '), 'This command writes and reads 1,000 test keys for a minute:'),
       commandBox(page, benchCommand(status, '--mix', 'get,set', '--rate', '2000', '--seconds', '60'))));
 }

@@ -218,6 +218,8 @@ static bool note_servers(struct server *s)
         const struct peer *p = peer_find(s, server->id);
         all = all && heard;
         if (p != NULL && p->heard.ns == 0 && p->dial_tries < DIALS_MIN) continue;
+        /* A member without an address was replaced, and cannot be started again. */
+        if (!heard && server->peer.len == 0) continue;
         if (heard)
             notice_end(s, NOTICE_SERVER, server->id.v, "server '%s' is reachable again",
                        server->name.at);

@@ -115,9 +115,12 @@ def always_ready(servers, keyspaces):
 
 def test_a_healthy_idle_cluster_has_no_lag_and_agrees_with_keyspace_health(servers):
     cluster = servers[0]
-    health = {text(h["name"]): h["failures_left"]
-              for h in map(table, cluster[0].ask("KEYSPACE", "HEALTH")) if h["failures_most"]}
-    assert health == {"(meta)": 1, "default": 1, "raft": 1, "primary": 1, "multi": 2, "paxos": 1}
+    health = {"(meta)": 1, "default": 1, "raft": 1, "primary": 1, "multi": 2, "paxos": 1}
+
+    def reported():  # The leaders of the new keyspaces may still be moving.
+        return {text(h["name"]): h["failures_left"]
+                for h in map(table, cluster[0].ask("KEYSPACE", "HEALTH")) if h["failures_most"]}
+    expect(reported, health)
     for server in cluster:
         expect_writable(server, KEYSPACES, KEYSPACES)
         expect(lambda: gauge(server, "failures_tolerated"), health)

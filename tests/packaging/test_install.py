@@ -12,6 +12,10 @@ from nspawn import succeeds
 from roots import SOURCE, copy_source, run
 
 
+def test_the_readme_shows_the_command_of_the_manual():
+    assert block("install.md", "git clone").strip() in (SOURCE / "README.md").read_text()
+
+
 @pytest.mark.parametrize("args, message", [
     (["--prefix"], "--prefix needs a directory"),
     (["--prefix="], "--prefix needs a directory"),

@@ -163,6 +163,8 @@ def test_a_terminal_of_80_columns_shows_it_whole(make_cluster):
         shown, _ = on_a_terminal(*command, "--server", f"127.0.0.1:{cluster[0].port}", columns=80,
                                  env={"NO_COLOR": "1"})
         lines = re.sub(r"\r|\033\[K", "", shown).splitlines()
+        # A suggested command stays on one line, so that it can be copied.
+        lines = [line for line in lines if not line.startswith("    run: ")]
         print(shown)
         assert max(map(len, lines)) <= 80, max(lines, key=len)
 

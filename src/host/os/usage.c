@@ -3,9 +3,11 @@
 #include "host/os/usage.h"
 
 #include <dirent.h>
+#include <fcntl.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -15,8 +17,10 @@
 
 enum { MEASURE_EVERY_S = 2, STALE_AFTER_S = 30, STAT_BLOCK_BYTES = 512 };
 
-/* A copy of the paths, because the thread outlives the caller's struct. */
-static struct data_dir paths;
+/* The files stay open, so that the measurements still work when the process has no free
+ * descriptor. A file that could not be opened is NULL or -1. */
+static DIR *wal_dir, *store_dir, *fd_dir;
+static int statm_fd;
 
 static int64_t monotonic_s(void)
 {
@@ -32,39 +36,40 @@ static int64_t disk_free_bytes(void)
 {
     struct statvfs disk;
 
-    return statvfs(paths.wal, &disk) == 0 ? (int64_t)(disk.f_bavail * disk.f_frsize) : -1;
+    if (wal_dir == NULL || fstatvfs(dirfd(wal_dir), &disk) != 0) return -1;
+    return (int64_t)(disk.f_bavail * disk.f_frsize);
 }
 
 static int64_t disk_size_bytes(void)
 {
     struct statvfs disk;
 
-    return statvfs(paths.wal, &disk) == 0 ? (int64_t)(disk.f_blocks * disk.f_frsize) : -1;
+    if (wal_dir == NULL || fstatvfs(dirfd(wal_dir), &disk) != 0) return -1;
+    return (int64_t)(disk.f_blocks * disk.f_frsize);
 }
 
 /* Returns the disk space of the files in a directory. Holes in a file do not count. */
-static int64_t directory_bytes(const char *path)
+static int64_t directory_bytes(DIR *dir)
 {
-    DIR *dir = opendir(path);
     int64_t bytes = 0;
     struct stat file;
 
     if (dir == NULL) return -1;
+    rewinddir(dir);
     for (const struct dirent *e; (e = readdir(dir)) != NULL;)
         if (fstatat(dirfd(dir), e->d_name, &file, 0) == 0 && S_ISREG(file.st_mode))
             bytes += (int64_t)file.st_blocks * STAT_BLOCK_BYTES;
-    closedir(dir);
     return bytes;
 }
 
 static int64_t wal_bytes(void)
 {
-    return directory_bytes(paths.wal);
+    return directory_bytes(wal_dir);
 }
 
 static int64_t store_bytes(void)
 {
-    return directory_bytes(paths.store);
+    return directory_bytes(store_dir);
 }
 
 static int64_t open_fds(void)
@@ -74,12 +79,11 @@ static int64_t open_fds(void)
 
     /* Linux 6.2 and later report the number as the size of the directory. */
     if (stat("/proc/self/fd", &all) == 0 && all.st_size > 0) return all.st_size;
-    DIR *dir = opendir("/proc/self/fd");
-    if (dir == NULL) return -1;
-    for (const struct dirent *e; (e = readdir(dir)) != NULL;)
+    if (fd_dir == NULL) return -1;
+    rewinddir(fd_dir);
+    for (const struct dirent *e; (e = readdir(fd_dir)) != NULL;)
         n += e->d_name[0] != '.';
-    closedir(dir);
-    return n - 1; /* Without the descriptor of `dir`. */
+    return n;
 }
 
 static int64_t max_fds(void)
@@ -91,13 +95,10 @@ static int64_t max_fds(void)
 
 static int64_t virtual_memory_bytes(void)
 {
-    FILE *f = fopen("/proc/self/statm", "re");
-    long long pages;
+    char pages[32] = "";
 
-    if (f == NULL) return -1;
-    const bool is_read = fscanf(f, "%lld", &pages) == 1;
-    fclose(f);
-    return is_read ? pages * sysconf(_SC_PAGESIZE) : -1;
+    if (pread(statm_fd, pages, sizeof pages - 1, 0) <= 0) return -1;
+    return strtoll(pages, NULL, 10) * sysconf(_SC_PAGESIZE);
 }
 
 /* ---- the thread and its results ---- */
@@ -137,7 +138,10 @@ int usage_start(const struct data_dir *dir)
 {
     pthread_t thread;
 
-    paths = *dir;
+    wal_dir = opendir(dir->wal);
+    store_dir = opendir(dir->store);
+    fd_dir = opendir("/proc/self/fd");
+    statm_fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
     const int error = pthread_create(&thread, NULL, measure_forever, NULL);
     return error != 0 ? error : pthread_detach(thread);
 }

@@ -8,13 +8,13 @@
 #include <stdio.h>
 #include <unistd.h>
 
-/* Exits with code 1 if `memory`, the result of an allocation, is NULL. */
-static inline void exit_unless_allocated(const void *memory)
+/* Exits with code 1 if `memory`, the result of an allocation, is NULL. The pointer
+ * is not const, because GCC 14 would then assume that uninitialized memory is read. */
+static inline void exit_unless_allocated(void *memory)
 {
     if (memory != NULL) return;
     fputs("fatal: out of memory: free memory on this machine, raise the limit of the "
-          "address "
-          "space (ulimit -v), or lower --memory\n",
+          "address space (ulimit -v), or lower --memory\n",
           stderr);
     _exit(1);
 }

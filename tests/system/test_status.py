@@ -219,6 +219,8 @@ def test_a_terminal_of_80_columns_shows_it_whole(make_cluster):
         for columns in (80, 100):
             text, _ = on_a_terminal(*command, *at, columns=columns, env={"NO_COLOR": "1"})
             lines = re.sub(r"\r|\033\[K", "", text).splitlines()
+            # A suggested command stays on one line, so that it can be copied.
+            lines = [line for line in lines if not line.startswith("    run: ")]
             print(text)
             assert max(map(len, lines)) <= columns, max(lines, key=len)
             assert command[0] in ("cluster", "bench") or keyspace in text

@@ -248,10 +248,10 @@ static void command_lists_and_counts(void **state)
         tops += strchr(command_row((enum command_id)i)->name, '|') == NULL;
     snprintf(count, sizeof count, ":%d", tops);
     expect(n, "COMMAND COUNT", count, "");
-    expect(
-        n, "COMMAND LIST FILTERBY PATTERN config*",
-        "*5 $6 config $11 config|help $10 config|get $10 config|set $16 config|resetstat",
-        "");
+    expect(n, "COMMAND LIST FILTERBY PATTERN config*",
+           "*6 $6 config $11 config|help $10 config|get $10 config|set "
+           "$14 config|rewrite $16 config|resetstat",
+           "");
     expect(n, "COMMAND LIST FILTERBY ACLCAT transaction",
            "*5 $5 multi $4 exec $7 discard $5 watch $7 unwatch", "");
     expect(n, "COMMAND LIST FILTERBY ACLCAT nosuch", "*0", "");

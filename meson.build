@@ -57,6 +57,7 @@ lmdb = cc.find_library('lmdb', has_headers: 'lmdb.h')
 threads = dependency('threads')
 libm = cc.find_library('m')
 libcrypto = dependency('libcrypto')
+libssl = dependency('libssl', version: '>= 3.0')
 
 src_inc = include_directories('src')
 
@@ -74,7 +75,7 @@ server_sources = [main_sources, host_sources, cli_sources]
 server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
 server = {
     'include_directories': src_inc,
-    'dependencies': [libuv, liburing, lmdb, libcrypto, threads, libm],
+    'dependencies': [libuv, liburing, lmdb, libssl, libcrypto, threads, libm],
 }
 
 # The server is built with link-time and profile-guided optimization. The profile comes from a training

@@ -296,6 +296,27 @@ static void put_host_value(const struct scrape *m, const char *name)
     buf_free(&value);
 }
 
+static void put_labelled_host_value(const struct scrape *m, const char *label,
+                                    const char *text, const char *name)
+{
+    const size_t mark = prometheus_label(m->p, label, bytes_of_str(text));
+
+    put_host_value(m, name);
+    prometheus_labels_cut(m->p, mark);
+}
+
+/* Writes the host's value FILE_reload_SUFFIX for each kind of file that is reloaded. */
+static void put_reloads(const struct scrape *m, const char *suffix)
+{
+    static const char *const files[] = {"tls"};
+    char name[64];
+
+    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
+        snprintf(name, sizeof name, "%s_reload_%s", files[i], suffix);
+        put_labelled_host_value(m, "file", files[i], name);
+    }
+}
+
 /* ---- the rows of stat.def ---- */
 
 #define METRIC(name_, type_, labels_, help_, samples_)                                   \

@@ -25,6 +25,23 @@ static const struct setting_word presents[] = {
     {"sentinel", PRESENT_SENTINEL},
     {NULL, 0},
 };
+static const struct setting_word tls_modes[] = {
+    {"off", TLS_OFF}, {"allow", TLS_ALLOW}, {"require", TLS_REQUIRE}, {NULL, 0}};
+static const struct setting_word tls_client_auths[] = {
+    {"yes", TLS_AUTH_YES},
+    {"optional", TLS_AUTH_OPTIONAL},
+    {"no", TLS_AUTH_NO},
+    {NULL, 0},
+};
+static const struct setting_word tls_user_fields[] = {
+    {"CN", TLS_USER_CN}, {"URI", TLS_USER_URI}, {"off", TLS_USER_OFF}, {NULL, 0}};
+static const struct setting_word tls_protocol_sets[] = {
+    {"TLSv1.2", TLS_1_2_ONLY},
+    {"TLSv1.3", TLS_1_3_ONLY},
+    {"TLSv1.2 TLSv1.3", TLS_1_2_AND_1_3},
+    {"TLSv1.3 TLSv1.2", TLS_1_2_AND_1_3},
+    {NULL, 0},
+};
 static const struct setting_word switches[] = {{"yes", 1}, {"no", 0}, {NULL, 0}};
 
 #define LIMIT_OF(field, unit)                                                            \
@@ -123,6 +140,7 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_WORLDS:
     case SETTING_IS_NAME:
     case SETTING_IS_PATH:
+    case SETTING_IS_PASSPHRASE:
     case SETTING_IS_ENDPOINT:
     case SETTING_IS_ENDPOINTS:
     case SETTING_IS_OUTPUT_LIMITS:

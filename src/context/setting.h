@@ -21,6 +21,7 @@ enum setting_kind {
     SETTING_IS_WORLDS,
     SETTING_IS_NAME, /* A name that matches [A-Za-z0-9_.-]{1,64}. */
     SETTING_IS_PATH,
+    SETTING_IS_PASSPHRASE,      /* A secret text, which is shown as SETTING_HIDDEN. */
     SETTING_IS_ENDPOINT,        /* An address of the form HOST:PORT. */
     SETTING_IS_ENDPOINT_OR_OFF, /* An address of the form HOST:PORT, or "off". */
     SETTING_IS_ENDPOINTS,       /* One or more HOST:PORT, separated by commas. */
@@ -45,6 +46,7 @@ enum setting_kind {
 /* The heading under which the help and the sample file list a setting. */
 enum setting_group {
     SETTING_GROUP_SERVER = 0,
+    SETTING_GROUP_TLS,
     SETTING_GROUP_STORAGE,
     SETTING_GROUP_CLIENTS,
     SETTING_GROUP_CLUSTER,
@@ -52,6 +54,15 @@ enum setting_group {
     SETTING_GROUP_REDIS,
     SETTING_GROUPS,
 };
+
+#define SETTING_HIDDEN "(hidden)"
+
+/* The values of tls-clients and tls-peers, tls-auth-clients, tls-auth-clients-user and
+ * tls-protocols. */
+enum tls_mode { TLS_OFF = 0, TLS_ALLOW, TLS_REQUIRE };
+enum tls_client_auth { TLS_AUTH_OPTIONAL = 0, TLS_AUTH_YES, TLS_AUTH_NO };
+enum tls_user_field { TLS_USER_OFF = 0, TLS_USER_CN, TLS_USER_URI };
+enum tls_protocols { TLS_1_2_AND_1_3 = 0, TLS_1_2_ONLY, TLS_1_3_ONLY };
 
 /* A word that a setting accepts. If several words have the same value, the first is used
  * for output. A list of words ends with a NULL word. */

@@ -64,6 +64,7 @@ void config_default(struct config *c)
         .data = "./sennit-data",
         .client = {"127.0.0.1", 6379},
         .log_level = LOG_INFO,
+        .tls_auto_reload_ns = 60 * SEC_NS,
         .client_output_limits = limits.client_output_limits,
     };
     for (enum setting_id id = 0; id < SETTINGS; id++)
@@ -213,6 +214,18 @@ static bool set_path(const struct place *p, struct bytes v, char *out,
     return true;
 }
 
+/* Stores a passphrase, which may be empty. The error does not quote the value. */
+static bool set_passphrase(const struct place *p, struct bytes v, char *out,
+                           struct config_error *why)
+{
+    if (v.len > CONFIG_PASSPHRASE_MAX || !plain_is_text(v))
+        return refuse(why, "%s must be text of at most %d bytes", p->where,
+                      CONFIG_PASSPHRASE_MAX);
+    memset(out, 0, CONFIG_PASSPHRASE_MAX + 1);
+    if (v.len > 0) memcpy(out, v.at, v.len);
+    return true;
+}
+
 static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint *out,
                          struct config_error *why)
 {
@@ -355,6 +368,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     case SETTING_IS_WORLDS: break;
     case SETTING_IS_NAME: return set_name(p, v, field, why);
     case SETTING_IS_PATH: return set_path(p, v, field, why);
+    case SETTING_IS_PASSPHRASE: return set_passphrase(p, v, field, why);
     case SETTING_IS_ENDPOINT: return set_endpoint(p, v, field, why);
     case SETTING_IS_ENDPOINTS: return set_endpoints(p, v, field, why);
     case SETTING_IS_ENDPOINT_OR_OFF:
@@ -398,6 +412,8 @@ void config_value(const struct config *c, enum setting_id id, char *out, size_t 
                at->kind == SETTING_IS_ENDPOINTS) {
         snprintf(out, out_bytes, "%s", (const char *)field);
         return;
+    } else if (at->kind == SETTING_IS_PASSPHRASE) {
+        if (*(const char *)field != 0) snprintf(text, sizeof text, SETTING_HIDDEN);
     } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
         static_assert(sizeof text >= OUTPUT_LIMITS_TEXT_MAX, "the limits must fit");
         output_limits_text(field, text);
@@ -564,8 +580,17 @@ static void derive_advertised(struct config *c, enum setting_id listen_id,
                 where, listened->host, settings[id].name);
 }
 
+/* A server with a certificate requires TLS, unless the operator chose another mode. */
+static void derive_tls_modes(struct config *c)
+{
+    if (c->tls_cert_file[0] == 0) return;
+    if (!is_given(c, SETTING_TLS_CLIENTS)) c->tls_clients = TLS_REQUIRE;
+    if (!is_given(c, SETTING_TLS_PEERS)) c->tls_peers = TLS_REQUIRE;
+}
+
 void config_finish(struct config *c, struct config_problems *problems)
 {
+    derive_tls_modes(c);
     derive_peer(c, problems);
     check_exposure(c, problems);
     check_values(c, problems);

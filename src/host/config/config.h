@@ -18,6 +18,7 @@ enum {
     CONFIG_NAME_MAX = 64,
     CONFIG_HOST_MAX = 253,
     CONFIG_PATH_MAX = 4000,
+    CONFIG_PASSPHRASE_MAX = 1023, /* OpenSSL accepts no longer passphrase. */
     CONFIG_LINE_MAX = 8192,
     /* Buffer size for "[host]:65535", including the terminator. */
     CONFIG_ENDPOINT_TEXT = CONFIG_HOST_MAX + 9,
@@ -81,6 +82,15 @@ struct config {
     uint64_t log_bytes_checkpoint;
     enum server_log_level log_level;
     enum server_present present;
+    char tls_cert_file[CONFIG_PATH_MAX + 1];
+    char tls_key_file[CONFIG_PATH_MAX + 1];
+    char tls_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];
+    char tls_ca_cert_file[CONFIG_PATH_MAX + 1];
+    enum tls_mode tls_clients, tls_peers; /* config_finish() resolves the defaults. */
+    enum tls_client_auth tls_auth_clients;
+    enum tls_user_field tls_user;
+    enum tls_protocols tls_protocols;
+    uint64_t tls_auto_reload_ns;
     struct memory_size available_memory; /* Set by config_load(); not a setting. */
     struct config_source sources[SETTINGS];
     /* For each setting, a hash of its value in the config file, or 0. CONFIG REWRITE uses
@@ -130,7 +140,8 @@ void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX]);
 void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WHERE_MAX]);
 
 /* Writes a flag's value in the format of CONFIG GET, so a time is in milliseconds without
- * a unit. The text is empty if the flag was not given. */
+ * a unit. The text is empty if the flag was not given, and SETTING_HIDDEN for a
+ * passphrase. */
 void config_value(const struct config *c, enum setting_id id, char *out,
                   size_t out_bytes);
 /* Writes a flag's value as people would, such as "5s". The text is empty if the flag has

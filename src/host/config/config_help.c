@@ -9,6 +9,7 @@ enum { INDENT = 27, WIDTH = 80 };
 
 static const char *const group_titles[SETTING_GROUPS] = {
     [SETTING_GROUP_SERVER] = "Identity, addresses and security",
+    [SETTING_GROUP_TLS] = "TLS",
     [SETTING_GROUP_STORAGE] = "Memory and storage",
     [SETTING_GROUP_CLIENTS] = "Clients",
     [SETTING_GROUP_CLUSTER] = "Timeouts and replication",
@@ -120,6 +121,7 @@ static void describe_values(const struct setting *at, char out[SETTING_WANTED_MA
     }
     if (at->kind == SETTING_IS_NAME) text = "up to 64 letters, digits, '_', '.' or '-'";
     if (at->kind == SETTING_IS_PATH) text = "a path";
+    if (at->kind == SETTING_IS_PASSPHRASE) text = "any text";
     if (at->kind == SETTING_IS_ENDPOINT_OR_OFF) text = "HOST:PORT or off";
     if (at->kind == SETTING_IS_OUTPUT_LIMITS) text = "groups such as pubsub 64mb 16mb 60";
     snprintf(out, SETTING_WANTED_MAX, "%s", text);

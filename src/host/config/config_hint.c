@@ -24,6 +24,13 @@ static const struct {
     {"cluster-announce-* replica-announce-* slave-announce-*",
      "set `advertise-client` and `advertise-peer`"},
     {"cluster-port", "set the host and port together in the setting `peer`"},
+    {"tls-port", "remove it; TLS uses the `client` address once `tls-cert-file` is set"},
+    {"tls-replication tls-cluster", "set `tls-peers`"},
+    {"tls-client-*",
+     "remove it; a server also presents `tls-cert-file` to other servers"},
+    {"tls-ca-cert-dir", "put the authorities in one file, and set `tls-ca-cert-file`"},
+    {"tls-cipher* tls-dh-* tls-prefer-* tls-session-*",
+     "remove it; sennit uses only ciphers with forward secrecy, and resumes no sessions"},
     {"cluster-enabled", "sennit is always a cluster; `present` selects what clients see"},
     {"appendfsync", "remove it; the DURABILITY option of each keyspace decides when "
                     "writes are synced"},

@@ -106,6 +106,18 @@ static void add_settings(struct lines *l)
     }
 }
 
+/* Returns whether a flag or a variable holds the passphrase of the TLS key. */
+static bool has_passphrase(const char *arguments, size_t len)
+{
+    char variable[CONFIG_VARIABLE_MAX];
+
+    config_variable(SETTING_TLS_KEY_FILE_PASS, variable);
+    for (size_t at = 0; at < len; at += strlen(arguments + at) + 1)
+        if (strcasestr(arguments + at, settings[SETTING_TLS_KEY_FILE_PASS].name) != NULL)
+            return true;
+    return getenv(variable) != NULL;
+}
+
 static void add_command_line(struct lines *l)
 {
     char text[PROC_TEXT_MAX], directory[PATH_MAX], program[PATH_MAX];
@@ -116,7 +128,7 @@ static void add_command_line(struct lines *l)
     l->failed = first >= len || strcmp(text + first, "server") != 0 ||
                 len == PROC_TEXT_MAX - 1 || program_len <= 0 ||
                 memchr(program, '=', (size_t)program_len) != NULL ||
-                getcwd(directory, sizeof directory) == NULL;
+                getcwd(directory, sizeof directory) == NULL || has_passphrase(text, len);
     if (l->failed) return;
     add_string(l, "command");
     add_string(l, "-C");

@@ -12,7 +12,8 @@
  *      command                 the arguments of env(1) that repeat the command line, with
  *                              the working directory and the settings in the environment
  *
- * The description contains no password, because settings name only password files. */
+ * The description contains no secret: a command line with tls-key-file-pass is not
+ * described, and all other settings name only the files that hold secrets. */
 #pragma once
 
 #include <stdbool.h>

@@ -156,6 +156,7 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
     case SETTING_IS_FIXED:
     case SETTING_IS_WORLDS: break;
     case SETTING_IS_NAME: out[n++] = "rack-1.b_c"; break;
+    case SETTING_IS_PASSPHRASE: out[n++] = "open sesame"; break;
     case SETTING_IS_PATH:
         out[n++] = "/srv/a";
         out[n++] = "/srv/my disk";

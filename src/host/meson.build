@@ -44,4 +44,6 @@ host_sources = files(
     'os/stall_log.c',
     'os/stopwatch.c',
     'os/usage.c',
+    'tls/errors.c',
+    'tls/session.c',
 )

@@ -19,6 +19,7 @@
 #include <stddef.h>
 #include <stdio.h>
 
+#include "client/auth.h"
 #include "client/events.h"
 #include "client/multi.h"
 #include "peer/clocks.h"
@@ -147,6 +148,7 @@ static void client_remove(struct server *s, struct client *c)
     buf_free(&c->queue);
     buf_free(&c->watches);
     buf_free(&c->watched_in);
+    buf_free(&c->login.certificate_user);
     if (c->client_ctx.deferred.cap > 0) buf_free(&c->client_ctx.deferred);
     mem_free(s->mem, c->client_ctx.positions,
              c->client_ctx.positions_cap * sizeof *c->client_ctx.positions);
@@ -371,7 +373,8 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
     c->local = is_local_socket;
     if (len > 0) memcpy(c->client_ctx.address, address.at, len);
     c->client_ctx.resp = 2;
-    c->client_ctx.authenticated = c->local || s->config.password.len == 0;
+    c->login.certificate_user = buf_new(s->mem);
+    auth_begin(s, c);
     c->born = c->active = s->now;
     client_link(s, c);
     s->stats.connections++;

@@ -27,6 +27,26 @@
 #include "txn/move.h"
 #include "txn/transact.h"
 
+enum login_method {
+    LOGIN_NONE = 0,
+    LOGIN_NOPASS, /* The user needs no password. */
+    LOGIN_PASSWORD,
+    LOGIN_CERTIFICATE,
+    LOGIN_ADMIN_SOCKET,
+};
+
+/* How a connection has logged in (auth.h). */
+struct client_login {
+    enum login_method method;
+    bool is_tls;
+    /* The connection waits for the reply to its own change of the users. */
+    bool changes_users;
+    uint8_t password_hash[32]; /* Valid with LOGIN_PASSWORD. */
+    /* Distinguishes the user from an earlier or later user of the same name. */
+    uint64_t user_created;
+    struct buf certificate_user; /* The user that the client certificate names. */
+};
+
 struct client {
     /* This must be the first member, because client_of() casts a pointer to it. */
     struct client_ctx client_ctx;
@@ -105,6 +125,7 @@ struct client {
     struct client_buffers buffers;
     struct client_pacing pacing;
     struct client_wide_reads wide;
+    struct client_login login;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 

@@ -12,6 +12,10 @@ struct server;
  * on the admin socket (`is_local_socket`) needs no password and ignores maxclients. */
 void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
                         bool is_local_socket);
+/* Reports that the connection uses TLS. Call this directly after server_client_open(). If
+ * `certificate_user` is not empty, a verified client certificate names that user. */
+void server_client_tls(struct server *s, struct conn_id conn,
+                       struct bytes certificate_user);
 /* Lowers maxclients to `most`, because the process cannot open more files. */
 void server_clients_most(struct server *s, uint32_t most);
 /* Counts a connection that the host had to close without registering it. */

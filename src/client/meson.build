@@ -1,4 +1,5 @@
 core_sources += files(
+    'auth.c',
     'buffers.c',
     'client.c',
     'cross_shard_wait.c',

@@ -139,6 +139,9 @@ struct server_config {
     struct bytes password; /* Client password, or empty if there is none. */
     struct bytes secret;   /* Cluster secret, or empty if there is none. */
     const char *version;   /* sennit's version, such as "0.1.0". */
+    /* The client port is reachable from other machines, and --insecure is not set. Only
+     * local clients may then log in without a password. */
+    bool is_exposed;
     /* Highest feature level that this server supports; 0 means META_FEATURE. Tests set
      * this field to act as other versions. */
     uint32_t feature;

@@ -215,6 +215,7 @@ struct server {
     struct scripts *scripts; /* The script cache (script/cache.h). */
 
     struct meta meta;
+    struct users *users; /* The users that this server enforces (users.h). */
     /* The other servers have reported that this server was removed from the cluster. */
     bool removed;
 

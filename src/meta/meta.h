@@ -10,6 +10,7 @@
  *    "c"         struct meta_cluster          "s/<id>"   struct meta_server
  *    "k/<name>"  struct meta_keyspace         "g/<id>"   struct meta_shard
  *    "f/<name>"  a library of functions (functions.h)
+ *    "u"         all ACL users (users.h)
  *
  * Each value is a record: one version byte (1), then the fields in order. Every server
  * keeps an in-memory copy (struct meta) by calling meta_apply() for each committed effect
@@ -98,6 +99,7 @@ enum {
     META_FEATURE_WINDOW = 4, /* The WINDOW message: flow control in MODE multi. */
     /* Feature level for PROBE frames, forming clusters and --replace-lost. */
     META_FEATURE_BOOTSTRAP = 4,
+    META_FEATURE_USERS = 4, /* The record of the ACL users. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

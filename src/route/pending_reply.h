@@ -150,6 +150,7 @@ struct client_ctx {
     uint8_t resp;
     uint8_t database; /* The database chosen with SELECT. */
     bool authenticated;
+    bool restricted; /* The user lacks some permission, so commands must be checked. */
     /* Parsing is paused until the current command (such as WATCH, WAIT or SCAN)
      * finishes. */
     bool held;
@@ -162,6 +163,9 @@ struct client_ctx {
     bool gone;
     bool reply_off, reply_skip;
     bool failed; /* A command has failed. MULTI uses this to abort the transaction. */
+    /* The current version of the connection's user (context/users.h); `default` before a
+     * login. The pointer changes whenever the user does, so never keep a copy. */
+    const struct acl_user *user;
     char address[64];
     char name[CLIENT_NAME_MAX + 1], lib_name[CLIENT_NAME_MAX + 1];
     enum client_shown shown;

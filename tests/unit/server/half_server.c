@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "client/auth.h"
 #include "client/multi.h"
 #include "mem_test_alloc.h"
 #include "unit.h"
@@ -235,6 +236,11 @@ void undo_pop(struct server *s, struct group_id group, struct popped from,
     (void)group;
     (void)from;
     half->put_back += reply.len;
+}
+
+void auth_begin(struct server *s, struct client *c)
+{
+    c->client_ctx.authenticated = s->config.password.len == 0;
 }
 
 bool clocks_wait(struct server *s)

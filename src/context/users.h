@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The users that this server enforces. They come from the record of the meta shard
+ * (meta/users.h), and controller/users.c decides when a new record takes effect.
+ *
+ * The user `default` always exists. Until the record contains that user, `default` has
+ * all permissions and no password. With password-file, the passwords of `default` are
+ * those of this server's files, whatever the record says. */
+#pragma once
+
+#include "context/context.h"
+
+struct acl_user;
+
+struct user_entry {
+    struct acl_user *user;
+    uint64_t created; /* See struct meta_user. Always 0 for `default`. */
+    /* The user's part of users.enforced. Empty for `default`, which is always rebuilt. */
+    struct bytes encoded;
+};
+
+struct users {
+    struct user_entry *entries; /* Sorted by name. */
+    uint32_t n, capacity;
+    struct buf enforced; /* The record that `entries` was built from; may be empty. */
+    /* `admin` has all permissions and `nobody` has none. Both are named `default`. */
+    struct acl_user *admin, *nobody;
+    /* Called after a change, while the previous users are still allocated. */
+    void (*on_change)(struct server *s);
+    /* This server has received the users of its cluster. Until then it serves no data. */
+    bool are_known;
+
+    /* The remaining fields belong to controller/users.c. */
+    struct buf committed; /* The newest record that this server has applied. */
+    /* A record that takes effect once a checkpoint covers `saving_index`, or empty. */
+    struct buf saving;
+    struct log_index saving_index;
+    /* Every change of the users up to this index of the meta shard is enforced. */
+    struct log_index enforced_index;
+    /* At startup, the index of the meta shard that this server must reach. */
+    enum { CATCH_UP_NEW = 0, CATCH_UP_ASKING, CATCH_UP_ANSWERED } catch_up;
+    struct log_index catch_up_index;
+    struct instant catch_up_until;
+};
+
+/* Creates the user `default`. */
+void users_begin(struct server *s, void (*on_change)(struct server *s));
+/* Frees all users. */
+void users_free(struct server *s);
+/* Replaces the users with those of `record`. Returns false and changes nothing if this
+ * version cannot read the record. */
+MUST_USE bool users_enforce(struct server *s, struct bytes record);
+/* Updates `default` after s->config.password or password_second has changed. */
+void users_passwords_changed(struct server *s);
+
+/* Returns the entry of the user with this name, or NULL. */
+const struct user_entry *users_entry(const struct server *s, struct bytes name);
+/* Returns the user with this name, or NULL. */
+const struct acl_user *users_find(const struct server *s, struct bytes name);
+/* Returns the user `default`. */
+const struct acl_user *users_default(const struct server *s);
+/* Returns whether `default` is disabled or has a password. */
+bool users_require_login(const struct server *s);
+
+/* Returns the number of users. */
+static inline uint32_t users_count(const struct server *s)
+{
+    return s->users->n;
+}
+
+/* Returns the user at position `i` in the order of names. */
+static inline const struct acl_user *users_at(const struct server *s, uint32_t i)
+{
+    return s->users->entries[i].user;
+}

@@ -95,6 +95,8 @@ struct client {
     bool queue_writes;
     bool queue_grows;      /* A queued command may add data. */
     bool queue_has_effect; /* A queued command writes or publishes. */
+    /* A queued command needs the user's permissions during its evaluation. */
+    bool queue_asks_caller;
     /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
      * several steps (exec_steps.c). */
     bool queue_has_steps;

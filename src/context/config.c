@@ -45,6 +45,7 @@ struct server_limits server_limits_default(void)
         .max_clock_skew_ms = 500,
         .slow_ns = 10 * MS_NS,
         .slow_calls_max = 128,
+        .acl_log_max = 128,
         .tracked_keys_max = 1000000,
         .latency_ns = 100 * MS_NS,
         .script_limit_ns = SCRIPT_LIMIT_DEFAULT_NS,

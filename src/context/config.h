@@ -86,6 +86,7 @@ struct server_limits {
     /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
     uint64_t slow_ns;
     uint32_t slow_calls_max; /* Maximum number of SLOWLOG entries. */
+    uint32_t acl_log_max;    /* Maximum number of ACL LOG entries. */
     /* LATENCY records events that take this long. 0 disables latency monitoring. */
     uint64_t latency_ns;
     uint64_t script_limit_ns; /* Maximum run time of one script. */

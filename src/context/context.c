@@ -254,6 +254,7 @@ void context_free(struct server *s)
     mem_free(s->mem, s->syncing, s->groups_cap * sizeof *s->syncing);
     mem_free(s->mem, s->stepping, s->groups_cap * sizeof *s->stepping);
     mem_free(s->mem, s->watched, s->groups_cap * sizeof *s->watched);
+    acl_log_trim(s, 0);
     event_log_free(s);
     keyspace_stats_free(s);
     hmap_free(&s->jobs);

@@ -28,6 +28,7 @@
 #include "base/heap.h"
 #include "base/hmap.h"
 #include "base/prng.h"
+#include "context/acl_log.h"
 #include "context/action.h"
 #include "context/config.h"
 #include "context/keyspace_stats.h"
@@ -150,6 +151,7 @@ struct server_stats {
     /* Clients that were disconnected by maxmemory-clients and by their own output limits,
      * and forwarded requests that this leader has deferred (route/reply_flow.h). */
     uint64_t evicted_clients, output_limit_disconnections, replies_deferred;
+    uint64_t acl_denied[ACL_LOG_REASON_END]; /* Denials by enum acl_log_reason. */
     uint64_t peer_refused;
     uint64_t vouches_differ, vouches_lost;
     uint64_t discarded_entries;
@@ -188,6 +190,7 @@ struct server {
     struct latency latencies[LATENCY_EVENTS];
     struct notice notices[NOTICES_MAX];
     struct event_log *event_log; /* NULL until the first event (event_log.h). */
+    struct acl_log acl_log;
 
     struct wal *wal;
     bool wal_open;

@@ -1,4 +1,5 @@
 core_sources += files(
+    'acl_log.c',
     'config.c',
     'context.c',
     'event_log.c',

@@ -70,6 +70,7 @@ enum command_flag {
     CF_KEY_DELETE = 1 << 23,
 };
 
+struct caller;
 struct command_call;
 struct events;
 struct scripts;
@@ -219,6 +220,8 @@ struct command_call {
     bool dumps_result;
     /* This server's script cache (script/cache.h). NULL if scripts cannot run. */
     struct scripts *scripts;
+    /* The permissions of the client's user (caller.h). NULL for an unrestricted user. */
+    const struct caller *caller;
     /* Receives published messages. NULL if publishing is not possible. */
     const struct outbox *outbox;
     /* Receives keyspace events (event.h). NULL if no events are wanted. */

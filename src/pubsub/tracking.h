@@ -118,6 +118,8 @@ void tracking_read(struct server *s, const struct tracker *t, struct bytes key);
 void tracking_changed(struct server *s, struct bytes key, uint64_t writer);
 /* Invalidates all keys for all tracking clients. */
 void tracking_all_changed(struct server *s);
+/* Invalidates all keys for one tracking client. */
+void tracking_invalidate_all(struct server *s, struct tracker *t);
 /* Sends the invalidations that are due, and evicts keys from the table of tracked keys if
  * it is too large. Call this before sending output to clients. */
 void tracking_end_iteration(struct server *s);

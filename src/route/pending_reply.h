@@ -163,6 +163,8 @@ struct client_ctx {
     bool gone;
     bool reply_off, reply_skip;
     bool failed; /* A command has failed. MULTI uses this to abort the transaction. */
+    /* The user has no permission for the current command. calls_note() resets this. */
+    bool denied;
     /* The current version of the connection's user (context/users.h); `default` before a
      * login. The pointer changes whenever the user does, so never keep a copy. */
     const struct acl_user *user;

@@ -24,6 +24,7 @@
 
 struct gather;
 struct digests;
+struct caller_cache;
 
 /* Routing state of one Raft group. */
 struct route_group {
@@ -135,6 +136,8 @@ struct route {
     /* Records which Lua scripts were already sent on which peer connections, so that a
      * forwarded EVALSHA need not send its script again (script_cache.c). */
     struct hmap told;
+    /* The users that requests have recently carried (authorize.c), or NULL. */
+    struct caller_cache *callers;
 
     /* Pub/sub messages that the request being evaluated has produced. */
     struct buf said;

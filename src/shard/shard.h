@@ -436,6 +436,9 @@ struct shard_request {
     /* Collects the messages that the request's PUBLISH commands send. The buffer
      * outbox->said must be empty when the request is passed to the shard. */
     const struct outbox *outbox;
+    /* The permissions of the client's user (data/caller.h). NULL for an unrestricted
+     * user. */
+    const struct caller *caller;
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */

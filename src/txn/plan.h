@@ -82,7 +82,8 @@ struct plan {
     /* Version of the cluster metadata with which the watched keys were assigned to
      * shards. */
     uint64_t routed;
-    struct buf dedup; /* Id from CLIENT REQUEST; empty if none. */
+    struct buf dedup;  /* Id from CLIENT REQUEST; empty if none. */
+    struct buf caller; /* The value of forward.caller in each request. */
     /* The earliest expiry time of a key or hash field that any attempt has moved; 0 if
      * none. */
     struct wall first_expiry;

@@ -329,6 +329,9 @@ struct forward {
      * it to apply a retried request only once. Only FORWARD_COMMANDS, FORWARD_EXEC,
      * FORWARD_PREPARE and FORWARD_BLOCK may have such an id. */
     struct bytes dedup;
+    /* The name and rules of the client's user if that user is restricted and a command
+     * needs them (route/authorize.h). Otherwise empty. Since feature level 4. */
+    struct bytes caller;
     uint32_t n_watches, n_commands;
     struct cursor watches; /* The encoded watched keys; read with forward_next_watch(). */
     struct cursor commands; /* The encoded commands; read with forward_next_command(). */

@@ -74,10 +74,13 @@ enum unblock {
     /* This server is partitioned from the shard. The command fails with NOQUORUM, so that
      * its client can wait on another server (B4 at the top of this file). */
     UNBLOCK_CUT_OFF,
+    UNBLOCK_DENIED, /* The client's user has lost the permission for the command. */
 };
 /* Ends the client's blocking command for the reason `why`. Returns false if the client is
  * not blocked. A pop that is already in flight still gets a reply. */
 bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why);
+/* Ends the client's blocking command with NOPERM if its user may no longer run it. */
+void blocked_authorize(struct server *s, struct client_ctx *c);
 
 /* Handles the leader's notification that an element is available for a blocked command.
  * `ticket` is the id under which the leader has queued the command. */

@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Stores and groups the entries of the ACL log. See acl_log.h. */
+#include "context/acl_log.h"
+
+#include "context/context.h"
+
+/* A denial joins an equal entry if that entry is among the newest GROUP_ENTRIES and was
+ * updated within GROUP_MS. The values are those of Redis. */
+enum { GROUP_ENTRIES = 10, GROUP_MS = 60000 };
+
+static struct bytes truncated(struct bytes text)
+{
+    if (text.len > ACL_LOG_TEXT_MAX) text.len = ACL_LOG_TEXT_MAX;
+    return text;
+}
+
+static void unlink_entry(struct acl_log *log, const struct acl_log_entry *e)
+{
+    *(e->newer != NULL ? &e->newer->older : &log->newest) = e->older;
+    *(e->older != NULL ? &e->older->newer : &log->oldest) = e->newer;
+    log->n--;
+}
+
+static void link_newest(struct acl_log *log, struct acl_log_entry *e)
+{
+    e->newer = NULL;
+    e->older = log->newest;
+    *(e->older != NULL ? &e->older->newer : &log->oldest) = e;
+    log->newest = e;
+    log->n++;
+}
+
+void acl_log_trim(struct server *s, uint32_t most)
+{
+    while (s->acl_log.n > most) {
+        struct acl_log_entry *e = s->acl_log.oldest;
+        unlink_entry(&s->acl_log, e);
+        buf_free(&e->object);
+        buf_free(&e->username);
+        buf_free(&e->client);
+        mem_free(s->mem, e, sizeof *e);
+    }
+}
+
+/* Returns the entry for a denial, which is not linked into the log. That is a recent
+ * equal entry, or else a new entry. */
+static struct acl_log_entry *take_entry(struct server *s, enum acl_log_reason reason,
+                                        enum acl_log_context context, struct bytes object,
+                                        struct bytes username)
+{
+    struct acl_log_entry *e = s->acl_log.newest;
+
+    for (uint32_t i = 0; e != NULL && i < GROUP_ENTRIES; i++, e = e->older) {
+        if (e->reason != reason || e->context != context ||
+            s->wall.ms - e->updated.ms > GROUP_MS ||
+            !bytes_equal(buf_bytes(&e->object), object) ||
+            !bytes_equal(buf_bytes(&e->username), username))
+            continue;
+        unlink_entry(&s->acl_log, e);
+        return e;
+    }
+    e = mem_alloc(s->mem, sizeof *e);
+    *e = (struct acl_log_entry){
+        .id = s->acl_log.next_id++,
+        .reason = reason,
+        .context = context,
+        .created = s->wall,
+        .object = buf_new(s->mem),
+        .username = buf_new(s->mem),
+        .client = buf_new(s->mem),
+    };
+    buf_put(&e->object, object.at, object.len);
+    buf_put(&e->username, username.at, username.len);
+    return e;
+}
+
+void acl_log_add(struct server *s, const struct client_ctx *c, enum acl_log_reason reason,
+                 enum acl_log_context context, struct bytes object, struct bytes username)
+{
+    struct acl_log_entry *e = take_entry(s, reason, context, truncated(object),
+                                         truncated(username));
+
+    s->stats.acl_denied[reason]++;
+    e->count++;
+    e->updated = s->wall;
+    e->client.len = 0;
+    if (c != NULL && s->acl_log.describe != NULL) s->acl_log.describe(s, c, &e->client);
+    link_newest(&s->acl_log, e);
+    acl_log_trim(s, s->config.limits.acl_log_max);
+}

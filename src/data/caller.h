@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The permissions of the user for whom a shard evaluates a command.
+ *
+ * The client's server checks each command and its key arguments before the command goes to
+ * a shard. Some commands also use keys that are not among their arguments: scripts, SORT
+ * with BY or GET, and commands that list keys. These commands ask the caller during their
+ * evaluation. src/route/authorize.c implements the callbacks. */
+#pragma once
+
+#include "data/command.h"
+
+/* What a command reveals about a key. Any permission for a key allows a user to see the
+ * key's name, but the value needs the permission to read. */
+enum key_exposure { EXPOSES_NAME = 0, EXPOSES_VALUE };
+
+struct caller {
+    /* Returns whether a script may execute this command. If not and `why` is not NULL,
+     * adds the denial to the ACL log and appends the reason to `why`. */
+    bool (*may_run)(const struct caller *caller, const struct command *command,
+                    const struct bytes *args, uint32_t n_args, struct buf *why);
+    /* Returns whether a reply may reveal the name or the value of `key`. */
+    bool (*may_see)(const struct caller *caller, struct bytes key,
+                    enum key_exposure exposure);
+};
+
+/* Returns whether the evaluation of a command depends on the caller's permissions. */
+static inline bool command_asks_caller(const struct command *c)
+{
+    return command_reaches_keys(c) || (c->flags & CF_FANOUT) != 0;
+}
+
+/* Returns whether a reply may reveal the name or the value of `key`. `caller` is NULL for
+ * an unrestricted user. */
+static inline bool caller_may_see(const struct caller *caller, struct bytes key,
+                                  enum key_exposure exposure)
+{
+    return caller == NULL || caller->may_see(caller, key, exposure);
+}

@@ -74,6 +74,8 @@ struct client {
     bool reply_skip_next;
     bool no_touch;
     struct instant born, active;
+    /* Since when the client is known to be unauthenticated, or 0 (unauthenticated.h). */
+    struct instant unauthenticated_since;
     /* Number of commands that this client had sent when the last CLIENT PAUSE began. The
      * reply to CLIENT PAUSE waits for those commands. */
     uint64_t commands_before_pause;
@@ -169,6 +171,7 @@ struct clients {
     /* The connections that exceed maxclients. See client.c. */
     struct client *extra[CLIENTS_EXTRA_MAX];
     uint32_t n_extra;
+    uint32_t n_unauthenticated; /* As of the last sweep (unauthenticated.h). */
     uint64_t next_number;
     /* When this server last considered disconnecting its subscribers because it cannot
      * reach a majority (cut_off.c). 0 while it can. */

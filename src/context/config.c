@@ -51,5 +51,7 @@ struct server_limits server_limits_default(void)
         .script_limit_ns = SCRIPT_LIMIT_DEFAULT_NS,
         .cross_shard = 1,
         .removed_exit_code = 1,
+        .audit_events = AUDIT_CONNECTION | AUDIT_ADMIN,
+        .auth_timeout_ns = 60 * SEC_NS,
     };
 }

@@ -29,6 +29,14 @@ enum {
 /* This bit marks the value of a setting as a percentage of --memory instead of a size. */
 #define SERVER_PERCENT (UINT64_C(1) << 63)
 
+/* The classes of events that audit-events selects. */
+enum audit_class {
+    AUDIT_CONNECTION = 1 << 0,
+    AUDIT_ADMIN = 1 << 1,
+    AUDIT_WRITE = 1 << 2,
+    AUDIT_READ = 1 << 3,
+};
+
 struct server_limits {
     uint32_t clients_max; /* Maximum number of client connections. */
     /* The server disconnects a client whose unsent replies exceed this many bytes. */
@@ -104,6 +112,10 @@ struct server_limits {
     /* If 1, a server without data replaces the unreachable member of the same name. */
     uint32_t replace_lost;
     uint32_t removed_exit_code; /* Exit code after a removal from the cluster. */
+    uint32_t audit_events;      /* The bits of enum audit_class that are recorded. */
+    /* The server closes a client connection that has not authenticated within this time.
+     * 0 means never. */
+    uint64_t auth_timeout_ns;
 };
 /* Returns the default value of every limit. */
 struct server_limits server_limits_default(void);
@@ -139,7 +151,10 @@ struct server_config {
     struct bytes join;
     struct bytes password; /* Client password, or empty if there is none. */
     struct bytes secret;   /* Cluster secret, or empty if there is none. */
-    const char *version;   /* sennit's version, such as "0.1.0". */
+    /* A further password and cluster secret that are accepted during a rotation, or
+     * empty. All four values can change while the server runs (server/secrets.h). */
+    struct bytes password_second, secret_second;
+    const char *version; /* sennit's version, such as "0.1.0". */
     /* The client port is reachable from other machines, and --insecure is not set. Only
      * local clients may then log in without a password. */
     bool is_exposed;
@@ -187,6 +202,14 @@ struct server_config {
      * *request is 0 in the first call. Returns NULL until the save has ended, and then
      * the reply, which starts with "OK" or "ERR". NULL if there is no config file. */
     const char *(*config_rewrite)(void *ctx, uint64_t *request);
+    /* Starts or continues loading the files that depend on the settings in `pairs`
+     * (name, value, name, ...), without blocking. Works like config_rewrite(). After
+     * "OK", the values of the settings with setting.reloads are in force. May be NULL. */
+    const char *(*config_reload)(void *ctx, const struct bytes *pairs, uint32_t n,
+                                 uint64_t *request);
+    /* Queues a line of the audit log, without blocking. `fields` has the members of a JSON
+     * object, without the time and the server's name. NULL if there is no audit log. */
+    void (*audit)(void *ctx, const char *server_name, struct bytes fields);
     /* Reads the clock that the host passes to server_time(), so that the core can measure
      * time within an event loop iteration. May be NULL. */
     struct instant (*clock)(void *ctx);

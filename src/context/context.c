@@ -195,9 +195,12 @@ static struct bytes copy_text(struct server *s, struct bytes text)
 static void copy_texts(struct server *s)
 {
     struct server_config *c = &s->config;
-    struct bytes *all[] = {
-        &c->name, &c->advertise_client, &c->advertise_peer, &c->advertise_http, &c->zone,
-        &c->join, &c->password,         &c->secret,         &c->config_file};
+    struct bytes *all[] = {&c->name,           &c->advertise_client,
+                           &c->advertise_peer, &c->advertise_http,
+                           &c->zone,           &c->join,
+                           &c->password,       &c->secret,
+                           &c->config_file,    &c->password_second,
+                           &c->secret_second};
     size_t total = 1;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         total += all[i]->len;

@@ -152,6 +152,8 @@ struct server_stats {
      * and forwarded requests that this leader has deferred (route/reply_flow.h). */
     uint64_t evicted_clients, output_limit_disconnections, replies_deferred;
     uint64_t acl_denied[ACL_LOG_REASON_END]; /* Denials by enum acl_log_reason. */
+    /* Clients that were disconnected because they did not authenticate. */
+    uint64_t auth_disconnections;
     uint64_t peer_refused;
     uint64_t vouches_differ, vouches_lost;
     uint64_t discarded_entries;

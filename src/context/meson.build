@@ -1,5 +1,6 @@
 core_sources += files(
     'acl_log.c',
+    'audit.c',
     'config.c',
     'context.c',
     'event_log.c',

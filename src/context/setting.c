@@ -42,6 +42,13 @@ static const struct setting_word tls_protocol_sets[] = {
     {"TLSv1.3 TLSv1.2", TLS_1_2_AND_1_3},
     {NULL, 0},
 };
+static const struct setting_word audit_classes[] = {
+    {"connection", AUDIT_CONNECTION},
+    {"admin", AUDIT_ADMIN},
+    {"write", AUDIT_WRITE},
+    {"read", AUDIT_READ},
+    {NULL, 0},
+};
 static const struct setting_word switches[] = {{"yes", 1}, {"no", 0}, {NULL, 0}};
 
 #define LIMIT_OF(field, unit)                                                            \
@@ -86,6 +93,26 @@ static bool read_word(const struct setting *at, struct bytes text, uint64_t *out
         return true;
     }
     return false;
+}
+
+static bool read_word_set(const struct setting *at, struct bytes text, uint64_t *out)
+{
+    uint64_t set = 0, bit;
+
+    for (size_t start = 0, end = 0; end <= text.len; end++) {
+        if (end < text.len && text.at[end] != ',' && text.at[end] != ' ') continue;
+        if (end > start) {
+            if (!read_word(at, (struct bytes){text.at + start, end - start}, &bit)) break;
+            set |= bit;
+        }
+        start = end + 1;
+        if (end < text.len || set == 0) continue;
+        *out = set;
+        return true;
+    }
+    if (!bytes_equal_nocase(text, "none")) return false;
+    *out = 0;
+    return true;
 }
 
 /* Parses a time. A number without a unit is in milliseconds, as in CONFIG GET, whereas
@@ -146,6 +173,7 @@ bool setting_read(const struct setting *at, struct bytes text, uint64_t *out)
     case SETTING_IS_OUTPUT_LIMITS:
     case SETTING_IS_ENDPOINT_OR_OFF: return false;
     case SETTING_IS_EVENTS: return event_flags_read(text, out);
+    case SETTING_IS_WORD_SET: return read_word_set(at, text, out);
     case SETTING_IS_WORD:
     case SETTING_IS_SWITCH: return read_word(at, text, out);
     case SETTING_IS_SHARE:
@@ -182,9 +210,25 @@ static const char *word_of(const struct setting *at, uint64_t v)
     return w->word != NULL ? w->word : "";
 }
 
+static void word_set_text(const struct setting *at, uint64_t v,
+                          char out[SETTING_TEXT_MAX])
+{
+    size_t len = 0;
+
+    snprintf(out, SETTING_TEXT_MAX, "none");
+    for (const struct setting_word *w = at->words; w->word != NULL; w++) {
+        if ((v & w->value) == 0) continue;
+        len += (size_t)snprintf(out + len, SETTING_TEXT_MAX - len, "%s%s",
+                                len > 0 ? "," : "", w->word);
+        check(len < SETTING_TEXT_MAX);
+    }
+}
+
 void setting_text(const struct setting *at, uint64_t v, char out[SETTING_TEXT_MAX])
 {
-    if (words_of(at) != NULL)
+    if (at->kind == SETTING_IS_WORD_SET)
+        word_set_text(at, v, out);
+    else if (words_of(at) != NULL)
         snprintf(out, SETTING_TEXT_MAX, "%s", word_of(at, v));
     else if (at->kind == SETTING_IS_EVENTS)
         event_flags_text(v, out);
@@ -248,6 +292,11 @@ void setting_wanted(const struct setting *at, char out[SETTING_WANTED_MAX])
 {
     char least[SETTING_TEXT_MAX], most[SETTING_TEXT_MAX];
 
+    if (at->kind == SETTING_IS_WORD_SET) {
+        word_set_text(at, UINT64_MAX, most);
+        snprintf(out, SETTING_WANTED_MAX, "none, or some of the words %s", most);
+        return;
+    }
     if (words_of(at) != NULL) {
         list_words(words_of(at), out);
         return;

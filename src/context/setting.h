@@ -40,6 +40,9 @@ enum setting_kind {
     SETTING_IS_EVENTS,
     /* One word from a fixed list (setting.words), stored as that word's number. */
     SETTING_IS_WORD,
+    /* Any of the words in setting.words, separated by commas, or "none". Stored as the
+     * union of the words' bits. */
+    SETTING_IS_WORD_SET,
     SETTING_IS_SWITCH, /* "yes" or "no". A command-line flag without a value means yes. */
 };
 
@@ -64,6 +67,15 @@ enum tls_client_auth { TLS_AUTH_OPTIONAL = 0, TLS_AUTH_YES, TLS_AUTH_NO };
 enum tls_user_field { TLS_USER_OFF = 0, TLS_USER_CN, TLS_USER_URI };
 enum tls_protocols { TLS_1_2_AND_1_3 = 0, TLS_1_2_ONLY, TLS_1_3_ONLY };
 
+/* The groups of files that a running server can read again (host/config/reload.h). */
+enum reload_kind {
+    RELOAD_NONE = 0,
+    RELOAD_TLS,
+    RELOAD_PASSWORDS,
+    RELOAD_CLUSTER_SECRETS,
+    RELOAD_KINDS,
+};
+
 /* A word that a setting accepts. If several words have the same value, the first is used
  * for output. A list of words ends with a NULL word. */
 struct setting_word {
@@ -78,7 +90,10 @@ struct setting {
     enum setting_kind kind;
     enum setting_group group;
     bool is_flag;
-    bool may_set;         /* CONFIG SET may change the setting. */
+    bool may_set;      /* CONFIG SET may change the setting. */
+    bool may_be_empty; /* An empty path is valid, and means that there is no file. */
+    /* CONFIG SET of this setting reloads these files, and fails if they are invalid. */
+    enum reload_kind reloads;
     uint64_t least, most; /* Inclusive range of a numeric setting. */
     const struct setting_word *words;
     const char *text;

@@ -99,6 +99,8 @@ enum {
     META_FEATURE_WINDOW = 4, /* The WINDOW message: flow control in MODE multi. */
     /* Feature level for PROBE frames, forming clusters and --replace-lost. */
     META_FEATURE_BOOTSTRAP = 4,
+    /* Proofs of the cluster secret are bound to their connection (peer/proof.h). */
+    META_FEATURE_BOUND_PROOF = 4,
     META_FEATURE_USERS = 4, /* The record of the ACL users. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */

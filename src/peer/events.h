@@ -12,6 +12,9 @@ struct server;
  * SERVER_DIAL action. */
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address,
                       bool dialed);
+/* Reports that the connection uses TLS. Call this directly after server_peer_open().
+ * `channel_binding` has the 32 bytes of RFC 9266. */
+void server_peer_tls(struct server *s, struct conn_id conn, struct bytes channel_binding);
 /* Returns the buffer for the connection's next input, and sets `room` to its size. */
 uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room);
 /* Reports that `len` bytes were received into the buffer from server_peer_space(). */

@@ -5,13 +5,12 @@
  *    dialer                          acceptor
  *    HELLO (name, nonce)      ──►
  *                             ◄──    HELLO (name, nonce)
- *    PROOF over that nonce    ──►                            only with a cluster secret
- *                             ◄──    PROOF over the dialer's nonce
+ *    PROOF                    ◄─►    PROOF                   only with a cluster secret
  *    BATCH, PIECE ...         ──►                            or JOIN, from a new server
  *
  * Every frame names the cluster, the sender, the receiver and the sender's incarnation
  * (process run). If a frame does not match the connection's HELLO, the receiver sends a
- * REFUSED frame with the reason and closes the connection. */
+ * REFUSED frame with the reason and closes the connection. proof.h explains the proofs. */
 #include <stdio.h>
 
 #include "peer/peer_state.h"
@@ -95,6 +94,8 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
     }
     if (what != REFUSED_OTHER || c->said < 2 || why.len < len) return false;
     if (memcmp(why.at, too_new, len) != 0) return false;
+    /* The refusal is not authenticated, and a lower level would weaken the proofs. */
+    if (s->meta.founded && c->said <= s->meta.cluster.feature) return false;
     s->peer->says = c->said - 1;
     return true;
 }
@@ -102,38 +103,15 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
 void peer_send_hello(struct server *s, struct peer_conn *c)
 {
     c->said = announced_level(s);
-    store_u64le(c->nonce, prng_next(&s->prng));
-    store_u64le(c->nonce + 8, prng_next(&s->prng));
     const struct meta_server *to = meta_server(&s->meta, c->id);
     struct hello h = {.name = bytes_of_str(s->identity.name),
                       .to_name = bytes_of_str(to == NULL ? "" : to->name.at),
                       .secret = s->config.secret.len > 0,
                       .feature = c->said};
-    memcpy(h.nonce, c->nonce, sizeof h.nonce);
     const struct frame head = peer_frame_head(s, c, FRAME_HELLO);
+    proof_own_hello(s, c, &head, &h);
     const size_t at = frame_begin(&c->out, &head);
     hello_encode(&c->out, &h);
-    frame_end(&c->out, at);
-}
-
-/* Computes the proof of the cluster secret for `nonce`. The sender's role is part of the
- * signed message, so that a proof cannot be reflected back to its sender. */
-static void proof_of(const struct server *s, bool dialer, const uint8_t nonce[16],
-                     uint8_t out[32])
-{
-    uint8_t message[17];
-    message[0] = dialer ? 'd' : 'a';
-    memcpy(message + 1, nonce, 16);
-    s->config.mac(s->config.secret, (struct bytes){message, sizeof message}, out);
-}
-
-void peer_send_proof(struct server *s, struct peer_conn *c, const uint8_t nonce[16])
-{
-    uint8_t proof[32];
-    proof_of(s, c->dialed, nonce, proof);
-    const struct frame head = peer_frame_head(s, c, FRAME_PROOF);
-    const size_t at = frame_begin(&c->out, &head);
-    buf_put(&c->out, proof, sizeof proof);
     frame_end(&c->out, at);
 }
 
@@ -387,6 +365,7 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
         return false;
     }
     probes_note_hello(s, c, f, &h);
+    proof_their_hello(s, c, f, &h);
     const char *why = hello_refusal(s, c, f, &h);
     c->joiner = f->cluster.v == 0 && f->from.v == 0;
     c->claimed = is_claimed(s, c, f, &h) && h.secret == (s->config.secret.len > 0);
@@ -395,8 +374,9 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
                              f->cluster.v != s->identity.cluster.v;
         const bool outlived = !c->dialed && f->cluster.v != 0 &&
                               f->cluster.v == s->identity.was.v;
-        if ((foreign || outlived) && s->config.secret.len > 0 && h.secret)
-            peer_send_proof(s, c, h.nonce);
+        const bool proves = s->config.secret.len > 0 && h.secret;
+        if (proves && foreign) proof_send(s, c);
+        if (proves && outlived) proof_send_for_refusal(s, c);
         if (foreign)
             refuse_foreign(s, c, why);
         else
@@ -406,35 +386,28 @@ bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
     c->hello_got = true;
     c->id = f->from;
     c->incarnation = f->incarnation;
-    c->feature = h.feature;
     if (!c->dialed) peer_send_hello(s, c);
     if (s->config.secret.len == 0) return conn_is_up(s, c);
-    peer_send_proof(s, c, h.nonce);
+    proof_send(s, c);
     return true;
-}
-
-bool peer_proof_is_valid(const struct server *s, const struct peer_conn *c,
-                         const struct frame *f)
-{
-    uint8_t want[32];
-    uint8_t differs = 0;
-    proof_of(s, !c->dialed, c->nonce, want);
-    for (size_t i = 0; f->body.len == sizeof want && i < sizeof want; i++)
-        differs |= (uint8_t)(want[i] ^ f->body.at[i]);
-    return f->body.len == sizeof want && differs == 0;
 }
 
 bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
 {
-    /* When the server that accepted the connection refuses it, that server sends a PROOF
-     * of the cluster secret without a HELLO, to authenticate the refusal. */
-    const bool to_refuse = c->dialed && !c->hello_got;
-    if (!peer_proof_is_valid(s, c, f) || (!c->hello_got && !to_refuse)) {
-        peer_refuse(s, c, "wrong cluster secret");
-        return false;
+    if (c->proofs.is_accepted) {
+        if (proof_accept_renewal(s, c, f->body)) return true;
+    } else if (c->hello_got) {
+        if (proof_accept(s, c, f->body)) return conn_is_up(s, c);
+    } else if (c->dialed && proof_of_refusal_is_valid(s, c, f->body)) {
+        /* An acceptor that refuses the connection sends a PROOF without a HELLO. */
+        c->refusal_is_proved = true;
+        return true;
     }
-    c->proved = true;
-    return to_refuse || conn_is_up(s, c);
+    peer_refuse(s, c,
+                c->proofs.has_tls ? "wrong cluster secret, or a proxy between the "
+                                    "servers terminates TLS"
+                                  : "wrong cluster secret");
+    return false;
 }
 
 void peers_refuse_old(struct server *s)
@@ -477,7 +450,7 @@ static bool is_from_recovered_member(const struct server *s, const struct peer_c
            f->cluster.v != s->identity.cluster.v &&
            /* This mutant is a deliberate bug that tests the simulator's checkers. */
            s->config.mutant != MUTANT_outcast_goes_on &&
-           (s->config.secret.len == 0 || c->proved);
+           (s->config.secret.len == 0 || c->refusal_is_proved);
 }
 
 bool peer_on_refused(struct server *s, struct peer_conn *c, const struct frame *f)

@@ -10,6 +10,7 @@ core_sources += files(
     'moved.c',
     'peer.c',
     'probe.c',
+    'proof.c',
     'receive.c',
     'relay.c',
     'send.c',

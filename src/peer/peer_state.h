@@ -16,6 +16,7 @@
 #include "peer/links.h"
 #include "peer/peer.h"
 #include "peer/probe.h"
+#include "peer/proof.h"
 #include "peer/relay.h"
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
@@ -40,8 +41,9 @@ struct peer_conn {
     struct incarnation incarnation;
     uint32_t feature; /* The feature level in the other server's HELLO. */
     uint32_t said;    /* The feature level in this server's HELLO. */
-    uint8_t nonce[16];
-    bool proved; /* The other server has proved that it knows the cluster secret. */
+    struct proofs proofs;
+    /* The other server has proved the cluster secret for a refusal that follows. */
+    bool refusal_is_proved;
     bool hello_got, joining;
     bool joiner; /* The other server is not yet a member of any cluster. */
     /* The other server has completed the handshake, including any proof of the cluster
@@ -212,11 +214,6 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
                                  enum refused_for what, struct bytes why);
 /* Queues this server's HELLO with a new nonce. */
 void peer_send_hello(struct server *s, struct peer_conn *c);
-/* Queues the proof of the cluster secret for the other server's `nonce`. */
-void peer_send_proof(struct server *s, struct peer_conn *c, const uint8_t nonce[16]);
-/* Returns whether the PROOF frame `f` proves that its sender knows the cluster secret. */
-bool peer_proof_is_valid(const struct server *s, const struct peer_conn *c,
-                         const struct frame *f);
 /* Returns whether the other server's feature level is below the cluster's. */
 bool peer_conn_is_outdated(const struct server *s, const struct peer_conn *c);
 /* Writes the refusal text for a server whose feature level is too low. */

@@ -125,12 +125,12 @@ static bool on_hello(struct server *s, struct peer_conn *c, const struct frame *
                      const struct hello *h)
 {
     c->hello_got = true;
-    c->feature = h->feature;
+    proof_their_hello(s, c, f, h);
     c->probe->cluster = f->cluster;
     c->probe->incarnation = f->incarnation;
     probe_copy_text(c->probe->name, sizeof c->probe->name, h->name);
     if (s->config.secret.len == 0) return handshake_done(s, c);
-    peer_send_proof(s, c, h->nonce);
+    proof_send(s, c);
     return true;
 }
 
@@ -147,7 +147,7 @@ bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f
     if (f->kind == FRAME_HELLO && !c->hello_got && hello_decode(f->body, &hello))
         return on_hello(s, c, f, &hello);
     if (f->kind == FRAME_PROOF && c->hello_got && c->state != PEER_UP)
-        return peer_proof_is_valid(s, c, f)
+        return proof_accept(s, c, f->body)
                    ? handshake_done(s, c)
                    : finish(s, c, PROBE_NO_REPLY, BYTES_OF("wrong cluster secret"));
     if (f->kind != FRAME_PROBE || c->state != PEER_UP || !probe_decode(f->body, &reply))

@@ -100,6 +100,8 @@ struct pending_reply {
     struct request *request;
     /* Statistics of the commands, kept until the reply is ready (stats/calls.c). */
     struct call_wait *waits;
+    /* The audit log lines that wait for this reply (audit_results.h), or NULL. */
+    struct audited_call *audited;
     /* The unfinished request whose result will become this reply's content, or NULL. */
     struct request *pending;
     /* Pub/sub messages that the command produced. They are published only when the reply
@@ -223,6 +225,10 @@ struct client_ctx {
     /* CLIENT REQUEST: the id of the next command, or of the EXEC of a MULTI. */
     uint8_t dedup[FORWARD_DEDUP_MAX];
     uint8_t dedup_len;
+
+    /* While an audited command starts: receives its reply if CLIENT REPLY discards it.
+     * NULL at other times. */
+    struct buf *discarded_reply;
 
     const struct command *last_command;
     /* Start time of the last command that entered the slow log because it waited.

@@ -198,6 +198,10 @@ static bool set_name(const struct place *p, struct bytes v, char *out,
 static bool set_path(const struct place *p, struct bytes v, char *out,
                      struct config_error *why)
 {
+    if (v.len == 0 && p->setting->may_be_empty) {
+        out[0] = 0;
+        return true;
+    }
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
         return refuse(why, "%s must be a path of 1 to %d bytes", p->where,
                       CONFIG_PATH_MAX);
@@ -382,6 +386,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     case SETTING_IS_COUNT:
     case SETTING_IS_EVENTS:
     case SETTING_IS_WORD:
+    case SETTING_IS_WORD_SET:
     case SETTING_IS_SWITCH: return set_number(c, p, v, why);
     }
     check(false);

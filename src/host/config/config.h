@@ -56,7 +56,11 @@ struct config {
     char data[CONFIG_PATH_MAX + 1];
     char config_file[CONFIG_PATH_MAX + 1];
     char password_file[CONFIG_PATH_MAX + 1];
+    char second_password_file[CONFIG_PATH_MAX + 1];
     char secret_file[CONFIG_PATH_MAX + 1];
+    char second_secret_file[CONFIG_PATH_MAX + 1];
+    char audit_file[CONFIG_PATH_MAX + 1];
+    uint64_t audit_events, auth_timeout_ns;
     struct endpoint client, peer, http, advertise_client, advertise_peer;
     /* The addresses of --join, each formatted by endpoint_text(), separated by commas. */
     char join[CONFIG_PATH_MAX + 1];

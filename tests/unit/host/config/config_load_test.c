@@ -175,6 +175,11 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
         for (const struct setting_word *w = at->words; w->word != NULL; w++)
             out[n++] = w->word;
         break;
+    case SETTING_IS_WORD_SET:
+        out[n++] = "none";
+        out[n++] = "write,admin";
+        out[n++] = "Read, connection";
+        break;
     case SETTING_IS_EVENTS:
         out[n++] = "KEA";
         out[n++] = "Ex$";

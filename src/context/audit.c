@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Formats the lines of the audit log. See audit.h. */
+#include "context/audit.h"
+
+#include "base/json.h"
+
+void audit_put_actor(struct buf *fields, const char *event, struct bytes user,
+                     const char *address)
+{
+    buf_putf(fields, "\"event\":\"%s\"", event);
+    json_pair_text_or_null(fields, "user", user);
+    json_pair_str(fields, "address", address);
+}
+
+void audit_write(struct server *s, struct bytes fields, const char *result,
+                 struct bytes error_code)
+{
+    struct buf line = buf_new(s->mem);
+
+    buf_put(&line, fields.at, fields.len);
+    json_pair_str(&line, "result", result);
+    if (error_code.len > 0) json_pair_text(&line, "error", error_code);
+    s->config.audit(s->config.world, s->identity.name, buf_bytes(&line));
+    buf_free(&line);
+}
+
+void audit_login(struct server *s, struct bytes user, const char *address,
+                 const char *method, bool ok)
+{
+    if (ok ? !audit_wants(s, AUDIT_CONNECTION) : !audit_is_on(s)) return;
+    struct buf fields = buf_new(s->mem);
+    audit_put_actor(&fields, "login", user, address);
+    json_pair_str(&fields, "method", method);
+    audit_write(s, buf_bytes(&fields), ok ? "ok" : "denied", BYTES_OF(""));
+    buf_free(&fields);
+}

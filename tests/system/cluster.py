@@ -14,6 +14,7 @@ import time
 
 import redis
 
+from certs import Authority
 from partition import Network
 from wire import Conn, Error, table, text
 
@@ -101,8 +102,33 @@ class Server:
         self.network = network
         self.process = None
         self.paused = False
+        self.certificate = None  # The following three are set by use_tls().
+        self.ssl_context = None
+        self.tls_files = {}
         if self.proxy_port is not None:
             network.listen(name, self.proxy_port, self.peer_port)
+
+    def use_tls(self, authority, client=None):
+        """Gives the server a certificate. Its helpers then connect with TLS, and present the
+        certificate `client` if there is one."""
+        self.certificate = authority.issue(self.name, hosts=(self.host, "localhost"))
+        self.ssl_context = authority.ssl_context(client)
+        self.tls_files = {"cacert": authority.root.cert}
+        if client is not None:
+            self.tls_files.update(cert=client.cert, key=client.key)
+
+    @property
+    def tls_cli_flags(self):
+        """The options with which sennit and redis-cli connect. Empty without TLS."""
+        flags = [word for name, path in self.tls_files.items() for word in (f"--{name}", path)]
+        return ["--tls", *flags] if flags else []
+
+    @property
+    def tls_redis_options(self):
+        """The keyword arguments with which redis-py connects. Empty without TLS."""
+        names = {"cacert": "ssl_ca_certs", "cert": "ssl_certfile", "key": "ssl_keyfile"}
+        options = {names[name]: path for name, path in self.tls_files.items()}
+        return {"ssl": True, "ssl_check_hostname": True, **options} if options else {}
 
     @property
     def advertised(self):
@@ -119,6 +145,10 @@ class Server:
             command += ["--zone", self.zone]
         if join is not None:
             command += ["--join", join]
+        if self.certificate is not None:
+            command += self.certificate.server_flags()
+        if "cert" in self.tls_files:
+            command += ["--tls-auth-clients", "yes"]
         if self.network is not None:
             command = self.network.place(self.name) + command
         return command + self.args
@@ -168,12 +198,13 @@ class Server:
     # ---- clients ----
 
     def conn(self, resp=2, **kwargs):
+        kwargs.setdefault("ssl_context", self.ssl_context)
         return Conn(self.port, resp, host=self.host, **kwargs)
 
     def redis(self, **kwargs):
         kwargs.setdefault("socket_timeout", 15)
         kwargs.setdefault("socket_connect_timeout", 5)
-        return redis.Redis(self.host, self.port, **kwargs)
+        return redis.Redis(self.host, self.port, **{**self.tls_redis_options, **kwargs})
 
     def ask(self, *args):
         with self.conn() as c:
@@ -181,7 +212,7 @@ class Server:
 
     @property
     def http_url(self):
-        return f"http://{self.host}:{self.http_port}"
+        return f"{'https' if self.ssl_context else 'http'}://{self.host}:{self.http_port}"
 
     def http_get(self, path, password=None, headers=None, method="GET"):
         """Returns the Response to one HTTP request, whatever its status is."""
@@ -189,7 +220,11 @@ class Server:
         if password is not None:
             credentials = base64.b64encode(f"default:{password}".encode()).decode()
             headers["Authorization"] = f"Basic {credentials}"
-        conn = http.client.HTTPConnection(self.host, self.http_port, timeout=15)
+        if self.ssl_context is None:
+            conn = http.client.HTTPConnection(self.host, self.http_port, timeout=15)
+        else:
+            conn = http.client.HTTPSConnection(self.host, self.http_port, timeout=15,
+                                               context=self.ssl_context)
         try:
             conn.request(method, path, headers=headers)
             response = conn.getresponse()
@@ -235,10 +270,14 @@ class Server:
 
 
 class Cluster:
-    """n servers that have joined each other.  Use it as a context."""
+    """n servers that have joined each other.  Use it as a context.
+
+    With tls=True, the servers require TLS and have certificates from `authority`. With
+    tls="mutual", they also require a client certificate, such as `client_certificate`.
+    """
 
     def __init__(self, n=1, zones=None, args=(), partitions=False, directory=None,
-                 password=None, network=None, binary=SENNIT, http=False):
+                 password=None, network=None, binary=SENNIT, http=False, tls=False):
         self.own_directory = directory is None
         self.directory = directory or tempfile.mkdtemp(prefix="sennit-test-")
         self.args = list(args)
@@ -246,6 +285,9 @@ class Cluster:
         self.http = http
         self.binary = binary
         self.network = network or (Network() if partitions else None)
+        self.authority = Authority(os.path.join(self.directory, "certs")) if tls else None
+        self.client_certificate = (self.authority.issue("client", hosts=(), server=False)
+                                   if tls == "mutual" else None)
         self.servers = []
         self.voters = {}  # keyspace -> how many it has, where they are not as usual
         live.append(self)
@@ -289,6 +331,8 @@ class Cluster:
         s = Server(name or f"s{len(self.servers) + 1}", self.directory, zone,
                    self.args if args is None else args, self.network, self.binary,
                    self.http)
+        if self.authority is not None:
+            s.use_tls(self.authority, self.client_certificate)
         self.servers.append(s)
         return s
 

@@ -41,7 +41,7 @@ def encode(*args):
 
 class Conn:
     def __init__(self, port, resp=2, timeout=15.0, password=None, receive_bytes=None,
-                 host="127.0.0.1", exact=False):
+                 host="127.0.0.1", exact=False, ssl_context=None, user=None):
         self.exact = exact
         self.sock = socket.socket()
         if receive_bytes is not None:
@@ -49,10 +49,12 @@ class Conn:
         self.sock.settimeout(timeout)
         self.sock.connect((host, port))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if ssl_context is not None:
+            self.sock = ssl_context.wrap_socket(self.sock, server_hostname=host)
         self.buf = bytearray()
         self.at = 0
         if password is not None:
-            assert self("AUTH", password) == "OK"
+            assert self("AUTH", *([user] if user else []), password) == "OK"
         if resp != 2:
             assert isinstance(self("HELLO", resp), dict)
 

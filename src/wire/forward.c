@@ -3,8 +3,8 @@
  * replies. The body of a MESSAGE_FORWARD is:
  *
  *    u64 id, u8 (kind + 16 * reply limit), u64 term,
- *    u8 (resp + 4 * follows + 16 * database), position, blob dedup,
- *    varint n_watches, varint n_commands,
+ *    u8 (resp + 4 * follows + 8 * has caller + 16 * database), position, blob dedup,
+ *    blob caller (only if the flag is set; not empty), varint n_watches, varint n_commands,
  *    n_watches times:   blob key, u64 change
  *    n_commands times:  varint n_args (at least 1), then n_args blobs
  *
@@ -16,6 +16,7 @@
 
 enum { RESP_BITS = 4, RESP_MASK = (1 << RESP_BITS) - 1 };
 enum { KIND_BITS = 4, KIND_MASK = (1 << KIND_BITS) - 1, FOLLOWS_BIT = 4 };
+enum { CALLER_BIT = 8 };
 static_assert(FORWARD_KIND_END <= KIND_MASK + 1, "every kind must fit beside the limit");
 
 uint64_t forward_limit_bytes(uint8_t limit)
@@ -80,10 +81,12 @@ void forward_encode(struct buf *out, const struct forward *f)
     buf_put_u64(out, f->id);
     buf_put_u8(out, (uint8_t)(f->kind | (unsigned)f->flow.limit << KIND_BITS));
     buf_put_u64(out, f->term.v);
-    buf_put_u8(out, (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT |
-                              f->database << RESP_BITS));
+    buf_put_u8(out,
+               (uint8_t)(f->resp | f->flow.follows * FOLLOWS_BIT |
+                         (f->caller.len > 0) * CALLER_BIT | f->database << RESP_BITS));
     put_position(out, &f->position);
     buf_put_blob(out, f->dedup);
+    if (f->caller.len > 0) buf_put_blob(out, f->caller);
     buf_put_varint(out, f->n_watches);
     buf_put_varint(out, f->n_commands);
 }
@@ -161,11 +164,13 @@ static bool get_head(struct cursor *in, struct forward *f)
     if (!get_u64(in, &f->term.v)) return false;
     if (!get_u8(in, &f->resp)) return false;
     if (!get_position(in, &f->position) || !get_blob(in, &f->dedup)) return false;
+    if ((f->resp & CALLER_BIT) != 0 && (!get_blob(in, &f->caller) || f->caller.len == 0))
+        return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_watches)) return false;
     if (!get_count(in, FORWARD_COMMANDS_MAX, &f->n_commands)) return false;
     f->database = f->resp >> RESP_BITS;
     f->flow = (struct forward_flow){kind >> KIND_BITS, (f->resp & FOLLOWS_BIT) != 0};
-    f->resp &= RESP_MASK & ~FOLLOWS_BIT;
+    f->resp &= RESP_MASK & ~(FOLLOWS_BIT | CALLER_BIT);
     f->kind = (enum forward_kind)(kind & KIND_MASK);
     return is_valid(f);
 }

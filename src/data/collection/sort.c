@@ -5,6 +5,7 @@
  * key invalidates the data that the view returned before. A row is one element with its
  * sort weight. A function in this file that fails replies with the error before it
  * returns false. */
+#include "data/caller.h"
 #include "data/collection/zset.h"
 #include "data/multi/crdt_collection.h"
 #include "data/number.h"
@@ -138,8 +139,12 @@ static bool text_of_element(struct sort *s, const struct elements *e,
 /* Returns whether SORT may read a key that a BY or GET pattern names, and replies with an
  * error if not. If a cross-shard transaction has locked the key, the whole request is
  * rolled back and evaluated again later. */
-static bool may_read(const struct command_call *call, struct bytes key)
+static bool may_read(const struct command_call *call, enum option option,
+                     struct bytes key)
 {
+    if (!caller_may_see(call->caller, key, EXPOSES_VALUE))
+        return eval_refused(call,
+                            option == BY ? ERROR_SORT_BY_DENIED : ERROR_SORT_GET_DENIED);
     const enum error_code o = call->view->touch(call->view->ctx, key, false);
 
     if (o == ERROR_NONE) return true;
@@ -179,9 +184,10 @@ static struct bytes put_key(struct bytes pattern, struct bytes element, struct b
     return (struct bytes){pattern.at + arrow + 2, pattern.len - arrow - 2};
 }
 
-static bool look_up(struct sort *s, struct bytes pattern, struct text element,
-                    struct text *out)
+/* Reads the value that the BY or GET pattern in argument `at` names for an element. */
+static bool look_up(struct sort *s, uint32_t at, struct text element, struct text *out)
 {
+    const struct bytes pattern = s->call->args[at];
     struct item item;
 
     *out = bytes_equal(pattern, BYTES_OF("#")) ? element : (struct text){0};
@@ -190,7 +196,7 @@ static bool look_up(struct sort *s, struct bytes pattern, struct text element,
     const struct bytes field = put_key(pattern, text_bytes(s, element), &s->key);
     const struct bytes key = buf_bytes(&s->key);
     if (key.len > KEY_MAX) return true;
-    if (!may_read(s->call, key)) return false;
+    if (!may_read(s->call, at == s->by ? BY : GET, key)) return false;
     eval_key_find(s->call, key, &item);
     if (field.len > 0) return item.type != ITEM_HASH || read_field(s, key, field, out);
     if (!item_is_string(item.type)) return true;
@@ -330,8 +336,7 @@ static bool rows_sort(struct sort *s)
     if (s->unsorted || s->n == 0) return true;
     for (struct row *r = s->rows; r < s->rows + s->n; r++) {
         r->weight = r->element;
-        if (s->by != 0 && !look_up(s, s->call->args[s->by], r->element, &r->weight))
-            return false;
+        if (s->by != 0 && !look_up(s, s->by, r->element, &r->weight)) return false;
     }
     const size_t skip = s->alpha ? common_prefix_len(s) : 0;
     s->order = mem_alloc(s->texts.mem, s->n * sizeof *s->order);
@@ -371,9 +376,7 @@ static bool results_read(struct sort *s)
         uint32_t at;
 
         do {
-            if (get_u32(&in, &at) &&
-                !look_up(s, s->call->args[at], row->element, &result))
-                return false;
+            if (get_u32(&in, &at) && !look_up(s, at, row->element, &result)) return false;
             if (s->target != 0 && result.len > ELEMENT_MAX)
                 return eval_refused(s->call, ERROR_STRING_LONG);
             buf_put(&s->results, &result, sizeof result);

@@ -3,9 +3,11 @@
  * places (struct key_place).
  *
  * These commands skip expired keys and leave them for background expiry. Deleting them
- * here would turn every scan into a log write. */
+ * here would turn every scan into a log write. They also skip the keys that the client's
+ * user may not access. */
 #include "base/check.h"
 #include "base/text.h"
+#include "data/caller.h"
 #include "data/collection/field_ttl.h"
 #include "data/eval.h"
 
@@ -55,6 +57,11 @@ static bool lives(const struct command_call *call, const struct item *item)
     return !item_is_over(item, call->now);
 }
 
+static bool is_permitted(const struct command_call *call, struct bytes key)
+{
+    return caller_may_see(call->caller, key, EXPOSES_NAME);
+}
+
 struct scan {
     uint64_t from;
     uint64_t count;
@@ -72,25 +79,33 @@ static bool scan_wants(const struct scan *s, struct bytes key, const struct item
 /* Replies to SCAN with [next position, [key ...]], where a position is a point in the
  * shard's iteration order. The client's cursor keeps only the high bits of a position, so
  * several keys can have the same cursor. The call never stops between two such keys,
- * because a key could then be returned twice or missed. */
+ * because a key could then be returned twice or missed.
+ *
+ * Keys that the user may not access do not count toward COUNT. Otherwise a small COUNT
+ * would return many empty pages, with a cursor for each such key. */
 static void scan_reply(const struct command_call *call, const struct scan *s)
 {
     struct walk w = walk_from(call, s->from);
     struct buf found_buf = scratch_new(call);
     struct reply found = {&found_buf, call->reply->version};
-    uint64_t looked = 0, n_found = 0, last = 0;
+    uint64_t looked = 0, hidden = 0, n_found = 0, last = 0;
     struct bytes key;
     struct item item;
     bool end = true;
 
     while (walk_next(&w, &key, &item)) {
         const uint64_t stop = w.place.v >> KEY_PLACE_CURSOR_CUT;
-        const bool enough = looked >= s->count || found_buf.len >= FOUND_BYTES_MAX;
+        const bool enough = looked >= s->count || found_buf.len >= FOUND_BYTES_MAX ||
+                            (hidden > 0 && looked + hidden >= call->steps_max);
         if (enough && stop != last) {
             end = false;
             break;
         }
         last = stop;
+        if (!is_permitted(call, key)) {
+            hidden++;
+            continue;
+        }
         looked++;
         if (!lives(call, &item) || !scan_wants(s, key, &item)) continue;
         reply_bulk(&found, key);
@@ -176,7 +191,9 @@ void eval_keys(const struct command_call *call)
                 (uint64_t)KEYS_SCANS * call->steps_max;
 
     while (fits && walk_next(&w, &key, &item)) {
-        if (!lives(call, &item) || !scan_wants(&s, key, &item)) continue;
+        if (!lives(call, &item) || !scan_wants(&s, key, &item) ||
+            !is_permitted(call, key))
+            continue;
         reply_bulk(&(struct reply){&found, call->reply->version}, key);
         n_found++;
         fits = found.len <= FOUND_BYTES_MAX;
@@ -231,7 +248,7 @@ void eval_randomkey(const struct command_call *call)
                 w = walk_from(call, 0);
                 continue;
             }
-            if (!lives(call, &item)) continue;
+            if (!lives(call, &item) || !is_permitted(call, key)) continue;
             picked.len = 0;
             buf_put(&picked, key.at, key.len);
             found = true;

@@ -6,6 +6,7 @@
 #include <lua-bitop.h>
 #include <math.h>
 
+#include "data/caller.h"
 #include "data/script/script.h"
 #include "script/json.h"
 #include "script/library.h"
@@ -210,6 +211,23 @@ static void check_limits(lua_State *L, const struct script_run *r)
         sandbox_stop(L, "a script may write and publish at most 128 MB; split the work");
 }
 
+/* Returns whether the script's user may not execute the command. In that case writes the
+ * error to r->heard. */
+static bool is_denied(struct script_run *r, const struct command *c,
+                      const struct bytes *args, uint32_t n_args)
+{
+    const struct caller *caller = r->call->caller;
+
+    if (LIKELY(caller == NULL)) return false;
+    struct buf why = scratch_new(r->call);
+    const bool denied = !caller->may_run(caller, c, args, n_args, &why);
+    if (denied)
+        reply_errorf(&(struct reply){&r->heard, 2}, "ERR ACL failure in script: %.*s",
+                     (int)why.len, (const char *)why.at);
+    buf_free(&why);
+    return denied;
+}
+
 /* Executes the command whose arguments are on the Lua stack, and leaves the reply in
  * r->heard. */
 static void call_command(lua_State *L, struct script_run *r)
@@ -225,6 +243,11 @@ static void call_command(lua_State *L, struct script_run *r)
         c = command_find(args, (uint32_t)n, &container);
         o = refusal(r, c, args, (uint32_t)n);
     }
+    /* As in Redis, a missing permission takes precedence over all errors except those of
+     * a command that no script can execute. */
+    if (c != NULL && o != ERROR_LUA_ARITY && o != ERROR_LUA_REFUSED &&
+        is_denied(r, c, args, (uint32_t)n))
+        return;
     if (o != ERROR_NONE && o == r->call->full &&
         (eval_awaits_memory(r->call, true) || r->stops_if_full)) {
         r->refused = o;
@@ -297,6 +320,29 @@ static int redis_sha1hex(lua_State *L)
     sandbox_count(L, len / SCRIPT_BYTES_PER_STEP);
     script_sha((struct bytes){(const uint8_t *)text, text != NULL ? len : 0}, sha);
     lua_pushstring(L, sha);
+    return 1;
+}
+
+/* Implements redis.acl_check_cmd(), which returns whether the script's user may execute a
+ * command. */
+static int redis_acl_check_cmd(lua_State *L)
+{
+    const struct caller *caller = script_run_of(L)->call->caller;
+    const int n = lua_gettop(L);
+    const struct command *container;
+    const enum error_code o = args_refusal(L, n);
+
+    if (o != ERROR_NONE) return raise(L, error_row(o)->text);
+    struct bytes *args = lua_newuserdata(L, (size_t)n * sizeof *args);
+    take_args(L, args, n);
+    const struct command *c = command_find(args, (uint32_t)n, &container);
+    if (c == NULL) return raise(L, "ERR Invalid command passed to redis.acl_check_cmd()");
+    if (!command_arity_ok(c, (uint32_t)n))
+        return raise(L, "ERR Wrong number of args for redis.acl_check_cmd()");
+    sandbox_count(L, ARG_STEPS * (size_t)n);
+    lua_pushboolean(L, caller == NULL ||
+                           caller->may_run(caller, c, args, (uint32_t)n, NULL));
+    sandbox_check_time(L);
     return 1;
 }
 
@@ -445,6 +491,7 @@ static const luaL_Reg redis[] = {
     {"error_reply", redis_error_reply},
     {"status_reply", redis_status_reply},
     {"sha1hex", redis_sha1hex},
+    {"acl_check_cmd", redis_acl_check_cmd},
     {"log", redis_log},
     {"setresp", redis_setresp},
     {"replicate_commands", redis_replicate_commands},

@@ -12,6 +12,7 @@
  * rejected. */
 #include "base/hash.h"
 #include "base/hex.h"
+#include "data/caller.h"
 #include "data/multi/merged.h"
 #include "shard/multi/site.h"
 
@@ -315,16 +316,32 @@ void site_merge_failed(struct shard *s, struct bytes key, struct bytes why)
     buf_put(&one->error, why.at, why.len);
 }
 
+/* Returns whether the user of the current request may read the conflict's key. */
+static bool may_see_conflict(const struct shard *s, const struct site_conflict *one)
+{
+    struct cursor in = cursor_of(buf_bytes(&one->told));
+    struct bytes key;
+    uint8_t policy;
+
+    return get_u8(&in, &policy) && get_blob(&in, &key) &&
+           caller_may_see(s->request->caller, key, EXPOSES_VALUE);
+}
+
 static void conflicts(void *ctx, uint64_t count, struct reply *reply)
 {
     const struct shard *s = ctx;
     const struct site_conflicts *c = &s->site->conflicts;
     const uint64_t there = c->n < SITE_CONFLICTS ? c->n : SITE_CONFLICTS;
-    const uint64_t n = count < there ? count : there;
+    const struct site_conflict *listed[SITE_CONFLICTS];
+    uint64_t n = 0;
 
+    for (uint64_t i = 0; i < there && n < count; i++) {
+        const struct site_conflict *one = &c->at[(c->n - 1 - i) % SITE_CONFLICTS];
+        if (may_see_conflict(s, one)) listed[n++] = one;
+    }
     reply_array(reply, 3 * n);
     for (uint64_t i = 0; i < n; i++) {
-        const struct site_conflict *one = &c->at[(c->n - 1 - i) % SITE_CONFLICTS];
+        const struct site_conflict *one = listed[i];
         reply_int(reply, one->when.ms);
         reply_bulk(reply, buf_bytes(&one->told));
         reply_bulk(reply, buf_bytes(&one->error));

@@ -27,6 +27,7 @@
  * client was granted the lock, even if the lease ended long ago. */
 #include "base/hash.h"
 #include "base/text.h"
+#include "data/caller.h"
 #include "meta/meta.h"
 #include "shard/shard_internal.h"
 
@@ -698,14 +699,15 @@ static enum error_code list(struct shard *s, const struct shard_request *q,
     struct key_place at, before;
     struct bytes name;
     struct lock lock;
-    uint32_t n = 0, skip = 0;
+    uint32_t n = 0, looked = 0, skip = 0;
     int64_t place;
     bool more;
 
     if (call->n_args != 3 || !parse_i64(call->args[2], &place)) return ERROR_CURSOR;
     at.v = (uint64_t)place > first ? (uint64_t)place : first;
     for (before = at; (more = next_lock(s, &at, &skip, &name, &lock)); before = at) {
-        if (n >= LISTED && at.v != before.v) break;
+        if (looked++ >= LISTED && at.v != before.v) break;
+        if (!caller_may_see(call->caller, name, EXPOSES_VALUE)) continue;
         reply_lock_info(s, q, name, &lock, &told);
         n++;
     }

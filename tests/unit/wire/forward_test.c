@@ -15,6 +15,7 @@ static void put_exec(struct buf *b)
                                  .resp = 3,
                                  .position = {{8}, {4}, true},
                                  .dedup = BYTES_OF("an id"),
+                                 .caller = BYTES_OF("a user"),
                                  .n_watches = 2,
                                  .n_commands = 2};
 
@@ -41,6 +42,7 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     assert_int_equal(f.term.v, 5);
     assert_int_equal(f.resp, 3);
     assert_true(bytes_equal(f.dedup, BYTES_OF("an id")));
+    assert_true(bytes_equal(f.caller, BYTES_OF("a user")));
     assert_int_equal(f.position.index.v, 8);
     assert_int_equal(f.position.term.v, 4);
     assert_true(f.position.settled);

@@ -305,6 +305,20 @@ static void put_labelled_host_value(const struct scrape *m, const char *label,
     prometheus_labels_cut(m->p, mark);
 }
 
+/* Writes the host's value PREFIX + TEXT for each of the space-separated `texts`. */
+static void put_host_values(const struct scrape *m, const char *label, const char *prefix,
+                            const char *texts)
+{
+    while (*texts != 0) {
+        const size_t len = strcspn(texts, " ");
+        char name[64];
+
+        snprintf(name, sizeof name, "%s%.*s", prefix, (int)len, texts);
+        put_labelled_host_value(m, label, name + strlen(prefix), name);
+        texts += len + (texts[len] != 0);
+    }
+}
+
 /* Writes the host's value FILE_reload_SUFFIX for each kind of file that is reloaded. */
 static void put_reloads(const struct scrape *m, const char *suffix)
 {

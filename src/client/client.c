@@ -26,6 +26,7 @@
 #include "route/publish.h"
 #include "route/stats/report.h"
 #include "script/cache.h"
+#include "wire/tls_hello.h"
 
 enum {
     RECEIVE_BYTES = 64 * 1024,
@@ -43,7 +44,6 @@ enum {
     /* Maximum total size of one client's unfinished requests. The last request may take
      * the total above this limit. */
     ASKED_BYTES_MAX = 64 << 20,
-    TLS_HANDSHAKE = 0x16,
     /* A connection beyond maxclients must send its first command within this time. */
     EXTRA_SILENT_MS = 500,
 };
@@ -478,12 +478,6 @@ static void protocol_error(struct server *s, struct client *c, const char *error
     fail_and_close(s, c, text);
 }
 
-static bool is_tls_hello(const struct client *c, struct bytes run)
-{
-    return c->client_ctx.commands_total == 0 && run.len >= 2 &&
-           run.at[0] == TLS_HANDSHAKE && run.at[1] == 3;
-}
-
 static struct resp_limits limits_of(const struct server *s, const struct client *c)
 {
     const uint64_t most = s->config.limits.value_bytes_max;
@@ -687,9 +681,9 @@ static void admit_input(struct server *s, struct client *c)
 
 static void received(struct server *s, struct client *c, struct bytes run)
 {
-    if (UNLIKELY(is_tls_hello(c, run))) {
+    if (UNLIKELY(c->client_ctx.commands_total == 0 && tls_is_hello(run))) {
         drop(s, c, LOG_WARNING,
-             "the client sent a TLS handshake; this port accepts only plain text");
+             "the client sent a TLS handshake, but tls-clients is off");
         return;
     }
     const size_t used = may_parse(c) ? commands_run(s, c, run) : 0;

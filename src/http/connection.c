@@ -16,6 +16,7 @@
 
 #include "http/http.h"
 #include "http/routes.h"
+#include "wire/tls_hello.h"
 
 enum {
     /* The host reads a limited number of times in one iteration. So a small size for each
@@ -239,6 +240,14 @@ static void read_request(struct server *s, struct http_connection *c)
     if (!http_reader_parse(&c->reader, buf_bytes(&c->in))) return;
 
     const struct http_request r = http_reader_request(&c->reader, buf_bytes(&c->in));
+    if (r.error != NULL && tls_is_hello(buf_bytes(&c->in))) {
+        notice_event(s, NOTICE_CLIENT, notice_of(c->client.address, "https"), LOG_WARNING,
+                     "refused the HTTP connection from %s: the client sent a TLS "
+                     "handshake, but tls-clients is off",
+                     c->client.address);
+        reject(s, c, r.error_status, "this port does not use TLS: use an http:// URL");
+        return;
+    }
     if (r.error != NULL) {
         reject(s, c, r.error_status, r.error);
         return;

@@ -149,7 +149,7 @@ struct http_request http_reader_request(const struct http_reader *r, struct byte
                        "in a browser, delete the cookies for this host");
     if (!r->is_complete)
         return invalid(HTTP_STATUS_BAD_REQUEST,
-                       "invalid request: this port serves plain HTTP/1.1 without TLS; "
+                       "invalid request: this port serves HTTP/1.1; "
                        "Redis clients must use the client port");
     if (r->parser.http_major != 1)
         return invalid(HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,

@@ -3,6 +3,7 @@
  * each message to the handler for its kind. */
 #include "peer/events.h"
 #include "peer/peer_state.h"
+#include "wire/tls_hello.h"
 
 /* Maximum size of a message that is reassembled from pieces. A request can hold two
  * values of maximum size (client-query-buffer-limit). The extra 32 MiB are for the
@@ -213,7 +214,10 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
         const enum frame_result got = frame_decode(left, &used, &want, &f);
         if (got == FRAME_SHORT) break;
         if (got != FRAME_OK) {
-            peer_refuse(s, c, frame_result_text(got));
+            peer_refuse(s, c,
+                        !c->hello_got && tls_is_hello(left)
+                            ? "received a TLS handshake, but tls-peers is off"
+                            : frame_result_text(got));
             return;
         }
         if (!on_frame(s, c, &f)) return; /* The connection was closed and freed. */

@@ -457,8 +457,9 @@ static const char *dashboard_url(const struct cluster_snapshot *snap,
         const bool is_queried = s->flags.len >= 6 &&
                                 memcmp(s->flags.at, "myself", 6) == 0;
         if (http.len > 0 && s->connected && (url[0] == 0 || is_queried))
-            snprintf(url, NOTE_TEXT_MAX, "http://%.*s/", (int)http.len,
-                     (const char *)http.at);
+            snprintf(url, NOTE_TEXT_MAX, "%s%.*s/",
+                     memchr(http.at, '/', http.len) != NULL ? "" : "http://",
+                     (int)http.len, (const char *)http.at);
     }
     return url;
 }

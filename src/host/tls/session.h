@@ -18,7 +18,6 @@
 
 enum {
     TLS_RECORD_BYTES = 16 << 10,
-    TLS_FIRST_BYTE = 0x16, /* Every TLS connection starts with this byte. */
     TLS_BINDING_BYTES = 32,
 };
 

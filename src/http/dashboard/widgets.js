@@ -60,7 +60,8 @@ export function timestamp(unixMs) {
  * @param {Server} server
  */
 export function dashboardUrl({ http }) {
-  return http && /^([\w.-]+|\[[\da-f:.]+\]):\d+$/i.test(http) ? `http://${http}/` : null;
+  const parts = /^(https:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\]):\d+)$/i.exec(http ?? '');
+  return parts && `${parts[1] ?? 'http://'}${parts[2]}/`;
 }
 
 /**

@@ -21,6 +21,7 @@ struct command {
 static const struct command commands[] = {
     {"server", "run a server", command_server},
     {"config", "check a server's configuration, or print a sample file", command_config},
+    {"cert", "create or show TLS certificates", command_cert},
     {"up", "run a local cluster in the foreground", command_up},
     {"status", "show the health of a cluster, its servers and its keyspaces",
      command_status},

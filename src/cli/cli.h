@@ -17,6 +17,8 @@ int cli_main(int argc, const char *const *argv);
 int command_server(int n, const char *const *args);
 /* Runs `sennit config`, which checks a configuration or prints a sample file. */
 int command_config(int n, const char *const *args);
+/* Runs `sennit cert`, which creates and shows certificates. */
+int command_cert(int n, const char *const *args);
 /* Runs `sennit up`, which starts a local cluster. */
 int command_up(int n, const char *const *args);
 /* Runs `sennit status`. The exit code is an enum status_code, or 2 for a usage error. */

@@ -11,13 +11,15 @@
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
+#include "host/tls/credentials.h"
 
 static const struct subcommand subcommands[] = {
     {"check", 0, 0, "check [--config FILE] [--print] [server options]",
      "report all errors in a server's configuration",
      "  Reads the config file, the SENNIT_* variables and the options as\n"
-     "  `sennit server` would, and checks the secret files and the data directory.\n"
-     "  Changes no file and opens no port. Run the check as the server's user.\n"
+     "  `sennit server` would, and checks the secret files, the certificates and the\n"
+     "  data directory. Changes no file and opens no port. Run the check as the\n"
+     "  server's user.\n"
      "\n"
      "  Exit codes: 0 valid, possibly with warnings; 2 errors.\n"
      "\n"
@@ -105,6 +107,7 @@ static int check_config(int n, const char *const *args)
     config_load(&config, n_flags, flags, &problems);
     free(flags);
     config_files_load(&config, &secrets, &problems);
+    tls_credentials_free(tls_credentials_load(&config, &problems));
     config_files_check_access(&config, &problems);
 
     if (print) print_values(&config);

@@ -44,6 +44,11 @@ host_sources = files(
     'os/stall_log.c',
     'os/stopwatch.c',
     'os/usage.c',
+    'tls/certificate.c',
+    'tls/client_context.c',
+    'tls/credentials.c',
     'tls/errors.c',
+    'tls/identity.c',
+    'tls/pem_file.c',
     'tls/session.c',
 )

@@ -23,8 +23,7 @@ struct place {
     const char *where;
 };
 
-PRINTF_LIKE(2, 3)
-static bool refuse(struct config_error *why, const char *format, ...)
+bool config_refuse(struct config_error *why, const char *format, ...)
 {
     va_list args;
 
@@ -186,10 +185,10 @@ static bool set_name(const struct place *p, struct bytes v, char *out,
     for (size_t i = 0; good && i < v.len; i++)
         good = is_host_byte(v.at[i], false);
     if (!good)
-        return refuse(why,
-                      "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'",
-                      p->where, CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200),
-                      (const char *)v.at);
+        return config_refuse(
+            why, "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'",
+            p->where, CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200),
+            (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
@@ -203,16 +202,17 @@ static bool set_path(const struct place *p, struct bytes v, char *out,
         return true;
     }
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
-        return refuse(why, "%s must be a path of 1 to %d bytes", p->where,
-                      CONFIG_PATH_MAX);
+        return config_refuse(why, "%s must be a path of 1 to %d bytes", p->where,
+                             CONFIG_PATH_MAX);
     /* Reject a path that starts with a quote. The user probably expected a shell to
      * remove the quotes, but no shell processes an argument list or an environment
      * file. */
     if (v.at[0] == '"' || v.at[0] == '\'')
-        return refuse(why,
-                      "%s begins with a quote; remove the quotes, or write ./%.*s if "
-                      "they are part of the name",
-                      p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+        return config_refuse(
+            why,
+            "%s begins with a quote; remove the quotes, or write ./%.*s if "
+            "they are part of the name",
+            p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
@@ -223,8 +223,8 @@ static bool set_passphrase(const struct place *p, struct bytes v, char *out,
                            struct config_error *why)
 {
     if (v.len > CONFIG_PASSPHRASE_MAX || !plain_is_text(v))
-        return refuse(why, "%s must be text of at most %d bytes", p->where,
-                      CONFIG_PASSPHRASE_MAX);
+        return config_refuse(why, "%s must be text of at most %d bytes", p->where,
+                             CONFIG_PASSPHRASE_MAX);
     memset(out, 0, CONFIG_PASSPHRASE_MAX + 1);
     if (v.len > 0) memcpy(out, v.at, v.len);
     return true;
@@ -234,7 +234,7 @@ static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint 
                          struct config_error *why)
 {
     if (endpoint_parse(v, out)) return true;
-    return refuse(
+    return config_refuse(
         why, "%s must be %s, not '%.*s'; examples: 127.0.0.1:6379, [::1]:6379", p->where,
         p->setting->kind == SETTING_IS_ENDPOINT_OR_OFF ? "HOST:PORT or off" : "HOST:PORT",
         (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
@@ -264,13 +264,15 @@ static bool set_endpoints(const struct place *p, struct bytes v, char *out,
                                            : v;
         if (!set_endpoint(p, one, &e, why)) return false;
         endpoint_text(&e, text);
-        if (list_has(list, text)) return refuse(why, "%s lists %s twice", p->where, text);
+        if (list_has(list, text))
+            return config_refuse(why, "%s lists %s twice", p->where, text);
         if (one.len < v.len && endpoint_is_wildcard(&e))
-            return refuse(why, "%s lists %s, which is not the address of one server",
-                          p->where, text);
+            return config_refuse(why,
+                                 "%s lists %s, which is not the address of one server",
+                                 p->where, text);
         if (++n > SERVER_JOIN_MAX || len + 1 + strlen(text) >= sizeof list)
-            return refuse(why, "%s can have at most %d addresses and %d bytes", p->where,
-                          SERVER_JOIN_MAX, CONFIG_PATH_MAX);
+            return config_refuse(why, "%s can have at most %d addresses and %d bytes",
+                                 p->where, SERVER_JOIN_MAX, CONFIG_PATH_MAX);
         len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", n > 1 ? "," : "",
                                 text);
         while (end + 1 < v.len && v.at[end + 1] == ' ')
@@ -289,7 +291,7 @@ static bool set_output_limits(const struct place *p, struct bytes v,
     if (v.len <= sizeof spaced &&
         output_limits_read(plain_spaces(v, spaced), out) == NULL)
         return true;
-    return refuse(
+    return config_refuse(
         why,
         "%s must be one value with groups of CLASS HARD SOFT SECONDS, such as "
         "'pubsub 64mb 16mb 60', not '%.*s'; the classes are normal, pubsub and replica",
@@ -350,12 +352,12 @@ static bool set_number(struct config *c, const struct place *p, struct bytes v,
         setting_wanted(at, wanted);
         /* The part after the semicolon names the unit that CONFIG SET assumes for a bare
          * number. Some flags assume another unit, so ask for an explicit one instead. */
-        return refuse(why, "%s must be %.*s, not '%.*s'%s", p->where,
-                      (int)strcspn(wanted, ";"), wanted, (int)(v.len < 200 ? v.len : 200),
-                      (const char *)v.at,
-                      at->kind == SETTING_IS_TIME
-                          ? "; write a whole number and a unit: ms, s, m or h"
-                          : "");
+        return config_refuse(why, "%s must be %.*s, not '%.*s'%s", p->where,
+                             (int)strcspn(wanted, ";"), wanted,
+                             (int)(v.len < 200 ? v.len : 200), (const char *)v.at,
+                             at->kind == SETTING_IS_TIME
+                                 ? "; write a whole number and a unit: ms, s, m or h"
+                                 : "");
     }
     put_number(c, (enum setting_id)(at - settings), number);
     c->without_unit[at - settings] = at->kind == SETTING_IS_TIME && lacks_unit(v);

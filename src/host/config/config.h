@@ -113,6 +113,9 @@ struct config_error {
     char text[CONFIG_ERROR_MAX];
 };
 
+/* Formats an error message into `why`, and returns false. */
+PRINTF_LIKE(2, 3) bool config_refuse(struct config_error *why, const char *format, ...);
+
 /* Parses "host:port" or "[::1]:port". Returns false if the text is invalid. */
 MUST_USE bool endpoint_parse(struct bytes text, struct endpoint *out);
 /* Formats an endpoint as "host:port", with brackets around an IPv6 address. */

@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Inspects one X.509 certificate, and describes its fields for messages. The texts are
+ * truncated to fit, and contain no control characters. */
+#pragma once
+
+#include <openssl/x509v3.h>
+
+#include "host/config/config.h"
+
+enum {
+    CERTIFICATE_TEXT_MAX = 256,
+    /* The log and `sennit status` warn this long before a certificate expires. The alert
+     * rule and the dashboard use the same time. */
+    CERTIFICATE_WARNING_DAYS = 14,
+    DAY_S = 24 * 3600,
+};
+
+/* Only subject alternative names identify a server. A common name may be a user's name. */
+#define CERTIFICATE_HOST_FLAGS                                                           \
+    (X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS)
+
+/* A struct, so that a result can be used as an argument: certificate_subject(c).at. */
+struct certificate_text {
+    char at[CERTIFICATE_TEXT_MAX];
+};
+
+/* Return a distinguished name, such as "CN=s1,O=Example". */
+struct certificate_text certificate_subject(const X509 *c);
+struct certificate_text certificate_issuer(const X509 *c);
+/* Returns the serial number in hexadecimal, as `openssl x509 -serial` prints it. */
+struct certificate_text certificate_serial(const X509 *c);
+/* Returns the host names, addresses and URIs among the subject alternative names,
+ * separated by commas. The text is "no names" if there are none. */
+struct certificate_text certificate_names(const X509 *c);
+/* Formats a Unix time as "2030-01-02 03:04:05 UTC". */
+struct certificate_text certificate_time(int64_t unix_s);
+
+/* Return the Unix times at which the certificate becomes valid and expires. */
+int64_t certificate_start(const X509 *c);
+int64_t certificate_expiry(const X509 *c);
+/* Returns whether the certificate is valid now. If not, writes an error that names `path`,
+ * the certificate's file, to `why`. */
+MUST_USE bool certificate_is_current(const X509 *c, const char *path,
+                                     struct config_error *why);
+/* Returns whether a subject alternative name matches a host name or an address. */
+bool certificate_covers(X509 *c, const char *host);

@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The *credentials* of a server: its certificate, its key and the authorities that it
+ * trusts, as one OpenSSL context for each kind of connection.
+ *
+ * Loading checks everything that would make a handshake fail later, so that bad files
+ * never replace good ones. A connection keeps a reference to the context that it was
+ * created with, so a reload (credentials_reload.h) leaves open connections alone. */
+#pragma once
+
+#include <openssl/sha.h>
+#include <openssl/ssl.h>
+
+#include "host/config/config.h"
+#include "host/tls/certificate.h"
+
+enum tls_role {
+    TLS_ACCEPT_CLIENT, /* Asks for a certificate as tls-auth-clients says. */
+    /* Asks for a certificate only if one is required, because a browser would prompt. */
+    TLS_ACCEPT_HTTP,
+    TLS_ACCEPT_PEER, /* Requires the certificate of a server. */
+    TLS_DIAL_PEER,   /* The caller sets the expected host on each connection. */
+};
+enum { TLS_ROLES = TLS_DIAL_PEER + 1 };
+
+struct tls_credentials {
+    SSL_CTX *contexts[TLS_ROLES];
+    /* A hash of the certificates and settings. Equal credentials have equal digests. */
+    uint8_t digest[SHA256_DIGEST_LENGTH];
+    struct certificate_text subject, issuer, serial;
+    /* The Unix times at which the certificate and the first authority expire. */
+    int64_t expiry_s, authority_expiry_s;
+    unsigned n_authorities;
+};
+
+/* Checks the TLS settings, loads their files, and adds all errors and warnings to
+ * `problems`. Returns NULL if TLS is off or there is an error. Blocks, and may run on any
+ * thread. */
+struct tls_credentials *tls_credentials_load(const struct config *c,
+                                             struct config_problems *problems);
+/* Returns the context for a new connection. Only the event loop's thread may call this,
+ * and the result is valid until the next reload. SSL_new() takes its own reference. */
+SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role);
+/* Frees credentials, which may be NULL. */
+void tls_credentials_free(struct tls_credentials *credentials);

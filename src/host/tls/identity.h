@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Loads the two ingredients of a TLS context, and builds a context from them. The server
+ * and the command line share this code.
+ *
+ * An *identity* is a certificate with its private key and its intermediate certificates.
+ * The *authorities* are the certificates that are trusted to identify the other side.
+ *
+ * The load functions block. On failure, they return false and write an error that names
+ * the file to `why`. Start with a zeroed struct, and free it even after a failure. */
+#pragma once
+
+#include <openssl/ssl.h>
+
+#include "host/config/config.h"
+
+struct tls_identity {
+    X509 *certificate;
+    STACK_OF(X509) * intermediates;
+    EVP_PKEY *key;
+    int64_t expiry_s; /* The Unix time at which the first of the certificates expires. */
+};
+
+struct tls_authorities {
+    X509_STORE *store;
+    STACK_OF(X509) * all; /* The certificates in the store. */
+    int64_t expiry_s;     /* The Unix time at which the first of them expires. */
+    /* Why an authority of the file was left out, or an empty text. */
+    struct config_error skipped;
+};
+
+/* Loads an identity, and checks that the key matches and that the certificates are valid
+ * now. The two files may be the same. See pem_key_read() for `passphrase`. */
+MUST_USE bool tls_identity_load(struct tls_identity *out, const char *cert_file,
+                                const char *key_file, const char *passphrase,
+                                struct config_error *why);
+/* Frees the parts of an identity. */
+void tls_identity_free(struct tls_identity *identity);
+
+/* Loads the authorities in a file. Expired authorities are left out, but at least one
+ * authority must be valid now. An intermediate authority is trusted without its root. */
+MUST_USE bool tls_authorities_load(struct tls_authorities *out, const char *file,
+                                   struct config_error *why);
+/* Frees the parts of a set of authorities. */
+void tls_authorities_free(struct tls_authorities *authorities);
+
+/* Returns a context with sennit's ciphers and options, which verifies nothing yet. The
+ * context presents `identity` and trusts `authorities`, unless those structs are zeroed.
+ * Returns NULL if OpenSSL refuses the identity, whose file is `cert_file`. */
+SSL_CTX *tls_context_new(const SSL_METHOD *method, const struct tls_identity *identity,
+                         const struct tls_authorities *authorities, const char *cert_file,
+                         struct config_error *why);

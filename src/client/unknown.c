@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "client/client.h"
+#include "context/redact.h"
 
 enum { UNKNOWN_TEXT_MAX = 128 };
 
@@ -65,10 +66,10 @@ static void unknown_subcommand(struct server *s, struct client *c,
         snprintf(text, sizeof text, "ERR wrong number of arguments for '%s' command",
                  container->name);
     } else {
-        const int n = (int)(args[1].len < UNKNOWN_TEXT_MAX ? args[1].len
-                                                           : UNKNOWN_TEXT_MAX);
+        const struct bytes name = redact_argument(args, n_args, 1);
+        const int n = (int)(name.len < UNKNOWN_TEXT_MAX ? name.len : UNKNOWN_TEXT_MAX);
         snprintf(text, sizeof text, "ERR unknown subcommand '%.*s'. Try %s HELP.", n,
-                 (const char *)args[1].at, upper);
+                 (const char *)name.at, upper);
     }
     client_ctx_error(s, &c->client_ctx, text);
 }
@@ -90,14 +91,16 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
         return;
     }
     struct buf text = buf_new(s->mem);
-    const size_t len = args[0].len < UNKNOWN_TEXT_MAX ? args[0].len : UNKNOWN_TEXT_MAX;
+    const struct bytes name = redact_argument(args, n_args, 0);
+    const size_t len = name.len < UNKNOWN_TEXT_MAX ? name.len : UNKNOWN_TEXT_MAX;
     buf_putf(&text, "ERR unknown command '%.*s', with args beginning with: ", (int)len,
-             (const char *)args[0].at);
+             (const char *)name.at);
     size_t used = 0;
     for (uint32_t i = 1; i < n_args && used < UNKNOWN_TEXT_MAX; i++) {
         const size_t room = UNKNOWN_TEXT_MAX - used;
-        const size_t take = args[i].len < room ? args[i].len : room;
-        buf_putf(&text, "'%.*s' ", (int)take, (const char *)args[i].at);
+        const struct bytes arg = redact_argument(args, n_args, i);
+        const size_t take = arg.len < room ? arg.len : room;
+        buf_putf(&text, "'%.*s' ", (int)take, (const char *)arg.at);
         used += take + 3;
     }
     buf_put_u8(&text, 0);

@@ -10,6 +10,7 @@ core_sources += files(
     'out_of_space.c',
     'output_limits.c',
     'password.c',
+    'redact.c',
     'setting.c',
     'tombstone.c',
 )

@@ -7,6 +7,8 @@
  * that has a monitor. */
 #include "pubsub/pubsub.h"
 
+#include "context/redact.h"
+
 enum {
     /* Maximum size of one command in MONITOR output. A longer command is truncated, and
      * the line reports how much is missing. */
@@ -40,14 +42,6 @@ static void put_word(struct buf *line, struct bytes word)
     buf_put_u8(line, '"');
 }
 
-/* Returns whether argument `i` must be redacted. For HELLO only the protocol version is
- * shown, because a mistyped HELLO may have the password at any position. */
-static bool is_secret(const struct command *command, const struct bytes *args, uint32_t i)
-{
-    if (command->id == COMMAND_HELLO) return i > 1 || (i == 1 && args[1].len > 1);
-    return command->id == COMMAND_AUTH && i > 0;
-}
-
 static void put_head(struct buf *line, const struct server *s, uint8_t database,
                      const char *source)
 {
@@ -55,17 +49,13 @@ static void put_head(struct buf *line, const struct server *s, uint8_t database,
              (long long)(s->wall.ms % 1000), (unsigned)database, source);
 }
 
-/* Appends a command's arguments and CRLF to a line of MONITOR output. `command` is NULL
- * if no argument can be a password. */
-static void put_args(struct buf *line, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+/* Appends a command's arguments and CRLF to a line of MONITOR output. */
+static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args)
 {
     uint32_t i = 0;
 
-    for (; i < n_args && line->len < LINE_BYTES; i++) {
-        const bool secret = command != NULL && is_secret(command, args, i);
-        put_word(line, secret ? BYTES_OF("(redacted)") : args[i]);
-    }
+    for (; i < n_args && line->len < LINE_BYTES; i++)
+        put_word(line, redact_argument(args, n_args, i));
     if (i < n_args) buf_putf(line, " \"... (%u more arguments)\"", n_args - i);
     buf_put(line, "\r\n", 2);
 }
@@ -96,7 +86,7 @@ void monitor_show(struct server *s, const struct client_ctx *c,
     if ((command->flags & CF_ADMIN) != 0) return;
     monitor_flush(s);
     put_head(&line, s, c->database, c->address);
-    put_args(&line, command, args, n_args);
+    put_args(&line, args, n_args);
     monitor_deliver(s, buf_bytes(&line), c);
     buf_free(&line);
 }
@@ -115,7 +105,7 @@ void monitor_script_command(void *ctx, uint8_t database, const struct bytes *arg
         return;
     }
     put_head(&line, s, database, "lua");
-    put_args(&line, NULL, args, n_args);
+    put_args(&line, args, n_args);
     buf_put(&all->script_lines, line.at, line.len);
     buf_free(&line);
 }

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
-#include "context/setting.h"
+#include "context/redact.h"
 #include "route/route.h"
 
 /* A slow log entry stores at most WORDS_MAX arguments and WORD_BYTES_MAX bytes of each.
@@ -41,26 +41,16 @@ static void word_put(struct buf *out, struct bytes word)
                  (struct bytes){(const uint8_t *)text, WORD_BYTES_MAX + (size_t)more});
 }
 
-/* Returns whether argument `i` may be a password. Redis tools send passwords with CONFIG
- * SET requirepass and similar settings, which sennit refuses. So only the values of
- * settings that sennit can change are shown. */
-static bool may_be_password(const struct command *command, const struct bytes *args,
-                            uint32_t i)
-{
-    if (command->id != COMMAND_CONFIG_SET || i < 3 || i % 2 == 0) return false;
-    const struct setting *setting = setting_find(args[i - 1]);
-    return setting == NULL || !setting->may_set;
-}
-
 void slowlog_words(struct buf *out, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
     /* AUTH and HELLO contain passwords. */
     if (command->flags & CF_NOAUTH) return;
+    /* This shortcut matters, because most writes that wait for a commit come here. */
+    const bool is_data = (command->flags & CF_SHARD) != 0;
     const uint32_t whole = n_args <= WORDS_MAX ? n_args : WORDS_MAX - 1;
     for (uint32_t i = 0; i < whole; i++)
-        word_put(out,
-                 may_be_password(command, args, i) ? BYTES_OF("(redacted)") : args[i]);
+        word_put(out, is_data ? args[i] : redact_argument(args, n_args, i));
     if (whole == n_args) return;
 
     char text[48];

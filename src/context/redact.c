@@ -1,0 +1,196 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Hides the arguments that may be passwords. See redact.h. */
+#include "context/redact.h"
+
+#include "context/setting.h"
+#include "data/command.h"
+
+static bool is_one_of(struct bytes word, const char *const *names)
+{
+    while (*names != NULL && !bytes_equal_nocase(word, *names))
+        names++;
+    return *names != NULL;
+}
+
+static bool contains(struct bytes word, char byte)
+{
+    return word.len > 0 && memchr(word.at, byte, word.len) != NULL;
+}
+
+static bool is_in(uint8_t byte, const char *set)
+{
+    return byte != 0 && strchr(set, byte) != NULL;
+}
+
+/* Returns whether `word` starts like an ACL rule for a password or its hash. */
+static bool is_password_rule(struct bytes word)
+{
+    return word.len > 1 && is_in(word.at[0], "><#!");
+}
+
+/* Returns whether `word` is one ACL rule that grants or revokes something. */
+static bool is_permission_rule(struct bytes word)
+{
+    static const char *const keywords[] = {"on",
+                                           "off",
+                                           "nopass",
+                                           "resetpass",
+                                           "reset",
+                                           "allkeys",
+                                           "resetkeys",
+                                           "allchannels",
+                                           "resetchannels",
+                                           "allcommands",
+                                           "nocommands",
+                                           "clearselectors",
+                                           "sanitize-payload",
+                                           "skip-sanitize-payload",
+                                           NULL};
+
+    if (word.len > 0 && word.at[0] == '(')
+        word = (struct bytes){word.at + 1, word.len - 1};
+    if (word.len > 0 && word.at[word.len - 1] == ')') word.len--;
+    if (word.len == 0 || is_in(word.at[0], "~%&") || is_one_of(word, keywords))
+        return true;
+    /* A generated password can start with + or -, but also has digits or mixed case. */
+    bool has_lower = false, has_upper = false;
+    for (size_t i = 1; i < word.len; i++) {
+        const bool lower = word.at[i] >= 'a' && word.at[i] <= 'z',
+                   upper = word.at[i] >= 'A' && word.at[i] <= 'Z';
+        if (!lower && !upper && !is_in(word.at[i], "@|_-")) return false;
+        has_lower |= lower;
+        has_upper |= upper;
+    }
+    return is_in(word.at[0], "+-") && !(has_lower && has_upper);
+}
+
+/* Returns the part of `*text` before the next space, and removes both from `*text`. */
+static struct bytes take_word(struct bytes *text)
+{
+    const uint8_t *space = text->len > 0 ? memchr(text->at, ' ', text->len) : NULL;
+    const struct bytes word = {text->at,
+                               space != NULL ? (size_t)(space - text->at) : text->len};
+
+    *text = space != NULL ? (struct bytes){space + 1, text->len - word.len - 1}
+                          : BYTES_OF("");
+    return word;
+}
+
+static bool is_secret_in_acl(const struct bytes *args, uint32_t i)
+{
+    if (i == 1 || !bytes_equal_nocase(args[1], "setuser"))
+        return is_password_rule(args[i]);
+    if (i == 2) return is_password_rule(args[2]) || contains(args[2], ' ');
+    /* One argument may hold a whole selector. */
+    for (struct bytes rest = args[i]; rest.len > 0;)
+        if (!is_permission_rule(take_word(&rest))) return true;
+    return false;
+}
+
+/* Redis tools set passwords under many names that sennit does not know or cannot change,
+ * so only the values of the other settings are shown. */
+static bool has_public_value(struct bytes name)
+{
+    const struct setting *at = setting_find(name);
+
+    return at != NULL && at->may_set && at->kind != SETTING_IS_PASSPHRASE &&
+           !bytes_equal_nocase(name, "requirepass");
+}
+
+static bool is_secret_in_config_set(const struct bytes *args, uint32_t i)
+{
+    if (i < 2) return false;
+    if (i % 2 == 1) return !has_public_value(args[i - 1]);
+    if (setting_find(args[i]) != NULL) return false;
+    /* An unknown name may be the rest of a password with spaces, or include its value. */
+    return (i > 2 && !has_public_value(args[i - 2])) || contains(args[i], ' ') ||
+           contains(args[i], '=');
+}
+
+/* Returns whether `word` is `name` with at most one wrong, missing or added letter, or
+ * with two neighbours exchanged. */
+static bool resembles(struct bytes word, struct bytes name)
+{
+    while (word.len > 0 && name.len > 0 && (word.at[0] | 0x20) == name.at[0]) {
+        word = (struct bytes){word.at + 1, word.len - 1};
+        name = (struct bytes){name.at + 1, name.len - 1};
+    }
+    while (word.len > 0 && name.len > 0 &&
+           (word.at[word.len - 1] | 0x20) == name.at[name.len - 1]) {
+        word.len--;
+        name.len--;
+    }
+    return (word.len <= 1 && name.len <= 1) ||
+           (word.len == 2 && name.len == 2 && (word.at[0] | 0x20) == name.at[1] &&
+            (word.at[1] | 0x20) == name.at[0]);
+}
+
+/* Returns whether `word` may be the name of a command or an option that takes passwords. */
+static bool announces_password(struct bytes word)
+{
+    static const char *const names[] = {"auth",        "hello",      "acl",      "config",
+                                        "setuser",     "migrate",    "sentinel", "login",
+                                        "requirepass", "masterauth", "password"};
+
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+        if (resembles(word, bytes_of_str(names[i]))) return true;
+    return false;
+}
+
+/* An unknown command is hidden from the first word that may announce a password. That word
+ * can be inside an argument, if the client has quoted the whole command. */
+static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
+{
+    enum { ARGS_EXAMINED = 64, BYTES_EXAMINED = 256 };
+
+    if (i >= ARGS_EXAMINED || is_password_rule(args[i])) return true;
+    for (uint32_t k = 0; k <= i; k++) {
+        struct bytes rest = args[k];
+        if (rest.len > BYTES_EXAMINED) rest.len = BYTES_EXAMINED;
+        while (rest.len > 0)
+            if (announces_password(take_word(&rest)) && (k < i || rest.len > 0))
+                return true;
+    }
+    return false;
+}
+
+static bool is_secret(const struct bytes *args, uint32_t n_args, uint32_t i)
+{
+    const struct command *container, *command = command_find(args, n_args, &container);
+
+    /* The name of an unknown subcommand is judged by itself. */
+    if (command == NULL && container != NULL && i == 1)
+        return is_secret_in_unknown(args + 1, 0);
+    if (command == NULL) return is_secret_in_unknown(args, i);
+    if (i == 0) return false;
+    if (command->id == COMMAND_AUTH) return true;
+    if (command->id == COMMAND_HELLO) return i > 1 || args[1].len > 1;
+    if (command->id == COMMAND_CONFIG_SET) return is_secret_in_config_set(args, i);
+    return bytes_equal_nocase(args[0], "acl") && is_secret_in_acl(args, i);
+}
+
+/* Returns the position of the command that ACL DRYRUN or COMMAND GETKEYS asks about, or 0
+ * for any other command. */
+static uint32_t inner_command_at(const struct bytes *args, uint32_t n_args)
+{
+    static const char *const key_queries[] = {"getkeys", "getkeysandflags", NULL};
+
+    if (n_args < 3) return 0;
+    if (bytes_equal_nocase(args[0], "acl") && bytes_equal_nocase(args[1], "dryrun"))
+        return 3;
+    return bytes_equal_nocase(args[0], "command") && is_one_of(args[1], key_queries) ? 2
+                                                                                     : 0;
+}
+
+struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i)
+{
+    uint32_t from = inner_command_at(args, n_args);
+
+    check(i < n_args);
+    if (i < from) from = 0;
+    const bool is_nested_twice = from > 0 &&
+                                 inner_command_at(args + from, n_args - from) > 0;
+    return is_nested_twice || is_secret(args + from, n_args - from, i - from)
+               ? BYTES_OF(REDACTED)
+               : args[i];
+}

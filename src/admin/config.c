@@ -6,10 +6,11 @@
 #include "admin/admin.h"
 #include "admin/info.h"
 #include "base/text.h"
+#include "context/redact.h"
 #include "context/setting.h"
 #include "route/task.h"
 
-enum { VALUE_TEXT_MAX = 4096, REWRITE_POLL_MS = 2 };
+enum { VALUE_TEXT_MAX = 4096, HOST_POLL_MS = 2 };
 
 /* Sets *v to the current value of a numeric setting. Returns false if the host owns the
  * value. */
@@ -123,13 +124,15 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
     /* Setting the current value always succeeds, even for a read-only setting, because
      * tools set the values that they expect. */
     if (value_text(s, at, now) && bytes_equal(value, bytes_of_str(now))) return true;
-    if (!at->may_set) {
+    if (!at->may_set || (at->reloads != RELOAD_NONE && s->config.config_reload == NULL)) {
         refuse(r, name,
                at->is_flag ? "can't set immutable config: change the flag or the config "
                              "file, and restart the server"
                            : "can't set immutable config");
         return false;
     }
+    /* The host checks these values when it loads the files. */
+    if (at->reloads != RELOAD_NONE && !setting_is_number(at)) return true;
     if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
         struct output_limits unused = {0};
         const char *error = output_limits_read(value, &unused);
@@ -143,11 +146,20 @@ static bool is_fit(const struct server *s, const struct setting *at, struct byte
     return false;
 }
 
+/* Returns whether a path or passphrase is a value for the config file, rather than the text
+ * with which CONFIG GET stands in for one. */
+static bool may_be_saved(const struct setting *at, struct bytes value)
+{
+    if (at->kind == SETTING_IS_PASSPHRASE)
+        return !bytes_equal(value, BYTES_OF(SETTING_HIDDEN));
+    return value.len > 0 || at->may_be_empty;
+}
+
 /* Applies a value that is_fit() has accepted, and reports the change to the host. */
 static void apply(struct server *s, const struct setting *at, struct bytes value)
 {
     struct output_limits *limits = &s->config.limits.client_output_limits;
-    char text[OUTPUT_LIMITS_TEXT_MAX];
+    char text[VALUE_TEXT_MAX];
     uint64_t v;
 
     if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
@@ -156,6 +168,8 @@ static void apply(struct server *s, const struct setting *at, struct bytes value
     } else if (at->may_set && setting_read(at, value, &v)) {
         if (at == &settings[SETTING_MEMORY] || at->limit_bytes > 0) number_set(s, at, v);
         setting_plain(at, v, text);
+    } else if (at->reloads != RELOAD_NONE && may_be_saved(at, value)) {
+        snprintf(text, sizeof text, "%.*s", (int)value.len, (const char *)value.at);
     } else {
         return;
     }
@@ -163,28 +177,119 @@ static void apply(struct server *s, const struct setting *at, struct bytes value
         s->config.config_set(s->config.world, at->name, text);
 }
 
-/* Executes CONFIG SET atomically: all values are validated before the first is
- * applied. */
-static void set(struct server *s, const struct bytes *pairs, uint32_t n, struct reply *r)
+/* Returns whether CONFIG SET accepts all its arguments. If not, writes the error to `r`. */
+static bool are_fit(const struct server *s, const struct bytes *args, uint32_t n_args,
+                    struct reply *r)
 {
-    if (n % 2 != 0) {
+    if (n_args % 2 != 0) {
         reply_errorf(r, error_row(ERROR_ARITY)->text, "config|set");
-        return;
+        return false;
     }
-    for (uint32_t i = 0; i < n; i += 2) {
-        const struct setting *at = setting_find(pairs[i]);
+    for (uint32_t i = 2; i < n_args; i += 2) {
+        const struct setting *at = setting_find(args[i]);
         if (at == NULL) {
+            const struct bytes name = redact_argument(args, n_args, i);
             reply_errorf(
                 r, "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
-                (int)(pairs[i].len < 128 ? pairs[i].len : 128),
-                (const char *)pairs[i].at);
-            return;
+                (int)(name.len < 128 ? name.len : 128), (const char *)name.at);
+            return false;
         }
-        if (!is_fit(s, at, pairs[i], pairs[i + 1], r)) return;
+        if (!is_fit(s, at, args[i], args[i + 1], r)) return false;
     }
-    for (uint32_t i = 0; i < n; i += 2)
-        apply(s, setting_find(pairs[i]), pairs[i + 1]);
+    return true;
+}
+
+/* Executes CONFIG SET. The command is atomic, because are_fit() has accepted all values. */
+static void set(struct server *s, const struct bytes *args, uint32_t n_args,
+                struct reply *r)
+{
+    for (uint32_t i = 2; i < n_args; i += 2)
+        apply(s, setting_find(args[i]), args[i + 1]);
     reply_ok(r);
+}
+
+/* ---- SET with files ---- */
+
+/* Returns whether the host has replied. If not, schedules the task's next step. */
+static bool has_replied(struct server *s, const char *text)
+{
+    if (text == NULL) task_pause(s, (struct instant){s->now.ns + HOST_POLL_MS * MS_NS});
+    return text != NULL;
+}
+
+struct reload_task {
+    struct task task;
+    uint64_t request;
+    struct buf texts, args; /* A copy of the command; `args` points into `texts`. */
+};
+
+static bool reload_step(struct server *s, struct task *t)
+{
+    struct reload_task *reload = (struct reload_task *)(void *)t;
+    const struct bytes *args = (const void *)reload->args.at;
+    const uint32_t n_args = (uint32_t)(reload->args.len / sizeof *args);
+    struct reply r = {&t->answer->bytes, t->resp};
+
+    const char *text = s->config.config_reload(s->config.world, args + 2, n_args - 2,
+                                               &reload->request);
+    if (!has_replied(s, text)) return false;
+    if (strcmp(text, "OK") == 0)
+        set(s, args, n_args, &r);
+    else
+        reply_error(&r, text);
+    return true;
+}
+
+static void reload_end(struct server *s, struct task *t)
+{
+    struct reload_task *reload = (struct reload_task *)(void *)t;
+
+    (void)s;
+    buf_free(&reload->texts);
+    buf_free(&reload->args);
+}
+
+/* Returns whether a CONFIG SET is valid and names a setting that reloads files. */
+static bool needs_reload(struct server *s, struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args)
+{
+    struct buf error = buf_new(s->mem);
+    bool reloads = false;
+
+    for (uint32_t i = 2; i < n_args; i += 2) {
+        const struct setting *at = setting_find(args[i]);
+        reloads |= at != NULL && at->reloads != RELOAD_NONE;
+    }
+    if (!reloads || s->config.config_reload == NULL) return false;
+    s->admin->asking = c;
+    const bool is_valid = are_fit(s, args, n_args, &(struct reply){&error, 2});
+    buf_free(&error);
+    return is_valid;
+}
+
+bool admin_config_reload(struct server *s, struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args)
+{
+    static const struct task_kind kind = {.size = sizeof(struct reload_task),
+                                          .outlives = true,
+                                          .step = reload_step,
+                                          .end = reload_end};
+    size_t total_bytes = 0;
+
+    if (!needs_reload(s, c, args, n_args)) return false;
+    for (uint32_t i = 0; i < n_args; i++)
+        total_bytes += args[i].len;
+    struct reload_task *reload = task_new(s, c, &kind);
+    reload->texts = buf_new(s->mem);
+    reload->args = buf_new(s->mem);
+    buf_reserve(&reload->texts, total_bytes);
+    for (uint32_t i = 0; i < n_args; i++) {
+        const struct bytes copy = {reload->texts.at + reload->texts.len, args[i].len};
+        buf_put(&reload->texts, args[i].at, args[i].len);
+        buf_put(&reload->args, &copy, sizeof copy);
+    }
+    task_start(s, &reload->task);
+    return true;
 }
 
 /* ---- REWRITE ---- */
@@ -202,10 +307,7 @@ static bool rewrite_step(struct server *s, struct task *t)
                            ? "ERR The server is running without a config file"
                            : s->config.config_rewrite(s->config.world, &rewrite->request);
 
-    if (text == NULL) {
-        task_pause(s, (struct instant){s->now.ns + REWRITE_POLL_MS * MS_NS});
-        return false;
-    }
+    if (!has_replied(s, text)) return false;
     if (bytes_equal((struct bytes){(const uint8_t *)text, 2}, BYTES_OF("OK")))
         reply_simple(&r, text);
     else
@@ -227,7 +329,7 @@ void admin_config(struct server *s, const struct command *command,
     if (command->id == COMMAND_CONFIG_GET) {
         get(s, args + 2, n_args - 2, r);
     } else if (command->id == COMMAND_CONFIG_SET) {
-        set(s, args + 2, n_args - 2, r);
+        if (are_fit(s, args, n_args, r)) set(s, args, n_args, r);
     } else {
         info_reset(s);
         reply_ok(r);

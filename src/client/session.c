@@ -169,6 +169,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
     case COMMAND_CONFIG_SET:
         if (users_set_requirepass(s, c, args, n_args)) return;
+        if (admin_config_reload(s, &c->client_ctx, args, n_args)) return;
         break;
     case COMMAND_CONFIG_REWRITE: admin_config_rewrite(s, &c->client_ctx); return;
     case COMMAND_SHARD_LIST: admin_shard_list(s, &c->client_ctx, args, n_args); return;

@@ -25,6 +25,7 @@
 #include "host/os/mac.h"
 #include "host/os/memory.h"
 #include "host/os/usage.h"
+#include "host/secret_files.h"
 
 enum {
     /* File descriptors wanted for peer connections: two connections with each of up to
@@ -48,6 +49,7 @@ struct host {
     struct mem mem;
     struct kv_lmdb *engine;
     struct loop *loop;
+    struct audit_file *audit; /* NULL without an audit log. */
     uint32_t clients_max;
 };
 
@@ -183,7 +185,9 @@ static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
     const struct setting *at = setting_find(bytes_of_str(name));
 
     if (at == NULL)
-        return process_text(h, name, out, out_bytes) ||
+        return reload_text(loop_reload(h->loop), name, out, out_bytes) ||
+               (h->audit != NULL && audit_file_text(h->audit, name, out, out_bytes)) ||
+               process_text(h, name, out, out_bytes) ||
                profile_text(h->config, name, out, out_bytes);
     if (at == &settings[SETTING_LOG_LEVEL])
         snprintf(out, out_bytes, "%s", log_level_name(h->log.level));
@@ -194,7 +198,8 @@ static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
     else if (at == &settings[SETTING_PROTECTED_MODE])
         snprintf(out, out_bytes, "%s", h->config->insecure ? "no" : "yes");
     else if (at->is_flag)
-        config_value(h->config, (enum setting_id)(at - settings), out, out_bytes);
+        config_value(reload_config(loop_reload(h->loop)),
+                     (enum setting_id)(at - settings), out, out_bytes);
     else
         return false;
     return true;
@@ -217,6 +222,21 @@ static const char *config_rewrite(void *ctx, uint64_t *request)
     const struct host *h = ctx;
 
     return config_rewrite_poll(h->rewrite, request);
+}
+
+static const char *config_reload(void *ctx, const struct bytes *pairs, uint32_t n,
+                                 uint64_t *request)
+{
+    const struct host *h = ctx;
+
+    return reload_poll(loop_reload(h->loop), pairs, n, request);
+}
+
+static void audit(void *ctx, const char *server_name, struct bytes fields)
+{
+    const struct host *h = ctx;
+
+    audit_file_put(h->audit, server_name, fields);
 }
 
 static struct instant now(void *ctx)
@@ -269,6 +289,24 @@ static void restart_process(void)
     execv("/proc/self/exe", args);
 }
 
+static int serve(struct host *h, struct server *server)
+{
+    struct secret_files *files = secret_files_new(loop_reload(h->loop), server,
+                                                  h->secrets, &h->log);
+    const int code = loop_run(h->loop, server);
+
+    if (code != 0 && h->audit != NULL) audit_file_close(h->audit);
+    /* After an error, exit without joining the threads, because one may be stuck on the
+     * disk that caused the error. Durable data is already on disk, so no cleanup is
+     * needed. */
+    if (code == SERVER_AGAIN) restart_process();
+    if (code != 0) _exit(code == SERVER_AGAIN ? 1 : code);
+    loop_free(h->loop);
+    server_free(server);
+    secret_files_free(files);
+    return 0;
+}
+
 static int run_server(struct host *h, const char *version)
 {
     const struct config *c = h->config;
@@ -284,8 +322,10 @@ static int run_server(struct host *h, const char *version)
         .advertise_http = bytes_of_str(loop_advertised_http(h->loop)),
         .zone = bytes_of_str(c->zone),
         .join = bytes_of_str(c->join),
-        .password = {h->secrets->password.at, h->secrets->password.len},
-        .secret = {h->secrets->cluster.at, h->secrets->cluster.len},
+        .password = secret_bytes(&h->secrets->password.first),
+        .password_second = secret_bytes(&h->secrets->password.second),
+        .secret = secret_bytes(&h->secrets->cluster.first),
+        .secret_second = secret_bytes(&h->secrets->cluster.second),
         .version = version,
         .config_file = bytes_of_str(c->config_file),
         .process_id = (uint32_t)getpid(),
@@ -303,23 +343,15 @@ static int run_server(struct host *h, const char *version)
         .config_get = config_get,
         .config_set = config_set,
         .config_rewrite = c->config_file[0] != 0 ? config_rewrite : NULL,
+        .config_reload = config_reload,
+        .audit = h->audit != NULL ? audit : NULL,
         .clock = now,
         .run_time_ns = clock_run_time_ns,
         .world = h,
     };
     config_limits(c, &sc.limits);
     sc.limits.clients_max = h->clients_max;
-
-    struct server *server = server_new(&sc, loop_now(h->loop), clock_wall());
-    const int code = loop_run(h->loop, server);
-    /* After an error, exit without joining the threads, because one may be stuck on the
-     * disk that caused the error. Durable data is already on disk, so no cleanup is
-     * needed. */
-    if (code == SERVER_AGAIN) restart_process();
-    if (code != 0) _exit(code == SERVER_AGAIN ? 1 : code);
-    loop_free(h->loop);
-    server_free(server);
-    return 0;
+    return serve(h, server_new(&sc, loop_now(h->loop), clock_wall()));
 }
 
 static int run_loop(struct host *h, const char *version)
@@ -333,6 +365,7 @@ static int run_loop(struct host *h, const char *version)
         .wal_dir = h->dir.wal,
         .engine = {run_job, rest_engine, h->engine},
         .rollback_dir = h->dir.rollback,
+        .audit = h->audit,
     };
 
     h->loop = loop_new(&lc, why);
@@ -357,6 +390,18 @@ static int run_engine(struct host *h, const char *version)
     const int code = data_dir_sync(&h->dir, &why) ? run_loop(h, version)
                                                   : fail(h, why.exit_code, why.text);
     kv_lmdb_close(h->engine);
+    return code;
+}
+
+static int run_audited(struct host *h, const char *version)
+{
+    char why[AUDIT_ERROR_MAX];
+
+    if (h->config->audit_file[0] == 0) return run_engine(h, version);
+    h->audit = audit_file_open(h->config->audit_file, &h->log, why);
+    if (h->audit == NULL) return fail(h, 1, why);
+    const int code = run_engine(h, version);
+    audit_file_close(h->audit);
     return code;
 }
 
@@ -397,7 +442,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
                   "created a new data directory, %s: this server starts without data",
                   h.dir.path);
     h.rewrite = config_rewrite_new(config, &h.log);
-    const int code = run_engine(&h, version);
+    const int code = run_audited(&h, version);
     config_rewrite_free(h.rewrite);
     data_dir_close(&h.dir);
     return code;

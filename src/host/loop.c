@@ -383,6 +383,8 @@ static void take_done(struct loop *loop)
     take_wal_done(loop, loop->wal);
     take_wal_done(loop, loop->syncer);
     take_wal_done(loop, loop->maker);
+    if (reload_is_done(loop->reload) && loop_event(loop, "reload", 0, 0))
+        reload_finish(loop->reload);
     while (job_thread_take(loop->jobs, &done)) {
         if (rollback_is(done.job)) {
             rollback_done(loop, &done);
@@ -419,13 +421,22 @@ static void on_stop_signal(uv_signal_t *handle, int number)
     server_stop(loop->server);
 }
 
-static void on_ignored_signal(uv_signal_t *handle, int number)
+static void on_hangup(uv_signal_t *handle, int number)
 {
-    (void)handle;
+    const struct loop *loop = handle->data;
+
     (void)number;
+    if (loop->exiting) return;
+    if (loop->audit != NULL) audit_file_reopen(loop->audit);
+    reload_request_all(loop->reload);
 }
 
-/* Wakes the loop. The WAL and job threads call this when they have results. */
+struct reload *loop_reload(const struct loop *loop)
+{
+    return loop->reload;
+}
+
+/* Wakes the loop. The other threads call this when they have results. */
 static void notify(void *ctx)
 {
     const struct loop *loop = ctx;
@@ -579,6 +590,8 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     loop->mem = memory_new(0);
     loop->conns = hmap_new(&loop->mem);
     loop->next_id = 1;
+    loop->audit = config->audit;
+    loop->reload = reload_new(config->settings, config->log, notify, loop);
     signal(SIGPIPE, SIG_IGN);
     init_handles(loop);
     conns_open(loop);
@@ -610,7 +623,7 @@ int loop_run(struct loop *loop, struct server *server)
     fatal_lend_trace(&loop->trace);
     check(uv_signal_start(&loop->terminate, on_stop_signal, SIGTERM) == 0);
     check(uv_signal_start(&loop->interrupt, on_stop_signal, SIGINT) == 0);
-    check(uv_signal_start(&loop->hangup, on_ignored_signal, SIGHUP) == 0);
+    check(uv_signal_start(&loop->hangup, on_hangup, SIGHUP) == 0);
     loop->events_max = SOCKET_BATCH_MAX;
     /* Run the first iteration without waiting for an event, to perform the actions that
      * server_new() queued. */
@@ -631,6 +644,7 @@ void loop_free(struct loop *loop)
     if (loop->syncer != NULL) wal_thread_stop(loop->syncer);
     if (loop->maker != NULL) wal_thread_stop(loop->maker);
     if (loop->jobs != NULL) job_thread_stop(loop->jobs);
+    reload_free(loop->reload);
     while (hmap_next(&loop->conns, &at, &id, &value)) {
         conn_close(value);
         at = 0;

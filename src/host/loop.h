@@ -19,8 +19,10 @@
 #pragma once
 
 #include "host/config/config.h"
+#include "host/config/reload.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/job_thread.h"
+#include "host/os/audit_file.h"
 #include "host/os/log.h"
 #include "server/server.h"
 
@@ -52,6 +54,7 @@ struct loop_config {
     const char *wal_dir;
     struct job_engine engine;
     const char *rollback_dir;
+    struct audit_file *audit; /* SIGHUP reopens it. NULL without an audit log. */
 };
 
 struct loop;
@@ -66,6 +69,8 @@ struct instant loop_now(const struct loop *loop);
 int loop_run(struct loop *loop, struct server *server);
 /* Returns the number of files in the rollback directory, as last counted. */
 uint32_t loop_rollback_files(const struct loop *loop);
+/* Returns the state with which the loop reloads files on SIGHUP. */
+struct reload *loop_reload(const struct loop *loop);
 /* Returns the HTTP address ("host:port") for other machines, or "" without HTTP. */
 const char *loop_advertised_http(const struct loop *loop);
 /* Waits for the threads to finish their queued work, and frees the loop. */

@@ -165,6 +165,8 @@ struct loop {
     struct wal_thread *maker; /* Thread that creates new WAL segments, which is slow. */
     struct job_thread *jobs;
     struct busy_thread *busy;
+    struct reload *reload;
+    struct audit_file *audit; /* NULL without an audit log. */
     const char *rollback_dir;
     uint32_t rollback_files;
     /* List of failed rollback jobs, which the `rollback_again` timer retries. */

@@ -46,31 +46,51 @@ static struct bytes find_line(struct bytes text, const struct setting *setting,
     return found;
 }
 
-/* Returns the part of a line's value that precedes any comment, without whitespace. A
- * valid value of a setting that CONFIG SET can change contains no '#'. */
-static struct bytes value_span(struct bytes raw)
+/* Returns the part of a line's value that precedes any comment, without whitespace. A '#'
+ * may also be part of the value, so the comment starts at the first one whose removal
+ * leaves the value unchanged. */
+static struct bytes value_span(const struct config_line *line)
 {
-    const uint8_t *comment = raw.len > 0 ? memchr(raw.at, '#', raw.len) : NULL;
-    const struct bytes span = plain_trim(
-        (struct bytes){raw.at, comment != NULL ? (size_t)(comment - raw.at) : raw.len});
+    const uint64_t hash = config_line_hash(line);
+    struct config_line cut = *line;
 
-    return span.len > 0 ? span : (struct bytes){raw.at, 0};
+    for (cut.value.len = 0; cut.value.len < line->value.len; cut.value.len++)
+        if (line->value.at[cut.value.len] == '#' && config_line_hash(&cut) == hash) break;
+    const struct bytes span = plain_trim(cut.value);
+    return span.len > 0 ? span : (struct bytes){line->value.at, 0};
 }
 
-static const char *written_value(const struct config_change *change)
+/* Appends a value, in quotes if the parser would not read it back otherwise. */
+static void put_value(struct buf *out, const char *text)
 {
-    return change->value[0] != 0 ? change->value : "\"\"";
+    const struct bytes value = bytes_of_str(text);
+    uint8_t parsed[CONFIG_LINE_MAX];
+    size_t len = 0;
+
+    check(value.len <= sizeof parsed);
+    if (value.len > 0 && plain_value(value, parsed, &len) == NULL &&
+        bytes_equal(value, (struct bytes){parsed, len})) {
+        buf_put(out, value.at, value.len);
+        return;
+    }
+    buf_put_u8(out, '"');
+    for (size_t i = 0; i < value.len; i++) {
+        if (value.at[i] == '"' || value.at[i] == '\\') buf_put_u8(out, '\\');
+        buf_put_u8(out, value.at[i]);
+    }
+    buf_put_u8(out, '"');
 }
 
 static void replace_value(struct bytes text, const struct config_line *line,
                           const struct config_change *change, struct buf *out)
 {
-    const struct bytes old = value_span(line->value);
+    const struct bytes old = value_span(line);
     const bool touches_comment = end_of(old) < end_of(line->value) && *end_of(old) == '#';
 
     put_range(out, text.at, old.at);
-    buf_putf(out, "%s%s%s", old.len == 0 ? " " : "", written_value(change),
-             touches_comment ? " " : "");
+    if (old.len == 0) buf_put_u8(out, ' ');
+    put_value(out, change->value);
+    if (touches_comment) buf_put_u8(out, ' ');
     put_range(out, end_of(old), end_of(text));
 }
 
@@ -78,8 +98,8 @@ static void replace_value(struct bytes text, const struct config_line *line,
 static void insert_line(struct bytes text, const uint8_t *rest,
                         const struct config_change *change, struct buf *out)
 {
-    buf_putf(out, "%s%s = %s", line_ending(text), settings[change->id].name,
-             written_value(change));
+    buf_putf(out, "%s%s = ", line_ending(text), settings[change->id].name);
+    put_value(out, change->value);
     put_range(out, rest, end_of(text));
 }
 
@@ -89,8 +109,10 @@ static void append_line(struct bytes text, const struct config_change *change,
     const uint8_t last = text.len > 0 ? text.at[text.len - 1] : '\n';
 
     put_range(out, text.at, end_of(text));
-    buf_putf(out, "%s%s = %s%s", last == '\n' || last == '\r' ? "" : line_ending(text),
-             settings[change->id].name, written_value(change), line_ending(text));
+    buf_putf(out, "%s%s = ", last == '\n' || last == '\r' ? "" : line_ending(text),
+             settings[change->id].name);
+    put_value(out, change->value);
+    buf_putf(out, "%s", line_ending(text));
 }
 
 bool config_edit(struct bytes text, const struct config_change *change, struct buf *out)

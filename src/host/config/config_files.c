@@ -15,9 +15,10 @@ enum { USER_MAX = 64, PERMISSIONS_MAX = 256, GROUPS_MAX = 256 };
 
 static void user_name(uid_t uid, char out[USER_MAX])
 {
-    const struct passwd *user = getpwuid(uid);
+    struct passwd entry, *user = NULL;
+    char strings[4096];
 
-    if (user != NULL)
+    if (getpwuid_r(uid, &entry, strings, sizeof strings, &user) == 0 && user != NULL)
         snprintf(out, USER_MAX, "%s", user->pw_name);
     else
         snprintf(out, USER_MAX, "%u", (unsigned)uid);
@@ -43,16 +44,40 @@ static void describe_denial(const char *path, int mode, char out[PERMISSIONS_MAX
              owner, (unsigned)(st.st_mode & 07777), self);
 }
 
-static void load_secret(const struct config *c, enum setting_id id, const char *path,
-                        struct secret *out, struct config_problems *problems)
+static void warn_if_public(const char *where, const char *path,
+                           struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX];
-    struct config_error why;
     struct stat st;
 
+    if (stat(path, &st) == 0 && S_ISREG(st.st_mode) && (st.st_mode & (S_IROTH | S_IWOTH)))
+        config_warn(problems,
+                    "%s: every user has access to %s (mode %04o); run `chmod o-rw` on "
+                    "the file",
+                    where, path, (unsigned)(st.st_mode & 07777));
+}
+
+/* Returns whether `id` names a second secret although there is no first one. */
+static bool lacks_first(const struct config *c, enum setting_id id)
+{
+    return (id == SETTING_SECOND_PASSWORD_FILE && c->password_file[0] == 0) ||
+           (id == SETTING_SECOND_CLUSTER_SECRET_FILE && c->secret_file[0] == 0);
+}
+
+void config_files_load_secret(const struct config *c, enum setting_id id,
+                              struct secret *out, struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], path[CONFIG_PATH_MAX + 1];
+    struct config_error why;
+
     out->len = 0;
+    config_value(c, id, path, sizeof path);
     if (path[0] == 0) return;
     config_where(c, id, where);
+    if (lacks_first(c, id)) {
+        config_fail(problems, "%s requires %s", where,
+                    settings[id].name + strlen("second-"));
+        return;
+    }
     if (!secret_load(path, out, &why)) {
         describe_denial(path, R_OK, details);
         config_fail(problems, "%s: %s%s", where, why.text, details);
@@ -63,11 +88,7 @@ static void load_secret(const struct config *c, enum setting_id id, const char *
                     "%s: possible typo in %s: the whole first line is the secret, "
                     "including its quotes, spaces or leading #",
                     where, path);
-    if (stat(path, &st) == 0 && S_ISREG(st.st_mode) && (st.st_mode & (S_IROTH | S_IWOTH)))
-        config_warn(problems,
-                    "%s: every user has access to %s (mode %04o); run `chmod o-rw` on "
-                    "the file",
-                    where, path, (unsigned)(st.st_mode & 07777));
+    warn_if_public(where, path, problems);
 }
 
 /* Reports an error if the data is in a directory that version 0.1.0 named by mistake.
@@ -90,11 +111,37 @@ static void check_verbatim_data(const struct config *c, struct config_problems *
                 where, c->data, c->data_verbatim);
 }
 
+/* Reports an error if the audit log would be appended to a file of another setting. */
+static void check_audit_file_is_distinct(const struct config *c,
+                                         struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], path[CONFIG_PATH_MAX + 1];
+    struct stat audit, st;
+
+    if (stat(c->audit_file, &audit) != 0 || !S_ISREG(audit.st_mode)) return;
+    config_where(c, SETTING_AUDIT_FILE, where);
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (settings[id].kind != SETTING_IS_PATH || id == SETTING_AUDIT_FILE) continue;
+        config_value(c, id, path, sizeof path);
+        if (stat(path, &st) == 0 && st.st_dev == audit.st_dev &&
+            st.st_ino == audit.st_ino)
+            config_fail(problems, "%s: %s is also the file of %s; choose another file",
+                        where, c->audit_file, settings[id].name);
+    }
+    warn_if_public(where, c->audit_file, problems);
+}
+
 void config_files_load(const struct config *c, struct config_secrets *out,
                        struct config_problems *problems)
 {
-    load_secret(c, SETTING_PASSWORD_FILE, c->password_file, &out->password, problems);
-    load_secret(c, SETTING_CLUSTER_SECRET_FILE, c->secret_file, &out->cluster, problems);
+    config_files_load_secret(c, SETTING_PASSWORD_FILE, &out->password.first, problems);
+    config_files_load_secret(c, SETTING_SECOND_PASSWORD_FILE, &out->password.second,
+                             problems);
+    config_files_load_secret(c, SETTING_CLUSTER_SECRET_FILE, &out->cluster.first,
+                             problems);
+    config_files_load_secret(c, SETTING_SECOND_CLUSTER_SECRET_FILE, &out->cluster.second,
+                             problems);
+    check_audit_file_is_distinct(c, problems);
     check_verbatim_data(c, problems);
 }
 
@@ -125,6 +172,30 @@ static void check_data_directory(const struct config *c, struct config_problems 
         (is_default ? config_warn : config_fail)(problems, "%s: cannot write to %s: %s%s",
                                                  where, directory, strerror(error),
                                                  details);
+    }
+}
+
+static void check_audit_file(const struct config *c, struct config_problems *problems)
+{
+    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
+    struct stat st;
+
+    if (c->audit_file[0] == 0) return;
+    config_where(c, SETTING_AUDIT_FILE, where);
+    memcpy(copy, c->audit_file, sizeof copy);
+    const bool exists = stat(copy, &st) == 0;
+    const char *path = exists || errno != ENOENT ? copy : dirname(copy);
+    const int mode = exists ? W_OK : W_OK | X_OK;
+    /* The server creates its data directory before it opens the audit log. */
+    const bool is_in_data = !exists && strcmp(path, c->data) == 0;
+    if (exists && (S_ISDIR(st.st_mode) || S_ISSOCK(st.st_mode))) {
+        config_fail(problems, "%s: %s is a %s; name a file", where, path,
+                    S_ISDIR(st.st_mode) ? "directory" : "socket");
+    } else if (!is_in_data && access(path, mode) != 0) {
+        const int error = errno;
+        describe_denial(path, mode, details);
+        config_fail(problems, "%s: cannot write to %s: %s%s", where, path,
+                    strerror(error), details);
     }
 }
 
@@ -166,5 +237,6 @@ static void check_for_data_owner(const struct config *c, struct config_problems 
 void config_files_check_access(const struct config *c, struct config_problems *problems)
 {
     check_data_directory(c, problems);
+    check_audit_file(c, problems);
     check_for_data_owner(c, problems);
 }

@@ -5,15 +5,24 @@
 
 #include "host/config/config_load.h"
 
-/* A secret is empty if its setting is not given. */
-struct config_secrets {
-    struct secret password, cluster;
+/* A password or cluster secret, and the second one for a rotation. A secret is empty if
+ * its setting is not given. */
+struct secret_pair {
+    struct secret first, second;
 };
 
-/* Reads the password and the cluster secret, and checks that the server would not
- * overlook its data. Each secret file is read only once, so it may be a pipe. */
+struct config_secrets {
+    struct secret_pair password, cluster;
+};
+
+/* Reads the passwords and the cluster secrets, and checks that the server would not
+ * overlook its data. A secret file may be a pipe. */
 void config_files_load(const struct config *c, struct config_secrets *out,
                        struct config_problems *problems);
+/* Reads the secret file that the setting `id` names, if any. Unlike the other functions,
+ * this one may run on any thread. After a failure, *out is empty. */
+void config_files_load_secret(const struct config *c, enum setting_id id,
+                              struct secret *out, struct config_problems *problems);
 /* Predicts whether a server could open its data directory and its files. A starting
  * server does not need this, because it reports the real failure. */
 void config_files_check_access(const struct config *c, struct config_problems *problems);

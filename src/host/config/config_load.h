@@ -12,6 +12,12 @@ struct secret {
     size_t len;
 };
 
+/* Returns the content of a secret. */
+static inline struct bytes secret_bytes(const struct secret *s)
+{
+    return (struct bytes){s->at, s->len};
+}
+
 /* Fills `c` from the defaults, the config file, the environment and the flags, and
  * validates the result. Adds every error and warning to `problems`. */
 void config_load(struct config *c, int n, const char *const *args,

@@ -14,10 +14,11 @@
 #include "host/config/replace_file.h"
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
+#include "host/os/memory.h"
 
 struct entry {
     bool is_unsaved;
-    char value[OUTPUT_LIMITS_TEXT_MAX];
+    char value[CONFIG_PATH_MAX + 1];
     uint64_t known_hash; /* See struct config_change. */
 };
 
@@ -41,20 +42,6 @@ struct config_rewrite {
 };
 
 /* ---- the thread ---- */
-
-/* Allocates with malloc(), because the server's allocator belongs to the event loop. */
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
-{
-    (void)ctx;
-    (void)size_old;
-    if (size_new == 0) {
-        free(old);
-        return NULL;
-    }
-    void *memory = realloc(old, size_new);
-    exit_unless_allocated(memory);
-    return memory;
-}
 
 /* Appends `raw` with all changes applied to `out`, in the encoding of `raw`. Returns
  * NULL, or an error message. */
@@ -84,7 +71,7 @@ static const char *edit_all(struct run *run, struct bytes raw, struct buf *out)
 static void *run_thread(void *ctx)
 {
     struct run *run = ctx;
-    struct mem mem = {.resize = resize};
+    struct mem mem = memory_of_malloc();
     struct buf before = buf_new(&mem), after = buf_new(&mem);
     struct replace_file file;
 
@@ -117,7 +104,8 @@ static void note_saved(struct config_rewrite *r, enum setting_id id)
     if (strcmp(r->entries[id].value, saved->value) == 0)
         r->entries[id].is_unsaved = false;
     log_linef(r->log, r->run.replaced_edit[id] ? LOG_WARNING : LOG_INFO,
-              "CONFIG REWRITE saved %s = %s in %s%s", settings[id].name, saved->value,
+              "CONFIG REWRITE saved %s = %s in %s%s", settings[id].name,
+              settings[id].kind == SETTING_IS_PASSPHRASE ? SETTING_HIDDEN : saved->value,
               r->run.path,
               r->run.replaced_edit[id]
                   ? "; the file had been edited to another value, which is now a comment"
@@ -175,7 +163,7 @@ static void start_run(struct config_rewrite *r)
                  strerror(error));
     } else {
         snprintf(run->error, sizeof run->error,
-                 "a server cannot start with memory = %s; set at least 64mb, or 0 for "
+                 "a server cannot start with memory = %.32s; set at least 64mb, or 0 for "
                  "unlimited",
                  run->entries[SETTING_MEMORY].value);
     }

@@ -22,16 +22,24 @@ const char *log_level_name(enum server_log_level level)
     return names[level];
 }
 
-size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level level,
-                  const char *text)
+size_t log_format_time(char text[LOG_TIME_MAX], struct wall at)
 {
     const time_t seconds = (time_t)(at.ms / 1000);
     struct tm tm;
 
     check(gmtime_r(&seconds, &tm) != NULL);
-    size_t len = strftime(line, LOG_LINE_MAX, "%Y-%m-%dT%H:%M:%S", &tm);
-    const int more = snprintf(line + len, LOG_LINE_MAX - len, ".%03dZ %-5s ",
-                              (int)(at.ms % 1000), log_level_name(level));
+    const size_t len = strftime(text, LOG_TIME_MAX, "%Y-%m-%dT%H:%M:%S", &tm);
+    return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ",
+                                  (int)(at.ms % 1000));
+}
+
+size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level level,
+                  const char *text)
+{
+    size_t len = log_format_time(line, at);
+    const int more = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ",
+                              log_level_name(level));
+
     check(more > 0);
     len += (size_t)more;
 

@@ -5,7 +5,8 @@
  *
  * Each line is one write(2), so that the lines of processes that share a descriptor do
  * not interleave. Control characters and invalid UTF-8 are written as \xNN, because the
- * text may come from clients or peers. Only the event loop's thread may log. */
+ * text may come from clients or peers. Another thread than the event loop's needs its
+ * own copy of struct log. */
 #pragma once
 
 #include "base/bytes.h"
@@ -13,6 +14,7 @@
 #include "server/server.h"
 
 enum { LOG_LINE_MAX = 2048 }; /* Longer lines are truncated. */
+enum { LOG_TIME_MAX = 48 };
 
 struct log {
     int fd;
@@ -26,6 +28,8 @@ void log_line(const struct log *log, enum server_log_level level, const char *te
 /* Formats a line like printf(), and writes it like log_line(). */
 void log_linef(const struct log *log, enum server_log_level level, const char *format,
                ...) PRINTF_LIKE(3, 4);
+/* Writes a time such as "2026-01-02T03:04:05.678Z", and returns its length. */
+size_t log_format_time(char text[LOG_TIME_MAX], struct wall at);
 /* Formats a log line, with a newline but no terminating zero, and returns its length.
  * Public only for tests. */
 size_t log_format(char line[LOG_LINE_MAX], struct wall at, enum server_log_level level,

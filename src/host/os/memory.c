@@ -309,3 +309,21 @@ struct mem memory_new(size_t limit)
     (void)mallopt(M_TRIM_THRESHOLD, HEAP_SLACK);
     return (struct mem){.resize = resize, .limit = limit};
 }
+
+static void *resize_plainly(void *ctx, void *old, size_t size_old, size_t size_new)
+{
+    (void)ctx;
+    (void)size_old;
+    if (size_new == 0) {
+        free(old);
+        return NULL;
+    }
+    void *memory = realloc(old, size_new);
+    exit_unless_allocated(memory);
+    return memory;
+}
+
+struct mem memory_of_malloc(void)
+{
+    return (struct mem){.resize = resize_plainly};
+}

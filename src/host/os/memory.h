@@ -7,3 +7,6 @@
 
 /* Returns an allocator with a limit of `limit` bytes. 0 means unlimited. */
 struct mem memory_new(size_t limit);
+/* Returns an unlimited allocator that any one thread may use. The allocators of
+ * memory_new() share state that belongs to the event loop. */
+struct mem memory_of_malloc(void);

@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reloads the passwords and the cluster secrets. See secret_files.h. */
+#include "host/secret_files.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include "context/users.h"
+#include "host/os/allocation.h"
+#include "peer/secrets.h"
+
+/* The content of a first and a second file. */
+struct loaded {
+    struct secret secrets[2];
+    char paths[2][CONFIG_PATH_MAX + 1];
+    struct config_problems problems; /* Only warnings. */
+};
+
+struct file_pair {
+    enum setting_id ids[2];
+    void (*set)(struct server *s, struct bytes first, struct bytes second);
+    struct loaded *current; /* The server core points into this. */
+    struct server *server;
+    const struct log *log;
+};
+
+struct secret_files {
+    struct file_pair passwords, cluster;
+};
+
+static struct loaded *loaded_new(const struct file_pair *pair, const struct config *c)
+{
+    struct loaded *l = calloc(1, sizeof *l);
+
+    exit_unless_allocated(l);
+    for (size_t i = 0; i < 2; i++)
+        config_value(c, pair->ids[i], l->paths[i], sizeof l->paths[i]);
+    return l;
+}
+
+static void discard(void *loaded)
+{
+    struct loaded *l = loaded;
+
+    explicit_bzero(l->secrets, sizeof l->secrets);
+    free(l);
+}
+
+static void load_one(const struct file_pair *pair, const struct config *c,
+                     struct loaded *l, size_t i)
+{
+    struct stat st;
+
+    if (stat(l->paths[i], &st) != 0 || S_ISREG(st.st_mode)) {
+        config_files_load_secret(c, pair->ids[i], &l->secrets[i], &l->problems);
+        return;
+    }
+    for (size_t k = 0; k < 2 && !S_ISDIR(st.st_mode); k++) {
+        if (strcmp(l->paths[i], pair->current->paths[k]) != 0) continue;
+        l->secrets[i] = pair->current->secrets[k];
+        return;
+    }
+    config_fail(&l->problems, "--%s: %.800s is not a regular file",
+                settings[pair->ids[i]].name, l->paths[i]);
+}
+
+static void *load(void *ctx, const struct config *c, struct config_error *why)
+{
+    struct loaded *l = loaded_new(ctx, c);
+
+    load_one(ctx, c, l, 0);
+    load_one(ctx, c, l, 1);
+    for (unsigned i = 0; i < l->problems.n_listed; i++) {
+        if (!l->problems.listed[i].is_error) continue;
+        snprintf(why->text, sizeof why->text, "%s", l->problems.listed[i].text);
+        discard(l);
+        return NULL;
+    }
+    return l;
+}
+
+static bool install(void *ctx, void *loaded)
+{
+    struct file_pair *pair = ctx;
+    struct loaded *l = loaded, *old = pair->current;
+
+    if (bytes_equal(secret_bytes(&l->secrets[0]), secret_bytes(&old->secrets[0])) &&
+        bytes_equal(secret_bytes(&l->secrets[1]), secret_bytes(&old->secrets[1]))) {
+        memcpy(old->paths, l->paths, sizeof old->paths);
+        discard(l);
+        return false;
+    }
+    for (unsigned i = 0; i < l->problems.n_listed; i++)
+        log_line(pair->log, LOG_WARNING, l->problems.listed[i].text);
+    pair->set(pair->server, secret_bytes(&l->secrets[0]), secret_bytes(&l->secrets[1]));
+    pair->current = l;
+    discard(old);
+    return true;
+}
+
+static void set_passwords(struct server *s, struct bytes first, struct bytes second)
+{
+    s->config.password = first;
+    s->config.password_second = second;
+}
+
+static void begin(struct file_pair *pair, const struct secret_pair *secrets,
+                  struct reload *reload, const char *what)
+{
+    pair->current = loaded_new(pair, reload_config(reload));
+    pair->current->secrets[0] = secrets->first;
+    pair->current->secrets[1] = secrets->second;
+    reload_register(reload, settings[pair->ids[0]].reloads,
+                    &(struct reloader){what, load, install, discard, NULL, pair});
+}
+
+struct secret_files *secret_files_new(struct reload *reload, struct server *server,
+                                      const struct config_secrets *secrets,
+                                      const struct log *log)
+{
+    struct secret_files *files = malloc(sizeof *files);
+
+    exit_unless_allocated(files);
+    *files = (struct secret_files){
+        {{SETTING_PASSWORD_FILE, SETTING_SECOND_PASSWORD_FILE},
+         set_passwords,
+         NULL,
+         server,
+         log},
+        {{SETTING_CLUSTER_SECRET_FILE, SETTING_SECOND_CLUSTER_SECRET_FILE},
+         server_set_cluster_secrets,
+         NULL,
+         server,
+         log},
+    };
+    begin(&files->passwords, &secrets->password, reload, "the password files");
+    /* Servers with and without a secret refuse each other, so a first secret cannot be
+     * introduced one server at a time. */
+    if (secrets->cluster.first.len > 0)
+        begin(&files->cluster, &secrets->cluster, reload, "the cluster secret files");
+    return files;
+}
+
+void secret_files_free(struct secret_files *files)
+{
+    discard(files->passwords.current);
+    if (files->cluster.current != NULL) discard(files->cluster.current);
+    free(files);
+}

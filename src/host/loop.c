@@ -457,8 +457,9 @@ static bool take_ready(struct loop *loop)
     uint32_t n_conns = 0;
 
     uv_update_time(&loop->uv);
+    const bool has_work = loop->soon || loop->tls.is_due;
     const int n = epoll_wait(loop->ready_fd, ready, (int)loop->events_max,
-                             loop->soon ? 0 : uv_backend_timeout(&loop->uv));
+                             has_work ? 0 : uv_backend_timeout(&loop->uv));
     for (int i = 0; i < n; i++) {
         void *what = ready[i].data.ptr;
         if (what == &loop->uv)
@@ -470,6 +471,7 @@ static bool take_ready(struct loop *loop)
         else
             conns[n_conns++] = what;
     }
+    if (n_conns > 0) loop->tls.had_input = true;
     conns_receive(loop, conns, n_conns);
     if (done) take_done(loop);
     if (fine) take_fine(loop);
@@ -494,6 +496,7 @@ static void one_round(struct loop *loop)
         /* The event loop has just written to the WAL itself. Replies may be waiting for
          * that write, so end another iteration now to send them. */
         end_iteration(loop);
+    if (loop->tls.is_due) tls_handshakes_run(loop);
 }
 
 /* ---- setup and teardown ---- */
@@ -595,6 +598,7 @@ struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]
     signal(SIGPIPE, SIG_IGN);
     init_handles(loop);
     conns_open(loop);
+    tls_handshakes_init(loop, config);
 
     if (!open_ports(loop, config->settings, why)) {
         loop_free(loop);

@@ -15,7 +15,10 @@
  *
  * The core limits the number of clients. The loop also keeps FDS_RESERVED descriptors
  * free for peers, the WAL and the store. If a socket does not accept all output, the loop
- * copies at most SEND_COPY_MAX bytes of the rest, and the core keeps the remainder. */
+ * copies at most SEND_COPY_MAX bytes of the rest, and the core keeps the remainder.
+ *
+ * The core sees only plain text. The loop runs TLS handshakes between iterations
+ * (net/tls_handshakes.c), and encrypts and decrypts the data (net/tls_conn.c). */
 #pragma once
 
 #include "host/config/config.h"
@@ -34,9 +37,11 @@ enum {
     FDS_OPERATORS = 128,
     /* How many more of them may be used only for the admin socket. */
     FDS_ADMIN = 16,
+    /* How many more of them may be used for clients in the TLS handshake. */
+    FDS_HANDSHAKES = 32,
     SEND_COPY_MAX = 256 << 10,
     /* The same limit for a client. It is small because clients are many, and the core
-     * cannot count or share the copies. */
+     * cannot count or share the copies. With TLS, the limit is one record. */
     CLIENT_SEND_COPY_MAX = 512,
     DIAL_TIMEOUT_MS = 2000,
     /* How long a closing connection may take to write its remaining output. */
@@ -54,7 +59,8 @@ struct loop_config {
     const char *wal_dir;
     struct job_engine engine;
     const char *rollback_dir;
-    struct audit_file *audit; /* SIGHUP reopens it. NULL without an audit log. */
+    struct audit_file *audit;    /* SIGHUP reopens it. NULL without an audit log. */
+    struct tls_credentials *tls; /* NULL if TLS is off. */
 };
 
 struct loop;
@@ -71,7 +77,12 @@ int loop_run(struct loop *loop, struct server *server);
 uint32_t loop_rollback_files(const struct loop *loop);
 /* Returns the state with which the loop reloads files on SIGHUP. */
 struct reload *loop_reload(const struct loop *loop);
-/* Returns the HTTP address ("host:port") for other machines, or "" without HTTP. */
+/* Writes the value of an INFO field about TLS connections. Returns false if the field is
+ * unknown, or if the server has no certificate. */
+bool loop_tls_text(const struct loop *loop, const char *name, char *out,
+                   size_t out_bytes);
+/* Returns the HTTP address for other machines: "host:port", "https://host:port" with TLS,
+ * or "" without HTTP. */
 const char *loop_advertised_http(const struct loop *loop);
 /* Waits for the threads to finish their queued work, and frees the loop. */
 void loop_free(struct loop *loop);

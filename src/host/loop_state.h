@@ -4,7 +4,8 @@
  * are:
  *
  *  L1  A connection is in loop->conns from its creation until conn_close(). The core
- *      knows the connection exactly while its state is CONN_DIALING or CONN_OPEN.
+ *      knows an accepted connection exactly while its state is CONN_OPEN. It knows an
+ *      outgoing connection also in the states before that.
  *  L2  loop->soon is set whenever the core has received an event since the end of its
  *      last iteration. The exception is a server_sent() call that causes no new work. */
 #pragma once
@@ -18,6 +19,7 @@
 #include "host/loop.h"
 #include "host/net/busy_thread.h"
 #include "host/net/socket_batch.h"
+#include "host/net/tls_state.h"
 #include "host/os/fatal.h"
 #include "host/os/notify.h"
 #include "host/os/stall_log.h"
@@ -26,6 +28,8 @@
 enum conn_state {
     /* An outgoing connection that is resolving its name or connecting. */
     CONN_DIALING = 0,
+    /* The TLS handshake is unfinished, or the first byte is awaited. */
+    CONN_HANDSHAKE,
     CONN_OPEN,
     /* The core has closed the connection, but output remains to be written. */
     CONN_LINGERING,
@@ -52,6 +56,7 @@ struct host_conn {
     enum conn_state state;
     enum conn_kind kind;
     bool reading, failed;
+    struct tls_session *tls; /* NULL for plain text. */
 
     /* The libuv request that writes the copied output in `out`. The write is in progress
      * while `out` is not NULL. */
@@ -70,13 +75,19 @@ struct host_conn {
      * check, or 0 before the first check. */
     int queued_bytes;
 
+    /* The remote "host:port". For an outgoing connection, this is the dialed name. */
+    char *address;
+    struct handshake *handshake; /* Set in the state CONN_HANDSHAKE. */
+
     uv_getaddrinfo_t resolve;
     uv_connect_t connect;
-    struct addrinfo *addresses, *next_address;
+    struct addrinfo *addresses, *current_address, *next_address;
     bool resolving, handle_closed;
     /* True if a connection attempt failed, and `next_address` must be tried with a new
      * socket once the old socket's libuv handle has closed. */
     bool again;
+    /* The other server does not use TLS, so this outgoing connection is plain text. */
+    bool has_fallen_back;
     int error; /* libuv error code of the last failed connect or write. */
 
     /* Time at which connecting, or writing the last output before a close, times out,
@@ -109,7 +120,7 @@ struct listeners {
 
 struct http_listener {
     struct listeners listeners;
-    char advertised[CONFIG_ENDPOINT_TEXT]; /* Empty without HTTP. */
+    char advertised[sizeof "https://" + CONFIG_ENDPOINT_TEXT]; /* Empty without HTTP. */
     bool trusts_network; /* --insecure: other machines may see the dashboard. */
     /* Connections are accepted in batches. `is_waiting` marks the listeners for which
      * libuv holds a connection that did not fit into the current batch. */
@@ -157,6 +168,7 @@ struct loop {
     /* Receive buffers for reading many sockets with one system call. Each connection in
      * the batch gets one slice of this memory. */
     uint8_t *slices;
+    struct loop_tls tls;
 
     struct server *server;
     struct wal_thread *wal;
@@ -254,18 +266,38 @@ void conns_free(struct loop *loop);
 void conns_send(struct loop *loop, const struct server_actions *actions);
 /* Creates a connection in the state CONN_DIALING, and adds it to loop->conns. */
 struct host_conn *conn_new(struct loop *loop, struct conn_id id, enum conn_kind kind);
-/* Marks a connection as open, reports it to the core and starts reading. */
-void conn_opened(struct host_conn *c, bool dialed);
+/* Returns whether this server opened the connection. */
+bool conn_is_dialed(const struct host_conn *c);
+/* Sets up a socket that was just accepted or connected. Starts the TLS handshake, or else
+ * calls conn_admit(). */
+void conn_connected(struct host_conn *c);
+/* Reports a connection to the core and starts reading, or refuses the connection if
+ * descriptors are short. */
+void conn_admit(struct host_conn *c);
 /* Accepts the connection that libuv has reported with `status`. Returns NULL on failure.
- * The caller must open or refuse the connection. */
+ * The caller must call conn_connected() or conn_refuse(). */
 struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind kind);
 /* Sends `error` to an accepted connection that the core does not know, and closes it. */
 void conn_refuse(struct host_conn *c, const char *error);
-/* Opens an accepted client connection, or refuses it if descriptors are short. */
-void conn_admit_client(struct host_conn *c);
+/* Returns how many clients fit without using the descriptors that the server needs for
+ * itself, such as for a new WAL segment. Raises the limit of open files if necessary,
+ * because CONFIG SET may have increased maxclients since startup. */
+uint32_t conn_clients_most(const struct loop *loop);
 /* These libuv callbacks accept a connection on the client port and on the peer port. */
 void conn_on_client(uv_stream_t *listener, int status);
 void conn_on_peer(uv_stream_t *listener, int status);
+/* Returns the core's buffer for the connection's next input, and its size in `room`. */
+uint8_t *conn_space(struct host_conn *c, size_t *room);
+/* Reports `len` bytes in that buffer to the core. Returns false if the server has
+ * exited. */
+MUST_USE bool conn_report_data(struct host_conn *c, size_t len);
+/* Copies `bytes` to c->out, and lets libuv write them. Returns 0 or a libuv error. */
+MUST_USE int conn_write_copy(struct host_conn *c, struct bytes bytes);
+/* Queues a copy of output that the socket did not accept during a SERVER_SEND. */
+void conn_keep_output(struct host_conn *c, struct bytes bytes);
+/* Ends the SERVER_SEND of `bytes`, of which the host has written or copied `taken`. The
+ * core receives that number through server_sent() after the last action. */
+void conn_note_sent(struct host_conn *c, struct bytes bytes, size_t taken);
 /* Starts or stops reading from a connection. */
 void conn_read(struct host_conn *c, bool on);
 /* Closes a connection at the core's request, after writing its remaining output. */
@@ -294,6 +326,8 @@ void conn_on_sweep(uv_timer_t *timer);
 void dial_begin(struct host_conn *c, const char *address);
 /* Connects to the next resolved address. */
 void dial_next(struct host_conn *c);
+/* Connects to the same address again, this time without TLS. */
+void dial_plain_text(struct host_conn *c);
 /* Handles a timeout of the name lookup or of the current connection attempt. */
 void dial_timeout(struct host_conn *c);
 /* Frees the resolved addresses, and cancels a pending name lookup. */

@@ -206,6 +206,7 @@ host_unit_tests = [
         ['os/clock.c', 'disk/kv_lmdb.c', 'disk/lmdb_file.c', 'disk/lmdb_lock.c', 'os/log.c'], [lmdb]],
     ['host/os/memory', ['host/os/memory_test.c'], ['os/memory.c', 'os/priority.c'], [threads]],
     ['host/config/text_file', ['host/config/text_file_test.c'], ['config/text_file.c'], []],
+    ['host/tls/session', ['host/tls/session_test.c'], ['tls/errors.c', 'tls/session.c'], [libssl, libcrypto, threads]],
     ['host/os/stall_log', ['host/os/stall_log_test.c'], ['os/stall_log.c'], []],
     ['host/os/stopwatch', ['host/os/stopwatch_test.c'], ['os/stopwatch.c'], []],
     ['host/disk/wal_thread', ['host/disk/wal_thread_test.c'],

@@ -24,7 +24,7 @@ static void on_connection(uv_stream_t *listener, int status)
     if (c == NULL) return;
     check(uv_fileno((uv_handle_t *)&c->pipe, &fd) == 0);
     if (unix_socket_is_owner(fd))
-        conn_admit_client(c);
+        conn_connected(c);
     else
         conn_refuse(c, "-NOPERM only root and the server's user may use admin.sock\r\n");
 }

@@ -19,13 +19,15 @@ enum { NOTICE_BYTES_MAX = 64 };
 struct target {
     struct host_conn *conn; /* Only the event loop's thread follows this pointer. */
     int fd;
+    struct tls_session *tls; /* NULL for plain text. */
     bool is_lent;
     size_t len;
     uint8_t notice[NOTICE_BYTES_MAX];
 };
 
 struct busy_thread {
-    pthread_mutex_t lock; /* Protects the targets, `may_send` and `stopping`. */
+    /* Protects the targets, their sessions, `may_send` and `stopping`. */
+    pthread_mutex_t lock;
     pthread_cond_t stop;
     struct target *targets;
     size_t n_targets;
@@ -38,12 +40,12 @@ struct busy_thread {
     pthread_t thread;
 };
 
-static void lock(struct busy_thread *t)
+void busy_thread_lock(struct busy_thread *t)
 {
     check(pthread_mutex_lock(&t->lock) == 0);
 }
 
-static void unlock(struct busy_thread *t)
+void busy_thread_unlock(struct busy_thread *t)
 {
     check(pthread_mutex_unlock(&t->lock) == 0);
 }
@@ -68,6 +70,18 @@ static struct sample take_sample(struct busy_thread *t)
                            read_clock_ns(CLOCK_MONOTONIC)};
 }
 
+/* TLS records are numbered, so even a record of which nothing was sent corrupts the
+ * stream. */
+static void send_encrypted_notice(const struct target *to)
+{
+    struct tls_output out = {0};
+
+    if (!tls_session_write(to->tls, (struct bytes){to->notice, to->len}, &out) ||
+        send(to->fd, out.at, out.len, MSG_DONTWAIT | MSG_NOSIGNAL) != (ssize_t)out.len)
+        (void)shutdown(to->fd, SHUT_RDWR);
+    free(out.at);
+}
+
 /* Sends the notice if the socket has space. A writable socket takes so few bytes whole.
  * If it does not, the stream would be corrupt, so the connection is shut down. */
 static void send_notice(const struct target *to)
@@ -75,6 +89,10 @@ static void send_notice(const struct target *to)
     struct pollfd socket = {.fd = to->fd, .events = POLLOUT};
 
     if (poll(&socket, 1, 0) != 1) return;
+    if (to->tls != NULL) {
+        send_encrypted_notice(to);
+        return;
+    }
     const ssize_t sent = send(to->fd, to->notice, to->len, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (sent > 0 && (size_t)sent < to->len) (void)shutdown(to->fd, SHUT_RDWR);
 }
@@ -98,7 +116,7 @@ static void *work(void *arg)
     struct busy_thread *t = arg;
     struct sample last = take_sample(t);
 
-    lock(t);
+    busy_thread_lock(t);
     while (wait_until(t, last.at_ns + BUSY_NOTICE_MS * MS_NS)) {
         const struct sample now = take_sample(t);
         const bool is_busy = now.phase % 2 == 1 && now.phase == last.phase &&
@@ -109,7 +127,7 @@ static void *work(void *arg)
             if (t->targets[i].is_lent) send_notice(&t->targets[i]);
         last = now;
     }
-    unlock(t);
+    busy_thread_unlock(t);
     return NULL;
 }
 
@@ -138,10 +156,10 @@ struct busy_thread *busy_thread_start(void)
 
 void busy_thread_stop(struct busy_thread *t)
 {
-    lock(t);
+    busy_thread_lock(t);
     t->stopping = true;
     check(pthread_cond_signal(&t->stop) == 0);
-    unlock(t);
+    busy_thread_unlock(t);
     check(pthread_join(t->thread, NULL) == 0);
     free_all(t);
 }
@@ -150,44 +168,44 @@ void busy_thread_stop(struct busy_thread *t)
 
 void busy_thread_add(struct busy_thread *t, struct host_conn *c, struct bytes notice)
 {
-    struct target target = {.conn = c, .fd = c->fd, .len = notice.len};
+    struct target target = {.conn = c, .fd = c->fd, .tls = c->tls, .len = notice.len};
 
     check(notice.len <= sizeof target.notice);
     memcpy(target.notice, notice.at, notice.len);
-    lock(t);
+    busy_thread_lock(t);
     t->targets = realloc(t->targets, (t->n_targets + 1) * sizeof *t->targets);
     exit_unless_allocated(t->targets);
     t->targets[t->n_targets++] = target;
-    unlock(t);
+    busy_thread_unlock(t);
 }
 
 void busy_thread_remove(struct busy_thread *t, const struct host_conn *c)
 {
-    lock(t);
+    busy_thread_lock(t);
     for (size_t i = 0; i < t->n_targets; i++)
         if (t->targets[i].conn == c) t->targets[i] = t->targets[--t->n_targets];
-    unlock(t);
+    busy_thread_unlock(t);
 }
 
 void busy_thread_reclaim(struct busy_thread *t)
 {
     if (t->n_targets == 0) return;
-    lock(t);
+    busy_thread_lock(t);
     t->may_send = false;
-    unlock(t);
+    busy_thread_unlock(t);
 }
 
 void busy_thread_lend(struct busy_thread *t)
 {
     if (t->n_targets == 0) return;
-    lock(t);
+    busy_thread_lock(t);
     for (size_t i = 0; i < t->n_targets; i++) {
         const struct host_conn *c = t->targets[i].conn;
         t->targets[i].is_lent = c->state == CONN_OPEN && !c->failed && c->out == NULL &&
                                 !c->owes_writable;
     }
     t->may_send = true;
-    unlock(t);
+    busy_thread_unlock(t);
 }
 
 /* ---- iterations ---- */

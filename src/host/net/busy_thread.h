@@ -12,6 +12,9 @@
  * output left, and takes them back before the next sends. A peer has two connections, and
  * the accepted one rarely has output.
  *
+ * On a TLS connection the thread encrypts the notice with the connection's session. The
+ * loop decrypts input with the same session, so it holds the thread's lock meanwhile.
+ *
  * Only the event loop's thread calls these functions. */
 #pragma once
 
@@ -34,6 +37,10 @@ void busy_thread_remove(struct busy_thread *t, const struct host_conn *c);
 void busy_thread_reclaim(struct busy_thread *t);
 /* Lends the thread the connections that have no output left. */
 void busy_thread_lend(struct busy_thread *t);
+
+/* Keeps the thread from using any TLS session until busy_thread_unlock(). */
+void busy_thread_lock(struct busy_thread *t);
+void busy_thread_unlock(struct busy_thread *t);
 
 /* Reports that the loop begins an iteration, or that it has ended one. */
 void busy_thread_set_working(struct busy_thread *t, bool working);

@@ -91,7 +91,8 @@ static void check_blocked_client(struct host_conn *c)
 }
 
 /* A linear scan is enough, because few connections are in the list: those that are
- * connecting, are writing their last output before they close, or are blocked clients. */
+ * connecting, are in the TLS handshake, are writing their last output before they close,
+ * or are blocked clients. */
 void conn_on_sweep(uv_timer_t *timer)
 {
     struct loop *loop = timer->data;
@@ -102,6 +103,8 @@ void conn_on_sweep(uv_timer_t *timer)
         if (c->deadline_ns > now_ns) continue;
         if (c->state == CONN_DIALING)
             dial_timeout(c);
+        else if (c->state == CONN_HANDSHAKE)
+            tls_handshake_timeout(c);
         else if (c->state == CONN_OPEN)
             check_blocked_client(c);
         else
@@ -111,9 +114,14 @@ void conn_on_sweep(uv_timer_t *timer)
 
 /* ---- creating and closing ---- */
 
+bool conn_is_dialed(const struct host_conn *c)
+{
+    return c->id.v % 2 == 0;
+}
+
 static bool is_accepted_peer(const struct host_conn *c)
 {
-    return c->kind == CONN_PEER && c->id.v % 2 == 1;
+    return c->kind == CONN_PEER && !conn_is_dialed(c);
 }
 
 struct host_conn *conn_new(struct loop *loop, struct conn_id id, enum conn_kind kind)
@@ -144,6 +152,8 @@ struct host_conn *conn_new(struct loop *loop, struct conn_id id, enum conn_kind 
 void conn_free_if_done(struct host_conn *c)
 {
     if (!c->handle_closed || c->resolving) return;
+    tls_session_free(c->tls);
+    free(c->address);
     free(c->out);
     free(c);
 }
@@ -168,6 +178,8 @@ void conn_close(struct host_conn *c)
     struct loop *loop = c->loop;
 
     if (c->state == CONN_CLOSING) return;
+    if (c->state == CONN_OPEN || c->state == CONN_LINGERING) tls_report_open(c, false);
+    tls_handshake_end(c);
     c->state = CONN_CLOSING;
     if (c->kind == CONN_PEER) busy_thread_remove(loop->busy, c);
     conn_clear_deadline(c);
@@ -183,7 +195,9 @@ void conn_close(struct host_conn *c)
 
 void conn_lost(struct host_conn *c, const char *why)
 {
-    if (c->state == CONN_DIALING || c->state == CONN_OPEN) {
+    const bool is_opening = c->state == CONN_DIALING || c->state == CONN_HANDSHAKE;
+
+    if (c->state == CONN_OPEN || (is_opening && conn_is_dialed(c))) {
         if (loop_event(c->loop, event_names[c->kind].closed, c->id.v, 0)) {
             if (is_client(c))
                 server_client_closed(c->loop->server, c->id);
@@ -201,14 +215,14 @@ void conn_lost(struct host_conn *c, const char *why)
  * libuv owns the sockets, and writes the output that a socket does not accept
  * immediately. The loop does the reads itself, in batches. */
 
-static uint8_t *space_of(struct host_conn *c, size_t *room)
+uint8_t *conn_space(struct host_conn *c, size_t *room)
 {
     if (is_client(c)) return server_client_space(c->loop->server, c->id, room);
     return c->kind == CONN_HTTP ? server_http_space(c->loop->server, c->id, room)
                                 : server_peer_space(c->loop->server, c->id, room);
 }
 
-static bool report_data(struct host_conn *c, size_t len)
+bool conn_report_data(struct host_conn *c, size_t len)
 {
     if (!loop_event(c->loop, "data", c->id.v, len)) return false;
     if (is_client(c))
@@ -230,35 +244,50 @@ static bool check_received(struct host_conn *c, ssize_t done)
     return false;
 }
 
-/* Reads directly into the core's buffer, and repeats while each read fills the buffer. */
+/* Reads directly into the core's buffer, and repeats while each read fills the buffer. A
+ * TLS connection reads as much ciphertext as that buffer could hold. */
 static void read_on(struct host_conn *c)
 {
     for (int i = 0; i < READS_MAX; i++) {
         size_t room;
-        uint8_t *at = space_of(c, &room);
+        uint8_t *at = conn_space(c, &room);
         struct socket_batch_part part = {.fd = c->fd, .at = at, .len = room};
 
+        if (c->tls != NULL) {
+            part.at = c->loop->tls.in;
+            if (room > TLS_RECEIVE_BYTES) part.len = TLS_RECEIVE_BYTES;
+        }
         socket_batch_receive(c->loop->batch, &part, 1);
         if (!check_received(c, part.done)) return;
-        if (!report_data(c, (size_t)part.done) || (size_t)part.done < room) return;
+        const struct bytes got = {part.at, (size_t)part.done};
+        const bool is_open = c->tls != NULL ? tls_conn_receive(c, got)
+                                            : conn_report_data(c, got.len);
+        if (!is_open || got.len < part.len) return;
     }
+}
+
+/* Copies plain text to the core. Returns false if the server has exited. */
+static bool copy_to_core(struct host_conn *c, struct bytes in)
+{
+    while (in.len > 0) {
+        size_t room;
+        uint8_t *at = conn_space(c, &room);
+
+        if (room > in.len) room = in.len;
+        memcpy(at, in.at, room);
+        if (!conn_report_data(c, room)) return false;
+        in.at += room;
+        in.len -= room;
+    }
+    return true;
 }
 
 static void take_slice(struct host_conn *c, const struct socket_batch_part *part)
 {
     if (!check_received(c, part->done)) return;
 
-    size_t left = (size_t)part->done;
-    for (const uint8_t *from = part->at; left > 0;) {
-        size_t room;
-        uint8_t *at = space_of(c, &room);
-
-        if (room > left) room = left;
-        memcpy(at, from, room);
-        if (!report_data(c, room)) return;
-        from += room;
-        left -= room;
-    }
+    const struct bytes got = {part->at, (size_t)part->done};
+    if (!(c->tls != NULL ? tls_conn_receive(c, got) : copy_to_core(c, got))) return;
     /* The read filled this connection's receive buffer, so more data may be waiting. */
     if (part->done == (ssize_t)part->len) read_on(c);
 }
@@ -334,6 +363,8 @@ void conns_free(struct loop *loop)
 {
     socket_batch_free(loop->batch);
     free(loop->slices);
+    free(loop->tls.in);
+    free(loop->tls.out.at);
 }
 
 /* ---- writing ---- */
@@ -372,6 +403,10 @@ static void on_written(uv_write_t *req, int status)
         if (!c->has_tail) conn_close(c);
         return;
     }
+    if (c->state == CONN_HANDSHAKE) {
+        tls_handshake_written(c);
+        return;
+    }
     conn_clear_deadline(c);
     if (!c->owes_writable) return;
     c->owes_writable = false;
@@ -379,7 +414,7 @@ static void on_written(uv_write_t *req, int status)
         server_writable(c->loop->server, c->id);
 }
 
-static void write_copy(struct host_conn *c, struct bytes bytes)
+int conn_write_copy(struct host_conn *c, struct bytes bytes)
 {
     check(c->out == NULL);
     check(bytes.len > 0);
@@ -389,22 +424,37 @@ static void write_copy(struct host_conn *c, struct bytes bytes)
 
     const uv_buf_t buf = {.base = (char *)c->out, .len = bytes.len};
     const int error = uv_write(&c->write, (uv_stream_t *)&c->tcp, &buf, 1, on_written);
-    if (error == 0) return;
+    if (error == 0) return 0;
     free(c->out);
     c->out = NULL;
-    conn_fail_later(c, error);
+    return error;
 }
 
-/* Records how many bytes of a SERVER_SEND the host has written or copied. The core
- * receives the number through server_sent() after the last action of the iteration. */
-static void note_sent(struct loop *loop, struct conn_id conn, size_t taken)
+void conn_keep_output(struct host_conn *c, struct bytes bytes)
 {
+    const int error = conn_write_copy(c, bytes);
+
+    if (error != 0) conn_fail_later(c, error);
+    c->queued_bytes = 0;
+    if (is_client(c) && c->state == CONN_OPEN) conn_set_deadline(c, 0);
+}
+
+void conn_note_sent(struct host_conn *c, struct bytes bytes, size_t taken)
+{
+    struct loop *loop = c->loop;
+
+    /* If the connection is broken, count all its output as sent, which discards the
+     * output. The server core is notified of the failure after this iteration's
+     * actions. */
+    if (c->failed) taken = bytes.len;
+    c->unsent = (struct bytes){bytes.at + taken, bytes.len - taken};
+    if (c->unsent.len > 0) c->owes_writable = true;
     if (loop->n_sent == loop->sent_cap) {
         loop->sent_cap = loop->sent_cap == 0 ? 256 : loop->sent_cap * 2;
         loop->sent = realloc(loop->sent, loop->sent_cap * sizeof *loop->sent);
         exit_unless_allocated(loop->sent);
     }
-    loop->sent[loop->n_sent++] = (struct sent){conn, taken};
+    loop->sent[loop->n_sent++] = (struct sent){c->id, taken};
 }
 
 /* Handles the result of sending `bytes`, where `done` is the number of bytes sent or
@@ -420,18 +470,10 @@ static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
         const size_t left = bytes.len - taken;
         const size_t most = c->kind == CONN_PEER ? SEND_COPY_MAX : CLIENT_SEND_COPY_MAX;
         const size_t copied = left < most ? left : most;
-        write_copy(c, (struct bytes){bytes.at + taken, copied});
-        c->queued_bytes = 0;
-        if (is_client(c) && c->state == CONN_OPEN) conn_set_deadline(c, 0);
+        conn_keep_output(c, (struct bytes){bytes.at + taken, copied});
         taken += copied;
     }
-    /* If the connection is broken, count all its output as sent, which discards the
-     * output. The server core is notified of the failure after this iteration's
-     * actions. */
-    if (c->failed) taken = bytes.len;
-    c->unsent = (struct bytes){bytes.at + taken, bytes.len - taken};
-    if (c->unsent.len > 0) c->owes_writable = true;
-    note_sent(c->loop, c->id, taken);
+    conn_note_sent(c, bytes, taken);
 }
 
 struct sending {
@@ -463,7 +505,11 @@ void conns_send(struct loop *loop, const struct server_actions *actions)
         if (c == NULL) continue;
         loop->more = loop->more || a->more;
         if (c->out != NULL || c->state != CONN_OPEN || c->failed) {
-            sent(c, a->bytes, -EAGAIN);
+            conn_note_sent(c, a->bytes, 0);
+            continue;
+        }
+        if (c->tls != NULL) {
+            tls_conn_send(c, a->bytes);
             continue;
         }
         s.conns[s.n] = c;
@@ -472,6 +518,7 @@ void conns_send(struct loop *loop, const struct server_actions *actions)
         if (s.n == SOCKET_BATCH_MAX) sending_end(loop, &s);
     }
     if (s.n > 0) sending_end(loop, &s);
+    if (loop->tls.n_sends > 0) tls_conns_flush(loop);
 }
 
 /* A copy of a connection's last output. The connection is closed once the copy is
@@ -479,7 +526,7 @@ void conns_send(struct loop *loop, const struct server_actions *actions)
 struct tail {
     uv_write_t write;
     struct host_conn *conn;
-    uint8_t at[];
+    uint8_t *at;
 };
 
 static void on_tail_written(uv_write_t *req, int status)
@@ -488,27 +535,42 @@ static void on_tail_written(uv_write_t *req, int status)
     struct host_conn *c = tail->conn;
 
     (void)status; /* The connection is closed whether or not the write succeeded. */
+    free(tail->at);
     free(tail);
     conn_close(c);
 }
 
+/* Returns a copy of the last output in the form in which it is written to the socket. */
+static uv_buf_t last_output(struct host_conn *c, struct bytes bytes)
+{
+    if (c->tls != NULL) {
+        const struct tls_output out = tls_conn_last_output(c, bytes);
+        return (uv_buf_t){.base = (char *)out.at, .len = out.len};
+    }
+    char *copy = malloc(bytes.len);
+    exit_unless_allocated(copy);
+    return (uv_buf_t){.base = memcpy(copy, bytes.at, bytes.len), .len = bytes.len};
+}
+
 static void write_tail(struct host_conn *c, struct bytes bytes)
 {
-    struct tail *tail = malloc(sizeof *tail + bytes.len);
+    const uv_buf_t buf = last_output(c, bytes);
+    struct tail *tail = malloc(sizeof *tail);
 
     exit_unless_allocated(tail);
     tail->conn = c;
     tail->write.data = tail;
-    memcpy(tail->at, bytes.at, bytes.len);
-    const uv_buf_t buf = {.base = (char *)tail->at, .len = bytes.len};
+    tail->at = (uint8_t *)buf.base;
     c->has_tail = uv_write(&tail->write, (uv_stream_t *)&c->tcp, &buf, 1,
                            on_tail_written) == 0;
-    if (!c->has_tail) free(tail);
+    if (c->has_tail) return;
+    free(tail->at);
+    free(tail);
 }
 
 /* A send in the same iteration may have left bytes unsent in the core's buffer. The core
  * frees that buffer when it closes the connection, so this function copies all the unsent
- * bytes. */
+ * bytes. A TLS connection always has last output: its close_notify. */
 void conn_give_up(struct host_conn *c)
 {
     if (c->state != CONN_OPEN || c->failed) {
@@ -516,7 +578,7 @@ void conn_give_up(struct host_conn *c)
         return;
     }
     conn_read(c, false);
-    if (c->unsent.len > 0) write_tail(c, c->unsent);
+    if (c->unsent.len > 0 || c->tls != NULL) write_tail(c, c->unsent);
     c->unsent.len = 0;
     if (c->out == NULL && !c->has_tail) {
         conn_close(c);
@@ -565,18 +627,17 @@ static bool is_loopback(const char *address)
            strncmp(address, "[::ffff:127.", 12) == 0;
 }
 
-void conn_opened(struct host_conn *c, bool dialed)
+/* Marks a connection as open, reports it to the core and starts reading. */
+static void open_conn(struct host_conn *c)
 {
     struct loop *loop = c->loop;
-    char address[ADDRESS_TEXT] = "admin.sock:0";
+    const char *address = c->address;
+    const bool dialed = conn_is_dialed(c);
 
     c->state = CONN_OPEN;
-    check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
+    tls_report_open(c, true);
     conn_clear_deadline(c);
-    if (c->kind != CONN_ADMIN) {
-        set_tcp_options(c);
-        peer_address(&c->tcp, address);
-    }
+    dial_end(c);
     if (!loop_event(loop, event_names[c->kind].open, c->id.v, dialed)) {
         conn_close(c);
         return;
@@ -589,6 +650,7 @@ void conn_opened(struct host_conn *c, bool dialed)
                          loop->http.trusts_network || is_loopback(address));
     else
         server_peer_open(loop->server, c->id, bytes_of_str(address), dialed);
+    if (c->tls != NULL) tls_conn_opened(c);
     conn_read(c, true);
 }
 
@@ -612,10 +674,7 @@ static void log_accept_error(struct loop *loop, int status)
                   : "");
 }
 
-/* Returns how many clients fit without using the descriptors that the server needs for
- * itself, such as for a new WAL segment. Raises the limit of open files if necessary,
- * because CONFIG SET may have increased maxclients since startup. */
-static uint32_t clients_most(const struct loop *loop)
+uint32_t conn_clients_most(const struct loop *loop)
 {
     const rlim_t needed = (rlim_t)loop->n_clients + FDS_RESERVED;
     struct rlimit limit;
@@ -636,13 +695,13 @@ static uint32_t clients_most(const struct loop *loop)
 static bool has_descriptor_for(struct host_conn *c)
 {
     struct loop *loop = c->loop;
-    const uint32_t most = clients_most(loop);
+    const uint32_t most = conn_clients_most(loop);
+    const uint32_t n = loop->n_clients - loop->tls.roles[TLS_ACCEPT_CLIENT].n;
     const uint32_t spare = FDS_OPERATORS + (c->kind == CONN_ADMIN ? FDS_ADMIN : 0);
 
-    if (loop->n_clients <= most || !loop_event(loop, "clients most", most, 0))
-        return true;
+    if (n <= most || !loop_event(loop, "clients most", most, 0)) return true;
     server_clients_most(loop->server, most);
-    if (loop->n_clients <= most + spare) return true;
+    if (n <= most + spare) return true;
     server_client_refused(loop->server);
     return false;
 }
@@ -664,34 +723,50 @@ struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind 
 
 void conn_refuse(struct host_conn *c, const char *error)
 {
-    const uv_buf_t buf = {.base = (char *)(uintptr_t)error, .len = strlen(error)};
+    const uv_buf_t buf = last_output(c, bytes_of_str(error));
 
     uv_try_write((uv_stream_t *)&c->tcp, &buf, 1);
+    free(buf.base);
     conn_close(c);
 }
 
-void conn_admit_client(struct host_conn *c)
+void conn_admit(struct host_conn *c)
 {
-    if (has_descriptor_for(c))
-        conn_opened(c, false);
-    else
+    const struct loop *loop = c->loop;
+
+    if (is_client(c) && !has_descriptor_for(c))
         conn_refuse(c, "-ERR max number of clients reached\r\n");
+    else if (is_accepted_peer(c) &&
+             loop->n_peers - loop->tls.roles[TLS_ACCEPT_PEER].n > PEERS_MAX)
+        conn_close(c);
+    else
+        open_conn(c);
+}
+
+void conn_connected(struct host_conn *c)
+{
+    char address[ADDRESS_TEXT] = "admin.sock:0";
+
+    check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
+    if (c->kind != CONN_ADMIN) {
+        set_tcp_options(c);
+        peer_address(&c->tcp, address);
+    }
+    if (c->address == NULL) c->address = strdup(address);
+    exit_unless_allocated(c->address);
+    if (!tls_handshake_begin(c)) conn_admit(c);
 }
 
 void conn_on_client(uv_stream_t *listener, int status)
 {
     struct host_conn *c = conn_accept(listener, status, CONN_CLIENT);
 
-    if (c != NULL) conn_admit_client(c);
+    if (c != NULL) conn_connected(c);
 }
 
 void conn_on_peer(uv_stream_t *listener, int status)
 {
     struct host_conn *c = conn_accept(listener, status, CONN_PEER);
 
-    if (c == NULL) return;
-    if (c->loop->n_peers > PEERS_MAX)
-        conn_close(c);
-    else
-        conn_opened(c, false);
+    if (c != NULL) conn_connected(c);
 }

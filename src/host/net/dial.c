@@ -10,7 +10,7 @@
 void dial_end(struct host_conn *c)
 {
     if (c->addresses != NULL) uv_freeaddrinfo(c->addresses);
-    c->addresses = c->next_address = NULL;
+    c->addresses = c->current_address = c->next_address = NULL;
     if (c->resolving) uv_cancel((uv_req_t *)&c->resolve);
 }
 
@@ -37,8 +37,15 @@ static void on_connected(uv_connect_t *req, int status)
         try_another(c, status);
         return;
     }
-    dial_end(c);
-    conn_opened(c, true);
+    conn_connected(c);
+}
+
+void dial_plain_text(struct host_conn *c)
+{
+    c->state = CONN_DIALING;
+    c->has_fallen_back = true;
+    c->next_address = c->current_address;
+    try_another(c, UV_EPROTO);
 }
 
 void dial_timeout(struct host_conn *c)
@@ -57,6 +64,7 @@ void dial_next(struct host_conn *c)
     for (const struct addrinfo *a = c->addresses; a != NULL; a = a->ai_next)
         n++;
     conn_set_deadline(c, DIAL_TIMEOUT_MS / n);
+    c->current_address = c->next_address;
     c->next_address = to->ai_next;
     const int error = uv_tcp_connect(&c->connect, &c->tcp, to->ai_addr, on_connected);
     if (error != 0) try_another(c, error);
@@ -90,6 +98,8 @@ void dial_begin(struct host_conn *c, const char *address)
     struct endpoint to;
     char port[8];
 
+    c->address = strdup(address);
+    exit_unless_allocated(c->address);
     conn_set_deadline(c, DIAL_TIMEOUT_MS);
     /* The address came from another server, and may be invalid. */
     if (!endpoint_parse(bytes_of_str(address), &to)) {

@@ -22,17 +22,19 @@ static void on_connection(uv_stream_t *listener, int status)
 {
     struct loop *loop = listener->data;
     struct http_listener *h = &loop->http;
+    /* Unfinished TLS handshakes have a limit of their own. */
+    const uint32_t n_open = loop->n_http - loop->tls.roles[TLS_ACCEPT_HTTP].n;
 
     if (!uv_is_active((uv_handle_t *)&h->batch_timer))
         uv_timer_start(&h->batch_timer, on_batch_end, BATCH_MS, 0);
     if (status == 0 && (h->n_accepted == BATCH_CONNECTIONS ||
-                        loop->n_http >= HTTP_CONNECTIONS_MAX + BATCH_CONNECTIONS)) {
+                        n_open >= HTTP_CONNECTIONS_MAX + BATCH_CONNECTIONS)) {
         h->is_waiting[(uv_tcp_t *)listener - h->listeners.at] = true;
         return;
     }
     h->n_accepted += status == 0;
     struct host_conn *c = conn_accept(listener, status, CONN_HTTP);
-    if (c != NULL) conn_opened(c, false);
+    if (c != NULL) conn_connected(c);
 }
 
 static void on_batch_end(uv_timer_t *timer)
@@ -146,10 +148,13 @@ static bool listen_on(struct loop *loop, const struct config *c, bool is_default
 static void advertise(struct http_listener *h, const struct config *c)
 {
     struct endpoint at = h->listeners.endpoint;
+    char text[CONFIG_ENDPOINT_TEXT];
 
     if (endpoint_is_wildcard(&at) || strcmp(at.host, c->client.host) == 0)
         memcpy(at.host, c->advertise_client.host, sizeof at.host);
-    endpoint_text(&at, h->advertised);
+    endpoint_text(&at, text);
+    snprintf(h->advertised, sizeof h->advertised, "%s%s",
+             c->tls_clients == TLS_OFF ? "" : "https://", text);
 }
 
 bool http_listener_open(struct loop *loop, const struct config *c,
@@ -165,7 +170,8 @@ bool http_listener_open(struct loop *loop, const struct config *c,
     if (listen_on(loop, c, is_default, why)) {
         advertise(h, c);
         log_linef(loop->log, LOG_INFO,
-                  "listening for HTTP (metrics, health checks, dashboard) on %s", why);
+                  "listening for %s (metrics, health checks, dashboard) on %s",
+                  c->tls_clients == TLS_OFF ? "HTTP" : "HTTPS", why);
         return true;
     }
     http_listener_close(loop);

@@ -1,0 +1,168 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decrypts and encrypts the data of open TLS connections. The functions are declared in
+ * tls_state.h.
+ *
+ * Input. All complete records of a read are decrypted into the core's buffer at once. So
+ * no plain text waits in the host while reading is paused, and a socket that is not
+ * readable has nothing to deliver.
+ *
+ * Output. Encrypted bytes cannot be returned to the core, so the connection must keep the
+ * ciphertext that its socket does not accept. A send is therefore encrypted in chunks,
+ * each only after the socket has accepted the previous one. The first chunks of all
+ * connections are sent as one batch. */
+#include <errno.h>
+
+#include "host/loop_state.h"
+
+enum {
+    /* A batch is sent at this size, so that its ciphertext is still in the CPU cache. */
+    BATCH_BYTES = 256 << 10,
+    /* Maximum output of one connection in one event loop iteration. Without this limit, a
+     * client that reads as fast as the server encrypts would hold the loop. */
+    ITERATION_SEND_BYTES = 1 << 20,
+    USER_NAME_BYTES = 1024,
+};
+
+void tls_conn_opened(struct host_conn *c)
+{
+    const struct loop *loop = c->loop;
+
+    if (c->kind == CONN_PEER) {
+        uint8_t binding[TLS_BINDING_BYTES];
+
+        check(tls_session_channel_binding(c->tls, binding));
+        server_peer_tls(loop->server, c->id, (struct bytes){binding, sizeof binding});
+    } else if (c->kind == CONN_CLIENT) {
+        uint8_t user[USER_NAME_BYTES];
+        size_t len = 0;
+
+        if (loop->tls.user_field == TLS_USER_CN)
+            len = tls_session_common_name(c->tls, user, sizeof user);
+        else if (loop->tls.user_field == TLS_USER_URI)
+            len = tls_session_uri(c->tls, user, sizeof user);
+        server_client_tls(loop->server, c->id, (struct bytes){user, len});
+    }
+}
+
+/* ---- input ---- */
+
+/* Closes the connection after the other side's close_notify or after a failure. Replies
+ * with close_notify or with the alert in `io`, if the socket has space. */
+static void end_input(struct host_conn *c, enum tls_result result, struct tls_io *io)
+{
+    if (c->kind == CONN_PEER) busy_thread_remove(c->loop->busy, c);
+    tls_session_close(c->tls, io->out);
+    if (c->out == NULL && io->out->len > 0)
+        (void)send(c->fd, io->out->at, io->out->len, MSG_DONTWAIT | MSG_NOSIGNAL);
+    io->out->len = 0;
+    if (result == TLS_FAILED) tls_report_failure(c, &io->error);
+    conn_lost(c, result == TLS_FAILED ? io->error.text : "closed by the other side");
+}
+
+bool tls_conn_receive(struct host_conn *c, struct bytes in)
+{
+    struct tls_io io; /* No initializer, because clearing the error text takes time. */
+    enum tls_result result;
+
+    io.in = in;
+    io.out = &c->loop->tls.out;
+    do {
+        size_t room, len;
+        uint8_t *at = conn_space(c, &room);
+
+        if (c->kind == CONN_PEER) busy_thread_lock(c->loop->busy);
+        result = tls_session_read(c->tls, &io, at, room, &len);
+        if (c->kind == CONN_PEER) busy_thread_unlock(c->loop->busy);
+        if (len > 0 && !conn_report_data(c, len)) return false;
+    } while (result == TLS_OK);
+    if (result != TLS_NEEDS_INPUT) end_input(c, result, &io);
+    return result == TLS_NEEDS_INPUT;
+}
+
+/* ---- output ---- */
+
+static void encrypt_chunk(struct tls_send *send, struct tls_output *out)
+{
+    struct host_conn *c = send->conn;
+    const size_t most = c->kind == CONN_PEER ? SEND_COPY_MAX : TLS_RECORD_BYTES;
+    const size_t left = send->plain.len - send->taken;
+    const struct bytes chunk = {send->plain.at + send->taken, left < most ? left : most};
+
+    if (!tls_session_write(c->tls, chunk, out)) conn_fail_later(c, UV_EPROTO);
+    send->taken += chunk.len;
+    send->out_end = out->len;
+}
+
+/* Keeps the ciphertext that the socket did not accept, or records the socket's error. */
+static void keep_rest(struct host_conn *c, const struct socket_batch_part *part)
+{
+    const size_t taken = part->done > 0 ? (size_t)part->done : 0;
+
+    if (part->done < 0 && part->done != -EAGAIN)
+        conn_fail_later(c, (int)part->done);
+    else if (c->out != NULL) /* An earlier send of this batch is incomplete. */
+        conn_fail_later(c, UV_ENOBUFS);
+    else if (taken < part->len)
+        conn_keep_output(c, (struct bytes){part->at + taken, part->len - taken});
+}
+
+/* Sends the chunks after the first, for as long as the socket accepts them. */
+static void send_further_chunks(struct loop *loop, struct tls_send *send)
+{
+    struct tls_output *out = &loop->tls.out;
+    struct host_conn *c = send->conn;
+
+    while (send->taken < send->plain.len && c->out == NULL && !c->failed) {
+        encrypt_chunk(send, out);
+        struct socket_batch_part part = {.fd = c->fd, .at = out->at, .len = out->len};
+        /* At the limit, act as if the socket were full. libuv then writes the chunk, and
+         * the core continues in a later iteration. */
+        if (send->taken < ITERATION_SEND_BYTES) socket_batch_send(loop->batch, &part, 1);
+        keep_rest(c, &part);
+        out->len = 0;
+    }
+}
+
+void tls_conns_flush(struct loop *loop)
+{
+    struct loop_tls *t = &loop->tls;
+    struct socket_batch_part parts[SOCKET_BATCH_MAX];
+
+    if (t->n_sends == 0) return;
+    for (uint32_t i = 0; i < t->n_sends; i++) {
+        const size_t start = i > 0 ? t->sends[i - 1].out_end : 0;
+        parts[i] = (struct socket_batch_part){.fd = t->sends[i].conn->fd,
+                                              .at = t->out.at + start,
+                                              .len = t->sends[i].out_end - start};
+    }
+    socket_batch_send(loop->batch, parts, t->n_sends);
+    for (uint32_t i = 0; i < t->n_sends; i++)
+        keep_rest(t->sends[i].conn, &parts[i]);
+    t->out.len = 0;
+    for (uint32_t i = 0; i < t->n_sends; i++) {
+        struct tls_send *send = &t->sends[i];
+        send_further_chunks(loop, send);
+        conn_note_sent(send->conn, send->plain, send->taken);
+    }
+    t->n_sends = 0;
+}
+
+void tls_conn_send(struct host_conn *c, struct bytes plain)
+{
+    struct loop_tls *t = &c->loop->tls;
+    struct tls_send *send = &t->sends[t->n_sends++];
+
+    *send = (struct tls_send){.conn = c, .plain = plain};
+    encrypt_chunk(send, &t->out);
+    if (t->n_sends == SOCKET_BATCH_MAX || t->out.len >= BATCH_BYTES)
+        tls_conns_flush(c->loop);
+}
+
+struct tls_output tls_conn_last_output(struct host_conn *c, struct bytes plain)
+{
+    struct tls_output out = {0};
+
+    if (c->kind == CONN_PEER) busy_thread_remove(c->loop->busy, c);
+    if (tls_session_write(c->tls, plain, &out)) tls_session_close(c->tls, &out);
+    return out;
+}

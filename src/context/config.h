@@ -193,6 +193,9 @@ struct server_config {
     /* Computes the 32-byte HMAC-SHA256 of `message`. The simulator supplies a
      * substitute. */
     void (*mac)(struct bytes secret, struct bytes message, uint8_t out[32]);
+    /* Returns cryptographically secure random bits, for ACL GENPASS. NULL in the
+     * simulator. */
+    uint64_t (*entropy)(void);
     /* Callbacks that read and change the values that the host owns, such as the log
      * level, for CONFIG and INFO. Either may be NULL. config_set() is called after every
      * change by CONFIG SET, with a valid value in the syntax of the config file. */

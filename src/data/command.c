@@ -81,6 +81,37 @@ const struct command *command_find(const struct bytes *args, uint32_t n_args,
     return sub;
 }
 
+bool command_is_subcommand(const struct command *c)
+{
+    return memchr(c->name, '|', strlen(c->name)) != NULL;
+}
+
+uint32_t command_count_subcommands(const struct command *c)
+{
+    uint32_t n = 0;
+
+    if (command_is_subcommand(c)) return 0;
+    while (c->id + n + 1u < COMMAND_END &&
+           command_is_subcommand(command_row((enum command_id)(c->id + n + 1u))))
+        n++;
+    return n;
+}
+
+const struct command *command_named(struct bytes name)
+{
+    const uint8_t *bar = name.len > 0 ? memchr(name.at, '|', name.len) : NULL;
+    struct bytes words[2] = {name, {NULL, 0}};
+    const struct command *container;
+
+    if (bar != NULL) {
+        words[0].len = (size_t)(bar - name.at);
+        words[1] = (struct bytes){bar + 1, name.len - words[0].len - 1};
+    }
+    const struct command *c = command_find(words, bar != NULL ? 2 : 1, &container);
+    if (c == NULL && bar == NULL) return container;
+    return bar != NULL && c != NULL && !command_is_subcommand(c) ? NULL : c;
+}
+
 bool command_arity_ok(const struct command *c, uint32_t n_args)
 {
     if (c->arity >= 0) return n_args == (uint32_t)c->arity;

@@ -57,9 +57,8 @@ enum command_flag {
     CF_LOCK = 1 << 14,
     CF_BLOCKING = 1 << 15, /* May block until an element arrives (blocking.h). */
 
-    /* How the command uses its keys, for the key specifications of COMMAND INFO. If the
-     * command has a source and a target key, RO, RW, OW, RM, ACCESS and DELETE describe
-     * the source. The target is reported as OW, with UPDATE or INSERT. */
+    /* How the command uses its keys, as in Redis' key specifications. In ACL rules, ACCESS
+     * needs read permission, and UPDATE, INSERT and DELETE need write permission. */
     CF_KEY_RO = 1 << 16,
     CF_KEY_RW = 1 << 17,
     CF_KEY_OW = 1 << 18,
@@ -68,6 +67,11 @@ enum command_flag {
     CF_KEY_UPDATE = 1 << 21,
     CF_KEY_INSERT = 1 << 22,
     CF_KEY_DELETE = 1 << 23,
+    /* The second key is a target that is only written. UPDATE and INSERT describe the
+     * target, and the other flags describe the first key. */
+    CF_KEY_TARGET = 1 << 24,
+    /* The flags describe only the first key. The other keys are sources that are read. */
+    CF_KEY_SOURCES = 1 << 25,
 };
 
 struct caller;
@@ -125,6 +129,12 @@ const struct command *command_find(const struct bytes *args, uint32_t n_args,
                                    const struct command **container);
 /* Returns the row with this ID, which must be between 1 and COMMAND_END - 1. */
 const struct command *command_row(enum command_id id);
+/* Returns the row for a name such as "get" or "config|get", or NULL if there is none. */
+const struct command *command_named(struct bytes name);
+/* Returns whether the row is a subcommand, such as "config|get". */
+bool command_is_subcommand(const struct command *c);
+/* Returns the number of subcommands of `c`. They are the rows that follow `c`. */
+uint32_t command_count_subcommands(const struct command *c);
 /* Returns whether the command accepts `n_args` arguments, counting its name. */
 bool command_arity_ok(const struct command *c, uint32_t n_args);
 /* Returns whether the command is EVAL, EVALSHA, FCALL or one of their _RO forms. */

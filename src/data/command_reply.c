@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/category.h"
 #include "data/eval.h"
 #include "data/synopsis.h"
 
@@ -32,41 +33,13 @@ static void name_add(struct names *names, bool when, const char *name)
     names->at[names->n++] = name;
 }
 
-static bool is_sub(const struct command *c)
-{
-    return memchr(c->name, '|', strlen(c->name)) != NULL;
-}
-
-/* Returns the number of subcommands of `c`. They are the rows that follow `c` in the
- * command table. */
-static uint32_t subs_count(const struct command *c)
-{
-    uint32_t n = 0;
-
-    if (is_sub(c)) return 0;
-    while (c->id + n + 1u < COMMAND_END &&
-           is_sub(command_row((enum command_id)(c->id + n + 1u))))
-        n++;
-    return n;
-}
-
 static uint32_t tops_count(void)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 1; i < COMMAND_END; i++)
-        n += !is_sub(command_row((enum command_id)i));
+        n += !command_is_subcommand(command_row((enum command_id)i));
     return n;
-}
-
-static bool in_group(const struct command *c, const char *group)
-{
-    return strcmp(c->group, group) == 0;
-}
-
-static bool is_pubsub(const struct command *c)
-{
-    return in_group(c, "pubsub") && !(c->flags & CF_CONTAINER);
 }
 
 static struct names flag_names(const struct command *c)
@@ -77,7 +50,7 @@ static struct names flag_names(const struct command *c)
     name_add(&names, c->flags & CF_READ, "readonly");
     name_add(&names, c->flags & CF_DENYOOM, "denyoom");
     name_add(&names, c->flags & CF_ADMIN, "admin");
-    name_add(&names, is_pubsub(c), "pubsub");
+    name_add(&names, command_in_category(c, CATEGORY_PUBSUB), "pubsub");
     name_add(&names, c->flags & CF_BLOCKING, "blocking");
     name_add(&names, c->flags & CF_LOADING, "loading");
     name_add(&names, c->flags & CF_FAST, "fast");
@@ -89,37 +62,11 @@ static struct names flag_names(const struct command *c)
 
 static struct names category_names(const struct command *c)
 {
-    static const char *const types[][2] = {
-        {"string", "@string"},
-        {"hash", "@hash"},
-        {"list", "@list"},
-        {"set", "@set"},
-        {"sorted-set", "@sortedset"},
-        {"stream", "@stream"},
-        {"bitmap", "@bitmap"},
-        {"hyperloglog", "@hyperloglog"},
-        {"geo", "@geo"},
-    };
-    const char *type = NULL;
-    const bool evaluated = (c->flags & (CF_SHARD | CF_FANOUT)) != 0;
+    const uint32_t set = command_categories(c);
     struct names names = {.n = 0};
 
-    for (size_t i = 0; i < sizeof types / sizeof *types; i++)
-        if (in_group(c, types[i][0])) type = types[i][1];
-    name_add(&names, evaluated && type == NULL, "@keyspace");
-    name_add(&names, c->flags & CF_READ, "@read");
-    name_add(&names, c->flags & CF_WRITE, "@write");
-    name_add(&names, type != NULL, type);
-    name_add(&names, c->flags & CF_ADMIN, "@admin");
-    name_add(&names, c->flags & CF_FAST, "@fast");
-    name_add(&names, !(c->flags & CF_FAST), "@slow");
-    name_add(&names, c->flags & CF_BLOCKING, "@blocking");
-    name_add(&names, c->flags & (CF_DANGEROUS | CF_ADMIN), "@dangerous");
-    name_add(&names, in_group(c, "connection") && !(c->flags & CF_CONTAINER),
-             "@connection");
-    name_add(&names, in_group(c, "transactions"), "@transaction");
-    name_add(&names, in_group(c, "scripting"), "@scripting");
-    name_add(&names, is_pubsub(c), "@pubsub");
+    for (uint32_t i = 0; i < CATEGORY_END; i++)
+        name_add(&names, set >> i & 1, category_name((enum category)i));
     return names;
 }
 
@@ -197,21 +144,29 @@ static void reply_key_specs(struct reply *r, const struct command *c)
         reply_set(r, 0);
         return;
     }
-    const bool pair = c->first_key == 1 && c->last_key == 2;
+    const bool has_target = (c->flags & CF_KEY_TARGET) && c->next_key == NULL;
+    const bool has_sources = (c->flags & CF_KEY_SOURCES) && c->next_key == NULL;
+    /* A last key that is not negative counts from the first key of its specification. */
+    const int last = c->last_key < 0 ? c->last_key : c->last_key - c->first_key;
     const struct key_spec first = {
-        .flags = key_flag_names(c->flags, !pair),
+        .flags = key_flag_names(c->flags, !has_target),
         .index = c->first_key,
-        .last = c->last_key < 0 ? c->last_key : 0,
+        .last = has_target || has_sources ? 0 : last,
         .step = c->step,
     };
     const uint32_t target_flags = CF_KEY_OW |
                                   (c->flags & (uint32_t)(CF_KEY_UPDATE | CF_KEY_INSERT));
-    const struct key_spec target = {
-        .flags = key_flag_names(target_flags, true), .index = 2, .step = 1};
+    const struct key_spec others = {
+        .flags = key_flag_names(has_target ? target_flags : CF_KEY_RO | CF_KEY_ACCESS,
+                                true),
+        .index = c->first_key + 1,
+        .last = last < 0 ? last : 0,
+        .step = 1,
+    };
 
-    reply_set(r, pair ? 2 : 1);
+    reply_set(r, has_target || has_sources ? 2 : 1);
     reply_key_spec(r, &first);
-    if (pair) reply_key_spec(r, &target);
+    if (has_target || has_sources) reply_key_spec(r, &others);
 }
 
 /* Writes the first nine of the ten elements of a COMMAND INFO entry. The caller adds the
@@ -235,7 +190,7 @@ static void reply_info_head(struct reply *r, const struct command *c)
 
 static void reply_info(struct reply *r, const struct command *c)
 {
-    const uint32_t subs = subs_count(c);
+    const uint32_t subs = command_count_subcommands(c);
 
     reply_info_head(r, c);
     if (subs == 0) {
@@ -254,24 +209,8 @@ static void reply_info_all(struct reply *r)
     reply_array(r, tops_count());
     for (uint32_t i = 1; i < COMMAND_END; i++) {
         const struct command *c = command_row((enum command_id)i);
-        if (!is_sub(c)) reply_info(r, c);
+        if (!command_is_subcommand(c)) reply_info(r, c);
     }
-}
-
-/* Returns the row for a name such as "get" or "config|get", or NULL if there is none. */
-static const struct command *row_by_name(struct bytes name)
-{
-    const uint8_t *bar = name.len > 0 ? memchr(name.at, '|', name.len) : NULL;
-    struct bytes words[2] = {name, {NULL, 0}};
-    const struct command *container;
-
-    if (bar != NULL) {
-        words[0].len = (size_t)(bar - name.at);
-        words[1] = (struct bytes){bar + 1, name.len - words[0].len - 1};
-    }
-    const struct command *c = command_find(words, bar != NULL ? 2 : 1, &container);
-    if (c == NULL && bar == NULL) return container;
-    return bar != NULL && c != NULL && !is_sub(c) ? NULL : c;
 }
 
 static void info(struct reply *r, const struct bytes *args, uint32_t n_args)
@@ -283,7 +222,7 @@ static void info(struct reply *r, const struct bytes *args, uint32_t n_args)
     if (asks_too_many(r, n_args)) return;
     reply_array(r, n_args - 2);
     for (uint32_t i = 2; i < n_args; i++) {
-        const struct command *c = row_by_name(args[i]);
+        const struct command *c = command_named(args[i]);
         if (c == NULL)
             reply_null(r);
         else
@@ -313,7 +252,7 @@ static void reply_doc_head(struct reply *r, const struct command *c, uint32_t su
 
 static void reply_doc(struct reply *r, const struct command *c)
 {
-    const uint32_t subs = subs_count(c);
+    const uint32_t subs = command_count_subcommands(c);
 
     reply_doc_head(r, c, subs);
     if (subs == 0) return;
@@ -329,17 +268,17 @@ static void docs(struct reply *r, const struct bytes *args, uint32_t n_args)
         reply_map(r, tops_count());
         for (uint32_t i = 1; i < COMMAND_END; i++) {
             const struct command *c = command_row((enum command_id)i);
-            if (!is_sub(c)) reply_doc(r, c);
+            if (!command_is_subcommand(c)) reply_doc(r, c);
         }
         return;
     }
     if (asks_too_many(r, n_args)) return;
     uint32_t known = 0;
     for (uint32_t i = 2; i < n_args; i++)
-        known += row_by_name(args[i]) != NULL;
+        known += command_named(args[i]) != NULL;
     reply_map(r, known);
     for (uint32_t i = 2; i < n_args; i++) {
-        const struct command *c = row_by_name(args[i]);
+        const struct command *c = command_named(args[i]);
         if (c != NULL) reply_doc(r, c);
     }
 }
@@ -356,10 +295,7 @@ static bool list_wants(const struct command *c, enum list_filter filter, struct 
     case LIST_PATTERN: return glob_match(by, bytes_of_str(c->name));
     case LIST_CATEGORY: break;
     }
-    const struct names names = category_names(c);
-    for (uint32_t i = 0; i < names.n; i++)
-        if (bytes_equal_nocase(by, names.at[i] + 1)) return true;
-    return false;
+    return command_in_category(c, category_find(by));
 }
 
 static void list(struct reply *r, const struct bytes *args, uint32_t n_args)
@@ -434,9 +370,9 @@ void eval_help(const struct command_call *call)
     const struct command *container = call->command;
     struct buf line = buf_new(r->out->mem);
 
-    while (is_sub(container))
+    while (command_is_subcommand(container))
         container = command_row((enum command_id)(container->id - 1));
-    const uint32_t subs = subs_count(container);
+    const uint32_t subs = command_count_subcommands(container);
     const size_t name_len = strlen(container->name) + 1;
 
     reply_array(r, 1 + 2 * (uint64_t)subs);

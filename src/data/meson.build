@@ -1,5 +1,6 @@
 core_sources += files(
     'backup_format.c',
+    'category.c',
     'command.c',
     'command_reply.c',
     'effect.c',

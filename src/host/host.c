@@ -340,6 +340,7 @@ static int run_server(struct host *h, const char *version)
         .n_wal_files = h->dir.n_wal_files,
         .mem = &h->mem,
         .mac = mac_sha256,
+        .entropy = entropy_u64,
         .config_get = config_get,
         .config_set = config_set,
         .config_rewrite = c->config_file[0] != 0 ? config_rewrite : NULL,

@@ -205,7 +205,8 @@ static void command_info_has_ten_elements(void **state)
     expect(n, "COMMAND INFO shard",
            "*1 *10 $5 shard :-2 *0 :0 :0 :0 *1 +@slow *0 *0 *2 "
            "*10 $10 shard|help :2 *1 +loading :0 :0 :0 *1 +@slow *0 *0 *0 "
-           "*10 $10 shard|list :-2 *1 +no_multi :0 :0 :0 *1 +@slow *0 *0 *0",
+           "*10 $10 shard|list :-2 *1 +no_multi :0 :0 :0 *3 +@admin +@slow +@dangerous "
+           "*0 *0 *0",
            "");
     n->version = 3;
     expect(

@@ -1,0 +1,310 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks commands against the selectors of a user. See check.h. */
+#include "acl/check.h"
+
+#include "acl/selector.h"
+
+enum {
+    KEYSPACE_NAME_MAX = 64,
+    OBJECT_SHOWN_MAX = 256, /* A denial's text shows at most this much of a key. */
+};
+
+struct call {
+    const struct command *c;
+    const struct bytes *args;
+    uint32_t n_args;
+};
+
+/* A selector's reason for denying a command, and the argument that it failed on. */
+struct failure {
+    struct acl_denial denial;
+    uint32_t at;
+};
+
+/* ---- The access that a command needs ---- */
+
+static uint32_t access_of_flags(uint32_t flags)
+{
+    const uint32_t writes = CF_KEY_UPDATE | CF_KEY_INSERT | CF_KEY_DELETE;
+
+    return ((flags & CF_KEY_ACCESS) ? ACL_READ : 0u) |
+           ((flags & writes) ? ACL_WRITE : 0u);
+}
+
+static bool has_word(const struct call *call, uint32_t from, const char *word)
+{
+    for (uint32_t i = from; i < call->n_args; i++)
+        if (bytes_equal_nocase(call->args[i], word)) return true;
+    return false;
+}
+
+static bool bitfield_only_reads(const struct call *call)
+{
+    uint32_t at = 2;
+
+    while (at < call->n_args) {
+        if (bytes_equal_nocase(call->args[at], "get"))
+            at += 3;
+        else if (bytes_equal_nocase(call->args[at], "overflow"))
+            at += 2;
+        else
+            return false;
+    }
+    return at == call->n_args;
+}
+
+/* Returns the access that the command needs to its first key, or to one of the others. */
+static uint32_t key_access(const struct call *call, bool first)
+{
+    const struct command *c = call->c;
+
+    switch ((int)c->id) {
+    case COMMAND_SET: return has_word(call, 3, "get") ? ACL_READ | ACL_WRITE : ACL_WRITE;
+    case COMMAND_BITFIELD:
+        return bitfield_only_reads(call) ? ACL_READ : ACL_READ | ACL_WRITE;
+    }
+    if (c->flags & CF_KEY_TARGET) {
+        const uint32_t of_target = CF_KEY_UPDATE | CF_KEY_INSERT;
+        return first ? access_of_flags(c->flags & ~of_target) : ACL_WRITE;
+    }
+    return !first && (c->flags & CF_KEY_SOURCES) ? ACL_READ : access_of_flags(c->flags);
+}
+
+uint8_t selector_grant(const struct command *c)
+{
+    if (c->next_key != NULL || c->first_key != 1 || c->last_key != 1)
+        return GRANT_COMMAND;
+    return (uint8_t)(GRANT_COMMAND | GRANT_ONE_KEY | access_of_flags(c->flags));
+}
+
+uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
+{
+    *access = c->id == COMMAND_KEYSPACE_DIGEST ? ACL_READ : ACL_WRITE;
+    switch ((int)c->id) {
+    case COMMAND_FAILOVER: return 1;
+    case COMMAND_KEYSPACE_CREATE:
+    case COMMAND_KEYSPACE_ALTER:
+    case COMMAND_KEYSPACE_DROP:
+    case COMMAND_KEYSPACE_FLUSH:
+    case COMMAND_KEYSPACE_DIGEST: return 2;
+    }
+    return 0;
+}
+
+/* Returns the access that the command needs to every key, or 0 if it needs none. */
+static uint32_t all_keys_access(const struct call *call)
+{
+    uint32_t access;
+
+    switch ((int)call->c->id) {
+    case COMMAND_FLUSHALL:
+    case COMMAND_FLUSHDB:
+    case COMMAND_SWAPDB: return ACL_WRITE;
+    case COMMAND_BACKUP_BEGIN:
+    case COMMAND_BACKUP_HOLD:
+    case COMMAND_BACKUP_FIX:
+    case COMMAND_BACKUP_NEXT: return ACL_READ;
+    case COMMAND_KEYSPACE_CREATE:
+        if (has_word(call, 3, "database")) return ACL_WRITE;
+        break;
+    }
+    const uint32_t at = acl_keyspace_argument(call->c, &access);
+    return at != 0 && bytes_equal(call->args[at], BYTES_OF("default")) ? access : 0;
+}
+
+/* ---- One selector ---- */
+
+static bool permits_command(const struct acl_selector *s, const struct call *call)
+{
+    if (s->grants[call->c->id] != 0) return true;
+    if (call->n_args < 2) return false;
+
+    const size_t skip = strlen("+|") + strlen(call->c->name);
+    const struct bytes word = call->args[1];
+    for (uint32_t i = 0; i < s->n_rules; i++) {
+        const struct command_rule *rule = &s->rules[i];
+        if (rule->first_argument_of != call->c->id || rule->text.len != skip + word.len)
+            continue;
+        size_t n = 0;
+        while (n < word.len && lower_case(word.at[n]) == rule->text.at[skip + n])
+            n++;
+        if (n == word.len) return true;
+    }
+    return false;
+}
+
+/* Returns whether a key pattern matches "name:". To delete the keyspace's keys, the
+ * pattern must also match every key that begins with "name:". */
+static bool permits_keyspace(const struct acl_selector *s, const struct command *c,
+                             struct bytes name, uint32_t access)
+{
+    uint8_t prefix[KEYSPACE_NAME_MAX + 1];
+
+    if (name.len > KEYSPACE_NAME_MAX) return pattern_set_matches_all(&s->keys, access);
+    if (name.len > 0) memcpy(prefix, name.at, name.len);
+    prefix[name.len] = ':';
+    if (c->id == COMMAND_KEYSPACE_DROP || c->id == COMMAND_KEYSPACE_FLUSH)
+        access |= PATTERN_OPEN_ENDED;
+    return pattern_set_matches(&s->keys, (struct bytes){prefix, name.len + 1}, access);
+}
+
+static bool permits_channel(const struct acl_selector *s, struct bytes channel,
+                            bool is_pattern)
+{
+    if (s->channels.all) return true;
+    return is_pattern ? pattern_set_find(&s->channels, channel) != NULL
+                      : pattern_set_matches(&s->channels, channel, 0);
+}
+
+/* Returns the number of channels that the command uses. They start at args[1]. */
+static uint32_t count_channels(const struct call *call)
+{
+    switch ((int)call->c->id) {
+    case COMMAND_PUBLISH:
+    case COMMAND_SPUBLISH: return 1;
+    case COMMAND_SUBSCRIBE:
+    case COMMAND_SSUBSCRIBE:
+    case COMMAND_PSUBSCRIBE: return call->n_args - 1;
+    }
+    return 0;
+}
+
+static bool fail(struct failure *f, enum acl_reason reason, enum acl_scope scope,
+                 struct bytes object, uint32_t at)
+{
+    *f = (struct failure){{reason, object, scope}, at};
+    return false;
+}
+
+static bool permits_keys(const struct acl_selector *s, const struct call *call,
+                         struct failure *f)
+{
+    const struct bytes *args = call->args;
+    uint32_t at = 0, access = key_access(call, true);
+
+    while ((at = command_next_key(call->c, at, args, call->n_args)) != 0) {
+        if (!pattern_set_matches(&s->keys, args[at], access))
+            return fail(f, ACL_DENIED_KEY, ACL_ONE_KEY, args[at], at);
+        access = key_access(call, false);
+    }
+    access = all_keys_access(call);
+    if (access != 0 && !pattern_set_matches_all(&s->keys, access))
+        return fail(f, ACL_DENIED_KEY, ACL_ALL_KEYS, BYTES_OF("*"), 1);
+    at = acl_keyspace_argument(call->c, &access);
+    if (at != 0 && !permits_keyspace(s, call->c, args[at], access))
+        return fail(f, ACL_DENIED_KEY, ACL_KEYSPACE, args[at], at);
+    return true;
+}
+
+static bool permits(const struct acl_selector *s, const struct call *call,
+                    struct failure *f)
+{
+    if (!permits_command(s, call))
+        return fail(f, ACL_DENIED_COMMAND, ACL_ONE_KEY, bytes_of_str(call->c->name), 0);
+    if (!s->keys.all && !permits_keys(s, call, f)) return false;
+
+    const uint32_t n_channels = count_channels(call);
+    for (uint32_t at = 1; at <= n_channels; at++)
+        if (!permits_channel(s, call->args[at], call->c->id == COMMAND_PSUBSCRIBE))
+            return fail(f, ACL_DENIED_CHANNEL, ACL_ONE_KEY, call->args[at], at);
+    return true;
+}
+
+/* ---- All selectors ---- */
+
+/* Does the work of acl_check(). As in Redis, the denial is that of the selector that got
+ * furthest in the command. */
+static NOT_INLINED bool check_selectors(const struct acl_user *user,
+                                        const struct command *c, const struct bytes *args,
+                                        uint32_t n_args, struct acl_denial *denial)
+{
+    const struct call call = {c, args, n_args};
+    struct failure furthest = {.at = 0}, f;
+
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        if (permits(&user->selectors[i], &call, &f)) return true;
+        if (i == 0 || f.at > furthest.at) furthest = f;
+    }
+    *denial = furthest.denial;
+    return false;
+}
+
+bool acl_check(const struct acl_user *user, const struct command *c,
+               const struct bytes *args, uint32_t n_args, struct acl_denial *denial)
+{
+    const struct acl_selector *root = &user->selectors[0];
+    const uint32_t grant = root->grants[c->id];
+
+    /* This shortcut accepts the usual case: one key and a pattern such as "orders:*". */
+    if (LIKELY(grant & GRANT_ONE_KEY)) {
+        const struct pattern *p = pattern_set_candidates(&root->keys, args[1]);
+        if (LIKELY(p != NULL && p->rest == REST_ANYTHING &&
+                   (grant & (ACL_READ | ACL_WRITE) & ~(uint32_t)p->access) == 0 &&
+                   pattern_prefix_matches(p, args[1])))
+            return true;
+    }
+    return check_selectors(user, c, args, n_args, denial);
+}
+
+/* Returns whether the selector permits `c` with some first argument. */
+static bool may_run(const struct acl_selector *s, const struct command *c)
+{
+    if (c == NULL || s->grants[c->id] != 0) return true;
+    for (uint32_t i = 0; i < s->n_rules; i++)
+        if (s->rules[i].first_argument_of == c->id) return true;
+    return false;
+}
+
+bool acl_key_allowed(const struct acl_user *user, const struct command *c,
+                     struct bytes key, uint32_t access)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        const struct acl_selector *s = &user->selectors[i];
+        if (may_run(s, c) && pattern_set_matches(&s->keys, key, access)) return true;
+    }
+    return false;
+}
+
+bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++) {
+        const struct acl_selector *s = &user->selectors[i];
+        if (may_run(s, c) && pattern_set_matches_all(&s->keys, access)) return true;
+    }
+    return false;
+}
+
+bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,
+                         bool is_pattern)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        if (permits_channel(&user->selectors[i], channel, is_pattern)) return true;
+    return false;
+}
+
+void acl_denial_text(const struct acl_user *user, const struct command *c,
+                     const struct acl_denial *denial, bool verbose, struct buf *out)
+{
+    const char *name = (const char *)user->name.at;
+    const char *kind = denial->reason == ACL_DENIED_CHANNEL ? "channel" : "key";
+    const struct bytes object = denial->object;
+
+    if (denial->reason == ACL_DENIED_COMMAND) {
+        buf_putf(out, "User %s has no permissions to run the '%s' command", name,
+                 c->name);
+        return;
+    }
+    if (verbose) {
+        buf_putf(out, "User %s has no permissions to access the '", name);
+        buf_put(out, object.at,
+                object.len < OBJECT_SHOWN_MAX ? object.len : OBJECT_SHOWN_MAX);
+        buf_putf(out, "' %s", denial->scope == ACL_KEYSPACE ? "keyspace" : kind);
+    } else {
+        buf_putf(out, "No permissions to access a %s", kind);
+    }
+    if (denial->scope == ACL_ALL_KEYS)
+        buf_putf(out, "; '%s' needs access to all keys (~*)", c->name);
+    else if (denial->scope == ACL_KEYSPACE)
+        buf_putf(out, "; '%s' needs access to the keys of the keyspace (~NAME:*)",
+                 c->name);
+}

@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides whether a user may run a command, access a key or use a channel. The functions
+ * allocate no memory, and ignore whether the user is on or off. */
+#pragma once
+
+#include "acl/user.h"
+#include "data/command.h"
+
+/* The kinds of access to a key. A single pattern must grant all the kinds that a command
+ * needs. 0 means that any pattern that matches is enough, as for EXISTS. */
+enum { ACL_READ = 1, ACL_WRITE = 2 };
+
+enum acl_reason { ACL_DENIED_COMMAND = 1, ACL_DENIED_KEY, ACL_DENIED_CHANNEL };
+/* What a command needed when the reason is ACL_DENIED_KEY. */
+enum acl_scope { ACL_ONE_KEY = 0, ACL_KEYSPACE, ACL_ALL_KEYS };
+
+struct acl_denial {
+    enum acl_reason reason;
+    /* The name of the command, key, keyspace or channel, or "*" for ACL_ALL_KEYS. It
+     * points into the arguments or to constant text. */
+    struct bytes object;
+    enum acl_scope scope;
+};
+
+/* Returns whether one of the user's selectors permits the command together with all its
+ * keys, keyspaces and channels. Otherwise fills `denial`. The caller must have checked
+ * the arity. Commands such as AUTH, which need no login, are always permitted. */
+bool acl_check(const struct acl_user *user, const struct command *c,
+               const struct bytes *args, uint32_t n_args, struct acl_denial *denial);
+
+/* Returns whether a selector grants `access` to a key that is not an argument, such as a
+ * result of SCAN. Unless `c` is NULL, the same selector must permit the command `c`. */
+bool acl_key_allowed(const struct acl_user *user, const struct command *c,
+                     struct bytes key, uint32_t access);
+/* Works like acl_key_allowed(), but asks for every possible key. */
+bool acl_all_keys(const struct acl_user *user, const struct command *c, uint32_t access);
+/* Returns whether a selector grants the channel. As in Redis, a pattern of PSUBSCRIBE must
+ * be equal to one of the selector's patterns. */
+bool acl_channel_allowed(const struct acl_user *user, struct bytes channel,
+                         bool is_pattern);
+
+/* If the command needs access to the keys of the keyspace that it names, returns the index
+ * of that argument and sets *access. Otherwise returns 0.
+ *
+ * acl_check() assumes that a keyspace other than `default` holds the keys with its prefix.
+ * A numbered database holds keys of any name, and this module cannot look keyspaces up.
+ * users_check() (context/users_check.h) adds the check for numbered databases. */
+uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access);
+
+/* Appends Redis' text for a denial, without the error code NOPERM. Only a `verbose` text,
+ * which ACL DRYRUN uses, names the key or channel. */
+void acl_denial_text(const struct acl_user *user, const struct command *c,
+                     const struct acl_denial *denial, bool verbose, struct buf *out);

@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The stored form of a user:
+ *
+ *     u8      flags
+ *     varint  number of passwords, followed by the 32-byte hash of each
+ *     for each selector, starting with the root selector, until the end of the input:
+ *         blob ...  the rules, as text
+ *         u8        0, which is an empty blob
+ *
+ * Rules are stored as text, because command ids and categories change between versions. A
+ * later format can set a new flag, which this version refuses. */
+#include "acl/selector.h"
+
+enum { FLAG_ENABLED = 1, FLAG_NOPASS = 2, FLAG_SKIP_SANITIZE = 4, FLAGS_ALL = 7 };
+
+static void put_rule(struct buf *out, const char *sign, struct bytes text)
+{
+    buf_put_varint(out, strlen(sign) + text.len);
+    buf_put(out, sign, strlen(sign));
+    buf_put(out, text.at, text.len);
+}
+
+static void put_selector(struct buf *out, const struct acl_selector *s)
+{
+    for (uint32_t i = 0; i < s->keys.n; i++) {
+        const struct pattern *p = &s->keys.patterns[i];
+        put_rule(out, selector_key_sign(s, p), p->text);
+    }
+    for (uint32_t i = 0; i < s->channels.n; i++)
+        put_rule(out, "&", s->channels.patterns[i].text);
+    if (s->from_all) put_rule(out, "+", BYTES_OF("@all"));
+    for (uint32_t i = 0; i < s->n_rules; i++)
+        buf_put_blob(out, buf_bytes(&s->rules[i].text));
+    buf_put_u8(out, 0);
+}
+
+void acl_user_encode(const struct acl_user *user, struct buf *out)
+{
+    buf_put_u8(out, (uint8_t)((user->enabled ? FLAG_ENABLED : 0) |
+                              (user->nopass ? FLAG_NOPASS : 0) |
+                              (user->skip_sanitize ? FLAG_SKIP_SANITIZE : 0)));
+    buf_put_varint(out, user->n_passwords);
+    for (uint32_t i = 0; i < user->n_passwords; i++)
+        buf_put(out, user->passwords[i], ACL_HASH_BYTES);
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        put_selector(out, &user->selectors[i]);
+}
+
+static bool get_head(struct cursor *in, struct acl_user *user)
+{
+    uint8_t flags;
+    uint64_t n;
+    struct bytes hash;
+
+    if (!get_u8(in, &flags) || (flags & ~FLAGS_ALL) != 0) return false;
+    user->enabled = (flags & FLAG_ENABLED) != 0;
+    user->nopass = (flags & FLAG_NOPASS) != 0;
+    user->skip_sanitize = (flags & FLAG_SKIP_SANITIZE) != 0;
+    if (!get_varint(in, &n) || n > (user->nopass ? 0 : ACL_PASSWORDS_MAX)) return false;
+    for (; n > 0; n--) {
+        if (!get_bytes(in, ACL_HASH_BYTES, &hash) || acl_user_has_password(user, hash.at))
+            return false;
+        user_add_password(user, hash.at);
+    }
+    return true;
+}
+
+static bool get_selector(struct cursor *in, struct acl_user *user, struct acl_selector *s)
+{
+    struct bytes rule;
+
+    while (get_blob(in, &rule)) {
+        if (rule.len == 0) return true;
+        if (selector_apply(s, user->mem, rule, true) != RULE_OK ||
+            user_size(user) > ACL_RULES_MAX)
+            break;
+    }
+    return false;
+}
+
+struct acl_user *acl_user_decode(struct mem *mem, struct bytes name, struct bytes encoded)
+{
+    struct acl_user *user = acl_user_new(mem, name);
+    struct cursor in = cursor_of(encoded);
+    bool valid = encoded.len <= ACL_USER_BYTES_MAX && get_head(&in, user) &&
+                 get_selector(&in, user, &user->selectors[0]);
+
+    while (valid && cursor_left(&in) > 0)
+        valid = user->n_selectors <= ACL_SELECTORS_MAX &&
+                get_selector(&in, user, user_add_selector(user));
+    if (!valid) {
+        acl_user_free(user);
+        return NULL;
+    }
+    user_compile(user);
+    return user;
+}
+
+struct acl_user *acl_user_copy(const struct acl_user *user)
+{
+    struct buf encoded = buf_new(user->mem);
+
+    acl_user_encode(user, &encoded);
+    struct acl_user *copy = acl_user_decode(user->mem, user->name, buf_bytes(&encoded));
+    check(copy != NULL);
+    buf_free(&encoded);
+    return copy;
+}

@@ -1,0 +1,8 @@
+core_sources += files(
+    'check.c',
+    'describe.c',
+    'encode.c',
+    'patterns.c',
+    'selector.c',
+    'user.c',
+)

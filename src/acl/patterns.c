@@ -1,0 +1,204 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Stores glob patterns and builds their index. See patterns.h. */
+#include "acl/patterns.h"
+
+#include <stdlib.h>
+
+#include "base/text.h"
+#include "data/effect.h"
+
+struct pattern *pattern_set_find(const struct pattern_set *set, struct bytes text)
+{
+    for (uint32_t i = 0; i < set->n; i++)
+        if (bytes_equal(set->patterns[i].text, text)) return &set->patterns[i];
+    return NULL;
+}
+
+static bool is_special(uint8_t c)
+{
+    return c == '*' || c == '?' || c == '[' || c == '\\';
+}
+
+/* Returns whether the pattern certainly ends in a "*" wildcard. A "*" after a backslash
+ * or inside an unclosed "[" is literal text. */
+static bool is_open_ended(struct bytes text)
+{
+    bool in_class = false, wildcard = false;
+
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.at[i];
+        wildcard = c == '*' && !in_class;
+        if (c == '\\')
+            i++;
+        else if (in_class && c != ']' && i + 2 < text.len && text.at[i + 1] == '-')
+            i += 2;
+        else if (c == '[' || c == ']')
+            in_class = c == '[';
+    }
+    return wildcard;
+}
+
+void pattern_set_add(struct pattern_set *set, struct mem *mem, struct bytes text,
+                     uint32_t access)
+{
+    uint8_t *copy = mem_alloc(mem, text.len);
+    size_t prefix = 0;
+
+    if (text.len > 0) memcpy(copy, text.at, text.len);
+    while (prefix < text.len && !is_special(text.at[prefix]))
+        prefix++;
+    size_t stars_end = prefix;
+    while (stars_end < text.len && text.at[stars_end] == '*')
+        stars_end++;
+
+    if (set->n == set->cap) {
+        const uint32_t cap = set->cap > 0 ? 2 * set->cap : 1;
+        set->patterns = mem_resize(mem, set->patterns, set->cap * sizeof *set->patterns,
+                                   cap * sizeof *set->patterns);
+        set->cap = cap;
+    }
+    set->patterns[set->n++] = (struct pattern){
+        .text = {copy, text.len},
+        .prefix_len = (uint32_t)prefix,
+        .access = (uint8_t)(access | (is_open_ended(text) ? PATTERN_OPEN_ENDED : 0)),
+        .rest = prefix == text.len      ? REST_NOTHING
+                : stars_end == text.len ? REST_ANYTHING
+                                        : REST_GLOB,
+    };
+}
+
+static void index_free(struct pattern_set *set, struct mem *mem)
+{
+    for (uint32_t i = 0; i < set->n_nodes; i++)
+        mem_free(mem, set->nodes[i].children, set->nodes[i].span * sizeof(uint16_t));
+    mem_free(mem, set->nodes, set->nodes_cap * sizeof *set->nodes);
+    set->nodes = NULL;
+    set->n_nodes = set->nodes_cap = 0;
+}
+
+void pattern_set_clear(struct pattern_set *set, struct mem *mem)
+{
+    index_free(set, mem);
+    for (uint32_t i = 0; i < set->n; i++)
+        mem_free(mem, (void *)(uintptr_t)set->patterns[i].text.at,
+                 set->patterns[i].text.len);
+    mem_free(mem, set->patterns, set->cap * sizeof *set->patterns);
+    *set = (struct pattern_set){.n = 0};
+}
+
+/* ---- Building the index ---- */
+
+/* The patterns below one node: a range of the array that is sorted by prefix. */
+struct subtree {
+    struct pattern **first, **end;
+};
+
+static int prefix_compare(const void *a, const void *b)
+{
+    const struct pattern *p = *(struct pattern *const *)a;
+    const struct pattern *q = *(struct pattern *const *)b;
+
+    return bytes_compare((struct bytes){p->text.at, p->prefix_len},
+                         (struct bytes){q->text.at, q->prefix_len});
+}
+
+static uint32_t common_length(const struct pattern *p, const struct pattern *q)
+{
+    uint32_t n = 0;
+
+    while (n < p->prefix_len && n < q->prefix_len && p->text.at[n] == q->text.at[n])
+        n++;
+    return n;
+}
+
+/* Fills node `at` and appends its children, which inherit the node's candidates. */
+static void node_build(struct pattern_set *set, struct mem *mem, struct subtree *subtrees,
+                       uint32_t at)
+{
+    struct pattern_node *node = &set->nodes[at];
+    struct pattern **p = subtrees[at].first, **const end = subtrees[at].end;
+    const uint32_t position = common_length(*p, end[-1]);
+
+    for (; p < end && (*p)->prefix_len == position; p++) {
+        (*p)->shorter = node->longest;
+        node->longest = *p;
+    }
+    if (p == end) return;
+
+    node->position = position;
+    node->low = (*p)->text.at[position];
+    node->span = (uint16_t)(end[-1]->text.at[position] - node->low + 1);
+    node->children = mem_zero(mem, node->span * sizeof(uint16_t));
+    while (p < end) {
+        const uint8_t byte = (*p)->text.at[position];
+        const uint32_t child = set->n_nodes++;
+        check(child < set->nodes_cap);
+        subtrees[child].first = p;
+        while (p < end && (*p)->text.at[position] == byte)
+            p++;
+        subtrees[child].end = p;
+        set->nodes[child] = (struct pattern_node){.position = UINT32_MAX,
+                                                  .longest = node->longest};
+        node->children[byte - node->low] = (uint16_t)child;
+    }
+}
+
+void pattern_set_index(struct pattern_set *set, struct mem *mem)
+{
+    check(set->n <= UINT16_MAX / 2);
+    index_free(set, mem);
+    /* Each node holds a pattern or has at least two children. */
+    set->nodes_cap = set->n > 0 ? 2 * set->n - 1 : 1;
+    set->nodes = mem_alloc(mem, set->nodes_cap * sizeof *set->nodes);
+    set->nodes[set->n_nodes++] = (struct pattern_node){.position = UINT32_MAX};
+    if (set->n == 0) return;
+
+    const size_t sorted_bytes = set->n * sizeof(struct pattern *);
+    struct pattern **sorted = mem_alloc(mem, sorted_bytes);
+    struct subtree *subtrees = mem_alloc(mem, set->nodes_cap * sizeof *subtrees);
+    for (uint32_t i = 0; i < set->n; i++)
+        sorted[i] = &set->patterns[i];
+    qsort(sorted, set->n, sizeof(struct pattern *), prefix_compare);
+    subtrees[0] = (struct subtree){sorted, sorted + set->n};
+    for (uint32_t at = 0; at < set->n_nodes; at++)
+        node_build(set, mem, subtrees, at);
+    mem_free(mem, subtrees, set->nodes_cap * sizeof *subtrees);
+    mem_free(mem, sorted, sorted_bytes);
+}
+
+/* ---- Matching ---- */
+
+/* Returns whether `text`, which begins with the pattern's prefix, matches the rest. A glob
+ * never matches a text that is longer than any key, which limits the time taken. */
+static bool rest_matches(const struct pattern *p, struct bytes text)
+{
+    const size_t n = p->prefix_len;
+
+    if (p->rest == REST_ANYTHING) return true;
+    if (p->rest == REST_NOTHING) return text.len == n;
+    return text.len > n && text.len <= KEY_MAX &&
+           glob_match((struct bytes){p->text.at + n, p->text.len - n},
+                      (struct bytes){text.at + n, text.len - n});
+}
+
+bool pattern_set_matches(const struct pattern_set *set, struct bytes text,
+                         uint32_t access)
+{
+    const struct pattern *p = pattern_set_candidates(set, text);
+
+    for (; p != NULL; p = p->shorter)
+        if ((access & ~(uint32_t)p->access) == 0 && pattern_prefix_matches(p, text) &&
+            rest_matches(p, text))
+            return true;
+    return false;
+}
+
+bool pattern_set_matches_all(const struct pattern_set *set, uint32_t access)
+{
+    /* The patterns without a prefix are all candidates of the root. */
+    for (const struct pattern *p = set->nodes->longest; p != NULL; p = p->shorter)
+        if ((access & ~(uint32_t)p->access) == 0 && p->prefix_len == 0 &&
+            p->rest == REST_ANYTHING)
+            return true;
+    return false;
+}

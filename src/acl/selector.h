@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A selector is one set of permissions: commands, key patterns and channel patterns. A
+ * command is permitted if a single selector permits the command and all its keys and
+ * channels. Only this module uses this header.
+ *
+ * A selector keeps its command rules as text, such as "+@read" and "-keys", and the last
+ * rule that covers a command decides. So a stored "+@read" also covers the commands that a
+ * later version adds. selector_compile() turns the rules into a table. */
+#pragma once
+
+#include "acl/check.h"
+#include "acl/patterns.h"
+
+enum rule_error {
+    RULE_OK = 0,
+    RULE_SYNTAX,
+    RULE_UNKNOWN_NAME,
+    RULE_AFTER_ALL_KEYS,
+    RULE_AFTER_ALL_CHANNELS,
+    RULE_SUBCOMMAND_ARGUMENT,
+    RULE_NO_SUCH_PASSWORD,
+    RULE_BAD_HASH,
+    RULE_TOO_LONG,
+    RULE_TOO_MANY,
+    RULE_TOO_MANY_PASSWORDS,
+    RULE_TOO_MANY_SELECTORS,
+};
+
+struct command_rule {
+    struct buf text; /* In lower case, with the leading "+" or "-". */
+    /* If the rule permits a command only with one first argument, as "+select|0" does, and
+     * no later rule overrides the rule: that command. Otherwise COMMAND_NONE. */
+    enum command_id first_argument_of;
+};
+
+/* An entry of the command table of a selector. The two lowest bits of an entry with
+ * GRANT_ONE_KEY are the most access that the command can need. */
+enum {
+    GRANT_COMMAND = 4, /* The command is permitted, whatever its first argument is. */
+    GRANT_ONE_KEY = 8, /* Also, args[1] is a key, and no other argument needs a check. */
+};
+
+struct acl_selector {
+    struct pattern_set keys, channels;
+    bool from_all; /* The command rules start from +@all and not from -@all. */
+    struct command_rule *rules;
+    uint32_t n_rules;
+    uint8_t grants[COMMAND_END];
+};
+
+/* Converts an ASCII letter to lower case. */
+static inline uint8_t lower_case(uint8_t c)
+{
+    return c >= 'A' && c <= 'Z' ? (uint8_t)(c | 0x20) : c;
+}
+
+/* Returns whether the text contains white space or a zero byte. */
+bool has_separator(struct bytes text);
+
+/* Applies one rule about commands, keys or channels. A zeroed selector permits nothing.
+ *
+ * A `stored` rule comes from acl_user_encode(). It repeats no earlier rule, and it may
+ * name a command that only a later version has. */
+enum rule_error selector_apply(struct acl_selector *s, struct mem *mem, struct bytes rule,
+                               bool stored);
+/* Prepares the selector for checks after its rules have changed. Returns whether the
+ * selector permits everything. */
+bool selector_compile(struct acl_selector *s, struct mem *mem);
+/* Removes all permissions and frees the selector's memory. */
+void selector_clear(struct acl_selector *s, struct mem *mem);
+/* Returns the number of patterns and command rules. */
+uint32_t selector_size(const struct acl_selector *s);
+/* Returns the text before key pattern `p` in its rule: "~", "%R~", "%W~" or "%RW~". */
+const char *selector_key_sign(const struct acl_selector *s, const struct pattern *p);
+
+/* Returns the entry of `grants` for a command that the selector permits (check.c). */
+uint8_t selector_grant(const struct command *c);
+
+/* ---- For building a user (user.c) ---- */
+
+/* Appends a password hash that the user does not have yet. */
+void user_add_password(struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES]);
+/* Appends a selector that permits nothing, and returns the selector. */
+struct acl_selector *user_add_selector(struct acl_user *user);
+/* Returns the sum of selector_size() over the user's selectors. */
+uint32_t user_size(const struct acl_user *user);
+/* Compiles all selectors and sets user->unrestricted. */
+void user_compile(struct acl_user *user);

@@ -1,0 +1,399 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Creates users and applies the rules of ACL SETUSER to them. See user.h. */
+#include "acl/user.h"
+
+/* The replacements of the deprecated SHA256_*() functions allocate memory and take
+ * locks. */
+#define OPENSSL_SUPPRESS_DEPRECATED
+#include <openssl/sha.h>
+
+#include "acl/selector.h"
+#include "base/hex.h"
+#include "resp/parse.h"
+
+/* An error text quotes at most this many bytes of a rule. */
+enum { QUOTED_MAX = 256 };
+
+const char *acl_name_error(struct bytes name)
+{
+    static_assert(ACL_NAME_MAX == 256, "the text below states the limit");
+    if (name.len > ACL_NAME_MAX) return "the user name is too long: at most 256 bytes";
+    return has_separator(name) ? "Usernames can't contain spaces or null characters"
+                               : NULL;
+}
+
+static void passwords_resize(struct acl_user *user, uint32_t n)
+{
+    if (n == user->n_passwords) return;
+    user->passwords = mem_resize(user->mem, user->passwords,
+                                 (size_t)user->n_passwords * ACL_HASH_BYTES,
+                                 (size_t)n * ACL_HASH_BYTES);
+    user->n_passwords = n;
+}
+
+void user_add_password(struct acl_user *user, const uint8_t hash[ACL_HASH_BYTES])
+{
+    passwords_resize(user, user->n_passwords + 1);
+    memcpy(user->passwords[user->n_passwords - 1], hash, ACL_HASH_BYTES);
+}
+
+struct acl_selector *user_add_selector(struct acl_user *user)
+{
+    const size_t bytes = user->n_selectors * sizeof *user->selectors;
+
+    user->selectors = mem_resize(user->mem, user->selectors, bytes,
+                                 bytes + sizeof *user->selectors);
+    user->selectors[user->n_selectors] = (struct acl_selector){.from_all = false};
+    return &user->selectors[user->n_selectors++];
+}
+
+/* Removes all selectors except the first `n`. */
+static void keep_selectors(struct acl_user *user, uint32_t n)
+{
+    for (uint32_t i = n; i < user->n_selectors; i++)
+        selector_clear(&user->selectors[i], user->mem);
+    user->selectors = mem_resize(user->mem, user->selectors,
+                                 user->n_selectors * sizeof *user->selectors,
+                                 n * sizeof *user->selectors);
+    user->n_selectors = n;
+}
+
+uint32_t user_size(const struct acl_user *user)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        n += selector_size(&user->selectors[i]);
+    return n;
+}
+
+void user_compile(struct acl_user *user)
+{
+    user->unrestricted = false;
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        if (selector_compile(&user->selectors[i], user->mem)) user->unrestricted = true;
+}
+
+struct acl_user *acl_user_new(struct mem *mem, struct bytes name)
+{
+    struct acl_user *user = mem_zero(mem, sizeof *user + name.len + 1);
+
+    if (name.len > 0) memcpy(user + 1, name.at, name.len);
+    user->name = (struct bytes){(const uint8_t *)(user + 1), name.len};
+    user->mem = mem;
+    user_add_selector(user);
+    user_compile(user);
+    return user;
+}
+
+void acl_user_free(struct acl_user *user)
+{
+    if (user == NULL) return;
+    passwords_resize(user, 0);
+    keep_selectors(user, 0);
+    mem_free(user->mem, user, sizeof *user + user->name.len + 1);
+}
+
+/* ---- Passwords ---- */
+
+void acl_password_hash(struct bytes password, uint8_t hash[ACL_HASH_BYTES])
+{
+    SHA256_CTX sha;
+
+    SHA256_Init(&sha);
+    SHA256_Update(&sha, password.at, password.len);
+    SHA256_Final(hash, &sha);
+}
+
+int acl_user_find_password(const struct acl_user *user,
+                           const uint8_t hash[ACL_HASH_BYTES])
+{
+    uint32_t found = 0;
+
+    for (uint32_t i = 0; i < user->n_passwords; i++) {
+        volatile uint8_t difference = 0;
+        for (uint32_t j = 0; j < ACL_HASH_BYTES; j++)
+            difference |= user->passwords[i][j] ^ hash[j];
+        found |= (i + 1) * (difference == 0);
+    }
+    return (int)found - 1;
+}
+
+static bool hash_parse(struct mem *mem, struct bytes text, uint8_t hash[ACL_HASH_BYTES])
+{
+    struct buf bytes = buf_new(mem);
+    const bool valid = hex_get(text, &bytes) && bytes.len == ACL_HASH_BYTES;
+
+    if (valid) memcpy(hash, bytes.at, ACL_HASH_BYTES);
+    buf_free(&bytes);
+    return valid;
+}
+
+static bool is_password_sign(uint8_t c)
+{
+    return c == '>' || c == '<' || c == '#' || c == '!';
+}
+
+/* Applies ">password", "<password", "#hash" or "!hash". */
+static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
+{
+    const uint8_t sign = rule.at[0];
+    const struct bytes text = {rule.at + 1, rule.len - 1};
+    uint8_t hash[ACL_HASH_BYTES];
+
+    if (rule.len > ACL_RULE_BYTES_MAX) return RULE_TOO_LONG;
+    if (sign == '>' || sign == '<')
+        acl_password_hash(text, hash);
+    else if (!hash_parse(user->mem, text, hash))
+        return RULE_BAD_HASH;
+
+    const int at = acl_user_find_password(user, hash);
+    if (sign == '<' || sign == '!') {
+        if (at < 0) return RULE_NO_SUCH_PASSWORD;
+        memmove(user->passwords + at, user->passwords + at + 1,
+                (size_t)(user->n_passwords - (uint32_t)at - 1) * ACL_HASH_BYTES);
+        passwords_resize(user, user->n_passwords - 1);
+        return RULE_OK;
+    }
+    user->nopass = false;
+    if (at >= 0) return RULE_OK;
+    if (user->n_passwords == ACL_PASSWORDS_MAX) return RULE_TOO_MANY_PASSWORDS;
+    user_add_password(user, hash);
+    return RULE_OK;
+}
+
+/* ---- Rules ---- */
+
+/* Applies "(rule ...)". The rules are separated and quoted like the arguments of an inline
+ * command. They count against *rules_left. */
+static enum rule_error selector_rule(struct acl_user *user, struct bytes rule,
+                                     uint32_t *rules_left)
+{
+    const struct resp_limits limits = {.args_max = ACL_USER_BYTES_MAX,
+                                       .inline_max = ACL_USER_BYTES_MAX};
+    enum rule_error error = RULE_OK;
+    struct buf line = buf_new(user->mem);
+    struct resp_parser parser;
+    struct resp_parsed parsed;
+
+    if (user->n_selectors > ACL_SELECTORS_MAX) return RULE_TOO_MANY_SELECTORS;
+    if (rule.len > ACL_USER_BYTES_MAX) return RULE_TOO_LONG;
+    if (memchr(rule.at, 0, rule.len) != NULL) return RULE_SYNTAX;
+    for (size_t i = 0; i + 1 < rule.len; i++)
+        buf_put_u8(&line, i == 0 || rule.at[i] == '\n' ? ' ' : rule.at[i]);
+    buf_put_u8(&line, '\n');
+
+    struct acl_selector *s = user_add_selector(user);
+    resp_parser_init(&parser, user->mem);
+    const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&line),
+                                               &parsed);
+    const uint32_t n = result == RESP_COMMAND ? parsed.n_args : 0;
+    if (result != RESP_COMMAND && result != RESP_NOTHING) error = RULE_SYNTAX;
+    if (n > *rules_left) error = RULE_TOO_MANY;
+    for (uint32_t i = 0; i < n && error == RULE_OK; i++, (*rules_left)--)
+        error = selector_apply(s, user->mem, parsed.args[i], false);
+    resp_parser_free(&parser);
+    buf_free(&line);
+    return error;
+}
+
+static bool ends_selector(struct bytes rule)
+{
+    return rule.len > 0 && rule.at[rule.len - 1] == ')';
+}
+
+static enum rule_error rule_apply(struct acl_user *user, struct bytes rule,
+                                  uint32_t *rules_left)
+{
+    if (rule.len == 0) return RULE_OK;
+    if (is_password_sign(rule.at[0])) return password_rule(user, rule);
+    if (rule.at[0] == '(') return selector_rule(user, rule, rules_left);
+
+    if (bytes_equal_nocase(rule, "on") || bytes_equal_nocase(rule, "off")) {
+        user->enabled = bytes_equal_nocase(rule, "on");
+    } else if (bytes_equal_nocase(rule, "sanitize-payload")) {
+        user->skip_sanitize = false;
+    } else if (bytes_equal_nocase(rule, "skip-sanitize-payload")) {
+        user->skip_sanitize = true;
+    } else if (bytes_equal_nocase(rule, "nopass") ||
+               bytes_equal_nocase(rule, "resetpass")) {
+        user->nopass = bytes_equal_nocase(rule, "nopass");
+        passwords_resize(user, 0);
+    } else if (bytes_equal_nocase(rule, "clearselectors")) {
+        keep_selectors(user, 1);
+    } else if (bytes_equal_nocase(rule, "reset")) {
+        user->enabled = user->nopass = user->skip_sanitize = false;
+        passwords_resize(user, 0);
+        keep_selectors(user, 1);
+        selector_clear(&user->selectors[0], user->mem);
+    } else {
+        return selector_apply(&user->selectors[0], user->mem, rule, false);
+    }
+    return RULE_OK;
+}
+
+/* ---- Errors ---- */
+
+/* Appends a rule for an error text. The text ends where a word begins that may be a
+ * password, also if that word is in the wrong place. */
+static void quote_rule(struct buf *out, struct bytes rule)
+{
+    bool word_begins = true;
+
+    for (size_t i = 0; i < rule.len && i < QUOTED_MAX; i++) {
+        const uint8_t c = rule.at[i];
+        buf_put_u8(out, c == 0 || c == '\r' || c == '\n' ? ' ' : c);
+        if (word_begins && is_password_sign(c)) {
+            buf_putf(out, "(redacted)");
+            return;
+        }
+        word_begins = c <= ' ' || c == '(' || c == '"' || c == '\'' || c == '\\';
+    }
+    if (rule.len > QUOTED_MAX) buf_putf(out, "...");
+}
+
+static void put_after_all(struct buf *out, const char *what, const char *list)
+{
+    buf_putf(out,
+             "Adding a pattern after the * pattern (or the 'all%s' flag) is not valid "
+             "and does not have any effect. Try 'reset%s' to start with an empty list "
+             "of %s",
+             what, what, list);
+}
+
+static void put_reason(struct buf *out, enum rule_error error)
+{
+    switch (error) {
+    case RULE_OK: check(false); break;
+    case RULE_SYNTAX: buf_putf(out, "Syntax error"); break;
+    case RULE_UNKNOWN_NAME:
+        buf_putf(out, "Unknown command or category name in ACL");
+        break;
+    case RULE_AFTER_ALL_KEYS: put_after_all(out, "keys", "patterns"); break;
+    case RULE_AFTER_ALL_CHANNELS: put_after_all(out, "channels", "channels"); break;
+    case RULE_SUBCOMMAND_ARGUMENT:
+        buf_putf(out, "Allowing first-arg of a subcommand is not supported");
+        break;
+    case RULE_NO_SUCH_PASSWORD:
+        buf_putf(out,
+                 "The password you are trying to remove from the user does not exist");
+        break;
+    case RULE_BAD_HASH:
+        buf_putf(out, "The password hash must be exactly 64 characters and contain only "
+                      "lowercase hexadecimal characters");
+        break;
+    case RULE_TOO_LONG:
+        buf_putf(out, "the rule is too long: at most %d bytes, or %d for a selector",
+                 ACL_RULE_BYTES_MAX, ACL_USER_BYTES_MAX);
+        break;
+    case RULE_TOO_MANY:
+        buf_putf(out, "too many rules: at most %d; use wider patterns or more users",
+                 ACL_RULES_MAX);
+        break;
+    case RULE_TOO_MANY_PASSWORDS:
+        buf_putf(out, "too many passwords: at most %d; remove an old password first",
+                 ACL_PASSWORDS_MAX);
+        break;
+    case RULE_TOO_MANY_SELECTORS:
+        buf_putf(out, "too many selectors: at most %d; clearselectors removes them all",
+                 ACL_SELECTORS_MAX);
+        break;
+    }
+}
+
+/* Appends the error text for `rule`. If `previous` set a password, then a rule that is not
+ * understood may be the rest of that password, which lacked quotes around a space. */
+static void put_error(struct buf *out, enum rule_error error, struct bytes rule,
+                      struct bytes previous)
+{
+    const bool after_password = previous.len > 0 && is_password_sign(previous.at[0]);
+    const bool has_sign = rule.at[0] != 0 && strchr("~%&(+-", rule.at[0]) != NULL;
+
+    buf_putf(out, "Error in ACL SETUSER modifier '");
+    if (error == RULE_SYNTAX && after_password && !has_sign)
+        buf_putf(out, "(redacted)");
+    else
+        quote_rule(out, rule);
+    buf_putf(out, "': ");
+    put_reason(out, error);
+}
+
+/* ---- A list of rules ---- */
+
+/* Returns the number of arguments that form the rule at rules[0]. A selector continues
+ * until an argument ends in ")". Returns 0 if no argument does. */
+static uint32_t rule_arguments(const struct bytes *rules, uint32_t n)
+{
+    if (rules[0].len == 0 || rules[0].at[0] != '(') return 1;
+    for (uint32_t i = 0; i < n; i++)
+        if (ends_selector(rules[i])) return i + 1;
+    return 0;
+}
+
+static bool parentheses_match(const struct bytes *rules, uint32_t n, struct buf *why)
+{
+    for (uint32_t i = 0, taken; i < n; i += taken) {
+        taken = rule_arguments(rules + i, n - i);
+        if (taken > 0) continue;
+        buf_putf(why, "Unmatched parenthesis in acl selector starting at '");
+        quote_rule(why, rules[i]);
+        buf_putf(why, "'.");
+        return false;
+    }
+    return true;
+}
+
+/* Joins arguments with spaces. Stops soon after the result is too long for any rule. */
+static struct bytes join(struct buf *out, const struct bytes *rules, uint32_t n)
+{
+    out->len = 0;
+    for (uint32_t i = 0; i < n && out->len <= ACL_USER_BYTES_MAX; i++) {
+        if (i > 0) buf_put_u8(out, ' ');
+        buf_put(out, rules[i].at,
+                rules[i].len <= ACL_USER_BYTES_MAX ? rules[i].len
+                                                   : ACL_USER_BYTES_MAX + 1);
+    }
+    return buf_bytes(out);
+}
+
+static bool size_fits(const struct acl_user *user, struct buf *why)
+{
+    struct buf encoded = buf_new(user->mem);
+
+    acl_user_encode(user, &encoded);
+    const size_t bytes = encoded.len;
+    buf_free(&encoded);
+    if (user_size(user) > ACL_RULES_MAX) {
+        put_reason(why, RULE_TOO_MANY);
+        return false;
+    }
+    if (bytes <= ACL_USER_BYTES_MAX) return true;
+    buf_putf(why, "the user's rules are too large: %zu bytes, at most %d", bytes,
+             ACL_USER_BYTES_MAX);
+    return false;
+}
+
+bool acl_user_apply(struct acl_user *user, const struct bytes *rules, uint32_t n,
+                    struct buf *why)
+{
+    enum rule_error error = RULE_OK;
+    struct buf joined = buf_new(user->mem);
+    uint32_t rules_left = ACL_RULES_MAX; /* For the rules inside selectors. */
+
+    if (n > ACL_RULES_MAX) {
+        put_reason(why, RULE_TOO_MANY);
+        return false;
+    }
+    if (!parentheses_match(rules, n, why)) return false;
+    for (uint32_t i = 0, taken; i < n && error == RULE_OK; i += taken) {
+        taken = rule_arguments(rules + i, n - i);
+        const struct bytes rule = taken == 1 ? rules[i] : join(&joined, rules + i, taken);
+        error = rule_apply(user, rule, &rules_left);
+        if (error != RULE_OK)
+            put_error(why, error, rule, i > 0 ? rules[i - 1] : BYTES_OF(""));
+    }
+    buf_free(&joined);
+    if (error != RULE_OK || !size_fits(user, why)) return false;
+    user_compile(user);
+    return true;
+}

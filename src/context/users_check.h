@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Completes acl_check() with the one rule that needs the cluster metadata: a command on a
+ * keyspace that is a numbered database needs access to all keys, because such a keyspace
+ * holds keys of any name. */
+#pragma once
+
+#include "acl/check.h"
+#include "context/context.h"
+
+/* Works like acl_check(), including the rule for numbered databases. */
+static inline bool users_check(const struct server *s, const struct acl_user *user,
+                               const struct command *c, const struct bytes *args,
+                               uint32_t n_args, struct acl_denial *denial)
+{
+    if (!acl_check(user, c, args, n_args, denial)) return false;
+    if (LIKELY(c->flags & CF_SHARD)) return true;
+
+    uint32_t access;
+    const uint32_t at = acl_keyspace_argument(c, &access);
+    const struct meta_keyspace *k = at != 0 ? meta_keyspace_named(&s->meta, args[at])
+                                            : NULL;
+    if (k == NULL || !k->policy.numbered || acl_all_keys(user, c, access)) return true;
+    *denial = (struct acl_denial){ACL_DENIED_KEY, BYTES_OF("*"), ACL_ALL_KEYS};
+    return false;
+}

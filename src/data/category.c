@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Derives a command's ACL categories from its flags and group. See category.h. */
+#include "data/category.h"
+
+#define IN(name) (UINT32_C(1) << CATEGORY_##name)
+
+static const struct {
+    const char *name;
+    const char *group; /* The group whose commands are all in the category, or NULL. */
+} categories[CATEGORY_END] = {
+    [CATEGORY_KEYSPACE] = {"@keyspace", "generic"},
+    [CATEGORY_READ] = {"@read", NULL},
+    [CATEGORY_WRITE] = {"@write", NULL},
+    [CATEGORY_SET] = {"@set", "set"},
+    [CATEGORY_SORTEDSET] = {"@sortedset", "sorted-set"},
+    [CATEGORY_LIST] = {"@list", "list"},
+    [CATEGORY_HASH] = {"@hash", "hash"},
+    [CATEGORY_STRING] = {"@string", "string"},
+    [CATEGORY_BITMAP] = {"@bitmap", "bitmap"},
+    [CATEGORY_HYPERLOGLOG] = {"@hyperloglog", "hyperloglog"},
+    [CATEGORY_GEO] = {"@geo", "geo"},
+    [CATEGORY_STREAM] = {"@stream", "stream"},
+    [CATEGORY_PUBSUB] = {"@pubsub", "pubsub"},
+    [CATEGORY_ADMIN] = {"@admin", NULL},
+    [CATEGORY_FAST] = {"@fast", NULL},
+    [CATEGORY_SLOW] = {"@slow", NULL},
+    [CATEGORY_BLOCKING] = {"@blocking", NULL},
+    [CATEGORY_DANGEROUS] = {"@dangerous", NULL},
+    [CATEGORY_CONNECTION] = {"@connection", "connection"},
+    [CATEGORY_TRANSACTION] = {"@transaction", "transactions"},
+    [CATEGORY_SCRIPTING] = {"@scripting", "scripting"},
+};
+
+/* The commands whose categories differ from what their flags and group say. */
+static const struct {
+    uint32_t added, removed;
+} exceptions[COMMAND_END] = {
+    /* These follow Redis. The commands that a script calls are checked separately. */
+    [COMMAND_EVAL] = {.removed = IN(WRITE)},
+    [COMMAND_EVALSHA] = {.removed = IN(WRITE)},
+    [COMMAND_FCALL] = {.removed = IN(WRITE)},
+    [COMMAND_EVAL_RO] = {.removed = IN(READ)},
+    [COMMAND_EVALSHA_RO] = {.removed = IN(READ)},
+    [COMMAND_FCALL_RO] = {.removed = IN(READ)},
+    [COMMAND_SORT] = {IN(SET) | IN(SORTEDSET) | IN(LIST), IN(KEYSPACE)},
+    [COMMAND_SORT_RO] = {IN(SET) | IN(SORTEDSET) | IN(LIST), IN(KEYSPACE)},
+    [COMMAND_WAIT] = {IN(CONNECTION), IN(KEYSPACE)},
+    [COMMAND_WAITAOF] = {IN(CONNECTION), IN(KEYSPACE)},
+    [COMMAND_PUBSUB_HELP] = {.removed = IN(PUBSUB)},
+    [COMMAND_DBSIZE] = {.added = IN(KEYSPACE)},
+    [COMMAND_SWAPDB] = {.added = IN(KEYSPACE)},
+    [COMMAND_FLUSHALL] = {.added = IN(KEYSPACE)},
+    [COMMAND_FLUSHDB] = {.added = IN(KEYSPACE)},
+    [COMMAND_COMMAND] = {.added = IN(CONNECTION)},
+    [COMMAND_COMMAND_HELP] = {.added = IN(CONNECTION)},
+    [COMMAND_COMMAND_COUNT] = {.added = IN(CONNECTION)},
+    [COMMAND_COMMAND_LIST] = {.added = IN(CONNECTION)},
+    [COMMAND_COMMAND_INFO] = {.added = IN(CONNECTION)},
+    [COMMAND_COMMAND_DOCS] = {.added = IN(CONNECTION)},
+    [COMMAND_COMMAND_GETKEYS] = {.added = IN(CONNECTION)},
+
+    /* These are sennit's own commands. Applications need none of those in @admin. They
+     * lack CF_ADMIN because that flag also hides a command from MONITOR. */
+    [COMMAND_CONFLICTS] = {.added = IN(KEYSPACE)},
+    [COMMAND_LOCK_ACQUIRE] = {.added = IN(BLOCKING)},
+    [COMMAND_KEYSPACE_FLUSH] = {.added = IN(KEYSPACE) | IN(ADMIN)},
+    [COMMAND_KEYSPACE_LIST] = {.added = IN(ADMIN)},
+    [COMMAND_KEYSPACE_INFO] = {.added = IN(ADMIN)},
+    [COMMAND_KEYSPACE_HEALTH] = {.added = IN(ADMIN)},
+    [COMMAND_KEYSPACE_DIGEST] = {.added = IN(ADMIN)},
+    [COMMAND_SHARD_LIST] = {.added = IN(ADMIN)},
+    [COMMAND_SERVER_LIST] = {.added = IN(ADMIN)},
+    [COMMAND_TXDUMP] = {.added = IN(ADMIN)},
+    [COMMAND_TXSIZE] = {.added = IN(ADMIN)},
+    [COMMAND_TXFILTER] = {.added = IN(ADMIN)},
+    [COMMAND_TXRESULT] = {.added = IN(ADMIN)},
+};
+
+const char *category_name(enum category category)
+{
+    check(category < CATEGORY_END);
+    return categories[category].name;
+}
+
+enum category category_find(struct bytes name)
+{
+    uint32_t i = 0;
+
+    while (i < CATEGORY_END && !bytes_equal_nocase(name, categories[i].name + 1))
+        i++;
+    return (enum category)i;
+}
+
+uint32_t command_categories(const struct command *c)
+{
+    uint32_t set = (c->flags & CF_FAST) ? IN(FAST) : IN(SLOW);
+
+    if (c->flags & CF_CONTAINER) return set;
+    for (uint32_t i = 0; i < CATEGORY_END; i++) {
+        const char *group = categories[i].group;
+        if (group != NULL && group[0] == c->group[0] && strcmp(group, c->group) == 0)
+            set |= UINT32_C(1) << i;
+    }
+    if (c->flags & CF_READ) set |= IN(READ);
+    if (c->flags & CF_WRITE) set |= IN(WRITE);
+    if (c->flags & CF_ADMIN) set |= IN(ADMIN);
+    if (c->flags & CF_BLOCKING) set |= IN(BLOCKING);
+    set = (set | exceptions[c->id].added) & ~exceptions[c->id].removed;
+    if ((c->flags & CF_DANGEROUS) || (set & IN(ADMIN))) set |= IN(DANGEROUS);
+    return set;
+}

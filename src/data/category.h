@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The ACL categories, such as @read and @dangerous. A command's categories follow from
+ * its row in the command table. Every command that Redis has is in the same categories as
+ * in Redis 7.2. */
+#pragma once
+
+#include "data/command.h"
+
+/* The order is that of ACL CAT. */
+enum category {
+    CATEGORY_KEYSPACE,
+    CATEGORY_READ,
+    CATEGORY_WRITE,
+    CATEGORY_SET,
+    CATEGORY_SORTEDSET,
+    CATEGORY_LIST,
+    CATEGORY_HASH,
+    CATEGORY_STRING,
+    CATEGORY_BITMAP,
+    CATEGORY_HYPERLOGLOG,
+    CATEGORY_GEO,
+    CATEGORY_STREAM,
+    CATEGORY_PUBSUB,
+    CATEGORY_ADMIN,
+    CATEGORY_FAST,
+    CATEGORY_SLOW,
+    CATEGORY_BLOCKING,
+    CATEGORY_DANGEROUS,
+    CATEGORY_CONNECTION,
+    CATEGORY_TRANSACTION,
+    CATEGORY_SCRIPTING,
+    CATEGORY_END,
+};
+
+/* Returns the name of a category with its "@", such as "@read". */
+const char *category_name(enum category category);
+/* Returns the category with this name, which has no "@" and may be in any case. Returns
+ * CATEGORY_END if there is none. */
+enum category category_find(struct bytes name);
+/* Returns the categories of a command as a bit set: bit n stands for category n. */
+uint32_t command_categories(const struct command *c);
+
+/* Returns whether the command belongs to the category. */
+static inline bool command_in_category(const struct command *c, enum category category)
+{
+    return (command_categories(c) >> category & 1) != 0;
+}

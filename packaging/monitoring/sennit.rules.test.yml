@@ -226,3 +226,37 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="SennitBackupOld", job="sennit-old"}', value: 1}
+
+  - name: SennitCertificateExpiring fires 14 days ahead and after the expiry, until the renewal
+    interval: 1m
+    input_series:
+      - {series: 'sennit_certificate_expiry_timestamp_seconds{instance="s1", use="server"}',
+         values: 1209900x9 9000000x10}
+      - {series: 'sennit_certificate_expiry_timestamp_seconds{instance="s1", use="authority"}',
+         values: 9000000x20}
+      - {series: 'sennit_certificate_expiry_timestamp_seconds{instance="s2", use="authority"}',
+         values: 9000000x14 60x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SennitCertificateExpiring", instance="s1"}', value: 1}
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SennitCertificateExpiring", instance="s2"}', value: 1}
+
+  - name: SennitReloadFailed ignores a failure that the next reload fixes
+    interval: 1m
+    input_series:
+      - {series: 'sennit_reload_failed{instance="brief", file="tls"}', values: 0 1 1 0x12}
+      - {series: 'sennit_reload_failed{instance="lasting", file="tls"}', values: 0 1x9 0x4}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SennitReloadFailed", instance="lasting"}', value: 1}
+      - {expr: *firing, eval_time: 11m, exp_samples: []}

@@ -165,3 +165,25 @@ groups:
         annotations:
           summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold
+
+      - alert: SennitCertificateExpiring
+        expr: (sennit_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The {{ $labels.use }} certificate of {{ $labels.instance }} expires in
+            {{ $value | printf "%.1f" }} days.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitcertificateexpiring
+
+      # A reload can fail briefly while a certificate and its key are copied one after the other.
+      - alert: SennitReloadFailed
+        expr: sennit_reload_failed == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Server {{ $labels.instance }} cannot reload its {{ $labels.file }} files, and may fail
+            to start with them.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitreloadfailed

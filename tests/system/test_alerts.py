@@ -52,7 +52,7 @@ class Prometheus:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three servers that have done everything that some metric needs in order to appear."""
-    with Cluster(3, http=True) as cluster:
+    with Cluster(3, http=True, tls=True, args=("--tls-clients", "allow")) as cluster:
         sites.create(cluster, "cart")
         backup = tmp_path_factory.mktemp("backup") / "new"
         result = run("backup", "--server", f"127.0.0.1:{cluster[0].port}", backup)

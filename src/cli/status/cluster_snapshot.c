@@ -7,10 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include "base/hash.h"
 #include "base/text.h"
 #include "cli/units.h"
+#include "host/tls/certificate.h"
 
 enum { INFO_TIMEOUT_MS = 1000, INFOS_TIMEOUT_MS = 2000 };
 
@@ -275,6 +277,45 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
              "log entries discarded since it started)",
              (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
              discarded);
+}
+
+/* Adds a problem for each INFO field FILE_reload_error, which exists only while a file is
+ * invalid. */
+static void note_reloads(struct cluster_snapshot *snap, const struct snapshot_server *s)
+{
+    struct bytes text = value_text(s->info.reply);
+
+    while (text.len > 0) {
+        struct bytes line = take_until(&text, '\n');
+        if (!glob_match(BYTES_OF("*_reload_error"), take_until(&line, ':'))) continue;
+        const struct bytes error = take_until(&line, '\r');
+        note(snap, TONE_WARN,
+             "%.*s failed to reload a file and keeps its old content: %.*s",
+             (int)s->name.len, (const char *)s->name.at, (int)error.len,
+             (const char *)error.at);
+    }
+}
+
+/* Adds a problem if the time in the INFO field `field` is near or past. */
+static void note_expiry(struct cluster_snapshot *snap, const struct snapshot_server *s,
+                        const char *field, const char *what)
+{
+    const int64_t expiry_s = (int64_t)snapshot_info_number(s, field);
+    const int64_t left_s = expiry_s - time(NULL);
+
+    if (expiry_s == 0 || left_s >= (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S) return;
+    note(snap, left_s > 0 ? TONE_WARN : TONE_BAD, "%s of %.*s %s on %s; replace it", what,
+         (int)s->name.len, (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
+         certificate_time(expiry_s).at);
+}
+
+static void note_credentials(struct cluster_snapshot *snap,
+                             const struct snapshot_server *s)
+{
+    note_reloads(snap, s);
+    note_expiry(snap, s, "tls_certificate_expiry_timestamp_seconds", "the certificate");
+    note_expiry(snap, s, "tls_authority_expiry_timestamp_seconds",
+                "a certificate authority");
 }
 
 /* Adds a problem if client buffers take much of the server's memory. Deleting keys would
@@ -583,6 +624,8 @@ bool snapshot_take(struct cluster_snapshot *snap, struct link *link)
         note_links(snap, &snap->servers[i]);
     for (uint32_t i = 0; i < snap->n_servers; i++)
         note_client_buffers(snap, &snap->servers[i]);
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        note_credentials(snap, &snap->servers[i]);
     note_shards(snap);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         note_tombstones(snap, row_text(snap->infos[i].reply, "name"));

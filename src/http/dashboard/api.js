@@ -26,6 +26,8 @@
  * @property {number} [disk_size_bytes]
  * @property {number} [clock_offset_ms]
  * @property {string} [clock_state]
+ * @property {number} [tls_certificate_expiry_timestamp_seconds]
+ * @property {number} [tls_authority_expiry_timestamp_seconds]
  *
  * @typedef {object} Server
  * @property {string} name

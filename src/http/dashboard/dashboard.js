@@ -7,7 +7,7 @@ import { EventFeed, HttpError, fetchStatus } from './api.js';
 import { compareSection } from './compare.js';
 import { h, render, visible } from './dom.js';
 import { compareNames, time } from './format.js';
-import { healthSection, healthSentence, outageSection, outageSentence } from './health.js';
+import { credentialSections, healthSection, healthSentence, outageSection, outageSentence } from './health.js';
 import { History, sum } from './history.js';
 import { keyspacesSection } from './keyspaces.js';
 import { overviewSection } from './overview.js';
@@ -105,9 +105,10 @@ function controls() {
 function sections(page) {
   const { servers, keyspaces, cluster_id: clusterId, feature_level: featureLevel } = page.status;
   // A server that is starting or waits for `sennit cluster init` has only its health to report.
-  if (keyspaces.length === 0) return [healthSection(page)];
+  if (keyspaces.length === 0) return [healthSection(page), ...credentialSections(page)];
   return [
     healthSection(page),
+    ...credentialSections(page),
     overviewSection(page),
     keyspacesSection(page),
     h('div.pair', { key: 'layout', class: servers.length > NARROW_TOPOLOGY_SERVERS ? 'stacked' : 'uneven' },

@@ -7,11 +7,13 @@ import { duration, time } from './format.js';
 import { LEVELS, dashboardUrl, icon, name } from './widgets.js';
 
 /**
- * @import {Status} from './api.js'
+ * @import {Server, Status} from './api.js'
  * @import {Outage, Page} from './dashboard.js'
  * @import {Content} from './dom.js'
  * @import {Tone} from './widgets.js'
  */
+
+const CERTIFICATE_WARNING_MS = 14 * 86_400_000;
 
 /**
  * @param {string} id
@@ -59,6 +61,38 @@ export function healthSection(page) {
   return banner('health', tone, title, healthSentence(page.status),
     health.help && h('p.help', {}, asSentence(page.status, health.help)),
     health.command && commandBox(page, health.command));
+}
+
+/**
+ * Returns a sentence for each failed reload and each expiring certificate of a server.
+ * @param {Server} server
+ * @param {number} now
+ */
+function credentialProblems({ name: server, info }, now) {
+  const reloads = Object.entries(info ?? {})
+    .filter(([field]) => field.endsWith('_reload_error'))
+    .map(([, error]) => `${server} failed to reload a file and keeps its old content: ${error}.`);
+  /** @type {[string, number | undefined][]} */
+  const certificates = [
+    ['The certificate', info?.tls_certificate_expiry_timestamp_seconds],
+    ['A certificate authority', info?.tls_authority_expiry_timestamp_seconds],
+  ];
+  return reloads.concat(certificates.flatMap(([what, expiry]) => {
+    const left = (expiry ?? Infinity) * 1000 - now;
+    if (left >= CERTIFICATE_WARNING_MS) return [];
+    return `${what} of ${server} ${left > 0 ? `expires in ${duration(left)}` : `expired ${duration(-left)} ago`}.`;
+  }));
+}
+
+/**
+ * Lists the problems with certificates and secret files. The result is empty if there are none.
+ * @param {Page} page
+ */
+export function credentialSections({ status }) {
+  const problems = status.servers.flatMap((server) => credentialProblems(server, status.time_ms));
+  if (problems.length === 0) return [];
+  return [banner('credentials', 'warning', 'Certificates and secrets', 'Replace the files listed below.',
+    ...problems.map((problem) => h('p.help', {}, problem)))];
 }
 
 /**

@@ -26,7 +26,11 @@ function nameCell(server, servesPage) {
   const tone = server.reachable ? reachableTone : 'error';
   const label = server.reachable ? server.state : 'unreachable';
   const href = !servesPage && dashboardUrl(server);
-  const details = [server.client, server.zone, server.state !== 'active' && server.state];
+  const expiry = server.info?.tls_certificate_expiry_timestamp_seconds;
+  const details = [
+    server.client, server.zone, server.state !== 'active' && server.state,
+    expiry && `certificate until ${new Date(expiry * 1000).toLocaleDateString('en-CA')}`,
+  ];
   return h('th', { scope: 'row' },
     h('div.subject', {},
       h('span.state', { class: tone, role: 'img', 'aria-label': label, title: label }, icon(tone)),

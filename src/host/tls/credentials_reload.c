@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reloads the credentials. See credentials_reload.h. */
+#include "host/tls/credentials_reload.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#include "base/hash.h"
+#include "host/loop_state.h"
+#include "host/os/allocation.h"
+
+/* A failed load is repeated once after this time. The first attempt may have read the old
+ * certificate and the new key, while the operator or Kubernetes was replacing both. */
+enum { RETRY_MS = 50 };
+
+struct tls_reload {
+    struct loop *loop;
+    struct tls_credentials *credentials;
+    uv_timer_t timer;
+    uint64_t interval_ms;
+    uint64_t warnings_hash; /* Identifies the warnings of the last reload. */
+};
+
+struct loaded {
+    struct tls_credentials *credentials;
+    uint64_t interval_ms;
+    struct config_problems problems;
+};
+
+/* ---- the reload thread ---- */
+
+static struct loaded *load_once(const struct config *c, struct config_error *why)
+{
+    struct loaded *l = calloc(1, sizeof *l);
+
+    exit_unless_allocated(l);
+    l->interval_ms = c->tls_auto_reload_ns / MS_NS;
+    l->credentials = tls_credentials_load(c, &l->problems);
+    if (l->credentials != NULL) return l;
+    unsigned first = 0;
+    while (first < l->problems.n_listed && !l->problems.listed[first].is_error)
+        first++;
+    check(first < l->problems.n_listed);
+    config_refuse(why, "%s", l->problems.listed[first].text);
+    free(l);
+    return NULL;
+}
+
+static void *load(void *ctx, const struct config *c, struct config_error *why)
+{
+    struct loaded *l = load_once(c, why);
+
+    (void)ctx;
+    if (l != NULL) return l;
+    nanosleep(&(struct timespec){.tv_nsec = RETRY_MS * MS_NS}, NULL);
+    return load_once(c, why);
+}
+
+/* ---- the event loop ---- */
+
+static void on_timer(uv_timer_t *timer)
+{
+    const struct tls_reload *r = timer->data;
+
+    if (!r->loop->exiting) reload_request(r->loop->reload, RELOAD_TLS);
+}
+
+static void set_interval(struct tls_reload *r, uint64_t ms)
+{
+    if (ms == r->interval_ms) return;
+    r->interval_ms = ms;
+    if (ms == 0)
+        uv_timer_stop(&r->timer);
+    else
+        uv_timer_start(&r->timer, on_timer, ms, ms);
+}
+
+static void log_certificate(const struct tls_reload *r)
+{
+    const struct tls_credentials *c = r->credentials;
+
+    log_linef(r->loop->log, LOG_INFO,
+              "TLS certificate in use: %s, issued by %s, serial %s, expires on %s; "
+              "trusted authorities: %u",
+              c->subject.at, c->issuer.at, c->serial.at, certificate_time(c->expiry_s).at,
+              c->n_authorities);
+}
+
+/* Logs warnings, such as that of a near expiry, unless the last reload had the same. */
+static void log_warnings(struct tls_reload *r, const struct config_problems *p)
+{
+    uint64_t hash = 0;
+
+    for (unsigned i = 0; i < p->n_listed; i++)
+        hash += hash64(bytes_of_str(p->listed[i].text));
+    for (unsigned i = 0; hash != r->warnings_hash && i < p->n_listed; i++)
+        log_line(r->loop->log, LOG_WARNING, p->listed[i].text);
+    r->warnings_hash = hash;
+}
+
+static void discard(void *loaded)
+{
+    struct loaded *l = loaded;
+
+    tls_credentials_free(l->credentials);
+    free(l);
+}
+
+static bool install(void *ctx, void *loaded)
+{
+    struct tls_reload *r = ctx;
+    struct loaded *l = loaded;
+    const struct tls_credentials old = *r->credentials;
+    const bool changed = memcmp(old.digest, l->credentials->digest, sizeof old.digest) != 0;
+
+    if (changed) {
+        *r->credentials = *l->credentials;
+        *l->credentials = old;
+        log_certificate(r);
+    }
+    log_warnings(r, &l->problems);
+    set_interval(r, l->interval_ms);
+    discard(l);
+    return changed;
+}
+
+struct tls_reload *tls_reload_new(struct loop *loop, struct tls_credentials *credentials)
+{
+    struct tls_reload *r = calloc(1, sizeof *r);
+
+    exit_unless_allocated(r);
+    r->loop = loop;
+    r->credentials = credentials;
+    check(uv_timer_init(&loop->uv, &r->timer) == 0);
+    r->timer.data = r;
+    set_interval(r, reload_config(loop->reload)->tls_auto_reload_ns / MS_NS);
+    reload_register(loop->reload, RELOAD_TLS,
+                    &(struct reloader){.what = "the TLS files",
+                                       .load = load,
+                                       .install = install,
+                                       .discard = discard,
+                                       .ctx = r});
+    log_certificate(r);
+    return r;
+}
+
+void tls_reload_free(struct tls_reload *r)
+{
+    free(r);
+}

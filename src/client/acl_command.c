@@ -7,6 +7,7 @@
 #include "client/auth.h"
 #include "client/permission.h"
 #include "context/redact.h"
+#include "context/users.h"
 #include "context/users_check.h"
 #include "data/category.h"
 

@@ -6,6 +6,7 @@ BULK = "data/collection/bulk.h"
 DEFAULTS = "context/config.c"
 ELEMENTS = "data/collection/elements.h"
 FUNCTIONS = "script/functions.h"
+HANDSHAKES = "host/net/tls_handshakes.c"
 POLICY = "meta/policy.h"
 
 
@@ -161,6 +162,62 @@ server already knows that no leader can be elected, the request fails after
 confirmed in time fails with UNCERTAIN.
 """
 
+REPLACES = "A new connection replaces the oldest unfinished one."
+
+TLS = """
+## TLS connections
+
+A connection counts toward `maxclients` once its handshake is complete. While many handshakes are
+waiting and other clients are active, handshakes get at most half of the server's time.
+
+""" + table(["Item", "Maximum", "Beyond the maximum"], [
+    ("Time to send the first byte, and then time to finish the handshake",
+     f"{constant(HANDSHAKES, 'HANDSHAKE_TIMEOUT_MS') // 1000} s",
+     "The server closes the connection. In mode `allow`, a connection that has sent nothing "
+     "stays open as plain text."),
+    ("Unfinished handshakes of clients; fewer if the process may open few files",
+     count(HANDSHAKES, "CLIENT_HANDSHAKES_MAX"), REPLACES),
+    ("Unfinished handshakes on the peer port", count(HANDSHAKES, "PEER_HANDSHAKES_MAX"), REPLACES),
+    ("Unfinished handshakes on the HTTP port", count(HANDSHAKES, "HTTP_HANDSHAKES_MAX"), REPLACES),
+    ("Client handshakes in progress: one per "
+     f"{size(HANDSHAKES, 'MEMORY_PER_STARTED_BYTES')} of `--memory`",
+     f"{count(HANDSHAKES, 'STARTED_MIN')} to {count(HANDSHAKES, 'STARTED_MAX')}",
+     "Further handshakes wait. The server closes handshakes that have been in progress for "
+     f"{count(HANDSHAKES, 'STALLED_MS')} ms."),
+    ("Size of the other side's certificate chain", size("host/tls/session.c", "CHAIN_BYTES_MAX"),
+     "The handshake fails."),
+]) + """
+
+**Memory.** `--memory` does not include the memory of TLS. An idle connection takes about 15 KB. A
+connection holds at most 17 KB more for incomplete input, and as much for output that the client has
+not read. A handshake in progress takes about 60 KB, or about 250 KB if its messages have the
+maximum size.
+
+**Errors.** The server logs a failure as `TLS failed on the client connection from ADDRESS: CAUSE`,
+at most once a minute for each host and cause. The INFO fields `tls_failures_*` count all failures.
+
+""" + table(["Situation", "What the other side receives", "Counted as"], [
+    ("A plain-text Redis client, in mode `require`", "`ERR this server requires TLS`",
+     "`plain_text`"),
+    ("A plain-text HTTP client, in mode `require`", "Status 400 with the reason", "`plain_text`"),
+    ("A server without TLS, in mode `require`", "A refusal, which that server logs",
+     "`plain_text`"),
+    ("A certificate that is expired, untrusted, or for another name or usage", "A TLS alert",
+     "`certificate`"),
+    ("No certificate, although one is required", "A TLS alert", "`no_certificate`"),
+    ("The other side rejects this server's certificate", "", "`rejected`"),
+    ("A version before TLS 1.2, no common cipher, or corrupt data", "A TLS alert", "`protocol`"),
+    ("A handshake that times out or is abandoned", "The connection closes.", "`unfinished`"),
+    ("A handshake that is closed because of a limit above", "The connection closes.",
+     "`overload`"),
+    ("A TLS client, in mode `off`", "The connection closes, and the server logs the reason.", ""),
+]) + """
+
+In mode `allow`, a server connects in plain text only to a server that replies in plain text. An
+invalid certificate never causes a fallback. Mode `allow` does not protect against an attacker who
+can change the traffic, because that attacker can forge such a reply.
+"""
+
 UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"], [
     ("Streams in MODE paxos", "The commands fail with the error code MODE."),
     ("Streams and hash field TTLs in MODE multi", "The commands fail with the error code MODE."),
@@ -170,11 +227,11 @@ UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"],
      "The option fails with BADPOLICY. A server keeps all keys on its disk."),
     ("Moving existing keys into a new keyspace (ADOPT)",
      "The option fails with BADPOLICY. Move or delete the keys that have the new prefix first."),
-    ("TLS", "Connections to clients and between servers are not encrypted."),
+    ("TLS renegotiation", "The server closes the connection. TLS 1.3 key updates work."),
 ]) + """
 
 The command reference lists the [unsupported Redis commands](commands.md#unsupported-commands).
 """
 
 print_page("Limits", "constants in src/", INTRODUCTION, DATA, COMMAND, CLUSTER,
-           TRANSACTIONS, SCRIPTS, CLIENTS, UNSUPPORTED)
+           TRANSACTIONS, SCRIPTS, CLIENTS, TLS, UNSUPPORTED)

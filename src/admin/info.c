@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
+#include "peer/secrets.h"
 #include "pubsub/pubsub.h"
 #include "route/stats/report.h"
 #include "txn/transact.h"
@@ -250,6 +251,13 @@ bool info_host_value(const struct server *s, struct buf *out, const char *name)
 
     return s->config.config_get != NULL &&
            s->config.config_get(s->config.world, name, v, sizeof v) && text(out, v);
+}
+
+static bool fingerprint(const struct server *s, struct bytes secret, struct buf *out)
+{
+    char digits[FINGERPRINT_TEXT_MAX];
+
+    return secret_fingerprint(s, secret, digits) && text(out, digits);
 }
 
 static bool fragmentation(const struct info *i, struct buf *out)

@@ -322,7 +322,7 @@ static void put_host_values(const struct scrape *m, const char *label, const cha
 /* Writes the host's value FILE_reload_SUFFIX for each kind of file that is reloaded. */
 static void put_reloads(const struct scrape *m, const char *suffix)
 {
-    static const char *const files[] = {"tls"};
+    static const char *const files[] = {"tls", "password", "cluster_secret"};
     char name[64];
 
     for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {

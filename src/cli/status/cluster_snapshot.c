@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "cli/status/secret_status.h"
 #include "cli/units.h"
 #include "host/tls/certificate.h"
 
@@ -41,20 +42,29 @@ int64_t row_number(const struct value *row, const char *name)
     return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
 }
 
-/* Returns the number in the "field:value" line of an INFO-style text, or 0 if there is no
- * such line. */
+/* Returns the value in the "field:value" line of an INFO-style text, or an empty text if
+ * there is no such line. */
+static struct bytes text_in(struct bytes text, const char *field)
+{
+    while (text.len > 0) {
+        struct bytes line = take_until(&text, '\n');
+        if (bytes_equal(take_until(&line, ':'), bytes_of_str(field)))
+            return take_until(&line, '\r');
+    }
+    return BYTES_OF("");
+}
+
+/* Returns the number that text_in() finds, or 0. */
 static uint64_t number_in(struct bytes text, const char *field)
 {
     int64_t v;
 
-    while (text.len > 0) {
-        struct bytes line = take_until(&text, '\n');
-        const struct bytes name = take_until(&line, ':');
-        if (!bytes_equal(name, bytes_of_str(field))) continue;
-        if (line.len > 0 && line.at[line.len - 1] == '\r') line.len--;
-        return parse_i64(line, &v) && v > 0 ? (uint64_t)v : 0;
-    }
-    return 0;
+    return parse_i64(text_in(text, field), &v) && v > 0 ? (uint64_t)v : 0;
+}
+
+struct bytes snapshot_info_text(const struct snapshot_server *s, const char *field)
+{
+    return text_in(value_text(s->info.reply), field);
 }
 
 uint64_t snapshot_info_number(const struct snapshot_server *s, const char *field)
@@ -309,9 +319,24 @@ static void note_expiry(struct cluster_snapshot *snap, const struct snapshot_ser
          certificate_time(expiry_s).at);
 }
 
+static void note_audit_log(struct cluster_snapshot *snap, const struct snapshot_server *s)
+{
+    const struct bytes error = snapshot_info_text(s, "audit_error");
+    const unsigned long long lost = snapshot_info_number(s, "audit_lines_lost");
+
+    if (error.len > 0)
+        note(snap, TONE_WARN, "%.*s cannot write its audit log: %.*s (%llu lines lost)",
+             (int)s->name.len, (const char *)s->name.at, (int)error.len,
+             (const char *)error.at, lost);
+}
+
 static void note_credentials(struct cluster_snapshot *snap,
                              const struct snapshot_server *s)
 {
+    char text[NOTE_TEXT_MAX];
+
+    if (secrets_disagreement(snap, s, text)) note(snap, TONE_WARN, "%s", text);
+    note_audit_log(snap, s);
     note_reloads(snap, s);
     note_expiry(snap, s, "tls_certificate_expiry_timestamp_seconds", "the certificate");
     note_expiry(snap, s, "tls_authority_expiry_timestamp_seconds",

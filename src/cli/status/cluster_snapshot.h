@@ -85,6 +85,8 @@ struct snapshot_server *snapshot_server_named(const struct cluster_snapshot *sna
 uint64_t snapshot_feature_level(const struct cluster_snapshot *snap);
 /* Returns a numeric field of the server's INFO reply, or 0 if the field is missing. */
 uint64_t snapshot_info_number(const struct snapshot_server *s, const char *field);
+/* Returns a field of the server's INFO reply, or an empty text if the field is missing. */
+struct bytes snapshot_info_text(const struct snapshot_server *s, const char *field);
 /* Returns the text of field `name` in a reply row. The text is empty if the field is
  * missing or `row` is NULL. */
 struct bytes row_text(const struct value *row, const char *name);

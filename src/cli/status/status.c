@@ -16,6 +16,7 @@
 #include "cli/json.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/paxos_status.h"
+#include "cli/status/secret_status.h"
 #include "cli/status/watch.h"
 #include "cli/units.h"
 
@@ -506,6 +507,7 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     print_notes(out, snap, opts);
     const bool compact = !opts->all && !has_problem(snap);
     bool whole = print_servers(out, snap, before, opts, compact);
+    secrets_print(out, snap, compact, opts->coloured);
     fputc('\n', out);
     whole = print_keyspaces(out, snap, opts, compact) && whole;
     if (compact) {
@@ -564,6 +566,7 @@ static void json_server(FILE *out, const struct snapshot_server *s)
     fprintf(out, "\"shards_remaining\":%lld,\"client_reachable\":%s,",
             (long long)row_number(s->row, "to-go"),
             s->info.reply != NULL ? "true" : "false");
+    secrets_json(out, s);
     json_broken_links(out, value_of(s->row, "broken-links"));
     fprintf(out, "\"transactions_in_doubt\":%llu,",
             (unsigned long long)snapshot_info_number(s, "transactions_in_doubt"));

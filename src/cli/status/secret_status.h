@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The part of `sennit status` that shows which servers use and accept which cluster
+ * secret. The fingerprints come from each server's INFO reply, so a server whose client
+ * address is unreachable, or that runs an older version, is left out. */
+#pragma once
+
+#include "cli/status/cluster_snapshot.h"
+
+/* Writes a warning and returns true if other servers do not accept the secret of `s`. */
+bool secrets_disagreement(const struct cluster_snapshot *snap,
+                          const struct snapshot_server *s, char out[NOTE_TEXT_MAX]);
+/* Prints an empty line and the table of fingerprints, if any server has a secret. With
+ * `only_rotation`, prints them only while a server accepts two different secrets. */
+void secrets_print(FILE *out, const struct cluster_snapshot *snap, bool only_rotation,
+                   bool coloured);
+/* Prints the field "cluster_secret" of a server's JSON object, and a comma. */
+void secrets_json(FILE *out, const struct snapshot_server *s);

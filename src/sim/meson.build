@@ -54,6 +54,7 @@ sim_sources = files(
     'workloads/key_lister.c',
     'workloads/exec_steps.c',
     'workloads/publish_order.c',
+    'workloads/secret_rotation.c',
     'workloads/ttl_extension.c',
     'workloads/locks.c',
     'workloads/multi_backlog.c',

@@ -63,6 +63,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(stops, "processes asked to stop")                                               \
     MARK(failovers, "planned leadership transfers")                                      \
     MARK(moments, "faults triggered by an event")                                        \
+    MARK(rotations, "rotations of the cluster secret")                                   \
+    MARK(secrets_differed, "checks of two servers without a common secret")              \
     MARK(wrong_secrets, "servers started with a wrong secret")                           \
     MARK(upgrades, "servers upgraded")                                                   \
     MARK(put_back_disks, "disks restored from an older image")                           \

@@ -1186,6 +1186,32 @@ static const struct plan plans[] = {
         .n_marks = 2,
     },
     {
+        .name = "secret-rotation",
+        .about = "the secret is rotated in a healthy cluster, which no client may notice",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .traits = PLAN_SECRET,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .marks = {MARK_answered, MARK_rotations},
+        .n_marks = 2,
+        .workload = &workload_secret_rotation,
+    },
+    {
+        .name = "secret-removal",
+        .about = "the secret is rotated during restarts, partitions and an upgrade, and "
+                 "some servers keep a removed or wrong one",
+        .machines = 3, .shards = 1, .faults_ms = 16000, .traits = PLAN_SECRET,
+        .first_feature = META_FEATURE_BOUND_PROOF - 1,
+        .net_us_low = 100, .net_us_high = 5000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_UPGRADE, 4, 9, 200, 1000, 0, 0}, {FAULT_WRONG_SECRET, 0, 2, 500, 3000, 0, 0},
+            {FAULT_KILL, 0, 3, 50, 2000, 0, 0}, {FAULT_STOP, 0, 1, 100, 1000, 0, 0},
+            {FAULT_CUT, 0, 2, 200, 3000, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 500, 4000, 0, 0},
+            {FAULT_BREAK, 0, 2, 0, 0, 0, 0},
+        },
+        .marks = {MARK_answered, MARK_rotations, MARK_secrets_differed, MARK_raised},
+        .n_marks = 4,
+        .workload = &workload_secret_rotation,
+    },
+    {
         .name = "keyspaces",
         .about = "keyspaces are created and dropped while their key is in use: crashes "
                  "and partitions",

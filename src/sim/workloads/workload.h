@@ -113,3 +113,5 @@ extern const struct workload workload_slow_readers;
 /* Tests TTL extensions that are concurrent with MODE multi writes. See
  * ttl_extension.c. */
 extern const struct workload workload_ttl_extension;
+/* Tests the rotation of the cluster secret. See secret_rotation.h. */
+extern const struct workload workload_secret_rotation;

@@ -23,6 +23,7 @@
 #include "sim/workloads/multi_master.h"
 #include "sim/workloads/outage_probe.h"
 #include "sim/workloads/pubsub.h"
+#include "sim/workloads/secret_rotation.h"
 #include "sim/workloads/sessions.h"
 #include "sim/workloads/shard_backup.h"
 #include "sim/workloads/workload.h"
@@ -244,6 +245,7 @@ static void run_iteration(struct machine *m)
     bootstrap_check(w, m->index);
     checks_after_iteration(w, m->index);
     stalls_after_iteration(m);
+    secret_rotation_check(m);
 }
 
 static void on_iteration(void *ctx, uint64_t index, uint64_t number)

@@ -11,6 +11,7 @@
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/restored_disk.h"
+#include "sim/workloads/secret_rotation.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/work.h"
 
@@ -22,15 +23,6 @@ static void mac(struct bytes secret, struct bytes message, uint8_t out[32])
 {
     for (uint64_t i = 0; i < 4; i++)
         store_u64le(out + i * 8, hash64_pair(secret, message, i + 1));
-}
-
-static struct bytes secret_of(const struct machine *m)
-{
-    const struct world *w = m->world;
-    const bool sometimes = (w->plan->traits & PLAN_RECOVERS) != 0 && w->seed % 2 == 0;
-
-    if ((w->plan->traits & PLAN_SECRET) == 0 && !sometimes) return (struct bytes){0};
-    return m->wrong_secret ? BYTES_OF("another") : BYTES_OF("the cluster's");
 }
 
 static struct process *process_new(struct machine *m)
@@ -101,7 +93,6 @@ void world_start(struct world *w, uint32_t index)
         .advertise_peer = bytes_of_str(m->peer_address),
         .join = index == founder ? (struct bytes){0}
                                  : bytes_of_str(w->machines[founder].peer_address),
-        .secret = secret_of(m),
         .version = "0.1.0",
         .feature = m->feature,
         .without_relay = !relays(w),
@@ -119,6 +110,7 @@ void world_start(struct world *w, uint32_t index)
         .mac = mac,
         .world = w,
     };
+    secret_rotation_configure(m, &config);
     bootstrap_configure(w, &config);
     world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, l->number,
               n_files);

@@ -154,6 +154,7 @@ struct process {
     uint64_t beside_from;
     struct kv_job **jobs;
     uint32_t n_jobs, jobs_cap;
+    uint32_t known_secrets; /* One bit for each secret that the process has ever had. */
 };
 
 struct machine {
@@ -200,6 +201,9 @@ struct machine {
     uint32_t disk_factor;
     int errnos[PLACE_END]; /* The errno that each kind of write fails with, or 0. */
     bool sync_error_next, engine_error_next, damaged;
+    /* The numbers of the machine's cluster secrets (secret_rotation.h). */
+    uint32_t first_secret, second_secret;
+    bool has_second_secret;
     bool wrong_secret; /* Future processes start with the wrong cluster secret. */
     uint32_t feature;  /* The feature level that future processes support. */
     /* This server was downgraded. Until this time, the cluster may still raise its

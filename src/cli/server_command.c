@@ -43,8 +43,12 @@ int command_server(int n, const char *const *args)
     }
     config_load(&config, n, args, &problems);
     config_files_load(&config, &secrets, &problems);
+    struct tls_credentials *tls = tls_credentials_load(&config, &problems);
+    int code = 2;
     if (problems.errors == 0)
-        return host_run(&config, &secrets, &problems, SENNIT_VERSION);
-    print_config_problems(&problems);
-    return 2;
+        code = host_run(&config, &secrets, tls, &problems, SENNIT_VERSION);
+    else
+        print_config_problems(&problems);
+    tls_credentials_free(tls);
+    return code;
 }

@@ -26,6 +26,7 @@
 #include "host/os/memory.h"
 #include "host/os/usage.h"
 #include "host/secret_files.h"
+#include "host/tls/credentials_reload.h"
 
 enum {
     /* File descriptors wanted for peer connections: two connections with each of up to
@@ -45,6 +46,7 @@ struct host {
     struct log log;
     struct data_dir dir;
     const struct config_secrets *secrets;
+    struct tls_credentials *tls; /* NULL without TLS. */
     struct config_rewrite *rewrite;
     struct mem mem;
     struct kv_lmdb *engine;
@@ -187,6 +189,8 @@ static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
     if (at == NULL)
         return reload_text(loop_reload(h->loop), name, out, out_bytes) ||
                (h->audit != NULL && audit_file_text(h->audit, name, out, out_bytes)) ||
+               loop_tls_text(h->loop, name, out, out_bytes) ||
+               tls_credentials_text(h->tls, name, out, out_bytes) ||
                process_text(h, name, out, out_bytes) ||
                profile_text(h->config, name, out, out_bytes);
     if (at == &settings[SETTING_LOG_LEVEL])
@@ -293,6 +297,7 @@ static int serve(struct host *h, struct server *server)
 {
     struct secret_files *files = secret_files_new(loop_reload(h->loop), server,
                                                   h->secrets, &h->log);
+    struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
     const int code = loop_run(h->loop, server);
 
     if (code != 0 && h->audit != NULL) audit_file_close(h->audit);
@@ -304,6 +309,7 @@ static int serve(struct host *h, struct server *server)
     loop_free(h->loop);
     server_free(server);
     secret_files_free(files);
+    tls_reload_free(tls);
     return 0;
 }
 
@@ -367,6 +373,7 @@ static int run_loop(struct host *h, const char *version)
         .engine = {run_job, rest_engine, h->engine},
         .rollback_dir = h->dir.rollback,
         .audit = h->audit,
+        .tls = h->tls,
     };
 
     h->loop = loop_new(&lc, why);
@@ -421,12 +428,14 @@ static int fail_data(const struct host *h, const struct data_dir_error *why)
 }
 
 int host_run(const struct config *config, const struct config_secrets *secrets,
-             const struct config_problems *warnings, const char *version)
+             struct tls_credentials *tls, const struct config_problems *warnings,
+             const char *version)
 {
     struct host h = {
         .config = config,
         .log = {.fd = STDERR_FILENO, .level = config->log_level},
         .secrets = secrets,
+        .tls = tls,
         .mem = memory_new(config->memory_bytes),
     };
     struct data_dir_error why;

@@ -53,6 +53,7 @@ host_sources = files(
     'tls/certificate.c',
     'tls/client_context.c',
     'tls/credentials.c',
+    'tls/credentials_reload.c',
     'tls/errors.c',
     'tls/identity.c',
     'tls/pem_file.c',

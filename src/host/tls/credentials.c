@@ -3,6 +3,7 @@
 #include "host/tls/credentials.h"
 
 #include <openssl/err.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <time.h>
@@ -329,6 +330,25 @@ struct tls_credentials *tls_credentials_load(const struct config *c,
 SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role)
 {
     return credentials->contexts[role];
+}
+
+bool tls_credentials_text(const struct tls_credentials *credentials, const char *name,
+                          char *out, size_t out_bytes)
+{
+    int64_t number;
+
+    if (credentials == NULL) return false;
+    if (strcmp(name, "tls_certificate_serial") == 0)
+        return snprintf(out, out_bytes, "%s", credentials->serial.at) > 0;
+    if (strcmp(name, "tls_certificate_expiry") == 0)
+        number = credentials->expiry_s;
+    else if (strcmp(name, "tls_authorities") == 0)
+        number = credentials->n_authorities;
+    else if (strcmp(name, "tls_authority_expiry") == 0 && credentials->n_authorities > 0)
+        number = credentials->authority_expiry_s;
+    else
+        return false;
+    return snprintf(out, out_bytes, "%lld", (long long)number) > 0;
 }
 
 void tls_credentials_free(struct tls_credentials *credentials)

@@ -3,11 +3,13 @@
  * owns, such as the log level and paths, are read and set through callbacks. */
 #include <stdio.h>
 
+#include "acl/user.h"
 #include "admin/admin.h"
 #include "admin/info.h"
 #include "base/text.h"
 #include "context/redact.h"
 #include "context/setting.h"
+#include "context/users.h"
 #include "route/task.h"
 
 enum { VALUE_TEXT_MAX = 4096, HOST_POLL_MS = 2 };
@@ -99,6 +101,12 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
             reply_bulk_str(&found, value);
             n++;
         }
+    }
+    /* The password of the user `default` is not a setting of this server. */
+    if (is_asked("requirepass", patterns, n_patterns)) {
+        reply_pair_str(&found, "requirepass",
+                       users_default(s)->nopass ? "" : USERS_HIDDEN_PASSWORD);
+        n++;
     }
     reply_map(r, n);
     buf_put(r->out, text.at, text.len);

@@ -2,13 +2,126 @@
 /* Logs connections in. See auth.h. */
 #include "client/auth.h"
 
+#include "acl/check.h"
+#include "base/hex.h"
 #include "base/text.h"
 #include "client/events.h"
+#include "context/acl_log.h"
+#include "context/audit.h"
 #include "context/password.h"
+#include "meta/users.h"
+
+/* CLIENT LIST shows this many bytes of a password's hash. */
+enum { HASH_PREFIX_BYTES = 4 };
+
+/* ---- the user of a connection ---- */
+
+static void set_user(struct server *s, struct client *c, const struct acl_user *user)
+{
+    (void)s;
+    c->client_ctx.user = user;
+    c->client_ctx.restricted = !user->unrestricted;
+}
+
+static void log_in(struct server *s, struct client *c, const struct user_entry *entry,
+                   enum login_method method)
+{
+    c->login.method = c->local ? LOGIN_ADMIN_SOCKET : method;
+    c->login.user_created = entry->created;
+    c->client_ctx.authenticated = c->login.method != LOGIN_NONE;
+    set_user(s, c, c->local ? s->users->admin : entry->user);
+}
+
+/* Returns whether the client may log in as a user without a password. */
+static bool is_trusted(const struct server *s, const struct client *c)
+{
+    return !s->config.is_exposed || c->local ||
+           address_is_loopback(c->client_ctx.address);
+}
 
 void auth_begin(struct server *s, struct client *c)
 {
-    c->client_ctx.authenticated = c->local || s->config.password.len == 0;
+    const struct bytes name = buf_bytes(&c->login.certificate_user);
+    const struct user_entry *certified = name.len > 0 ? users_entry(s, name) : NULL;
+
+    if (certified != NULL && certified->user->enabled)
+        log_in(s, c, certified, LOGIN_CERTIFICATE);
+    else
+        log_in(s, c, users_entry(s, META_USER_DEFAULT),
+               !users_require_login(s) && is_trusted(s, c) ? LOGIN_NOPASS : LOGIN_NONE);
+}
+
+/* Checks a login again that was accepted before this server had received the users. */
+static void repeat_login(struct server *s, struct client *c,
+                         const struct user_entry *entry)
+{
+    if (c->login.method == LOGIN_PASSWORD && entry != NULL && entry->user->enabled &&
+        acl_user_has_password(entry->user, c->login.password_hash))
+        log_in(s, c, entry, LOGIN_PASSWORD);
+    else
+        auth_begin(s, c);
+}
+
+/* Closes the connection of a deleted user. A client that has deleted its own user first
+ * receives the reply. */
+static void close_deleted(struct server *s, struct client *c)
+{
+    if (c->login.changes_users) {
+        c->closing = true;
+        client_ctx_touch(s, &c->client_ctx);
+    } else {
+        client_drop(s, c, "its user was deleted");
+    }
+    set_user(s, c, s->users->nobody);
+}
+
+void auth_update_clients(struct server *s)
+{
+    for (struct client *c = s->client->first; c != NULL; c = c->next) {
+        if (c->local || c->client_ctx.user == s->users->nobody) continue;
+        const struct user_entry *entry = users_entry(s, c->client_ctx.user->name);
+        if (!s->users->are_known)
+            repeat_login(s, c, entry);
+        else if (c->login.method == LOGIN_NONE)
+            auth_begin(s, c);
+        else if (entry == NULL || entry->created != c->login.user_created)
+            close_deleted(s, c);
+        else
+            set_user(s, c, entry->user);
+    }
+}
+
+void auth_describe(const struct client *c, const struct client *viewer, struct buf *out)
+{
+    static const char *const methods[] = {
+        [LOGIN_NONE] = "none",           [LOGIN_NOPASS] = "nopass",
+        [LOGIN_PASSWORD] = "password",   [LOGIN_CERTIFICATE] = "certificate",
+        [LOGIN_ADMIN_SOCKET] = "socket",
+    };
+    const struct bytes getuser[] = {BYTES_OF("ACL"), BYTES_OF("GETUSER"), BYTES_OF("")};
+    struct acl_denial denial;
+
+    buf_putf(out, "tls=%s auth=%s password-hash=", c->login.is_tls ? "yes" : "no",
+             methods[c->login.method]);
+    /* Even a part of a hash helps to guess a password, so another client sees the prefix
+     * only if that client may read whole hashes. */
+    if (c->login.method == LOGIN_PASSWORD && viewer != NULL &&
+        (viewer == c || acl_check(viewer->client_ctx.user,
+                                  command_row(COMMAND_ACL_GETUSER), getuser, 3, &denial)))
+        hex_put(out, (struct bytes){c->login.password_hash, HASH_PREFIX_BYTES});
+}
+
+/* ---- logins ---- */
+
+static void report_failure(struct server *s, struct client *c, struct bytes name,
+                           const char *command, const char *why)
+{
+    s->stats.auth_failures++;
+    notice_event(s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
+                 "authentication failed for client %llu at %s: %s",
+                 (unsigned long long)c->client_ctx.number, c->client_ctx.address, why);
+    acl_log_add(s, &c->client_ctx, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, bytes_of_str(command),
+                name);
 }
 
 void server_client_tls(struct server *s, struct conn_id conn,
@@ -18,23 +131,40 @@ void server_client_tls(struct server *s, struct conn_id conn,
 
     if (c == NULL) return;
     c->login.is_tls = true;
+    if (certificate_user.len == 0) return;
     buf_put(&c->login.certificate_user, certificate_user.at, certificate_user.len);
+    auth_begin(s, c);
+    const bool ok = c->login.method == LOGIN_CERTIFICATE;
+    audit_login(s, certificate_user, c->client_ctx.address, "certificate", ok);
+    if (!ok)
+        report_failure(s, c, certificate_user, "TLS",
+                       "the user in the client certificate is unknown or disabled");
 }
 
-static bool authenticate(struct server *s, struct client *c, struct bytes user,
-                         struct bytes password)
+/* Logs the client in and returns true. Otherwise replies with an error, and the client
+ * keeps its previous login. */
+static bool authenticate(struct server *s, struct client *c, struct bytes name,
+                         struct bytes password, const char *command)
 {
-    if (!password_matches(s, user, password)) {
-        s->stats.auth_failures++;
-        notice_event(
-            s, NOTICE_PASSWORD, notice_of(c->client_ctx.address, ""), LOG_WARNING,
-            "authentication failed for client %llu at %s: wrong user or password",
-            (unsigned long long)c->client_ctx.number, c->client_ctx.address);
+    uint8_t hash[sizeof c->login.password_hash];
+    const struct user_entry *entry = password_check(s, name, password, is_trusted(s, c),
+                                                    hash);
+
+    if (!s->users->are_known && !bytes_equal(name, META_USER_DEFAULT)) {
+        client_ctx_error(s, &c->client_ctx,
+                         "LOADING this server has not received the users yet; try again, "
+                         "or log in as the user default");
+        return false;
+    }
+    audit_login(s, name, c->client_ctx.address, "password", entry != NULL);
+    if (entry == NULL) {
+        report_failure(s, c, name, command, password_failure_text(s, name));
         client_ctx_error(s, &c->client_ctx,
                          "WRONGPASS invalid username-password pair or user is disabled.");
         return false;
     }
-    c->client_ctx.authenticated = true;
+    memcpy(c->login.password_hash, hash, sizeof hash);
+    log_in(s, c, entry, entry->user->nopass ? LOGIN_NOPASS : LOGIN_PASSWORD);
     return true;
 }
 
@@ -45,14 +175,14 @@ void auth_command(struct server *s, struct client *c, const struct bytes *args,
         client_ctx_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
-    if (n_args == 2 && s->config.password.len == 0) {
+    if (n_args == 2 && users_default(s)->nopass) {
         client_ctx_error(s, &c->client_ctx,
                          "ERR AUTH <password> called without any password configured for "
                          "the default user. Are you sure your configuration is correct?");
         return;
     }
-    const struct bytes user = n_args == 3 ? args[1] : BYTES_OF("default");
-    if (authenticate(s, c, user, args[n_args - 1]))
+    const struct bytes name = n_args == 3 ? args[1] : META_USER_DEFAULT;
+    if (authenticate(s, c, name, args[n_args - 1], "AUTH"))
         client_ctx_simple(s, &c->client_ctx, "OK");
 }
 
@@ -98,7 +228,7 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
         client_ctx_error(s, &c->client_ctx, wrong);
         return;
     }
-    if (o.auth && !authenticate(s, c, o.user, o.password)) return;
+    if (o.auth && !authenticate(s, c, o.user, o.password, "HELLO")) return;
     if (!c->client_ctx.authenticated) {
         client_ctx_error(s, &c->client_ctx,
                          "NOAUTH HELLO must be called with the client already "
@@ -125,11 +255,4 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
     reply_bulk_str(&r, "modules");
     reply_array(&r, 0);
     pending_reply_now_done(s, &c->client_ctx);
-}
-
-bool users_set_requirepass(struct server *s, struct client *c, const struct bytes *args,
-                           uint32_t n_args)
-{
-    (void)s, (void)c, (void)args, (void)n_args;
-    return false;
 }

@@ -19,7 +19,7 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
  * deleted users. */
 void auth_update_clients(struct server *s);
 /* Appends the fields of CLIENT LIST that describe how `c` has logged in, as the client
- * `viewer` may see them. */
+ * `viewer` may see them. `viewer` may be NULL. */
 void auth_describe(const struct client *c, const struct client *viewer, struct buf *out);
 
 /* ---- user_commands.c ---- */

@@ -11,6 +11,7 @@
 #include "data/keys/database.h"
 
 #include "client/client.h"
+#include "controller/propagation.h"
 #include "data/collection/blocking.h"
 #include "store/workbench.h"
 
@@ -74,18 +75,6 @@ static bool lookup_end(struct task *t, enum error_code failure)
     return true;
 }
 
-/* Returns a request for the meta shard's current log position. A WATCH without keys
- * replies with that position, after the leader has confirmed its leadership. */
-static struct request *ask_position(struct server *s)
-{
-    struct request *r = request_new(s, FORWARD_WATCH, (struct group_id){META_GROUP}, 2);
-
-    forward_encode(&r->body, &(struct forward){.kind = FORWARD_WATCH, .resp = 2});
-    r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
-    return r;
-}
-
 static struct request *ask_keyspace(struct server *s, uint32_t database)
 {
     const struct meta_command order = {.kind = META_COMMAND_DATABASE,
@@ -122,7 +111,7 @@ static bool lookup_step(struct server *s, struct task *t)
 
     if (failure != ERROR_NONE) return lookup_end(t, failure);
     if (t->n_calls % 2 == 0) {
-        task_call(s, t, ask_position(s));
+        task_call(s, t, meta_position_request(s));
         return false;
     }
     t->deadline = t->last.deadline;

@@ -19,6 +19,7 @@ core_sources += files(
     'shutdown.c',
     'token.c',
     'unknown.c',
+    'user_commands.c',
     'wait.c',
     'waiting.c',
     'watch.c',

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements the subcommands of CLIENT, with the reply formats of Redis. */
+#include "acl/user.h"
 #include "base/text.h"
-#include "client/client.h"
+#include "client/auth.h"
+#include "context/users.h"
 
 static bool is_plain(struct bytes text)
 {
@@ -69,7 +71,9 @@ static uint32_t answers_count(const struct client *c)
     return n;
 }
 
-static void line(const struct server *s, const struct client *c, struct buf *out)
+/* Appends the line of client `c`, as the client `viewer` may see it. */
+static void line(const struct server *s, const struct client *c,
+                 const struct client *viewer, struct buf *out)
 {
     const unsigned long long age = (s->now.ns - c->born.ns) / SEC_NS;
     const unsigned long long idle = (s->now.ns - c->active.ns) / SEC_NS;
@@ -105,12 +109,15 @@ static void line(const struct server *s, const struct client *c, struct buf *out
              (unsigned long long)c->client_ctx.owed_bytes,
              (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
                  c->client_ctx.owed_bytes);
-    buf_putf(
-        out, "events=%s cmd=%s user=default redir=%lld resp=%u lib-name=%s lib-ver=%s\n",
-        c->send_busy ? "rw" : "r",
-        c->client_ctx.last_command == NULL ? "NULL" : c->client_ctx.last_command->name,
-        (long long)tracking_redirect(c->client_ctx.tracker), c->client_ctx.resp,
-        c->client_ctx.lib_name, c->lib_ver);
+    buf_putf(out, "events=%s cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s ",
+             c->send_busy ? "rw" : "r",
+             c->client_ctx.last_command == NULL ? "NULL"
+                                                : c->client_ctx.last_command->name,
+             (const char *)c->client_ctx.user->name.at,
+             (long long)tracking_redirect(c->client_ctx.tracker), c->client_ctx.resp,
+             c->client_ctx.lib_name, c->lib_ver);
+    auth_describe(c, viewer, out);
+    buf_put_u8(out, '\n');
 }
 
 static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t n_ids)
@@ -130,7 +137,7 @@ static void reply_lines(struct server *s, struct client *c, const struct bytes *
     struct buf text = buf_new(s->mem);
 
     for (const struct client *o = s->client->first; o != NULL; o = o->next)
-        if (is_listed(o, ids, n_ids)) line(s, o, &text);
+        if (is_listed(o, ids, n_ids)) line(s, o, c, &text);
     struct reply r = pending_reply_now(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
     pending_reply_now_done(s, &c->client_ctx);
@@ -189,7 +196,7 @@ static void info(struct server *s, struct client *c)
 {
     struct buf text = buf_new(s->mem);
 
-    line(s, c, &text);
+    line(s, c, c, &text);
     struct reply r = pending_reply_now(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
     pending_reply_now_done(s, &c->client_ctx);
@@ -199,9 +206,9 @@ static void info(struct server *s, struct client *c)
 /* ---- KILL ---- */
 
 struct kill {
-    bool by_id, by_address, by_local, skip_me, nobody, by_age;
+    bool by_id, by_address, by_local, skip_me, nobody, by_age, by_user;
     int64_t id, age_s;
-    struct bytes address, local;
+    struct bytes address, local, user;
 };
 
 /* Parses one option of CLIENT KILL. Returns an error text, or NULL on success. An unknown
@@ -224,7 +231,8 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
         if (!type_is_normal(value, &known)) k->nobody = true;
         if (!known) *type = value;
     } else if (bytes_equal_nocase(name, "user")) {
-        if (!bytes_equal(value, BYTES_OF("default"))) return "ERR No such user";
+        k->by_user = true;
+        k->user = value;
     } else if (bytes_equal_nocase(name, "maxage")) {
         if (!parse_i64(value, &k->age_s)) return error_row(ERROR_NOT_INT)->text;
         k->by_age = true;
@@ -247,6 +255,7 @@ static bool is_meant(const struct server *s, const struct kill *k, const struct 
     if (k->by_id && (uint64_t)k->id != c->client_ctx.number) return false;
     if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->client_ctx.address)))
         return false;
+    if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
     if (k->by_local && !bytes_equal(k->local, s->config.advertise_client)) return false;
     if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / SEC_NS) < k->age_s)
         return false;
@@ -293,6 +302,8 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
     const char *wrong = n_args % 2 == 0 ? NULL : error_row(ERROR_SYNTAX)->text;
     for (uint32_t i = 2; wrong == NULL && i + 1 < n_args; i += 2)
         wrong = kill_option(&k, args[i], args[i + 1], &type);
+    if (wrong == NULL && k.by_user && users_find(s, k.user) == NULL)
+        wrong = "ERR No such user";
     if (wrong != NULL) {
         client_ctx_error(s, &c->client_ctx, wrong);
         return;

@@ -13,4 +13,5 @@ core_sources += files(
     'redact.c',
     'setting.c',
     'tombstone.c',
+    'users.c',
 )

@@ -2,20 +2,35 @@
 /* Checks the credentials of clients. See password.h. */
 #include "context/password.h"
 
-/* Compares in a time that depends only on the length of `given`. */
-static bool secrets_equal(struct bytes given, struct bytes secret)
+const struct user_entry *password_check(const struct server *s, struct bytes name,
+                                        struct bytes password, bool is_trusted,
+                                        uint8_t hash[ACL_HASH_BYTES])
 {
-    uint32_t differ = given.len != secret.len;
+    const struct user_entry *entry = users_entry(s, name);
+    const struct acl_user *user = entry != NULL ? entry->user : users_default(s);
 
-    for (size_t i = 0; i < given.len; i++)
-        differ |= (uint32_t)(given.at[i] ^ secret.at[i % secret.len]);
-    return differ == 0;
+    acl_password_hash(password, hash);
+    const bool matches = user->nopass ? is_trusted : acl_user_has_password(user, hash);
+    return matches && user->enabled ? entry : NULL;
 }
 
-bool password_matches(const struct server *s, struct bytes user, struct bytes password)
+const char *password_failure_text(const struct server *s, struct bytes name)
 {
-    const struct bytes secret = s->config.password;
+    const struct acl_user *user = users_find(s, name);
 
-    return (secret.len == 0 || secrets_equal(password, secret)) &&
-           bytes_equal(user, BYTES_OF("default"));
+    return user != NULL && user->enabled && user->nopass
+               ? "a nopass user can log in only over loopback, or with --insecure"
+               : "wrong user or password";
+}
+
+static bool starts_with(const char *text, struct bytes prefix)
+{
+    return strlen(text) >= prefix.len && memcmp(text, prefix.at, prefix.len) == 0;
+}
+
+bool address_is_loopback(const char *address)
+{
+    return starts_with(address, BYTES_OF("127.")) ||
+           starts_with(address, BYTES_OF("[::1]")) ||
+           starts_with(address, BYTES_OF("[::ffff:127."));
 }

@@ -2,8 +2,17 @@
 /* Checks the credentials of clients, for AUTH, HELLO and HTTP. */
 #pragma once
 
-#include "context/context.h"
+#include "acl/user.h"
+#include "context/users.h"
 
-/* Returns whether `user` may log in with `password`. If the server has no password, any
- * password is accepted. The duration of the call reveals nothing about the password. */
-bool password_matches(const struct server *s, struct bytes user, struct bytes password);
+/* Returns the user that `name` and `password` log in, or NULL. Sets `hash` to the hash of
+ * the password. A nopass user accepts any password, but only from a client that
+ * `is_trusted`. An unknown user costs the same hash and comparison as a wrong password. */
+const struct user_entry *password_check(const struct server *s, struct bytes name,
+                                        struct bytes password, bool is_trusted,
+                                        uint8_t hash[ACL_HASH_BYTES]);
+/* Returns whether `address` ("host:port") is a loopback address. */
+bool address_is_loopback(const char *address);
+/* Returns why password_check() has refused the user, for the server's log. The text never
+ * contains the name, which may be a password that was typed into the wrong field. */
+const char *password_failure_text(const struct server *s, struct bytes name);

@@ -11,6 +11,9 @@
 
 struct acl_user;
 
+/* CONFIG GET requirepass shows this text, because the server has only hashes. */
+#define USERS_HIDDEN_PASSWORD "(redacted)"
+
 struct user_entry {
     struct acl_user *user;
     uint64_t created; /* See struct meta_user. Always 0 for `default`. */

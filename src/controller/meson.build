@@ -13,4 +13,5 @@ core_sources += files(
     'retire.c',
     'rollback.c',
     'sites.c',
+    'users.c',
 )

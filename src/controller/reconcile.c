@@ -7,7 +7,9 @@
  * Each shard's leader moves the Raft membership toward that target (meta_next_config()).
  * All of them act only on committed metadata. */
 #include "controller/controller.h"
+#include "controller/users.h"
 #include "meta/functions.h"
+#include "meta/users.h"
 #include "peer/clocks.h"
 #include "peer/probe.h"
 
@@ -39,6 +41,7 @@ void reconcile_refuse_newer(struct server *s)
 void reconcile_effect(void *ctx, const struct effect *e)
 {
     struct server *s = ctx;
+    if (users_apply_effect(s, e)) return;
     if (!meta_apply(&s->meta, e) || !meta_function_apply(s->scripts, e))
         reconcile_refuse_newer(s);
     keyspaces_note(s, e);
@@ -401,12 +404,10 @@ static void follow_level(struct server *s)
     peers_refuse_old(s);
 }
 
-void reconcile_follow(struct server *s)
+static void follow_changes(struct server *s)
 {
     const uint64_t seen = s->controller->meta_seen;
 
-    functions_follow(s);
-    if (s->meta.version == seen) return;
     s->controller->meta_seen = s->meta.version;
     if (meta_was_removed(&s->meta, s->identity.server)) {
         s->removed = true;
@@ -432,7 +433,14 @@ void reconcile_follow(struct server *s)
     for (uint32_t i = 0; i < s->n_slots; i++)
         if (s->all_groups[i]->route->request_queues != NULL)
             requests_group_on_iteration(s, s->all_groups[i]);
-    if (s->phase == PHASE_OPENING && s->meta.founded) {
+}
+
+void reconcile_follow(struct server *s)
+{
+    functions_follow(s);
+    users_follow(s);
+    if (s->meta.version != s->controller->meta_seen) follow_changes(s);
+    if (s->phase == PHASE_OPENING && s->users->are_known && !s->removed) {
         s->phase = PHASE_RUNNING;
         server_act(s, SERVER_READY);
     }
@@ -454,7 +462,7 @@ static void learn_from_log(struct server *s, const struct group_state *gs)
         if (entry.kind != RAFT_COMMAND) continue;
         struct cursor in = entry_effects(entry.payload, NULL);
         while (effect_decode(&in, &e) == EFFECT_OK)
-            if (!meta_apply(&hint, &e)) break;
+            if (!bytes_equal(e.key, META_USERS_KEY) && !meta_apply(&hint, &e)) break;
     }
     learn_servers(s, &hint);
     meta_free(&hint);
@@ -737,6 +745,9 @@ static void evaluate_command(struct server *s, const struct bytes *args, uint32_
         meta_server_command(&s->meta, &judge, args, n_args, change, reply);
     else if (bytes_equal_nocase(args[0], "function"))
         meta_function_command(&s->meta, s->scripts, args, n_args, change, reply);
+    else if (bytes_equal_nocase(args[0], "acl"))
+        meta_users_command(&s->meta, buf_bytes(&s->users->committed), args, n_args,
+                           change, reply);
     else
         meta_command(&s->meta, &judge, args, n_args, change, reply);
 }

@@ -337,6 +337,7 @@ static int run_server(struct host *h, const char *version)
         .process_id = (uint32_t)getpid(),
         .client_port = c->client.port,
         .present = c->present,
+        .is_exposed = !c->insecure && !endpoint_is_loopback(&c->client),
         .seed = entropy_u64(),
         .boot = boot_id_or_warn(h),
         .claim_ns = CLAIM_MS * MS_NS,

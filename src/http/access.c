@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks the password or the Host field of a request. See access.h. */
+/* Checks the credentials or the Host field of a request. See access.h. */
 #include "http/access.h"
 
 #include <openssl/evp.h>
 #include <stdio.h>
 
+#include "acl/check.h"
+#include "context/acl_log.h"
+#include "context/audit.h"
 #include "context/password.h"
+#include "meta/users.h"
 
 /* Appends the decoded form of base64 `text` to `out`. Returns false if it is malformed. */
 static bool base64_decode(struct bytes text, struct buf *out)
@@ -18,23 +22,6 @@ static bool base64_decode(struct bytes text, struct buf *out)
     len -= (text.at[text.len - 1] == '=') + (text.at[text.len - 2] == '=');
     out->len += (size_t)len;
     return true;
-}
-
-/* Returns whether an Authorization field has valid credentials. An empty user name stands
- * for the default user, as in a redis:// URL. */
-static bool is_authenticated(struct server *s, struct bytes authorization)
-{
-    struct buf credentials = buf_new(s->mem);
-    bool valid = bytes_equal_nocase(http_cut(&authorization, ' '), "basic") &&
-                 base64_decode(authorization, &credentials);
-
-    if (valid) {
-        struct bytes password = buf_bytes(&credentials);
-        const struct bytes user = http_cut(&password, ':');
-        valid = password_matches(s, user.len > 0 ? user : BYTES_OF("default"), password);
-    }
-    buf_free(&credentials);
-    return valid;
 }
 
 /* Returns whether `address` ("host:port") has the host `name`, ignoring case. */
@@ -74,23 +61,71 @@ static const char *refusal_without_password(const struct server *s,
     return NULL;
 }
 
-bool http_access_check(struct server *s, const struct http_client *client,
+/* Returns whether the user may run the commands that would show the same information as
+ * the dashboard. */
+static bool may_view(const struct acl_user *user)
+{
+    const struct bytes info[] = {BYTES_OF("INFO")};
+    const struct bytes slowlog[] = {BYTES_OF("SLOWLOG"), BYTES_OF("GET")};
+    struct acl_denial denial;
+
+    return acl_check(user, command_row(COMMAND_INFO), info, 1, &denial) &&
+           acl_check(user, command_row(COMMAND_SLOWLOG_GET), slowlog, 2, &denial) &&
+           acl_all_keys(user, NULL, ACL_READ);
+}
+
+/* Returns the user that the request's Authorization field logs in, or NULL. An empty user
+ * name stands for the default user, as in a redis:// URL. */
+static const struct acl_user *log_in(struct server *s, struct http_client *client,
+                                     struct bytes authorization, bool is_trusted)
+{
+    struct buf credentials = buf_new(s->mem);
+    const bool is_basic = bytes_equal_nocase(http_cut(&authorization, ' '), "basic") &&
+                          base64_decode(authorization, &credentials);
+    struct bytes password = buf_bytes(&credentials), name = http_cut(&password, ':');
+    uint8_t hash[ACL_HASH_BYTES];
+
+    if (name.len == 0) name = META_USER_DEFAULT;
+    const struct user_entry *entry =
+        is_basic ? password_check(s, name, password, is_trusted, hash) : NULL;
+    /* The dashboard polls, so only the first login of a connection is audited. */
+    if (entry == NULL || !client->has_logged_in)
+        audit_login(s, name, client->address, "http", entry != NULL);
+    client->has_logged_in = entry != NULL;
+    if (entry == NULL) {
+        notice_event(s, NOTICE_PASSWORD, notice_of(client->address, "http"), LOG_WARNING,
+                     "authentication failed for HTTP client at %s: %s", client->address,
+                     password_failure_text(s, name));
+        acl_log_add(s, NULL, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, BYTES_OF("HTTP"), name);
+    }
+    buf_free(&credentials);
+    return entry == NULL ? NULL : entry->user;
+}
+
+bool http_access_check(struct server *s, struct http_client *client,
                        const struct http_request *request, struct http_response *refusal)
 {
-    if (s->config.password.len == 0) {
-        const char *text = refusal_without_password(s, client, request);
-        if (text != NULL) http_response_text(refusal, HTTP_STATUS_FORBIDDEN, text);
-        return text == NULL;
+    const char *distrust = refusal_without_password(s, client, request);
+    const bool is_open = !users_require_login(s) && may_view(users_default(s));
+
+    if (is_open && distrust == NULL) return true;
+    if (is_open && users_count(s) == 1) {
+        http_response_text(refusal, HTTP_STATUS_FORBIDDEN, distrust);
+        return false;
     }
-    if (is_authenticated(s, request->authorization)) return true;
-    /* A browser's first request has no credentials, which is not worth a log line. */
-    if (request->authorization.len > 0)
-        notice_event(
-            s, NOTICE_PASSWORD, notice_of(client->address, "http"), LOG_WARNING,
-            "authentication failed for HTTP client at %s: wrong user or password",
-            client->address);
-    http_response_text(refusal, HTTP_STATUS_UNAUTHORIZED,
-                       "authentication required: log in as the user default, with the "
-                       "password in the server's --password-file");
+    /* A browser's first request has no credentials, which is not a failed login. */
+    const struct acl_user *user = request->authorization.len == 0
+                                      ? NULL
+                                      : log_in(s, client, request->authorization,
+                                               distrust == NULL);
+    if (user != NULL && may_view(user)) return true;
+    /* With the status 401, a browser asks for other credentials. */
+    http_response_text(
+        refusal, HTTP_STATUS_UNAUTHORIZED,
+        user != NULL ? "access denied: the dashboard shows key names and commands, so "
+                       "the user needs the ACL rules +info +slowlog|get %R~*"
+                     : "authentication required: log in as an ACL user, or as the "
+                       "user default with the password in the server's "
+                       "--password-file");
     return false;
 }

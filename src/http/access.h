@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides who may read the dashboard and /api, which show key names and commands.
  *
- * If the server has a password, the request must carry it with HTTP Basic. Otherwise the
- * danger is DNS rebinding: a web page changes the address of its own host name to this
+ * The request must log in with HTTP Basic, as a user who may run INFO and SLOWLOG GET and
+ * read all keys. If `default` is such a user and has no password, no login is needed. Then
+ * the danger is DNS rebinding: a web page changes the address of its own host name to this
  * server's address, and the browser then lets the page read the responses. Such a request
  * has the page's host name in its Host field. So the field must be an IP address,
  * localhost, or a name under which this server is advertised. */
@@ -15,8 +16,9 @@
 struct http_client {
     char address[64];
     bool is_trusted; /* See server_http_open(). */
+    bool has_logged_in;
 };
 
 /* Returns true if the client may read the dashboard. Otherwise fills in `refusal`. */
-bool http_access_check(struct server *s, const struct http_client *client,
+bool http_access_check(struct server *s, struct http_client *client,
                        const struct http_request *request, struct http_response *refusal);

@@ -12,7 +12,7 @@ enum http_class { HTTP_CLASS_LIVE, HTTP_CLASS_READY, HTTP_CLASS_OTHER, HTTP_CLAS
 
 /* One request and its response. */
 struct http_exchange {
-    const struct http_client *client;
+    struct http_client *client;
     struct http_request request;
     struct http_response response;
     /* The query of the other servers that /api/status is waiting for, or NULL. */

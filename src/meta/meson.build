@@ -1,2 +1,2 @@
 core_sources += files('command.c', 'force.c', 'functions.c', 'join.c', 'meta.c', 'pattern.c', 'place.c', 'plan.c', 'policy.c',
-                      'record.c', 'servers.c', 'keyspace_state.c')
+                      'record.c', 'servers.c', 'keyspace_state.c', 'users.c')

@@ -10,7 +10,9 @@
 
 #include "admin/status.h"
 #include "base/file_error.h"
+#include "client/auth.h"
 #include "context/out_of_space.h"
+#include "context/users.h"
 #include "peer/clock.h"
 #include "peer/clocks.h"
 #include "peer/idle_heartbeat.h"
@@ -109,6 +111,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     struct server *s = mem_zero(config->mem, sizeof *s);
     context_begin(s, config, now, wall);
     s->group_state_new = group_state_new;
+    users_begin(s, auth_update_clients);
     peers_begin(s, &peers_events);
     peers_listen(s, MESSAGE_CAUSAL, on_multi_message);
     route_begin(s, reconcile_evaluate);
@@ -145,6 +148,7 @@ void server_free(struct server *s)
     start_free(s);
     recover_free(s);
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
+    users_free(s);
     context_free(s);
     mem_free(s->mem, s, sizeof *s);
 }

@@ -12,6 +12,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include "context/password.h"
 #include "host/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
@@ -620,13 +621,6 @@ static void set_tcp_options(struct host_conn *c)
                          sizeof(int));
 }
 
-/* Returns whether a result of peer_address() is a loopback address. */
-static bool is_loopback(const char *address)
-{
-    return strncmp(address, "127.", 4) == 0 || strncmp(address, "[::1]", 5) == 0 ||
-           strncmp(address, "[::ffff:127.", 12) == 0;
-}
-
 /* Marks a connection as open, reports it to the core and starts reading. */
 static void open_conn(struct host_conn *c)
 {
@@ -647,7 +641,7 @@ static void open_conn(struct host_conn *c)
                            c->kind == CONN_ADMIN);
     else if (c->kind == CONN_HTTP)
         server_http_open(loop->server, c->id, bytes_of_str(address),
-                         loop->http.trusts_network || is_loopback(address));
+                         loop->http.trusts_network || address_is_loopback(address));
     else
         server_peer_open(loop->server, c->id, bytes_of_str(address), dialed);
     if (c->tls != NULL) tls_conn_opened(c);

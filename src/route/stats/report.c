@@ -3,6 +3,7 @@
  * See report.h. */
 #include "route/stats/report.h"
 
+#include "context/users.h"
 #include "peer/clocks.h"
 #include "route/outage.h"
 #include "route/request_run.h"
@@ -124,7 +125,9 @@ static struct report_row replica_here(const struct server *s,
                                              : role_of(&info, s->identity.server),
         .leader = info.leader,
         .term = info.term,
-        .applied = shard_applied(gs->shard),
+        /* See U3 in controller/users.h. */
+        .applied = gs->group.v == META_GROUP ? s->users->enforced_index
+                                             : shard_applied(gs->shard),
         .commit = info.commit,
         .keys = store_count(shard_store(gs->shard)),
         .problem = bytes_of_str(refusal != NULL   ? refusal

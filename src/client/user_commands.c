@@ -1,0 +1,251 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs ACL SETUSER, DELUSER, DUMP and RESTORE, and CONFIG SET requirepass, on the server
+ * that the client is connected to. A command has these steps:
+ *
+ *    1  Ask the meta leader for its log position, and wait until this server has applied
+ *       that position. Without a quorum the command fails here, so nothing is applied.
+ *    2  Evaluate the command against the local record, and discard the result. An invalid
+ *       command ends here. It may contain a mistyped password, which must not be sent on.
+ *    3  Replace the passwords with their hashes, and send the command to the meta leader.
+ *    4  Wait until this server and every server that replies enforce the change. */
+#include "client/auth.h"
+#include "context/users.h"
+#include "controller/controller.h"
+#include "controller/propagation.h"
+#include "meta/users.h"
+
+/* The maximum total size of a command's arguments, including their struct bytes. */
+enum { COMMAND_BYTES_MAX = 2 * META_USERS_BYTES_MAX };
+
+struct user_command {
+    struct task task;
+    struct bytes *args; /* Point into `texts`. */
+    uint32_t n_args;
+    struct buf texts;
+    struct hearing hearing;
+};
+
+static bool is_subcommand(const struct bytes *args, const char *name)
+{
+    return bytes_equal_nocase(args[1], name);
+}
+
+static bool has_clear_password(struct bytes rule)
+{
+    return rule.len > 0 && (rule.at[0] == '>' || rule.at[0] == '<');
+}
+
+/* Returns the request for the meta leader, in which hashes replace the passwords. */
+static struct request *request_with_hashes(struct server *s, const struct user_command *u)
+{
+    enum { HASH_RULE_BYTES = 1 + 2 * ACL_HASH_BYTES };
+    struct bytes *args = mem_alloc(s->mem, u->n_args * sizeof *args);
+    struct buf hashes = buf_new(s->mem);
+
+    /* The buffer must not move, because the arguments point into it. */
+    buf_reserve(&hashes, (size_t)u->n_args * HASH_RULE_BYTES + 1);
+    for (uint32_t i = 0; i < u->n_args; i++) {
+        const struct bytes rule = args[i] = u->args[i];
+        if (i < 3 || !is_subcommand(u->args, "setuser") || !has_clear_password(rule))
+            continue;
+        args[i] = (struct bytes){hashes.at + hashes.len, HASH_RULE_BYTES};
+        meta_users_put_hash_rule(&hashes, rule.at[0] == '>' ? '#' : '!',
+                                 (struct bytes){rule.at + 1, rule.len - 1});
+    }
+    struct request *r = request_to_meta(s, u->task.resp, args, u->n_args);
+    buf_free(&hashes);
+    mem_free(s->mem, args, u->n_args * sizeof *args);
+    return r;
+}
+
+/* Returns whether the command would succeed. If not, the task's reply is the error. */
+static bool is_valid(struct server *s, struct user_command *u)
+{
+    struct buf effects = buf_new(s->mem), *out = &u->task.answer->bytes;
+
+    meta_users_command(&s->meta, buf_bytes(&s->users->committed), u->args, u->n_args,
+                       &(struct meta_change){&effects},
+                       &(struct reply){out, u->task.resp});
+    buf_free(&effects);
+    if (out->at[0] == '-') return false;
+    out->len = 0;
+    return true;
+}
+
+static bool after_position(struct server *s, struct user_command *u)
+{
+    struct task *t = &u->task;
+
+    if (t->last.outcome != ERROR_NONE) return task_fail(t, ERROR_NOQUORUM);
+    t->deadline = t->last.deadline;
+    if (reconcile_known(s).v < t->last.seen.index.v || s->controller->meta_rebuild)
+        return false;
+    if (is_subcommand(u->args, "dump")) {
+        reply_bulk(&(struct reply){&t->answer->bytes, t->resp},
+                   buf_bytes(&s->users->committed));
+        return true;
+    }
+    if (!is_valid(s, u)) return true;
+    t->deadline.ns = 0;
+    task_call(s, t, request_with_hashes(s, u));
+    return false;
+}
+
+static bool after_change(struct server *s, struct user_command *u)
+{
+    struct task *t = &u->task;
+
+    if (t->last.outcome == ERROR_NOLEADER) return task_fail(t, ERROR_NOQUORUM);
+    if (t->last.outcome != ERROR_NONE || s->config.mutant == MUTANT_users_unconfirmed)
+        return task_pass(t);
+    if (t->deadline.ns == 0)
+        t->deadline.ns = s->now.ns + 2 * s->config.limits.request_timeout_ns;
+    if (reconcile_known(s).v < t->last.index.v) return false;
+    if (u->hearing.upto.v == 0) u->hearing.upto = reconcile_known(s);
+    if (s->users->enforced_index.v < u->hearing.upto.v) return false;
+    if (hearing_is_done(s, &u->hearing)) return task_pass(t);
+    if (u->hearing.again.ns > s->now.ns) task_pause(s, u->hearing.again);
+    return false;
+}
+
+static bool command_step(struct server *s, struct task *t)
+{
+    struct user_command *u = (struct user_command *)(void *)t;
+
+    return t->n_calls == 1 ? after_position(s, u) : after_change(s, u);
+}
+
+static void command_too_late(struct server *s, struct task *t)
+{
+    (void)s;
+    if (t->n_calls == 1)
+        (void)task_fail(t, ERROR_NOQUORUM);
+    else
+        reply_error(
+            &(struct reply){&t->answer->bytes, t->resp},
+            "UNCERTAIN the change is saved, but not every reachable server "
+            "enforces it yet; ACL LIST shows the users of the server that you query");
+}
+
+static void command_end(struct server *s, struct task *t)
+{
+    struct user_command *u = (struct user_command *)(void *)t;
+    struct client *c = client_of(t->answer->client_ctx);
+
+    if (c != NULL) c->login.changes_users = false;
+    hearing_close(s, &u->hearing);
+    buf_free(&u->texts);
+    mem_free(s->mem, u->args, u->n_args * sizeof *u->args);
+}
+
+static bool changes_passwords(struct bytes rule)
+{
+    return has_clear_password(rule) ||
+           (rule.len > 0 && (rule.at[0] == '#' || rule.at[0] == '!')) ||
+           bytes_equal_nocase(rule, "nopass") || bytes_equal_nocase(rule, "resetpass");
+}
+
+/* Returns the error for a command that cannot start, or NULL. */
+static const char *refusal_of(const struct server *s, const struct bytes *args,
+                              uint32_t n_args, size_t bytes)
+{
+    if (bytes + n_args * sizeof *args > COMMAND_BYTES_MAX)
+        return "ERR the command is too large: the rules of all users may have at most 2 "
+               "MiB";
+    if (s->config.password.len > 0 && is_subcommand(args, "setuser") &&
+        bytes_equal(args[2], META_USER_DEFAULT))
+        for (uint32_t i = 3; i < n_args; i++)
+            if (changes_passwords(args[i]))
+                return "ERR the passwords of the user 'default' come from password-file; "
+                       "change that file, or create another user";
+    return meta_users_refusal(&s->meta);
+}
+
+static void start(struct server *s, struct client *c, const struct bytes *args,
+                  uint32_t n_args)
+{
+    /* The task outlives its client, so that a change is not lost if the client sends the
+     * command and disconnects. */
+    static const struct task_kind kind = {.size = sizeof(struct user_command),
+                                          .outlives = true,
+                                          .step = command_step,
+                                          .too_late = command_too_late,
+                                          .end = command_end};
+    size_t bytes = 0;
+
+    for (uint32_t i = 0; i < n_args; i++)
+        bytes += args[i].len;
+    const char *refusal = refusal_of(s, args, n_args, bytes);
+    if (refusal != NULL) {
+        client_ctx_error(s, &c->client_ctx, refusal);
+        return;
+    }
+    struct user_command *u = task_new(s, &c->client_ctx, &kind);
+    u->n_args = n_args;
+    u->args = mem_alloc(s->mem, n_args * sizeof *args);
+    u->texts = buf_new(s->mem);
+    buf_reserve(&u->texts, bytes);
+    for (uint32_t i = 0; i < n_args; i++) {
+        u->args[i] = (struct bytes){u->texts.at + u->texts.len, args[i].len};
+        buf_put(&u->texts, args[i].at, args[i].len);
+    }
+    c->login.changes_users = true;
+    task_call(s, &u->task, meta_position_request(s));
+    task_start(s, &u->task);
+}
+
+void users_change(struct server *s, struct client *c, const struct command *command,
+                  const struct bytes *args, uint32_t n_args)
+{
+    (void)command;
+    /* A cluster that cannot store users has none, and its backups must keep working. */
+    if (is_subcommand(args, "dump") && meta_users_refusal(&s->meta) != NULL) {
+        struct reply r = pending_reply_now(&c->client_ctx);
+        reply_bulk_str(&r, "");
+        pending_reply_now_done(s, &c->client_ctx);
+        return;
+    }
+    start(s, c, args, n_args);
+}
+
+bool users_set_requirepass(struct server *s, struct client *c, const struct bytes *args,
+                           uint32_t n_args)
+{
+    bool is_named = false;
+
+    for (uint32_t i = 2; i + 1 < n_args; i += 2)
+        is_named |= bytes_equal_nocase(args[i], "requirepass");
+    if (!is_named) return false;
+    if (n_args != 4) {
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR CONFIG SET failed (possibly related to argument "
+                         "'requirepass') - the password applies to the whole cluster, so "
+                         "set it in a command of its own");
+        return true;
+    }
+    /* Tools write back the values of CONFIG GET. That must neither fail nor make the
+     * placeholder a password. */
+    const bool is_placeholder = bytes_equal(args[3], BYTES_OF(USERS_HIDDEN_PASSWORD));
+    if (is_placeholder && !users_default(s)->nopass) {
+        client_ctx_simple(s, &c->client_ctx, "OK");
+        return true;
+    }
+    if (is_placeholder) {
+        client_ctx_error(s, &c->client_ctx,
+                         "ERR " USERS_HIDDEN_PASSWORD
+                         " is the text that CONFIG GET shows "
+                         "instead of a password; give the password itself");
+        return true;
+    }
+    struct buf rule = buf_new(s->mem);
+    if (args[3].len > 0)
+        meta_users_put_hash_rule(&rule, '#', args[3]);
+    else
+        buf_putf(&rule, "nopass");
+    const struct bytes setuser[] = {BYTES_OF("ACL"), BYTES_OF("SETUSER"),
+                                    META_USER_DEFAULT, BYTES_OF("resetpass"),
+                                    buf_bytes(&rule)};
+    start(s, c, setuser, sizeof setuser / sizeof *setuser);
+    buf_free(&rule);
+    return true;
+}

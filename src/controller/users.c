@@ -1,0 +1,109 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Puts committed changes of the users into effect. See users.h. */
+#include "controller/users.h"
+
+#include "controller/controller.h"
+#include "controller/propagation.h"
+#include "meta/users.h"
+
+/* A starting server waits at most this long for the changes that it has missed. Without a
+ * quorum, the server then continues with the users that it has. */
+enum { CATCH_UP_MS = 2000 };
+
+bool users_apply_effect(struct server *s, const struct effect *e)
+{
+    if (e->kind != EFFECT_PUT || !bytes_equal(e->key, META_USERS_KEY)) return false;
+    if (!meta_users_is_valid(e->value)) {
+        reconcile_refuse_newer(s);
+        return true;
+    }
+    s->users->committed.len = 0;
+    buf_put(&s->users->committed, e->value.at, e->value.len);
+    return true;
+}
+
+/* ---- enforcing changes ---- */
+
+static void enforce_if_saved(struct server *s, struct shard *meta)
+{
+    struct users *u = s->users;
+
+    if (u->saving.len == 0) return;
+    if (store_base(shard_store(meta)).index.v < u->saving_index.v &&
+        s->store_lacks == 0 && s->config.mutant != MUTANT_users_unsaved)
+        return;
+    if (!users_enforce(s, buf_bytes(&u->saving))) {
+        reconcile_refuse_newer(s);
+        return;
+    }
+    server_log(s, LOG_INFO, "enforcing revision %llu of the users (%u users)",
+               (unsigned long long)meta_users_revision(buf_bytes(&u->enforced)), u->n);
+    u->enforced_index = u->saving_index;
+    buf_free(&u->saving);
+}
+
+/* Starts to save the newest record. A record that is being saved is not replaced, so that
+ * a stream of changes cannot postpone all of them. */
+static void save_if_changed(struct server *s, struct group_state *meta)
+{
+    struct users *u = s->users;
+
+    if (u->saving.len > 0 || meta_users_revision(buf_bytes(&u->committed)) <=
+                                 meta_users_revision(buf_bytes(&u->enforced)))
+        return;
+    buf_put(&u->saving, u->committed.at, u->committed.len);
+    u->saving_index = shard_applied(meta->shard);
+    shard_want_checkpoint(meta->shard);
+    group_state_touch(s, meta);
+    enforce_if_saved(s, meta->shard);
+}
+
+/* ---- startup ---- */
+
+static void position_received(struct server *s, struct request *r,
+                              const struct forward_reply *reply, enum error_code error)
+{
+    (void)r;
+    if (error != ERROR_NONE) return;
+    s->users->catch_up = CATCH_UP_ANSWERED;
+    s->users->catch_up_index = reply->position.index;
+}
+
+/* Returns whether this server enforces the changes that it missed while it was down, or
+ * has waited long enough for them. */
+static bool has_caught_up(struct server *s)
+{
+    struct users *u = s->users;
+
+    if (u->committed.len == 0 || s->meta.n_servers == 1) return true;
+    if (u->catch_up == CATCH_UP_NEW) {
+        struct request *r = meta_position_request(s);
+        u->catch_up = CATCH_UP_ASKING;
+        u->catch_up_until.ns = s->now.ns + CATCH_UP_MS * MS_NS;
+        r->origin = FROM_SERVER;
+        r->done = position_received;
+        request_submit(s, r);
+    }
+    return s->now.ns >= u->catch_up_until.ns ||
+           (u->catch_up == CATCH_UP_ANSWERED &&
+            u->enforced_index.v >= u->catch_up_index.v);
+}
+
+static bool knows_users(struct server *s, const struct shard *meta)
+{
+    if (s->config.mutant == MUTANT_users_unknown) return s->meta.founded;
+    return meta_server(&s->meta, s->identity.server) != NULL && has_caught_up(s) &&
+           s->users->enforced_index.v >= shard_status(meta).commit.v;
+}
+
+void users_follow(struct server *s)
+{
+    struct users *u = s->users;
+    struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
+
+    if (meta == NULL || meta->shard == NULL || s->controller->meta_rebuild) return;
+    enforce_if_saved(s, meta->shard);
+    save_if_changed(s, meta);
+    if (u->saving.len == 0) u->enforced_index = shard_applied(meta->shard);
+    if (UNLIKELY(!u->are_known)) u->are_known = knows_users(s, meta->shard);
+}

@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides when a committed change of the users takes effect on this server, and when a
+ * starting server knows the users well enough to accept clients.
+ *
+ * A server must never return to older users than it has enforced. Applying a change is not
+ * enough for that. A follower may apply an entry before its own log has the entry, and the
+ * commit index is saved only later. After a crash without a quorum, the server could not
+ * tell that the change was committed. A change therefore takes effect only when a
+ * checkpoint of the meta shard contains it, and startup reads the users from that
+ * checkpoint. The same checkpoint has the feature level, so a version without users
+ * refuses the data directory.
+ *
+ *  U1  The enforced revision never decreases, even across a restart. The exception is a
+ *      server that cannot write checkpoints because its disk is full. That server enforces
+ *      changes immediately, because a revoked password must stop working.
+ *  U2  A server accepts clients only after it has applied its own member record. A new
+ *      server has then received every user that existed when the server joined.
+ *  U3  The applied index that a server reports for the meta shard covers only changes of
+ *      the users that are enforced. ACL SETUSER waits for those reports. */
+#pragma once
+
+#include "context/users.h"
+
+/* Keeps the record of the users if the committed effect `e` of the meta shard stores that
+ * record. Returns false if the effect concerns another record. */
+bool users_apply_effect(struct server *s, const struct effect *e);
+/* Enforces the changes that have been saved, and sets s->users->are_known when the server
+ * may accept clients. Called in every event loop iteration. */
+void users_follow(struct server *s);

@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Stores the ACL users in the meta shard. All users are in one record, so that every
+ * change is atomic, and so that one number, the revision, orders the sets of users:
+ *
+ *    key "u": u8 version (1), u64 revision, then for each user in the order of names:
+ *             blob name, u64 created, blob acl_user_encode()
+ *
+ * The record has password hashes and no passwords. It is also the payload of ACL DUMP.
+ * Empty bytes stand for a cluster that has no record yet, whose revision is 0. */
+#pragma once
+
+#include "acl/user.h"
+#include "meta/meta.h"
+
+enum {
+    META_USERS_MAX = 4096,
+    META_USERS_BYTES_MAX = 2 << 20, /* The maximum size of the record. */
+};
+
+#define META_USERS_KEY BYTES_OF("u")
+#define META_USER_DEFAULT BYTES_OF("default")
+
+struct meta_user {
+    struct bytes name, encoded;
+    /* The revision that added the user. A server may skip revisions, and this number
+     * shows whether the user was deleted and added again in between. */
+    uint64_t created;
+};
+
+/* Returns the revision of a record. */
+uint64_t meta_users_revision(struct bytes record);
+/* Returns whether `record` is well-formed and within the limits. This does not decode the
+ * permissions of the users. */
+bool meta_users_is_valid(struct bytes record);
+/* Returns a cursor at the first user of a valid record. */
+struct cursor meta_users_open(struct bytes record);
+/* Reads the next user. Returns false at the end of the record. */
+bool meta_users_next(struct cursor *in, struct meta_user *out);
+/* Returns a new copy of the user `name` in `record`. If the record has no such user,
+ * returns the user's initial state: for `default`, all permissions and no password.
+ * Returns NULL if the user cannot be decoded. */
+struct acl_user *meta_users_load(struct mem *mem, struct bytes record, struct bytes name);
+/* Appends the ACL rule that consists of `sign` ('#' or '!') and the password's hash. */
+void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password);
+
+/* Returns the error for a cluster that cannot store users yet, or NULL. */
+const char *meta_users_refusal(const struct meta *m);
+/* Evaluates ACL SETUSER, DELUSER or RESTORE against the committed `record`. On success,
+ * appends any update to `out` and writes a reply. On failure, writes only an error. */
+void meta_users_command(const struct meta *m, struct bytes record,
+                        const struct bytes *args, uint32_t n_args,
+                        struct meta_change *out, struct reply *reply);

@@ -49,6 +49,7 @@ sim_sources = files(
     'workloads/expiry.c',
     'workloads/fast_writers.c',
     'workloads/functions.c',
+    'workloads/users.c',
     'workloads/heavy.c',
     'workloads/job_queues.c',
     'workloads/key_lister.c',

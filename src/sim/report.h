@@ -134,6 +134,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(listed, "key listings checked")                                                 \
     MARK(lists_refused, "key listings refused in scripts")                               \
     MARK(called, "functions called")                                                     \
+    MARK(logins, "logins of a changing user")                                            \
+    MARK(denied, "denied writes checked")                                                \
     MARK(locked, "locks granted")                                                        \
     MARK(fenced, "fencing tokens rejected")                                              \
     MARK(invalidated, "cached keys invalidated")                                         \

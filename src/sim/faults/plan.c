@@ -380,6 +380,34 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "users",
+        .about = "a user is changed and deleted while clients log in: kills, power cuts, "
+                 "stalled disks, cut links and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .workload = &workload_users,
+        .traits = PLAN_SNAPSHOTS,
+        .net_us_low = 100, .net_us_high = 8000, .sync_us_low = 100, .sync_us_high = 20000,
+        .faults = {
+            {FAULT_KILL, 0, 4, 50, 1000, 0, 0}, {FAULT_POWER, 0, 2, 50, 1000, 0, 0},
+            {FAULT_CUT_BOTH, 0, 2, 500, 4000, 0, 0}, {FAULT_POWER_ALL, 0, 1, 50, 500, 0, 0},
+            {FAULT_DISK_STALL, 0, 2, 100, 2000, 0, 0},
+        },
+        .marks = {MARK_logins, MARK_denied, MARK_kills, MARK_power_cuts},
+        .n_marks = 4,
+    },
+    {
+        .name = "users-joins",
+        .about = "one server with users grows to four, while servers are killed and cut off",
+        .machines = 4, .shards = 1, .faults_ms = 8000, .workload = &workload_users,
+        .traits = PLAN_START_ALONE | PLAN_SINGLE_ENTRIES,
+        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .faults = {
+            {FAULT_START, 3, 3, 0, 0, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
+            {FAULT_CUT, 0, 2, 200, 2000, 0, 0},
+        },
+        .marks = {MARK_logins, MARK_denied, MARK_joins},
+        .n_marks = 3,
+    },
+    {
         .name = "databases",
         .about = "ten numbered databases with FLUSHDB and MOVE: kills, power cuts, cut "
                  "links and snapshots",

@@ -12,7 +12,6 @@
 enum {
     LOADER = 0,
     LOAD_PAUSE_MS = 300,
-    MENDS_MS = 5000, /* Time for the servers to reconnect after a fault ends. */
 };
 
 struct version {
@@ -44,19 +43,6 @@ static struct version *version_of(const struct function_clients *all, int64_t nu
     return (struct version *)(void *)all->versions.at + number - 1;
 }
 
-static bool was_fair_since(const struct world *w, uint64_t since_ns)
-{
-    for (uint32_t i = 0; i < w->schedule.n; i++) {
-        const struct fault *f = &w->schedule.faults[i];
-        const uint64_t from_ns = w->faults_began_ns + f->at_ns;
-        if (w->faults_began_ns != 0 && !w->schedule.left_out[i] &&
-            from_ns <= w->time.now_ns &&
-            since_ns < from_ns + f->lasts_ns + MENDS_MS * MS_NS)
-            return false;
-    }
-    return true;
-}
-
 static void load(struct workload_client *m)
 {
     struct function_clients *all = m->run->state;
@@ -79,7 +65,7 @@ static void loaded(struct workload_client *m, enum fate fate)
     if (fate == FATE_REFUSED && v->ran)
         world_fail(w, "version %d has run, but its FUNCTION LOAD was rejected (F1)",
                    (int)all->newest);
-    if (fate == FATE_DONE && was_fair_since(w, m->caller.asked_ns)) {
+    if (fate == FATE_DONE && workload_is_fault_free_since(w, m->caller.asked_ns)) {
         all->promised = all->newest;
         all->is_last = m->run->ends;
     }

@@ -5,7 +5,11 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-enum { LINE_BYTES = 2048, SAID_MAX = 300 };
+enum {
+    LINE_BYTES = 2048,
+    SAID_MAX = 300,
+    RECONNECT_MS = 5000, /* Time for the servers to reconnect after a fault ends. */
+};
 
 void workload_send(struct workload_client *m, const char *format, ...)
 {
@@ -28,6 +32,19 @@ bool workload_waits(const struct workload_run *run)
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
         if (run->clients[i].waits) return true;
     return false;
+}
+
+bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
+{
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const struct fault *f = &w->schedule.faults[i];
+        const uint64_t from_ns = w->faults_began_ns + f->at_ns;
+        if (w->faults_began_ns != 0 && !w->schedule.left_out[i] &&
+            from_ns <= w->time.now_ns &&
+            since_ns < from_ns + f->lasts_ns + RECONNECT_MS * MS_NS)
+            return false;
+    }
+    return true;
 }
 
 static void tell(struct workload_client *m, enum fate fate, struct bytes reply)
@@ -141,6 +158,13 @@ void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind
 {
     caller_stream(&w->workload_run->clients[s->ends[0].node - WORKLOAD_NODE].caller, s,
                   kind);
+}
+
+void workload_after_iteration(struct world *w, const struct machine *m)
+{
+    if (w->workload_run != NULL && w->plan->workload->inspect != NULL &&
+        m->process != NULL)
+        w->plan->workload->inspect(w->workload_run, m);
 }
 
 bool workload_finished(struct world *w)

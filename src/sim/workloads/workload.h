@@ -52,6 +52,8 @@ struct workload {
     void (*told)(struct workload_client *m, enum fate fate, struct bytes reply);
     /* Called for each RESP3 push message. May be NULL if no client subscribes. */
     void (*pushed)(struct workload_client *m, struct bytes message);
+    /* Called after each event loop iteration of a server. May be NULL. */
+    void (*inspect)(struct workload_run *run, const struct machine *m);
     uint32_t pause_ms; /* Maximum pause between a reply and the next request. */
     /* Clients send without waiting for replies, and are the only users of the keyspace
      * under test ("own"). The framework clears the client's `waits` flag at each reply,
@@ -70,11 +72,15 @@ void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LI
 bool reply_begins(struct bytes reply, const char *text);
 /* Returns whether any client is waiting for a reply. */
 bool workload_waits(const struct workload_run *run);
+/* Returns whether all servers have been up and connected since this time. */
+bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
 
 /* Starts the plan's workload, if it has one. */
 void workload_begin(struct world *w);
 /* Handles a network event on a client's connection. */
 void workload_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+/* Lets the workload inspect a server after an event loop iteration. */
+void workload_after_iteration(struct world *w, const struct machine *m);
 /* Returns whether the workload has finished. */
 bool workload_finished(struct world *w);
 
@@ -82,6 +88,8 @@ bool workload_finished(struct world *w);
 extern const struct workload workload_streams;
 /* Tests FUNCTION LOAD and FCALL. See functions.c. */
 extern const struct workload workload_functions;
+/* Tests ACL users. See users.c. */
+extern const struct workload workload_users;
 /* Tests partial and complete partitions. See broken_links.c. */
 extern const struct workload workload_links;
 /* Tests the event log and /api/status. See event_logs.c. */

@@ -245,6 +245,7 @@ static void run_iteration(struct machine *m)
     bootstrap_check(w, m->index);
     checks_after_iteration(w, m->index);
     stalls_after_iteration(m);
+    workload_after_iteration(w, m);
     secret_rotation_check(m);
 }
 

@@ -151,6 +151,13 @@ void server_http_open(struct server *s, struct conn_id conn, struct bytes addres
     set_timeout(s, c, HTTP_REQUEST_MS);
 }
 
+void server_http_lacks_certificate(struct server *s, struct conn_id conn)
+{
+    struct http_connection *c = find(s, conn);
+
+    if (c != NULL) c->client.lacks_certificate = true;
+}
+
 uint8_t *server_http_space(struct server *s, struct conn_id conn, size_t *room)
 {
     struct http_connection *c = find(s, conn);

@@ -32,6 +32,9 @@ enum {
  * true if the client may see the dashboard of a server that has no password. */
 void server_http_open(struct server *s, struct conn_id conn, struct bytes address,
                       bool is_trusted);
+/* Restricts a new connection to the health checks, because its client did not present the
+ * certificate that tls-auth-clients requires. Probes cannot present a certificate. */
+void server_http_lacks_certificate(struct server *s, struct conn_id conn);
 /* Returns a buffer to receive into, and stores its size, at least 1, in `room`. */
 uint8_t *server_http_space(struct server *s, struct conn_id conn, size_t *room);
 /* Reports that `len` bytes were received into the buffer of server_http_space(). */

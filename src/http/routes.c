@@ -148,6 +148,10 @@ bool http_route(struct server *s, struct http_exchange *x)
         http_response_text(&x->response, HTTP_STATUS_NOT_FOUND,
                            "no such path: use /, /metrics, /livez, /readyz, /api/status "
                            "or /api/events");
+    else if (x->client->lacks_certificate && route->class == HTTP_CLASS_OTHER)
+        http_response_text(&x->response, HTTP_STATUS_FORBIDDEN,
+                           "a client certificate is required, because tls-auth-clients "
+                           "is yes; only /livez and /readyz need none");
     /* A request that is waiting has already passed the access check. */
     else if (route->is_public || x->status != NULL ||
              http_access_check(s, x->client, request, &x->response))

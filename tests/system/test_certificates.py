@@ -47,7 +47,8 @@ def is_refused(server, context):
 
 
 def metric(server, sample):
-    return float(re.search(rf"(?m)^{re.escape(sample)} (\S+)$", server.http_get("/metrics").text)[1])
+    metrics = server.http_get("/metrics").text
+    return float(re.search(rf"(?m)^{re.escape(sample)} (\S+)$", metrics)[1])
 
 
 def status(server):
@@ -383,6 +384,17 @@ def test_an_old_session_does_not_outlive_its_authority(shared, server, tmp_path,
         assert c("CONFIG", "SET", "tls-ca-cert-file", shared.authority.cert) == "OK"
     with pytest.raises((ssl.SSLError, ConnectionError)):
         ping(session)
+
+
+def test_only_health_checks_work_without_a_required_client_certificate(shared, server):
+    def statuses():
+        return [server.http_get(path).status
+                for path in ("/livez", "/readyz", "/metrics", "/api/status", "/")]
+    assert server.ask("CONFIG", "SET", "tls-auth-clients", "yes") == "OK"
+    assert statuses() == [200, 200, 403, 403, 403]
+    assert run("probe", "live", "--http", f"127.0.0.1:{server.http_port}").returncode == 0
+    server.ssl_context = shared.authority.ssl_context(shared.authority.issue("app", server=False))
+    assert statuses() == [200] * 5
 
 
 def test_the_passphrase_is_shown_nowhere(shared, server, tmp_path):

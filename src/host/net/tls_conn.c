@@ -41,6 +41,8 @@ void tls_conn_opened(struct host_conn *c)
         else if (loop->tls.user_field == TLS_USER_URI)
             len = tls_session_uri(c->tls, user, sizeof user);
         server_client_tls(loop->server, c->id, (struct bytes){user, len});
+    } else if (c->kind == CONN_HTTP && tls_session_lacks_certificate(c->tls)) {
+        server_http_lacks_certificate(loop->server, c->id);
     }
 }
 

@@ -210,13 +210,15 @@ static int verify_peer_is_server(int is_valid, X509_STORE_CTX *ctx)
 
 static int verify_mode(const struct config *c, enum tls_role role)
 {
+    const int required = SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT;
+
     if (role == TLS_DIAL_PEER) return SSL_VERIFY_PEER;
-    if (role == TLS_ACCEPT_PEER || c->tls_auth_clients == TLS_AUTH_YES)
-        return SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT;
-    return role == TLS_ACCEPT_CLIENT && c->tls_auth_clients == TLS_AUTH_OPTIONAL &&
-                   c->tls_ca_cert_file[0] != 0
-               ? SSL_VERIFY_PEER
-               : SSL_VERIFY_NONE;
+    if (role == TLS_ACCEPT_PEER) return required;
+    if (c->tls_auth_clients == TLS_AUTH_YES)
+        return role == TLS_ACCEPT_HTTP ? SSL_VERIFY_PEER : required;
+    if (c->tls_auth_clients == TLS_AUTH_NO || role == TLS_ACCEPT_HTTP)
+        return SSL_VERIFY_NONE;
+    return c->tls_ca_cert_file[0] != 0 ? SSL_VERIFY_PEER : SSL_VERIFY_NONE;
 }
 
 static SSL_CTX *context_new(const struct load *l, enum tls_role role,

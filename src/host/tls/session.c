@@ -254,6 +254,12 @@ static const X509 *verified_certificate(const struct tls_session *s)
                                                       : NULL;
 }
 
+bool tls_session_lacks_certificate(const struct tls_session *s)
+{
+    return (SSL_get_verify_mode(s->ssl) & SSL_VERIFY_PEER) != 0 &&
+           verified_certificate(s) == NULL;
+}
+
 static size_t copy_name(const ASN1_STRING *name, uint8_t *out, size_t cap)
 {
     uint8_t *text = NULL;

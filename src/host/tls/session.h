@@ -73,6 +73,8 @@ void tls_session_close(struct tls_session *s, struct tls_output *out);
  * false for TLS 1.2 without the extended master secret, where the value is not unique. */
 MUST_USE bool tls_session_channel_binding(const struct tls_session *s,
                                           uint8_t out[TLS_BINDING_BYTES]);
+/* Returns whether the other side was asked for a certificate and presented none. */
+bool tls_session_lacks_certificate(const struct tls_session *s);
 /* These functions copy the common name, or the URI among the subject alternative names,
  * of the other side's verified certificate, and return the name's length. They return 0
  * unless there is exactly one such name, which fits and has no zero byte. */

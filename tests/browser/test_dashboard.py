@@ -119,6 +119,23 @@ def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_clus
 
 
 @pytest.mark.long
+def test_a_failed_reload_and_an_expiring_certificate_are_listed(browser, make_cluster, look):
+    cluster = make_cluster(1, http=True, tls=True, args=(
+        "--tls-clients", "allow", "--tls-auto-reload-interval", "200ms"))
+    browser.open(f"http://127.0.0.1:{cluster[0].http_port}")
+    browser.wait_text("#servers", "certificate until")
+    assert browser.texts("#credentials") == []
+    leaf = cluster.authority.issue(MARKUP, days=3.5)
+    assert cluster[0].ask("CONFIG", "SET", "tls-cert-file", leaf.cert,
+                          "tls-key-file", leaf.key) == "OK"
+    os.remove(leaf.key)
+    browser.wait_text("#credentials", f"{MARKUP}.key cannot be read")
+    browser.wait_text("#credentials", "The certificate of s1 expires in 3")
+    assert browser.texts("main img") == []
+    look("certificates")
+
+
+@pytest.mark.long
 def test_the_commands_of_the_empty_states_work(browser, make_cluster, look):
     browser.open(make_cluster(1, http=True)[0].http_url)
     browser.wait_text("#keyspaces .hint", "No traffic")

@@ -228,6 +228,9 @@ UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"],
     ("Moving existing keys into a new keyspace (ADOPT)",
      "The option fails with BADPOLICY. Move or delete the keys that have the new prefix first."),
     ("TLS renegotiation", "The server closes the connection. TLS 1.3 key updates work."),
+    ("Resuming TLS sessions", "Every connection makes a full handshake."),
+    ("Certificate revocation lists", "A file that contains one is refused. "
+     "[Replace the authority](../operations/tls.md#replace-the-authority) instead."),
 ]) + """
 
 The command reference lists the [unsupported Redis commands](commands.md#unsupported-commands).

@@ -42,6 +42,7 @@ NOTES = f"""
   host name. A changed address takes effect at the next start.
 - **`--password-file` and `--cluster-secret-file`:** The whole first line is the secret, including
   any quotes, spaces and `#` characters.
+- **`--tls-key-file-pass`:** CONFIG GET returns `(hidden)` in place of the passphrase.
 - **`--memory`:** The flag must be 0 or at least
   {size("host/config/config.h", "CONFIG_MEMORY_LEAST")}. Near the memory limit, writers
   [wait](../operations/sizing.md#at-the-limit) for a checkpoint to free memory.

@@ -17,7 +17,7 @@ static bool merges(const struct command *c)
 
 bool compute_is(const struct command *c)
 {
-    if (c->id == COMMAND_BITOP || merges(c)) return true;
+    if (merges(c)) return true;
     return (c->flags & (CF_KEY_RO | CF_KEY_OW)) != 0 && !command_is_script(c);
 }
 

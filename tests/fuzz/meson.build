@@ -1,5 +1,6 @@
 # Each line gives a fuzz target's name and source files. The target's corpus is in corpus/<name>/.
 fuzz_targets = [
+    ['acl', 'acl_fuzz.c'],
     ['causal', 'causal_fuzz.c'],
     ['commands', 'commands_fuzz.c'],
     ['config',

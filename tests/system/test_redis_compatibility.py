@@ -27,7 +27,7 @@ def test_the_setting_is_off_by_default(one):
     ("SAVE", "sennit backup"), ("bgsave SCHEDULE", "sennit backup"),
     ("BGREWRITEAOF", "sennit backup"), ("REPLICAOF NO ONE", "FAILOVER"),
     ("SlaveOf 127.0.0.1 6379", "--join"), ("cluster failover", "FAILOVER keyspace"),
-    ("ACL WHOAMI", "--password-file")])
+    ("MIGRATE", "DUMP and RESTORE")])
 def test_an_absent_command_names_its_replacement(one, command, replacement):
     with one[0].conn() as c:
         error = c(*command.split())

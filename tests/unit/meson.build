@@ -7,6 +7,8 @@ unit_support = static_library('unit_support',
 
 # Each line gives a test's name and source files. The last file is <module>_test.c.
 unit_tests = [
+    ['acl/patterns', ['acl/patterns_test.c']],
+    ['acl/user', ['acl/user_test.c']],
     ['base/block', ['base/block_test.c']],
     ['base/buf', ['base/buf_test.c']],
     ['base/bytes', ['base/bytes_test.c']],

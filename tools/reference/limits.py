@@ -2,6 +2,7 @@
 """Prints docs/reference/limits.md. Every limit is read from the source that enforces it."""
 from page import constant, count, print_page, size, table
 
+ACL = "acl/user.h"
 BULK = "data/collection/bulk.h"
 DEFAULTS = "context/config.c"
 ELEMENTS = "data/collection/elements.h"
@@ -218,6 +219,19 @@ invalid certificate never causes a fallback. Mode `allow` does not protect again
 can change the traffic, because that attacker can forge such a reply.
 """
 
+ACL_RULES = "## ACL rules\n\n" + limits(
+    ("Length of a user's name", size(ACL, "ACL_NAME_MAX")),
+    ("Length of one [rule](acl.md), such as a password or a pattern",
+     size(ACL, "ACL_RULE_BYTES_MAX")),
+    ("Rules in one ACL SETUSER; patterns and command rules of one user",
+     count(ACL, "ACL_RULES_MAX")),
+    ("Size of all rules of one user", size(ACL, "ACL_USER_BYTES_MAX")),
+    ("Passwords of one user", count(ACL, "ACL_PASSWORDS_MAX")),
+    ("Selectors of one user", count(ACL, "ACL_SELECTORS_MAX")),
+    ("Length of a channel name that a pattern other than `prefix*` can match",
+     size("data/effect.h", "KEY_MAX")),
+)
+
 UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"], [
     ("Streams in MODE paxos", "The commands fail with the error code MODE."),
     ("Streams and hash field TTLs in MODE multi", "The commands fail with the error code MODE."),
@@ -237,4 +251,4 @@ The command reference lists the [unsupported Redis commands](commands.md#unsuppo
 """
 
 print_page("Limits", "constants in src/", INTRODUCTION, DATA, COMMAND, CLUSTER,
-           TRANSACTIONS, SCRIPTS, CLIENTS, TLS, UNSUPPORTED)
+           TRANSACTIONS, SCRIPTS, CLIENTS, TLS, ACL_RULES, UNSUPPORTED)

@@ -932,15 +932,17 @@ static bool parse_number(const char *text, int64_t lo, int64_t hi, int64_t *out)
 
 /* Removes the SENNIT_* variables that describe one particular server, such as its
  * addresses or password, so that the local servers do not inherit them. The settings that
- * CONFIG SET can change, such as SENNIT_LOG_LEVEL, apply to every local server. */
+ * CONFIG SET can change, such as SENNIT_LOG_LEVEL, apply to every local server, unless they are about
+ * credentials. */
 static void unset_server_variables(void)
 {
     char name[CONFIG_VARIABLE_MAX];
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         config_variable(id, name);
-        if (!settings[id].is_flag || settings[id].may_set || getenv(name) == NULL)
-            continue;
+        const bool is_shared = settings[id].may_set &&
+                               settings[id].reloads == RELOAD_NONE;
+        if (!settings[id].is_flag || is_shared || getenv(name) == NULL) continue;
         problem("up: ignoring %s, which applies only to `sennit server`", name);
         unsetenv(name);
     }

@@ -19,9 +19,11 @@
 #include <stddef.h>
 #include <stdio.h>
 
+#include "client/audit_client.h"
 #include "client/auth.h"
 #include "client/events.h"
 #include "client/multi.h"
+#include "client/unauthenticated.h"
 #include "peer/clocks.h"
 #include "route/publish.h"
 #include "route/stats/report.h"
@@ -121,6 +123,7 @@ static void client_remove(struct server *s, struct client *c)
     check(!c->client_ctx.gone);
 
     c->client_ctx.gone = true;
+    if (audit_is_on(s)) audit_client_connection(s, c);
     if (c->prev != NULL)
         c->prev->next = c->next;
     else
@@ -378,8 +381,10 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
     c->born = c->active = s->now;
     client_link(s, c);
     s->stats.connections++;
+    if (audit_is_on(s)) audit_client_connection(s, c);
 
-    if (!c->local && s->client->n - s->client->n_extra > s->config.limits.clients_max)
+    if (!c->local && s->client->n - s->client->n_extra > s->config.limits.clients_max &&
+        !unauthenticated_evict(s))
         extra_begin(s, c);
 }
 
@@ -414,14 +419,19 @@ static bool may_parse(const struct client *c)
 static bool has_many_unsent(const struct server *s, const struct client *c,
                             uint32_t halves)
 {
-    return c->client_ctx.owed_bytes >
-           s->config.limits.client_output_pause_bytes / 2 * halves;
+    const uint64_t most = LIKELY(c->client_ctx.authenticated)
+                              ? s->config.limits.client_output_pause_bytes
+                              : UNAUTHENTICATED_BUFFER_BYTES;
+
+    return c->client_ctx.owed_bytes > most / 2 * halves;
 }
 
 /* Returns whether the client waits for memory, so that more input would only pile up. */
 static bool awaits_memory(const struct server *s, const struct client *c)
 {
     return c->turn.waits || c->throttled ||
+           (!c->client_ctx.authenticated && unread(c) >= UNAUTHENTICATED_BUFFER_BYTES &&
+            (!may_parse(c) || c->client_ctx.going_on)) ||
            (c->client_ctx.choked && unread(c) > 0 && !c->client_ctx.send_blocked &&
             !has_many_unsent(s, c, 1) && throttle_is_backed_up(s, 1));
 }
@@ -617,7 +627,10 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
         /* Stays NULL if the command is unknown. Otherwise session_command() stores the
          * command here. */
         c->client_ctx.last_command = NULL;
-        session_command(s, c, command, parsed.args, parsed.n_args);
+        if (audit_is_on(s))
+            audit_client_command(s, c, command, parsed.args, parsed.n_args);
+        else
+            session_command(s, c, command, parsed.args, parsed.n_args);
         if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
         c->lookup = LOOKUP_NONE;
         calls_note(s, &c->client_ctx, parsed.args, parsed.n_args);
@@ -759,6 +772,7 @@ static void reading_adjust(struct server *s, struct client *c)
 void clients_sweep(struct server *s)
 {
     extra_sweep(s);
+    unauthenticated_sweep(s);
     cut_off_sweep(s);
     calls_sweep(s);
     buffers_sweep(s);

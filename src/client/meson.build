@@ -1,4 +1,5 @@
 core_sources += files(
+    'audit_client.c',
     'auth.c',
     'buffers.c',
     'client.c',
@@ -18,6 +19,7 @@ core_sources += files(
     'session_tracking.c',
     'shutdown.c',
     'token.c',
+    'unauthenticated.c',
     'unknown.c',
     'user_commands.c',
     'wait.c',

@@ -3,6 +3,19 @@
 #include "context/audit.h"
 
 #include "base/json.h"
+#include "context/users.h"
+
+enum { NAME_BYTES_MAX = 1024 };
+
+void audit_put_name(struct buf *fields, const char *field, struct bytes name)
+{
+    json_pair_text(
+        fields, field,
+        (struct bytes){name.at, name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX});
+    if (name.len <= NAME_BYTES_MAX) return;
+    fields->len--; /* Continue the string before its closing quote. */
+    buf_putf(fields, "... (%zu more bytes)\"", name.len - NAME_BYTES_MAX);
+}
 
 void audit_put_actor(struct buf *fields, const char *event, struct bytes user,
                      const char *address)
@@ -29,8 +42,23 @@ void audit_login(struct server *s, struct bytes user, const char *address,
 {
     if (ok ? !audit_wants(s, AUDIT_CONNECTION) : !audit_is_on(s)) return;
     struct buf fields = buf_new(s->mem);
-    audit_put_actor(&fields, "login", user, address);
+    const bool may_name = strcmp(method, "certificate") == 0 ||
+                          users_find(s, user) != NULL;
+    audit_put_actor(&fields, "login", may_name ? user : BYTES_OF(""), address);
     json_pair_str(&fields, "method", method);
     audit_write(s, buf_bytes(&fields), ok ? "ok" : "denied", BYTES_OF(""));
+    buf_free(&fields);
+}
+
+void audit_denial(struct server *s, struct bytes user, const char *address,
+                  const struct command *command, const char *reason, struct bytes object)
+{
+    if (!audit_is_on(s)) return;
+    struct buf fields = buf_new(s->mem);
+    audit_put_actor(&fields, "denial", user, address);
+    json_pair_str(&fields, "command", command != NULL ? command->name : NULL);
+    json_pair_str(&fields, "reason", reason);
+    if (object.len > 0) audit_put_name(&fields, "object", object);
+    audit_write(s, buf_bytes(&fields), "denied", BYTES_OF(""));
     buf_free(&fields);
 }

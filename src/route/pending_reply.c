@@ -6,6 +6,7 @@
  * strictest of their conditions. If that condition is lost, each reply becomes an error.
  * Commands of a later iteration get a new pending reply, because otherwise a client that
  * keeps sending would postpone its oldest reply forever. */
+#include "route/audit_results.h"
 #include "route/route.h"
 
 enum {
@@ -44,6 +45,7 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
     check(a->client_ctx == NULL);
     check(a->condition_next == NULL);
 
+    if (UNLIKELY(a->audited != NULL)) audit_results_end(s, a, AUDIT_ABANDONED);
     calls_forget(s, a);
     client_memory_release(s, a);
     far_drop(&a->far);
@@ -144,6 +146,7 @@ static void count(struct pending_reply *a)
 {
     if (a->client_ctx == NULL) return;
     if (a->mute && a->state == PENDING_REPLY_READY) {
+        if (a->client_ctx->discarded_reply != NULL) audit_results_keep_reply(a);
         a->bytes.len = 0;
         far_drop(&a->far);
     }
@@ -204,6 +207,7 @@ void pending_reply_ready(struct server *s, struct pending_reply *a)
         to_request(s, a, ERROR_NONE);
         return;
     }
+    if (UNLIKELY(a->audited != NULL)) audit_results_end(s, a, AUDIT_REPLIED);
     if (a->waits != NULL) calls_ended(s, a);
     filled(s, a);
     a->state = PENDING_REPLY_READY;
@@ -238,6 +242,7 @@ void pending_reply_error(struct server *s, struct pending_reply *a, enum error_c
     struct reply r = {&a->bytes, 2};
     for (uint32_t i = 0; i < a->replies; i++)
         reply_error(&r, error_row(o)->text);
+    if (a->audited != NULL) audit_results_end(s, a, AUDIT_REPLACED);
     if (a->state == PENDING_REPLY_AWAITING) calls_replaced(s, a, error_row(o)->text);
     pending_reply_ready(s, a);
 }

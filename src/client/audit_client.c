@@ -1,0 +1,177 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Describes connections and commands for the audit log. See audit_client.h. */
+#include "client/audit_client.h"
+
+#include "acl/user.h"
+#include "base/json.h"
+#include "context/redact.h"
+#include "data/keys/database.h"
+#include "route/audit_results.h"
+
+/* A list of keys or arguments ends once its line has LIST_BYTES_MAX bytes. */
+enum { LIST_BYTES_MAX = 64 << 10 };
+
+static struct bytes user_of(const struct client *c)
+{
+    return c->client_ctx.authenticated ? c->client_ctx.user->name : BYTES_OF("");
+}
+
+void audit_client_connection(struct server *s, const struct client *c)
+{
+    struct buf fields = buf_new(s->mem);
+
+    if (!audit_wants(s, AUDIT_CONNECTION)) return;
+    audit_put_actor(&fields, c->client_ctx.gone ? "disconnect" : "connect", user_of(c),
+                    c->client_ctx.address);
+    if (c->dropped) json_pair_str(&fields, "reason", c->why);
+    audit_write(s, buf_bytes(&fields), "ok", BYTES_OF(""));
+    buf_free(&fields);
+}
+
+/* ---- describing a command ---- */
+
+static bool is_subscription(const struct command *command)
+{
+    return command->id >= COMMAND_SUBSCRIBE && command->id <= COMMAND_SUNSUBSCRIBE;
+}
+
+/* Returns the bits of enum audit_class that select the command. */
+static uint32_t classes_of(const struct command *command)
+{
+    const enum command_id id = command->id;
+    /* Client libraries send these commands routinely, to find the servers. */
+    const bool is_discovery = id == COMMAND_ROLE ||
+                              strncmp(command->name, "sentinel|", 9) == 0;
+
+    if (is_discovery || id == COMMAND_EVAL_RO || id == COMMAND_EVALSHA_RO ||
+        id == COMMAND_FCALL_RO)
+        return AUDIT_READ;
+    if (command->flags & CF_ADMIN) return AUDIT_ADMIN;
+    /* Writes without keys, such as FLUSHALL and FUNCTION LOAD, affect all applications. */
+    if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE)
+        return AUDIT_ADMIN | AUDIT_WRITE;
+    if (command_has_effect(command) || command_is_script(command)) return AUDIT_WRITE;
+    if ((command->flags & (CF_READ | CF_SHARD | CF_FANOUT)) || is_subscription(command))
+        return AUDIT_READ;
+    return 0;
+}
+
+/* Returns the index of the next argument that the line lists, or 0 if there is none. */
+static uint32_t next_listed(const struct command *command, uint32_t after,
+                            const struct bytes *args, uint32_t n_args)
+{
+    if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)
+        return after == 0;
+    if ((command->flags & CF_ADMIN) == 0 && !is_subscription(command))
+        return command_next_key(command, after, args, n_args);
+    if (after == 0 && strchr(command->name, '|') != NULL) after = 1;
+    return after + 1 < n_args ? after + 1 : 0;
+}
+
+/* Appends the arguments of an administrative command, and otherwise the command's keys or
+ * channels. */
+static void put_list(struct buf *fields, const struct command *command,
+                     const struct bytes *args, uint32_t n_args)
+{
+    const bool is_admin = (command->flags & CF_ADMIN) != 0;
+    uint32_t at = next_listed(command, 0, args, n_args);
+    uint64_t n_omitted = 0;
+
+    if (at == 0) return;
+    json_open(fields,
+              is_admin                    ? "arguments"
+              : command->flags & CF_SHARD ? "keys"
+                                          : "channels",
+              '[');
+    for (; at != 0; at = next_listed(command, at, args, n_args)) {
+        if (fields->len >= LIST_BYTES_MAX)
+            n_omitted++;
+        else
+            audit_put_name(fields, NULL,
+                           is_admin ? redact_argument(args, n_args, at) : args[at]);
+    }
+    json_close(fields, ']');
+    if (n_omitted > 0) json_pair_uint(fields, "omitted", n_omitted);
+}
+
+/* The lines of one command, or of the commands of one transaction. */
+struct description {
+    struct buf lines;
+    uint8_t database;
+    int64_t element; /* See audit_results_add(). */
+};
+
+static void describe(struct server *s, const struct client *c, struct description *d,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args)
+{
+    const uint32_t classes = classes_of(command);
+    struct buf fields = buf_new(s->mem);
+
+    if ((classes & s->config.limits.audit_events) == 0) return;
+    audit_put_actor(&fields,
+                    classes & AUDIT_ADMIN   ? "admin"
+                    : classes & AUDIT_WRITE ? "write"
+                                            : "read",
+                    user_of(c), c->client_ctx.address);
+    json_pair_str(&fields, "command", command->name);
+    if (session_wants_keys(command)) json_pair_uint(&fields, "db", d->database);
+    if (command_arity_ok(command, n_args)) put_list(&fields, command, args, n_args);
+    if (d->element != AUDIT_WHOLE_REPLY) json_pair_bool(&fields, "transaction", true);
+    audit_results_add(&d->lines, d->element, buf_bytes(&fields));
+    buf_free(&fields);
+}
+
+static void describe_queue(struct server *s, const struct client *c,
+                           struct description *d)
+{
+    struct forward f = {.commands = cursor_of(buf_bytes(&c->queue))};
+    struct buf array = buf_new(s->mem);
+    const struct command *container;
+    uint8_t database;
+
+    d->element = 0;
+    for (uint32_t i = 0; i < c->n_queued; i++) {
+        const uint32_t n = forward_peek_args(&f);
+        array.len = 0;
+        struct bytes *args = (void *)buf_extend(&array, n * sizeof *args);
+        forward_next_command(&f, args);
+        const struct command *command = command_find(args, n, &container);
+        describe(s, c, d, command, args, n);
+        if (command->id == COMMAND_SELECT &&
+            database_read(args[1], &database) == ERROR_NONE)
+            d->database = database;
+        /* A subscription command has one reply for each channel, or one error. */
+        if (is_subscription(command) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
+        if (d->element >= 0) d->element++;
+    }
+    buf_free(&array);
+}
+
+/* ---- executing a command ---- */
+
+void audit_client_command(struct server *s, struct client *c,
+                          const struct command *command, const struct bytes *args,
+                          uint32_t n_args)
+{
+    struct client_ctx *ctx = &c->client_ctx;
+    struct description d = {buf_new(s->mem), ctx->database, AUDIT_WHOLE_REPLY};
+    struct buf discarded = buf_new(s->mem);
+    const uint32_t n_queued = c->n_queued;
+
+    if (command != NULL && !ctx->authenticated && !(command->flags & CF_NOAUTH))
+        audit_denial(s, BYTES_OF(""), ctx->address, command, "auth", BYTES_OF(""));
+    else if (command != NULL && command->id == COMMAND_EXEC && c->multi && n_args == 1)
+        describe_queue(s, c, &d);
+    else if (command != NULL)
+        describe(s, c, &d, command, args, n_args);
+
+    if (d.lines.len > 0) ctx->discarded_reply = &discarded;
+    session_command(s, c, command, args, n_args);
+    ctx->discarded_reply = NULL;
+    /* After a metadata lookup, the command is parsed again. */
+    if (d.lines.len > 0 && c->lookup != LOOKUP_RUNS && c->n_queued <= n_queued)
+        audit_results_await(s, ctx, buf_bytes(&d.lines), buf_bytes(&discarded));
+    buf_free(&discarded);
+    buf_free(&d.lines);
+}

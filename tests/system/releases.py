@@ -42,3 +42,11 @@ def released(commit, tmp_path_factory, *options):
             source.mkdir(exist_ok=True)
             build_release(commit, str(source), "-Doptimization=0", *options)
     return str(program)
+
+
+def level_3(tmp_path_factory):
+    """Returns the program of the release with feature level 3."""
+    given = os.environ.get("SENNIT_LEVEL_3")
+    if given:
+        return os.path.abspath(given)
+    return released(LEVEL_3, tmp_path_factory, "-Dwhole=false")

@@ -4,13 +4,12 @@
 After each step, every server writes to every collection. Replicas of both versions must then hold
 the same bytes, and every server must return all data."""
 import contextlib
-import os
 
 import pytest
 
 from cluster import SENNIT, run, wait_until
 from load import Load
-from releases import LEVEL_3, released
+from releases import level_3
 from test_multi_operations import Work
 from test_upgrade import AT_A_RESTART, is_refused, level_of
 from wire import Error
@@ -22,10 +21,7 @@ WITH_COLLECTIONS = ("raft", "primary", "multi")
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    given = os.environ.get("SENNIT_LEVEL_3")
-    if given:
-        return os.path.abspath(given)
-    return released(LEVEL_3, tmp_path_factory, "-Dwhole=false")
+    return level_3(tmp_path_factory)
 
 
 def wait_until_safe(server):

@@ -219,7 +219,7 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
         return;
     }
     if (command->id > COMMAND_SLOWLOG && command->id < COMMAND_LATENCY)
-        slowlog_command(s, command, args, n_args, r);
+        slowlog_command(s, c, command, args, n_args, r);
     else if (command->id > COMMAND_LATENCY && command->id <= COMMAND_LATENCY_DOCTOR)
         admin_latency(s, command, args, n_args, r);
     else if (command->id >= COMMAND_CLUSTER_INFO &&

@@ -6,6 +6,7 @@
 #include "base/hex.h"
 #include "base/text.h"
 #include "client/events.h"
+#include "client/permission.h"
 #include "context/acl_log.h"
 #include "context/audit.h"
 #include "context/password.h"
@@ -18,9 +19,9 @@ enum { HASH_PREFIX_BYTES = 4 };
 
 static void set_user(struct server *s, struct client *c, const struct acl_user *user)
 {
-    (void)s;
     c->client_ctx.user = user;
     c->client_ctx.restricted = !user->unrestricted;
+    permission_user_changed(s, c);
 }
 
 static void log_in(struct server *s, struct client *c, const struct user_entry *entry,

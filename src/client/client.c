@@ -190,6 +190,7 @@ void clients_prepare(struct server *s)
 {
     s->client = mem_zero(s->mem, sizeof *s->client);
     s->client->by_conn = hmap_new(s->mem);
+    s->acl_log.describe = session_client_describe;
     client_memory_configure(s, 0);
 }
 

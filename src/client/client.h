@@ -257,6 +257,9 @@ bool session_wants_keys(const struct command *command);
 void session_client_command(struct server *s, struct client *c,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args);
+/* Appends the client's line of CLIENT LIST, without a newline or a password hash. */
+void session_client_describe(const struct server *s, const struct client_ctx *c,
+                             struct buf *out);
 
 /* ---- pause.c ---- */
 /* Executes CLIENT PAUSE. */

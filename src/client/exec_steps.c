@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
+#include "route/authorize.h"
 #include "script/cache.h"
 
 enum {
@@ -203,6 +204,8 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
     const uint64_t total = x->replies.len + reply.len;
     struct reply r = {&x->replies, 2};
 
+    /* A denied command already has its reply (step_authorize()). */
+    if (e->done) return;
     e->done = true;
     e->reply_at = x->replies.len;
     if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
@@ -229,6 +232,38 @@ static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply
     }
     for (uint32_t i = x->first; i < x->end; i++)
         reply_keep(s, x, exec_order_at(&x->order, i), reply);
+}
+
+/* Checks the permissions for the next step, because the user may have changed since the
+ * commands were queued. As in Redis, a denied command gets an error and the other commands
+ * run. A PING takes the denied command's place in the step. A denied FENCE fails the whole
+ * transaction, whose writes would otherwise be unprotected. */
+static void step_authorize(struct server *s, struct client *c)
+{
+    struct exec_steps *x = c->steps;
+    struct buf why = buf_new(s->mem), error = buf_new(s->mem);
+
+    for (uint32_t i = x->first; i < x->end && !x->stopped; i++) {
+        struct exec_command *e = exec_order_at(&x->order, i);
+        uint32_t n_args;
+        const struct bytes *args = exec_command_args(e, &x->args, &n_args);
+        why.len = error.len = 0;
+        if (e->done || authorize_command(s, &c->client_ctx, ACL_LOG_MULTI, e->command,
+                                         args, n_args, &why))
+            continue;
+        reply_errorf(
+            &(struct reply){&error, 2},
+            "NOPERM ACLs rules changed between the moment the transaction was "
+            "accumulated and the EXEC call. This command is no longer allowed for "
+            "the following reason: %.*s",
+            (int)why.len, (const char *)why.at);
+        if (e->command->id == COMMAND_FENCE) step_fail(s, x, buf_bytes(&error));
+        reply_keep(s, x, e, buf_bytes(&error));
+        e->command = command_row(COMMAND_PING);
+        e->encoded = BYTES_OF("\1\4PING"); /* As forward_put_command() encodes it. */
+    }
+    buf_free(&why);
+    buf_free(&error);
 }
 
 /* Divides the queued commands into steps and computes their order of execution. Fails the
@@ -464,7 +499,9 @@ void exec_steps_continue(struct server *s, struct client *c)
         if (!exec_steps_may_continue(c) || is_loading(x)) return;
         if (n > 0 && scripts_must_yield(s->scripts)) return;
         if (x->running) step_collect(s, c);
-        if (!step_choose(x)) {
+        const bool has_step = step_choose(x);
+        if (has_step && c->client_ctx.restricted) step_authorize(s, c);
+        if (!has_step || x->stopped) {
             finish(s, c);
             return;
         }

@@ -1,4 +1,5 @@
 core_sources += files(
+    'acl_command.c',
     'audit_client.c',
     'auth.c',
     'buffers.c',
@@ -13,6 +14,7 @@ core_sources += files(
     'multi.c',
     'observe.c',
     'pause.c',
+    'permission.c',
     'send.c',
     'session.c',
     'session_client.c',

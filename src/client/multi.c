@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "data/keys/database.h"
+#include "route/authorize.h"
 
 enum { QUEUE_KEPT_BYTES = 16 * 1024 };
 
@@ -19,7 +20,7 @@ void multi_reset(struct client *c)
 {
     c->multi = c->client_ctx.failed = false;
     c->queue_writes = c->queue_has_effect = c->queue_keys = c->queue_apart = false;
-    c->queue_has_steps = c->queue_grows = false;
+    c->queue_has_steps = c->queue_grows = c->queue_asks_caller = false;
     c->n_queued = c->n_unrouted = 0;
     c->client_ctx.dedup_len = 0;
     c->queue.len = 0;
@@ -132,6 +133,7 @@ enum error_code multi_append(struct server *s, struct client *c,
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
     c->queue_grows |= command_may_grow(command, args, n_args);
     c->queue_has_effect |= command_has_effect(command);
+    c->queue_asks_caller |= command_asks_caller(command);
     c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
     return ERROR_NONE;
 }
@@ -202,6 +204,8 @@ static void exec_submit(struct server *s, struct client *c)
         .kind = FORWARD_EXEC,
         .resp = c->client_ctx.resp,
         .dedup = client_ctx_dedup(&c->client_ctx),
+        .caller = c->queue_asks_caller ? caller_encode(s, &c->client_ctx)
+                                       : (struct bytes){NULL, 0},
         .n_watches = c->client_ctx.n_watches,
         .n_commands = c->n_queued,
     };

@@ -7,8 +7,10 @@
  * the client: no further command is parsed until the command has finished. */
 #include <stdio.h>
 
+#include "client/acl_command.h"
 #include "client/auth.h"
 #include "client/multi.h"
+#include "client/permission.h"
 #include "route/publish.h"
 
 static void wrong_arity(struct server *s, struct client *c, const struct command *command)
@@ -192,6 +194,8 @@ static void other(struct server *s, struct client *c, const struct command *comm
     }
     if (command->id >= COMMAND_CLIENT && command->id < COMMAND_COMMAND)
         session_client_command(s, c, command, args, n_args);
+    else if (is_acl_command(command))
+        acl_command(s, c, command, args, n_args);
     else if (command->id >= COMMAND_SUBSCRIBE)
         channel_command(s, &c->client_ctx, command, args, n_args);
     else
@@ -228,7 +232,9 @@ static bool runs_inside_multi(const struct command *command)
 bool session_waits_for_all(const struct client *c, const struct command *command)
 {
     if (command == NULL) return false;
-    if (c->multi) return c->queue_has_steps && command->id == COMMAND_EXEC;
+    if (c->multi)
+        return (c->queue_has_steps && command->id == COMMAND_EXEC) ||
+               command->id == COMMAND_RESET;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING)
         /* A client's commands that cannot be sent to their shard yet wait in per-shard
@@ -236,6 +242,10 @@ bool session_waits_for_all(const struct client *c, const struct command *command
          * starts only when those queues are empty. */
         return c->client_ctx.request_queues != NULL;
     switch ((int)command->id) {
+    /* These three commands may change the user, which earlier commands must keep. */
+    case COMMAND_AUTH:
+    case COMMAND_HELLO:
+    case COMMAND_RESET:
     case COMMAND_WATCH:
     case COMMAND_MONITOR: /* MONITOR output must not be sent before the OK reply. */
     case COMMAND_WAIT:
@@ -257,6 +267,9 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     case COMMAND_FUNCTION_RESTORE:
     case COMMAND_FUNCTION_DELETE:
     case COMMAND_FUNCTION_FLUSH:
+    case COMMAND_ACL_SETUSER:
+    case COMMAND_ACL_DELUSER:
+    case COMMAND_ACL_RESTORE:
     case COMMAND_SESSION_TOKEN:
     case COMMAND_SESSION_RESUME:
     case COMMAND_SHARD_LIST:
@@ -303,7 +316,10 @@ static void refuse_dedup(struct server *s, struct client *c,
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
-    const bool may_lack = command != NULL && database_may_lack(s, c, command);
+    /* This check comes first, because database_waits() may create a keyspace. */
+    const bool is_denied = permission_lacks(s, c, command, args, n_args);
+    const bool may_lack = command != NULL && !is_denied &&
+                          database_may_lack(s, c, command);
     if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
     c->client_ctx.reply_skip = c->reply_skip_next;
     c->reply_skip_next = false;
@@ -316,13 +332,15 @@ void session_command(struct server *s, struct client *c, const struct command *c
     }
     c->client_ctx.last_command = command;
     if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
-        (!c->multi || runs_inside_multi(command)))
+        !is_denied && (!c->multi || runs_inside_multi(command)))
         observe_command(s, c, command, args, n_args);
     calls_begin(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
         wrong_arity(s, c, command);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
         client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+    else if (UNLIKELY(is_denied))
+        permission_refuse(s, c, command, args, n_args);
     else if (UNLIKELY(reads_messages(c)) && !channel_allows(command))
         refuse_listener(s, c, command);
     else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && cannot_dedup(command))

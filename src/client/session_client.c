@@ -3,6 +3,7 @@
 #include "acl/user.h"
 #include "base/text.h"
 #include "client/auth.h"
+#include "client/permission.h"
 #include "context/users.h"
 
 static bool is_plain(struct bytes text)
@@ -118,6 +119,13 @@ static void line(const struct server *s, const struct client *c,
              c->client_ctx.lib_name, c->lib_ver);
     auth_describe(c, viewer, out);
     buf_put_u8(out, '\n');
+}
+
+void session_client_describe(const struct server *s, const struct client_ctx *c,
+                             struct buf *out)
+{
+    line(s, (const struct client *)(const void *)c, NULL, out);
+    out->len--; /* Remove the newline. */
 }
 
 static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t n_ids)
@@ -400,8 +408,7 @@ static void request_id(struct server *s, struct client *c, struct bytes id)
                          "ERR a request id must have at least 1 and at most 128 bytes");
         return;
     }
-    memcpy(c->client_ctx.dedup, id.at, id.len);
-    c->client_ctx.dedup_len = (uint8_t)id.len;
+    permission_set_request_id(s, &c->client_ctx, id);
     c->dedup_fresh = true;
     client_ctx_simple(s, &c->client_ctx, "OK");
 }

@@ -248,6 +248,7 @@ struct listing {
     /* The reply to which the channel names are written, or NULL if the channels are only
      * counted. */
     struct reply *out;
+    const struct client_ctx *reader; /* The client that gets the reply. */
     enum channel_kind kind;
     struct bytes pattern;
     uint64_t n;
@@ -267,7 +268,7 @@ static void list(struct listing *l, const struct subscriptions *r,
                                                             channel_name(c));
             seen = same != NULL && same->n > 0;
         }
-        if (seen) continue;
+        if (seen || !notify_is_visible(l->reader, channel_name(c), NULL)) continue;
         if (l->out != NULL) reply_bulk(l->out, channel_name(c));
         l->n++;
     }
@@ -291,12 +292,13 @@ static void list_all(const struct server *s, struct listing *l)
     mem_free(s->mem, sets, most * sizeof *sets);
 }
 
-static void channels(struct reply *r, const struct server *s, enum channel_kind kind,
+static void channels(struct reply *r, const struct client_ctx *c, enum channel_kind kind,
                      const struct bytes *args, uint32_t n_args)
 {
+    const struct server *s = c->server;
     struct buf names = buf_new(s->mem);
     struct reply out = {&names, r->version};
-    struct listing l = {.out = &out, .kind = kind};
+    struct listing l = {.out = &out, .reader = c, .kind = kind};
 
     if (n_args == 3) l.pattern = args[2];
     list_all(s, &l);
@@ -308,7 +310,7 @@ static void channels(struct reply *r, const struct server *s, enum channel_kind 
 static void pubsub(struct server *s, struct client_ctx *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
-    struct listing patterns = {.kind = CHANNEL_PATTERN};
+    struct listing patterns = {.reader = c, .kind = CHANNEL_PATTERN};
 
     if (n_args > 3 && (command->id == COMMAND_PUBSUB_CHANNELS ||
                        command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
@@ -323,9 +325,9 @@ static void pubsub(struct server *s, struct client_ctx *c, const struct command 
     }
     struct reply r = pending_reply_now(c);
     switch ((int)command->id) {
-    case COMMAND_PUBSUB_CHANNELS: channels(&r, s, CHANNEL_NAME, args, n_args); break;
+    case COMMAND_PUBSUB_CHANNELS: channels(&r, c, CHANNEL_NAME, args, n_args); break;
     case COMMAND_PUBSUB_SHARDCHANNELS:
-        channels(&r, s, CHANNEL_SHARD, args, n_args);
+        channels(&r, c, CHANNEL_SHARD, args, n_args);
         break;
     case COMMAND_PUBSUB_NUMSUB: numsub(&r, s, CHANNEL_NAME, args, n_args); break;
     case COMMAND_PUBSUB_SHARDNUMSUB: numsub(&r, s, CHANNEL_SHARD, args, n_args); break;

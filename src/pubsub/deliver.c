@@ -177,6 +177,8 @@ static void deliver_to(struct server *s, const struct channel *channel,
     while (hmap_next(&channel->here, &at, &key, &value)) {
         const struct listener *l = value;
         struct client_ctx *c = l->client_ctx;
+        if (UNLIKELY(c->restricted) && !notify_is_visible(c, d->name, &d->payload))
+            continue;
         struct pending_reply *a = l->confirmed ? channel_push(s, c, len) : NULL;
         if (a == NULL) continue;
         struct far *frame = &frames[c->resp == 3];

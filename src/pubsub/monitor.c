@@ -4,10 +4,14 @@
  *
  * A script runs on the server that has its shard, which may be neither the client's
  * server nor the monitor's. The commands of scripts are therefore sent to every server
- * that has a monitor. */
+ * that has a monitor.
+ *
+ * A monitor whose user may not read all keys receives only the commands that
+ * client_may_see_command() permits, and no commands of scripts. */
 #include "pubsub/pubsub.h"
 
 #include "context/redact.h"
+#include "route/authorize.h"
 
 enum {
     /* Maximum size of one command in MONITOR output. A longer command is truncated, and
@@ -60,21 +64,24 @@ static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args
     buf_put(line, "\r\n", 2);
 }
 
-void monitor_deliver(struct server *s, struct bytes lines,
-                     const struct client_ctx *except)
+static void send_lines(struct server *s, struct client_ctx *monitor, struct bytes lines)
+{
+    /* MONITOR lines are not push messages, so CLIENT REPLY OFF suppresses them. */
+    struct pending_reply *a = monitor->reply_off ? NULL
+                                                 : channel_push(s, monitor, lines.len);
+
+    if (a == NULL) return;
+    buf_put(&a->bytes, lines.at, lines.len);
+    pending_reply_pushed(s, a);
+}
+
+void monitor_deliver(struct server *s, struct bytes lines)
 {
     uint64_t at = 0, conn;
     void *monitor;
 
-    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
-        struct client_ctx *c = monitor;
-        /* MONITOR lines are not push messages, so CLIENT REPLY OFF suppresses them. */
-        if (c == except || c->reply_off) continue;
-        struct pending_reply *a = channel_push(s, c, lines.len);
-        if (a == NULL) continue;
-        buf_put(&a->bytes, lines.at, lines.len);
-        pending_reply_pushed(s, a);
-    }
+    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
+        if (client_may_see_all(monitor)) send_lines(s, monitor, lines);
 }
 
 void monitor_show(struct server *s, const struct client_ctx *c,
@@ -82,12 +89,16 @@ void monitor_show(struct server *s, const struct client_ctx *c,
                   uint32_t n_args)
 {
     struct buf line = buf_new(s->mem);
+    uint64_t at = 0, conn;
+    void *monitor;
 
     if ((command->flags & CF_ADMIN) != 0) return;
     monitor_flush(s);
     put_head(&line, s, c->database, c->address);
     put_args(&line, args, n_args);
-    monitor_deliver(s, buf_bytes(&line), c);
+    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
+        if (monitor != c && client_may_see_command(monitor, args, n_args))
+            send_lines(s, monitor, buf_bytes(&line));
     buf_free(&line);
 }
 
@@ -121,7 +132,7 @@ void monitor_flush(struct server *s)
                  (unsigned long long)all->n_script_lines_omitted);
         all->n_script_lines_omitted = 0;
     }
-    monitor_deliver(s, buf_bytes(&all->script_lines), NULL);
+    monitor_deliver(s, buf_bytes(&all->script_lines));
     channel_send_to_monitors(s, buf_bytes(&all->script_lines));
     buf_free(&all->script_lines);
 }

@@ -3,6 +3,7 @@
  * notify-keyspace-events enables that event on any server. */
 #include "pubsub/pubsub.h"
 
+#include "route/authorize.h"
 #include "script/cache.h"
 
 void notify_follow(struct server *s)
@@ -61,4 +62,28 @@ void notify_shard(struct server *s, struct shard *shard)
     } while (shard_events(shard, &events));
     buf_free(&by_key);
     buf_free(&by_name);
+}
+
+/* Returns whether `channel` has the form "<prefix><database>__:<rest>", and sets `rest`. */
+static bool is_event_channel(struct bytes channel, struct bytes prefix,
+                             struct bytes *rest)
+{
+    if (channel.len < prefix.len || memcmp(channel.at, prefix.at, prefix.len) != 0)
+        return false;
+    const uint8_t *colon = memchr(channel.at, ':', channel.len);
+    if (colon == NULL) return false;
+    *rest = (struct bytes){colon + 1, (size_t)(channel.at + channel.len - colon - 1)};
+    return true;
+}
+
+bool notify_is_visible(const struct client_ctx *c, struct bytes channel,
+                       const struct bytes *message)
+{
+    struct bytes rest;
+
+    if (is_event_channel(channel, BYTES_OF("__keyspace@"), &rest))
+        return client_may_see(c, rest, EXPOSES_NAME);
+    return message == NULL ||
+           !is_event_channel(channel, BYTES_OF("__keyevent@"), &rest) ||
+           client_may_see(c, *message, EXPOSES_NAME);
 }

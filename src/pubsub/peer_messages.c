@@ -403,7 +403,7 @@ static bool deliver(struct server *s, struct bytes whole)
         return false;
     const struct bytes message = {in.at, cursor_left(&in)};
     if ((kind & SAY_KIND) == SAY_MONITOR)
-        monitor_deliver(s, message, NULL);
+        monitor_deliver(s, message);
     else
         channel_deliver(s, kind & SAY_KIND, name, message);
     return true;

@@ -156,10 +156,9 @@ void monitor_script_command(void *ctx, uint8_t database, const struct bytes *arg
                             uint32_t n_args);
 /* Sends the recorded commands of scripts to the monitors of all servers. */
 void monitor_flush(struct server *s);
-/* Sends complete lines of MONITOR output to this server's MONITOR clients, except to the
- * client `except`. */
-void monitor_deliver(struct server *s, struct bytes lines,
-                     const struct client_ctx *except);
+/* Sends complete lines with the commands of scripts to this server's MONITOR clients that
+ * may read all keys. */
+void monitor_deliver(struct server *s, struct bytes lines);
 
 /* ---- pubsub.c ---- */
 /* These two functions allocate and free the pub/sub state of a server. */

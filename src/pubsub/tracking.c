@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "pubsub/pubsub.h"
+#include "route/authorize.h"
 
 enum {
     /* An invalidation that overtakes the reply to a read is stored and sent again after
@@ -53,6 +54,10 @@ static void push(struct server *s, const struct tracker *t, const struct bytes *
         return;
     }
     if (c->resp == 2 && (t->redirect == 0 || c->listeners == NULL)) return;
+    /* The receiver may belong to another user, or the user may have lost the key. */
+    if (key != NULL && (!client_may_see(c, *key, EXPOSES_NAME) ||
+                        !client_may_see(t->client_ctx, *key, EXPOSES_NAME)))
+        key = NULL;
     struct pending_reply *a = channel_push(s, c, 0);
     if (a == NULL) return;
     struct reply r = {&a->bytes, c->resp};
@@ -255,9 +260,15 @@ void tracking_changed(struct server *s, struct bytes key, uint64_t writer)
     if (k != NULL) tracked_end(s, k, writer);
     while (hmap_next(&all->broadcast, &at, &id, &value)) {
         struct tracker *t = value;
-        if (!is_own(t, writer) && has_prefix_of(t, key))
+        if (!is_own(t, writer) && has_prefix_of(t, key) &&
+            client_may_see(t->client_ctx, key, EXPOSES_NAME))
             invalidate(s, t, &key, t->last_read);
     }
+}
+
+void tracking_invalidate_all(struct server *s, struct tracker *t)
+{
+    invalidate(s, t, NULL, t->last_read);
 }
 
 /* The table of tracked keys is not cleared, because freeing a million keys would block
@@ -268,10 +279,8 @@ void tracking_all_changed(struct server *s)
     uint64_t at = 0, id;
     void *value;
 
-    while (hmap_next(&s->channel->tracking.trackers, &at, &id, &value)) {
-        struct tracker *t = value;
-        invalidate(s, t, NULL, t->last_read);
-    }
+    while (hmap_next(&s->channel->tracking.trackers, &at, &id, &value))
+        tracking_invalidate_all(s, value);
 }
 
 static bool is_too_large(const struct server *s)

@@ -19,12 +19,16 @@
  *
  * KEYS and SCAN MATCH skip the shards and hash slots that cannot contain a match.
  *
+ * The shards leave out the keys that the client's user may not access. DBSIZE reveals no
+ * names, and counts all keys.
+ *
  * A flush continues if its client disconnects. The other commands stop. */
 #include <stdio.h>
 
 #include "base/hash.h"
 #include "base/text.h"
 #include "meta/pattern.h"
+#include "route/authorize.h"
 #include "route/route.h"
 #include "shard/keyspace_error.h"
 
@@ -71,7 +75,9 @@ struct fanout {
     uint32_t n_shards, at, first;
     struct slot_range slots; /* Only keys in these hash slots are reported. */
     uint64_t place, count;
-    bool walks; /* DBSIZE is scanning the current shard to count its keys. */
+    /* DBSIZE is scanning the current shard to count its keys, or RANDOMKEY is scanning for
+     * a key that the client's user may access. */
+    bool walks;
     /* The keys collected so far, as RESP bulk strings. */
     struct buf keys;
     uint64_t n_keys;
@@ -197,8 +203,10 @@ static void part_submit(struct server *s, struct fanout *f, const struct bytes *
      * version. Other replies are parsed here as RESP2. */
     const uint8_t resp = f->kind == FAN_LOCKS ? f->task.resp : 2;
     struct request *r = request_new(s, FORWARD_COMMANDS, shard->group, resp);
-    const struct forward head = {.kind = FORWARD_COMMANDS, .resp = resp, .n_commands = 1};
+    struct forward head = {.kind = FORWARD_COMMANDS, .resp = resp, .n_commands = 1};
 
+    if (f->kind != FAN_FLUSH && f->kind != FAN_DBSIZE)
+        head.caller = caller_encode(s, f->task.answer->client_ctx);
     forward_encode(&r->body, &head);
     forward_put_command(&r->body, args, n_args);
     r->writes = f->kind == FAN_FLUSH;
@@ -264,12 +272,12 @@ static void part_begin(struct server *s, struct fanout *f)
     case FAN_KEYS: walk_submit(s, f, f->args[1]); return;
     case FAN_LOCKS: locks_submit(s, f); return;
     case FAN_DBSIZE:
+    case FAN_RANDOMKEY:
         if (f->walks)
             walk_submit(s, f, BYTES_OF("*"));
         else
-            part_submit(s, f, &dbsize, 1);
+            part_submit(s, f, f->kind == FAN_DBSIZE ? &dbsize : &randomkey, 1);
         return;
-    case FAN_RANDOMKEY: part_submit(s, f, &randomkey, 1); return;
     case FAN_FLUSH: flush_submit(s, f); return;
     }
 }
@@ -465,13 +473,46 @@ static bool dbsize_step(struct server *s, struct fanout *f)
     return true;
 }
 
+/* Continues the scan with which RANDOMKEY looks for a permitted key. */
+static bool randomkey_scan_step(struct server *s, struct fanout *f)
+{
+    struct reply r = reply_of(f);
+    struct walk_part part;
+    struct bytes key = {NULL, 0};
+
+    if (!walk_read(f->task.last.bytes, &part)) return task_fail(&f->task, ERROR_NOLEADER);
+    if (part.n_keys > 0) {
+        struct cursor in = cursor_of(part.keys);
+        for (uint64_t left = prng_below(&s->prng, part.n_keys) + 1; left > 0; left--)
+            if (!reply_read_bulk(&in, &key)) return task_fail(&f->task, ERROR_NOLEADER);
+        reply_bulk(&r, key);
+        return true;
+    }
+    if (!part.end) {
+        f->place = part.place;
+        part_begin(s, f);
+        return false;
+    }
+    if (f->at + 1 < f->n_shards) return shard_next(s, f);
+    reply_null(&r);
+    return true;
+}
+
 static bool randomkey_step(struct server *s, struct fanout *f)
 {
     struct reply r = reply_of(f);
 
+    if (f->walks) return randomkey_scan_step(s, f);
     if (!bytes_equal(f->task.last.bytes, BYTES_OF("$-1\r\n"))) return task_pass(&f->task);
     if (f->task.n_calls < f->n_shards) {
         f->at = (f->first + f->task.n_calls) % f->n_shards;
+        part_begin(s, f);
+        return false;
+    }
+    if (!client_may_see_all(f->task.answer->client_ctx)) {
+        /* Each shard has examined only a sample, which may have had no permitted key. */
+        f->walks = true;
+        f->at = 0;
         part_begin(s, f);
         return false;
     }

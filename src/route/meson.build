@@ -1,4 +1,5 @@
 core_sources += files(
+    'authorize.c',
     'audit_results.c',
     'client_ctx.c',
     'client_ctx_reply.c',

@@ -3,6 +3,7 @@
  * this server leads its shard and no earlier request must go first. Otherwise the command
  * becomes a request (request.h). */
 #include "data/keys/database.h"
+#include "route/authorize.h"
 #include "route/blocking/waiters.h"
 #include "route/request_internal.h"
 #include "route/request_run.h"
@@ -48,6 +49,9 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     const struct forward f = {.kind = FORWARD_COMMANDS,
                               .resp = c->resp,
                               .dedup = client_ctx_dedup(c),
+                              .caller = command_asks_caller(command)
+                                            ? caller_encode(s, c)
+                                            : (struct bytes){NULL, 0},
                               .n_commands = 1};
     forward_encode(&r->body, &f);
     forward_put_command(&r->body, args, n_args);
@@ -114,6 +118,9 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .now = s->wall,
         .at = s->now,
         .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
+        .caller = UNLIKELY(c->restricted) && command_asks_caller(call->command)
+                      ? caller_of_client(s, c)
+                      : NULL,
         .writer.client = request_client_id(c),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

@@ -2,6 +2,8 @@
 /* Decodes requests and evaluates them at the local leader. See request_run.h. */
 #include "route/request_run.h"
 
+#include "route/authorize.h"
+#include "route/request_wait.h"
 #include "route/route.h"
 
 /* MODE paxos: a read whose result a majority has failed to confirm this many times is
@@ -22,7 +24,8 @@ void decoded_free(struct server *s, struct decoded *d)
 
 bool decode(struct server *s, struct forward f, struct decoded *d)
 {
-    *d = (struct decoded){.n = f.n_commands, .n_watches = f.n_watches};
+    *d = (struct decoded){
+        .n = f.n_commands, .n_watches = f.n_watches, .caller = f.caller};
     struct forward count = f;
     struct forward_watch w;
     for (uint32_t i = 0; i < f.n_watches; i++)
@@ -159,6 +162,8 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .at = s->now,
         .exec = r->kind == FORWARD_EXEC,
         .outbox = route_outbox(s),
+        .caller = d->caller.len > 0 ? caller_decode(s, request_client_ctx(r), d->caller)
+                                    : NULL,
         .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

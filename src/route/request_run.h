@@ -16,6 +16,7 @@ struct decoded {
     struct bytes *flat;
     struct shard_watch *watches;
     uint32_t n_flat, n, n_watches;
+    struct bytes caller; /* See forward.caller. */
 };
 
 /* Decodes the commands of `f` into `d`. Returns false if a command is unknown or has the

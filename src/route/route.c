@@ -3,6 +3,7 @@
  * the request being evaluated. */
 #include "route/route.h"
 
+#include "route/authorize.h"
 #include "route/replica_count.h"
 #include "route/stats/report.h"
 
@@ -67,6 +68,7 @@ void route_free(struct server *s)
     hmap_free(&s->route->memory.blocks);
     hmap_free(&s->route->peer_request_queues);
     hmap_free(&s->route->told);
+    caller_cache_free(s);
     buf_free(&s->route->said);
     buf_free(&s->route->throttle.peers);
     mem_free(s->mem, s->route, sizeof *s->route);

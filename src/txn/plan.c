@@ -7,6 +7,7 @@
 #include "base/text.h"
 #include "data/keys/database.h"
 #include "data/rdb/txdump.h"
+#include "route/authorize.h"
 #include "route/route.h"
 #include "txn/compute.h"
 #include "txn/move.h"
@@ -72,6 +73,7 @@ struct plan *plan_new(struct server *s, const struct client_ctx *c, bool exec)
     p->watched_in = buf_new(s->mem);
     p->commands = buf_new(s->mem);
     p->dedup = buf_new(s->mem);
+    p->caller = buf_new(s->mem);
     p->joins = buf_new(s->mem);
     p->claims = buf_new(s->mem);
     p->expected = buf_new(s->mem);
@@ -103,6 +105,7 @@ static void unmake(struct plan *p)
     }
     buf_free(&p->joins);
     buf_free(&p->claims);
+    p->caller.len = 0;
     expected_free(&p->expected);
     hmap_free(&p->by_group);
     p->n_parts = 0;
@@ -116,6 +119,7 @@ void plan_free(struct plan *p)
     buf_free(&p->watched_in);
     buf_free(&p->commands);
     buf_free(&p->dedup);
+    buf_free(&p->caller);
     mem_free(p->server->mem, p->parts, p->parts_cap * sizeof *p->parts);
     mem_free(p->server->mem, p, sizeof *p);
 }
@@ -505,6 +509,10 @@ enum error_code plan_make(struct plan *p, const struct client_ctx *c)
     for (p->call = 0; p->failure == ERROR_NONE && p->call < p->n_commands; p->call++) {
         const struct plan_call call = next_call(&f, &room);
         plan_command(p, &call);
+        if (p->caller.len == 0 && command_asks_caller(call.command)) {
+            const struct bytes caller = caller_encode(p->server, c);
+            buf_put(&p->caller, caller.at, caller.len);
+        }
     }
     buf_free(&room);
     expected_free(&p->learned);

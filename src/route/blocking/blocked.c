@@ -3,6 +3,7 @@
  * defines "try", "call", "leg" and "ticket". */
 #include "route/blocking/blocked.h"
 
+#include "route/authorize.h"
 #include "route/outage.h"
 #include "route/request_run.h"
 #include "route/request_wait.h"
@@ -87,6 +88,7 @@ struct blocked {
     /* The command's reply has been written to the pending reply `answer`. */
     bool answered;
     enum unblock unblock;
+    struct buf denial; /* The reply for UNBLOCK_DENIED. */
     /* The error that has so far kept the command from being queued at a leader. */
     enum error_code failure;
     uint32_t n_legs;
@@ -346,6 +348,7 @@ static void command_free(struct server *s, struct blocked *b)
         hmap_remove(&s->route->blocked.legs, b->legs[i].ticket);
         buf_free(&b->legs[i].command);
     }
+    buf_free(&b->denial);
     chain_remove(&s->route->blocked.due, &b->due);
     heap_remove(&s->route->blocked.ends, &b->end);
     mem_free(s->mem, b, sizeof *b + b->n_legs * sizeof *b->legs);
@@ -364,6 +367,8 @@ static void finish(struct server *s, struct blocked *b)
         calls_restart(s, a);
         if (b->unblock == UNBLOCK_ERROR)
             refuse(b, ERROR_UNBLOCKED);
+        else if (b->unblock == UNBLOCK_DENIED)
+            buf_put(&a->bytes, b->denial.at, b->denial.len);
         else if (b->unblock == UNBLOCK_CUT_OFF)
             refuse(b, ERROR_NOQUORUM);
         else if (b->unblock == UNBLOCK_NOT && b->failure != ERROR_NONE)
@@ -502,6 +507,7 @@ bool blocked_command(struct server *s, struct client_ctx *c,
     struct blocked *b = mem_zero(s->mem, sizeof *b + n_legs * sizeof *b->legs);
     const bool ends = call.ms > 0 && call.ms < (NEVER - s->now.ns) / MS_NS;
     b->answer = a;
+    b->denial = buf_new(s->mem);
     b->call = call;
     b->resp = c->resp;
     b->database = c->database;
@@ -528,6 +534,18 @@ bool blocked_end(struct server *s, struct client_ctx *c, enum unblock why)
     b->unblock = why;
     make_due(s, b);
     return true;
+}
+
+void blocked_authorize(struct server *s, struct client_ctx *c)
+{
+    struct blocked *b = c->blocked;
+
+    for (uint32_t i = 0; b != NULL && b->unblock == UNBLOCK_NOT && i < b->n_legs; i++) {
+        const struct forward f = {.n_commands = 1,
+                                  .commands = cursor_of(buf_bytes(&b->legs[i].command))};
+        if (!authorize_encoded(s, c, f, &(struct reply){&b->denial, b->resp}))
+            blocked_end(s, c, UNBLOCK_DENIED);
+    }
 }
 
 /* ---- leases ---- */

@@ -343,10 +343,15 @@ void calls_note(struct server *s, struct client_ctx *c, const struct bytes *args
                 s->route->calls.of[command->id].rejected++;
                 return;
             }
-            s->route->calls.of[command->id].failed++;
+            s->route->calls.of[command->id].failed += !c->denied;
         }
     }
     if (UNLIKELY(command == NULL)) return;
+    if (UNLIKELY(c->denied)) {
+        s->route->calls.of[command->id].rejected++;
+        c->denied = false;
+        return;
+    }
     const bool waits = a != NULL && a->state != PENDING_REPLY_READY;
     const bool told = timed(s, c, command, args, n_args, waits);
     if (!waits) {

@@ -194,8 +194,10 @@ void slowlog_words(struct buf *out, const struct command *command,
  * NULL if the client has disconnected. */
 void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes words,
                  uint64_t ns);
-/* Executes SLOWLOG GET, LEN or RESET. */
-void slowlog_command(struct server *s, const struct command *command,
-                     const struct bytes *args, uint32_t n_args, struct reply *r);
+/* Executes SLOWLOG GET, LEN or RESET. GET and LEN leave out the entries that the client may
+ * not see (client_may_see_command()). */
+void slowlog_command(struct server *s, const struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args, struct reply *r);
 /* Removes all entries from the slow log. */
 void slowlog_free(struct server *s);

@@ -7,6 +7,7 @@
 
 #include "base/text.h"
 #include "context/redact.h"
+#include "route/authorize.h"
 #include "route/route.h"
 
 /* A slow log entry stores at most WORDS_MAX arguments and WORD_BYTES_MAX bytes of each.
@@ -137,18 +138,52 @@ static void reply_slow(struct reply *r, const struct slow_call *slow)
     reply_bulk_str(r, slow->name);
 }
 
-static void reply_last(const struct calls *calls, uint32_t most, struct reply *r)
+/* Returns whether the client may see the entry. The keys of a truncated command cannot be
+ * checked, so only a client that may read all keys sees such a command. */
+static bool is_visible(const struct client_ctx *c, const struct slow_call *slow)
 {
-    const struct slow_call *slow = calls->newest;
-    const uint32_t n = calls->n_slow < most ? calls->n_slow : most;
+    struct cursor in = cursor_of((struct bytes){slow->words, slow->words_len});
+    const struct command *container;
+    struct bytes words[WORDS_MAX];
+    uint32_t n = 0, at = 0;
 
-    reply_array(r, n);
-    for (uint32_t i = 0; i < n; i++, slow = slow->older)
-        reply_slow(r, slow);
+    if (client_may_see_all(c)) return true;
+    while (n < WORDS_MAX && get_blob(&in, &words[n]))
+        n++;
+    if (n == 0 || n == WORDS_MAX || !client_may_see_command(c, words, n)) return false;
+    const struct command *command = command_find(words, n, &container);
+    while ((at = command_next_key(command, at, words, n)) != 0)
+        if (words[at].len > WORD_BYTES_MAX) return false;
+    return true;
 }
 
-static void get(struct server *s, const struct bytes *args, uint32_t n_args,
-                struct reply *r)
+/* Returns the number of entries that the client may see, but at most `most`. */
+static uint32_t count_visible(const struct calls *calls, const struct client_ctx *c,
+                              uint32_t most)
+{
+    uint32_t n = 0;
+
+    for (const struct slow_call *slow = calls->newest; slow != NULL && n < most;
+         slow = slow->older)
+        n += is_visible(c, slow);
+    return n;
+}
+
+static void reply_last(const struct calls *calls, const struct client_ctx *c,
+                       uint32_t most, struct reply *r)
+{
+    uint32_t left = count_visible(calls, c, most);
+
+    reply_array(r, left);
+    for (const struct slow_call *slow = calls->newest; left > 0; slow = slow->older) {
+        if (!is_visible(c, slow)) continue;
+        reply_slow(r, slow);
+        left--;
+    }
+}
+
+static void get(struct server *s, const struct client_ctx *c, const struct bytes *args,
+                uint32_t n_args, struct reply *r)
 {
     int64_t most = TOLD_MAX;
 
@@ -160,17 +195,18 @@ static void get(struct server *s, const struct bytes *args, uint32_t n_args,
         reply_error(r, "ERR count should be greater than or equal to -1");
         return;
     }
-    reply_last(&s->route->calls,
+    reply_last(&s->route->calls, c,
                most < 0 || most > UINT32_MAX ? UINT32_MAX : (uint32_t)most, r);
 }
 
-void slowlog_command(struct server *s, const struct command *command,
-                     const struct bytes *args, uint32_t n_args, struct reply *r)
+void slowlog_command(struct server *s, const struct client_ctx *c,
+                     const struct command *command, const struct bytes *args,
+                     uint32_t n_args, struct reply *r)
 {
     if (command->id == COMMAND_SLOWLOG_GET) {
-        get(s, args, n_args, r);
+        get(s, c, args, n_args, r);
     } else if (command->id == COMMAND_SLOWLOG_LEN) {
-        reply_int(r, s->route->calls.n_slow);
+        reply_int(r, count_visible(&s->route->calls, c, UINT32_MAX));
     } else {
         slowlog_free(s);
         reply_ok(r);

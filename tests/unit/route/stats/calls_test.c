@@ -64,7 +64,8 @@ static void expect_told(struct half *h, const char *wanted)
     struct buf out = buf_new(&h->mem);
     struct reply r = {&out, 2};
 
-    slowlog_command(&h->s, command_row(COMMAND_SLOWLOG_GET), args, 3, &r);
+    slowlog_command(&h->s, &(struct client_ctx){.restricted = false},
+                    command_row(COMMAND_SLOWLOG_GET), args, 3, &r);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, wanted);
     buf_free(&out);

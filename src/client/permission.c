@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies a user's permissions to a connection, and implements ACL LOG. See
+ * permission.h. */
+#include "client/permission.h"
+
+#include "base/text.h"
+#include "client/multi.h"
+
+enum { LOG_DEFAULT_COUNT = 10 };
+
+void permission_refuse(struct server *s, struct client *c, const struct command *command,
+                       const struct bytes *args, uint32_t n_args)
+{
+    const bool ends_multi = c->multi && command->id == COMMAND_EXEC;
+    struct buf text = buf_new(s->mem);
+
+    buf_putf(&text, "%sNOPERM ",
+             ends_multi ? "EXECABORT Transaction discarded because of: " : "");
+    check(!authorize_command(s, &c->client_ctx,
+                             c->multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL, command, args,
+                             n_args, &text));
+    buf_put_u8(&text, 0);
+    client_ctx_error(s, &c->client_ctx, (const char *)text.at);
+    buf_free(&text);
+    c->client_ctx.denied = true;
+    if (ends_multi) multi_reset(c);
+    /* CLIENT CACHING applied to the denied command, and must not affect the next one. */
+    if (c->client_ctx.tracker != NULL && !c->multi)
+        c->client_ctx.tracker->caching = false;
+}
+
+/* ---- changes of the user ---- */
+
+static bool may_keep_subscriptions(const struct client_ctx *c)
+{
+    for (const struct listener *l = c->listeners; l != NULL; l = l->next)
+        if (!acl_channel_allowed(c->user, channel_name(l->channel),
+                                 l->channel->kind == CHANNEL_PATTERN))
+            return false;
+    return true;
+}
+
+static bool is_monitor(const struct server *s, const struct client_ctx *c)
+{
+    return hmap_find(&s->channel->monitors, c->conn.v) != NULL ||
+           hmap_find(&s->channel->new_monitors, c->conn.v) != NULL;
+}
+
+/* Returns whether the client receives data without sending further commands. */
+static bool awaits_data(const struct server *s, const struct client_ctx *c)
+{
+    return c->listeners != NULL || c->tracker != NULL || c->blocked != NULL ||
+           is_monitor(s, c);
+}
+
+void permission_user_changed(struct server *s, struct client *c)
+{
+    struct client_ctx *ctx = &c->client_ctx;
+
+    if (!ctx->authenticated && awaits_data(s, ctx))
+        client_drop(s, c, "its login is no longer valid");
+    if (!ctx->restricted) return;
+    /* An EXEC in steps checks each queued command again. Other transactions need no second
+     * check, because their user is unchanged. */
+    if (c->multi) c->queue_has_steps = true;
+    /* The client may have cached keys whose changes are now hidden from it. */
+    if (ctx->tracker != NULL && !client_may_see_all(ctx))
+        tracking_invalidate_all(s, ctx->tracker);
+    blocked_authorize(s, ctx);
+    if (!authorize_pending(s, ctx))
+        client_drop(s, c, "its user may no longer acquire the lock that it waits for");
+    else if (!may_keep_subscriptions(ctx))
+        client_drop(s, c, "its user may no longer access a subscribed channel");
+    else if (is_monitor(s, ctx) && permission_lacks(s, c, command_row(COMMAND_MONITOR),
+                                                    &BYTES_OF("MONITOR"), 1))
+        client_drop(s, c, "its user may no longer run MONITOR");
+}
+
+/* ---- request ids ---- */
+
+/* The stored id is a marker and the SHA-256 of the user's name and the client's id. The
+ * ids of the user `default` are stored unchanged, as servers without users store them,
+ * unless they begin with the marker. */
+void permission_set_request_id(struct server *s, struct client_ctx *c, struct bytes id)
+{
+    const struct bytes marker = BYTES_OF("\377user\377");
+    const bool has_marker = id.len >= marker.len &&
+                            memcmp(id.at, marker.at, marker.len) == 0;
+
+    if (!has_marker && bytes_equal(c->user->name, BYTES_OF("default"))) {
+        memcpy(c->dedup, id.at, id.len);
+        c->dedup_len = (uint8_t)id.len;
+        return;
+    }
+    struct buf both = buf_new(s->mem);
+    buf_put_blob(&both, c->user->name);
+    buf_put(&both, id.at, id.len);
+    memcpy(c->dedup, marker.at, marker.len);
+    acl_password_hash(buf_bytes(&both), c->dedup + marker.len);
+    c->dedup_len = (uint8_t)(marker.len + ACL_HASH_BYTES);
+    buf_free(&both);
+}
+
+/* ---- ACL LOG ---- */
+
+/* Returns whether the client may see the entry. An entry can name a key, also as part of
+ * the channel of a keyspace event. A truncated name cannot be checked. */
+static bool is_visible(const struct client_ctx *c, const struct acl_log_entry *e)
+{
+    const struct bytes object = buf_bytes(&e->object);
+
+    if (e->reason != ACL_LOG_KEY && e->reason != ACL_LOG_CHANNEL) return true;
+    if (client_may_see_all(c) || bytes_equal(buf_bytes(&e->username), c->user->name))
+        return true;
+    if (object.len == ACL_LOG_TEXT_MAX) return false;
+    return e->reason == ACL_LOG_KEY ? client_may_see(c, object, EXPOSES_NAME)
+                                    : notify_is_visible(c, object, NULL);
+}
+
+static void reply_entry(const struct server *s, const struct acl_log_entry *e,
+                        struct reply *r)
+{
+    static const char *const reasons[] = {[ACL_LOG_COMMAND] = "command",
+                                          [ACL_LOG_KEY] = "key",
+                                          [ACL_LOG_CHANNEL] = "channel",
+                                          [ACL_LOG_AUTH] = "auth"};
+    static const char *const contexts[] = {"toplevel", "multi", "lua"};
+    const int64_t age_ms = s->wall.ms > e->updated.ms ? s->wall.ms - e->updated.ms : 0;
+
+    reply_map(r, 10);
+    reply_pair_uint(r, "count", e->count);
+    reply_pair_str(r, "reason", reasons[e->reason]);
+    reply_pair_str(r, "context", contexts[e->context]);
+    reply_bulk_str(r, "object");
+    reply_bulk(r, buf_bytes(&e->object));
+    reply_bulk_str(r, "username");
+    reply_bulk(r, buf_bytes(&e->username));
+    reply_bulk_str(r, "age-seconds");
+    reply_double(r, (double)age_ms / 1000);
+    reply_bulk_str(r, "client-info");
+    reply_bulk(r, buf_bytes(&e->client));
+    reply_pair_uint(r, "entry-id", e->id);
+    reply_pair_int(r, "timestamp-created", e->created.ms);
+    reply_pair_int(r, "timestamp-last-updated", e->updated.ms);
+}
+
+static void reply_entries(struct server *s, const struct client_ctx *c, int64_t most,
+                          struct reply *r)
+{
+    struct buf entries = buf_new(s->mem);
+    int64_t n = 0;
+
+    acl_log_trim(s, s->config.limits.acl_log_max);
+    for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < most;
+         e = e->older) {
+        if (!is_visible(c, e)) continue;
+        reply_entry(s, e, &(struct reply){&entries, r->version});
+        n++;
+    }
+    reply_array(r, (uint64_t)n);
+    buf_put(r->out, entries.at, entries.len);
+    buf_free(&entries);
+}
+
+void acl_log_command(struct server *s, struct client *c, const struct bytes *args,
+                     uint32_t n_args)
+{
+    struct reply r = pending_reply_now(&c->client_ctx);
+    int64_t most = LOG_DEFAULT_COUNT;
+
+    if (n_args > 3) {
+        reply_errorf(
+            &r,
+            "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
+            "ACL HELP.",
+            (int)args[1].len, (const char *)args[1].at);
+    } else if (n_args == 3 && bytes_equal_nocase(args[2], "reset")) {
+        acl_log_trim(s, 0);
+        reply_ok(&r);
+    } else if (n_args == 3 && !parse_i64(args[2], &most)) {
+        reply_error(&r, error_row(ERROR_NOT_INT)->text);
+    } else {
+        reply_entries(s, &c->client_ctx, most, &r);
+    }
+    pending_reply_now_done(s, &c->client_ctx);
+}

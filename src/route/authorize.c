@@ -1,0 +1,267 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the permissions of restricted users. See authorize.h.
+ *
+ * The encoding of forward.caller is the user's name as a blob, followed by the output of
+ * acl_user_encode() for the user without passwords. */
+#include "route/authorize.h"
+
+#include "base/hash.h"
+#include "context/users_check.h"
+#include "route/request_run.h"
+#include "route/request_wait.h"
+
+enum { CACHED_USERS = 64 };
+
+static_assert((int)ACL_DENIED_COMMAND == (int)ACL_LOG_COMMAND &&
+                  (int)ACL_DENIED_KEY == (int)ACL_LOG_KEY &&
+                  (int)ACL_DENIED_CHANNEL == (int)ACL_LOG_CHANNEL,
+              "a denial's reason is logged unchanged");
+
+/* A user together with the client that acts for it. */
+struct principal {
+    struct caller caller; /* Must be first, because principal_of() casts a pointer. */
+    struct server *server;
+    const struct acl_user *user;
+    const struct client_ctx *client_ctx; /* NULL if the client is not on this server. */
+};
+
+struct cached_user {
+    struct buf encoded;
+    struct acl_user *user; /* NULL if the entry is unused. */
+};
+
+struct caller_cache {
+    struct principal current; /* Of the request that is being evaluated. */
+    struct buf outgoing;      /* The result of caller_encode(). */
+    /* Decoding rules costs more than most commands do. The index is a hash of the name. */
+    struct cached_user users[CACHED_USERS];
+};
+
+/* ---- the check ---- */
+
+static bool is_permitted(const struct principal *p, enum acl_log_context context,
+                         const struct command *command, const struct bytes *args,
+                         uint32_t n_args, struct buf *why)
+{
+    struct acl_denial denial;
+
+    if (users_check(p->server, p->user, command, args, n_args, &denial)) return true;
+    if (why == NULL) return false;
+    acl_log_add(p->server, p->client_ctx, (enum acl_log_reason)denial.reason, context,
+                denial.object, p->user->name);
+    acl_denial_text(p->user, command, &denial, false, why);
+    return false;
+}
+
+bool authorize_command(struct server *s, const struct client_ctx *c,
+                       enum acl_log_context context, const struct command *command,
+                       const struct bytes *args, uint32_t n_args, struct buf *why)
+{
+    const struct principal p = {.server = s, .user = c->user, .client_ctx = c};
+
+    return !c->restricted || is_permitted(&p, context, command, args, n_args, why);
+}
+
+bool authorize_encoded(struct server *s, const struct client_ctx *c, struct forward f,
+                       struct reply *reply)
+{
+    const enum acl_log_context context = f.kind == FORWARD_EXEC ? ACL_LOG_MULTI
+                                                                : ACL_LOG_TOPLEVEL;
+    struct buf why = buf_new(s->mem);
+    struct decoded d;
+    bool permitted = decode(s, f, &d);
+
+    for (uint32_t i = 0; permitted && i < d.n; i++)
+        permitted = authorize_command(s, c, context, d.commands[i], d.args[i],
+                                      d.n_args[i], &why);
+    if (!permitted)
+        reply_errorf(reply, "NOPERM %.*s", (int)why.len, (const char *)why.at);
+    decoded_free(s, &d);
+    buf_free(&why);
+    return permitted;
+}
+
+/* ---- requests that wait while the user changes ---- */
+
+/* Replaces the rules that the request carries with the client's current rules. */
+static void renew_caller(struct server *s, const struct client_ctx *c, struct request *r,
+                         struct forward f)
+{
+    struct buf body = buf_new(s->mem);
+    struct decoded d;
+    bool asks = false;
+
+    const bool is_valid = decode(s, f, &d);
+    for (uint32_t i = 0; is_valid && i < d.n; i++)
+        asks |= command_asks_caller(d.commands[i]);
+    decoded_free(s, &d);
+    if (!asks) return;
+    f.caller = caller_encode(s, c);
+    forward_encode(&body, &f);
+    forward_put_rest(&body, &f);
+    if (r->shared != NULL)
+        block_unref(r->shared);
+    else
+        buf_free(&r->body);
+    r->shared = NULL;
+    r->body = body;
+}
+
+/* Checks one request for authorize_pending(), and returns the same result. */
+static bool authorize_request(struct server *s, const struct client_ctx *c,
+                              struct request *r)
+{
+    const bool is_waiting = r->state == REQUEST_WAITING;
+    struct buf error = buf_new(s->mem);
+    struct forward f;
+
+    if (!is_waiting && !(r->state == REQUEST_SENT && r->waits)) return true;
+    check(forward_decode(buf_bytes(&r->body), &f));
+    const bool permitted = authorize_encoded(s, c, f, &(struct reply){&error, r->resp});
+    const struct forward_reply denied = {.status = FORWARD_DONE,
+                                         .bytes = buf_bytes(&error)};
+    if (is_waiting && permitted)
+        renew_caller(s, c, r, f);
+    else if (is_waiting)
+        request_finish(s, r, &denied, ERROR_NONE);
+    buf_free(&error);
+    return permitted || is_waiting;
+}
+
+bool authorize_pending(struct server *s, struct client_ctx *c)
+{
+    bool may_stay = true;
+
+    for (struct pending_reply *a = c->answers; a != NULL; a = a->next)
+        if (a->pending != NULL && a->pending->kind != FORWARD_META)
+            may_stay &= authorize_request(s, c, a->pending);
+    return may_stay;
+}
+
+/* ---- what a client may see ---- */
+
+static bool user_may_see(const struct acl_user *user, struct bytes key,
+                         enum key_exposure exposure)
+{
+    return acl_key_allowed(user, NULL, key, exposure == EXPOSES_VALUE ? ACL_READ : 0);
+}
+
+bool client_may_see(const struct client_ctx *c, struct bytes key,
+                    enum key_exposure exposure)
+{
+    return !c->restricted || user_may_see(c->user, key, exposure);
+}
+
+bool client_may_see_all(const struct client_ctx *c)
+{
+    return !c->restricted || acl_all_keys(c->user, NULL, ACL_READ);
+}
+
+bool client_may_see_command(const struct client_ctx *c, const struct bytes *args,
+                            uint32_t n_args)
+{
+    if (client_may_see_all(c)) return true;
+    const struct command *container, *command = command_find(args, n_args, &container);
+
+    /* TXRESULT has a whole command among its arguments. */
+    if (command == NULL || !command_arity_ok(command, n_args) ||
+        command_reaches_keys(command) || command->id == COMMAND_TXRESULT)
+        return false;
+    uint32_t at = command_next_key(command, 0, args, n_args);
+    if (at == 0) return false;
+    while (at != 0 && client_may_see(c, args[at], EXPOSES_VALUE))
+        at = command_next_key(command, at, args, n_args);
+    return at == 0;
+}
+
+/* ---- permissions for an evaluation ---- */
+
+static const struct principal *principal_of(const struct caller *caller)
+{
+    return (const struct principal *)(const void *)caller;
+}
+
+static bool may_run(const struct caller *caller, const struct command *command,
+                    const struct bytes *args, uint32_t n_args, struct buf *why)
+{
+    return is_permitted(principal_of(caller), ACL_LOG_LUA, command, args, n_args, why);
+}
+
+static bool may_see(const struct caller *caller, struct bytes key,
+                    enum key_exposure exposure)
+{
+    return user_may_see(principal_of(caller)->user, key, exposure);
+}
+
+static struct caller_cache *cache_of(struct server *s)
+{
+    if (s->route->callers == NULL) {
+        s->route->callers = mem_zero(s->mem, sizeof *s->route->callers);
+        s->route->callers->outgoing = buf_new(s->mem);
+    }
+    return s->route->callers;
+}
+
+static const struct caller *caller_of(struct server *s, const struct client_ctx *c,
+                                      const struct acl_user *user)
+{
+    struct principal *p = &cache_of(s)->current;
+
+    *p = (struct principal){{may_run, may_see}, s, user, c};
+    return &p->caller;
+}
+
+const struct caller *caller_of_client(struct server *s, const struct client_ctx *c)
+{
+    return caller_of(s, c, c->user);
+}
+
+struct bytes caller_encode(struct server *s, const struct client_ctx *c)
+{
+    if (!c->restricted) return (struct bytes){NULL, 0};
+    struct buf *out = &cache_of(s)->outgoing;
+    struct acl_user without_passwords = *c->user;
+
+    without_passwords.n_passwords = 0;
+    out->len = 0;
+    buf_put_blob(out, c->user->name);
+    acl_user_encode(&without_passwords, out);
+    return buf_bytes(out);
+}
+
+static void cached_user_free(struct cached_user *cached)
+{
+    if (cached->user == NULL) return;
+    acl_user_free(cached->user);
+    buf_free(&cached->encoded);
+}
+
+const struct caller *caller_decode(struct server *s, const struct client_ctx *c,
+                                   struct bytes encoded)
+{
+    struct cursor in = cursor_of(encoded);
+    struct bytes name = BYTES_OF("");
+    const bool has_name = get_blob(&in, &name);
+    struct cached_user *cached = &cache_of(s)->users[hash64(name) % CACHED_USERS];
+
+    if (cached->user == NULL || !bytes_equal(buf_bytes(&cached->encoded), encoded)) {
+        const struct bytes rules = {in.at, cursor_left(&in)};
+        cached_user_free(cached);
+        cached->user = has_name ? acl_user_decode(s->mem, name, rules) : NULL;
+        if (cached->user == NULL) cached->user = acl_user_new(s->mem, name);
+        cached->encoded = buf_new(s->mem);
+        buf_put(&cached->encoded, encoded.at, encoded.len);
+    }
+    return caller_of(s, c, cached->user);
+}
+
+void caller_cache_free(struct server *s)
+{
+    struct caller_cache *cache = s->route->callers;
+
+    if (cache == NULL) return;
+    for (uint32_t i = 0; i < CACHED_USERS; i++)
+        cached_user_free(&cache->users[i]);
+    buf_free(&cache->outgoing);
+    mem_free(s->mem, cache, sizeof *cache);
+}

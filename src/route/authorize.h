@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the permissions of restricted users. Every denial of a command comes from
+ * authorize_command() or from its equivalent for scripts, which share one function.
+ *
+ * The client's server checks each command before it starts (client/permission.h). That is
+ * enough for a command that uses only the keys in its arguments. Scripts, SORT and key
+ * listings also need the permissions during their evaluation (data/caller.h), which may
+ * happen later and on another server. A request with such a command therefore carries a
+ * copy of the user's name and rules, without passwords (forward.caller).
+ *
+ * The executing server uses only that copy and never looks the user up. So the result does
+ * not depend on how far that server has applied the meta shard, and a retry carries the
+ * same rules. A copy that cannot be decoded permits nothing.
+ *
+ * A command that has started finishes with the rules that it started with. Commands that
+ * are still waiting when the user changes are checked again: see authorize_pending() and
+ * blocked_authorize(). */
+#pragma once
+
+#include "data/caller.h"
+#include "route/pending_reply.h"
+
+/* Returns whether the client's user may run the command, whose arity must be valid. If not
+ * and `why` is not NULL, adds the denial to the ACL log and appends the reason to `why`. */
+MUST_USE bool authorize_command(struct server *s, const struct client_ctx *c,
+                                enum acl_log_context context,
+                                const struct command *command, const struct bytes *args,
+                                uint32_t n_args, struct buf *why);
+/* Checks encoded commands with authorize_command(). If one is denied, writes a NOPERM error
+ * to `reply` and returns false. */
+MUST_USE bool authorize_encoded(struct server *s, const struct client_ctx *c,
+                                struct forward f, struct reply *reply);
+/* Checks the client's unfinished requests after its user has changed. A waiting request
+ * fails or gets the new rules. Returns false if a LOCK ACQUIRE that is no longer permitted
+ * waits on another server; only closing the connection ends that wait. */
+MUST_USE bool authorize_pending(struct server *s, struct client_ctx *c);
+
+/* ---- what a client may see of other clients' keys ---- */
+
+/* Returns whether a reply or message to the client may reveal the name or value of `key`. */
+bool client_may_see(const struct client_ctx *c, struct bytes key,
+                    enum key_exposure exposure);
+/* Returns whether the client may read every key. */
+bool client_may_see_all(const struct client_ctx *c);
+/* Returns whether MONITOR and SLOWLOG may show this command to the client. Any argument
+ * may be a key name or a value. So a client with limited keys sees a command only if the
+ * command has keys, uses no others, and the client may read all of them. */
+bool client_may_see_command(const struct client_ctx *c, const struct bytes *args,
+                            uint32_t n_args);
+
+/* ---- permissions for an evaluation ---- */
+
+/* Returns the value of forward.caller for a request of the client, which is empty if the
+ * user is unrestricted. The bytes are valid until the next call. */
+struct bytes caller_encode(struct server *s, const struct client_ctx *c);
+/* These two functions return the permissions for shard_request.caller: those of a
+ * restricted client, or those that a request carries. `c` only names the client in the
+ * ACL log, and may be NULL for caller_decode(). The result is valid until the next call
+ * of either function. */
+const struct caller *caller_of_client(struct server *s, const struct client_ctx *c);
+const struct caller *caller_decode(struct server *s, const struct client_ctx *c,
+                                   struct bytes encoded);
+/* Frees the users that caller_decode() has cached. */
+void caller_cache_free(struct server *s);

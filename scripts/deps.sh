@@ -31,6 +31,7 @@ test_packages=(
 long_packages=(
     zsh fish
     debootstrap systemd-container buildah git
+    prometheus-redis-exporter
     fonts-inter pngquant # For the screenshot of the dashboard.
 )
 bench_packages=(

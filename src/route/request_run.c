@@ -146,6 +146,15 @@ static struct notifications_writer writer_of(const struct request *r)
                                          (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
 }
 
+/* Returns the permissions that the request carries, or NULL if it has none. */
+static const struct caller *caller_of(struct server *s, const struct decoded *d,
+                                      const struct request *r)
+{
+    if (LIKELY(d->caller.len == 0)) return NULL;
+    if (s->config.mutant == MUTANT_caller_dropped && r->origin == FROM_PEER) return NULL;
+    return caller_decode(s, request_client_ctx(r), d->caller);
+}
+
 struct shard_request shard_request_of(struct server *s, const struct decoded *d,
                                       const struct request *r)
 {
@@ -162,8 +171,7 @@ struct shard_request shard_request_of(struct server *s, const struct decoded *d,
         .at = s->now,
         .exec = r->kind == FORWARD_EXEC,
         .outbox = route_outbox(s),
-        .caller = d->caller.len > 0 ? caller_decode(s, request_client_ctx(r), d->caller)
-                                    : NULL,
+        .caller = caller_of(s, d, r),
         .writer = writer_of(r),
         .lent = s->route->lent,
         .lent_at = s->route->lent_at,

@@ -59,6 +59,7 @@ MEANINGS = {
     "NOGROUP": "The stream or its consumer group does not exist.",
     "NOKEYSPACE": "The named keyspace does not exist.",
     "NOLEADER": "The server found no leader for the shard within `request-timeout`.",
+    "NOPERM": "The user may not run the command, or may not access one of its keys or channels.",
     "NOPROTO": "HELLO asked for a protocol version other than 2 or 3.",
     "NOQUORUM": "Too few replicas of the shard are reachable to execute the request.",
     "NOSCRIPT": "The server has no cached script with this SHA1 digest, so the client must send "
@@ -78,7 +79,7 @@ MEANINGS = {
 
 # The retry classes of the codes that have no row in error_code.def.
 UNLISTED = {"BADPOLICY": "not retryable", "MOVED": "safe", "NOPROTO": "not retryable",
-            "WRONGPASS": "not retryable"}
+            "NOPERM": "not retryable", "WRONGPASS": "not retryable"}
 
 
 def messages(name: str) -> list[tuple[str, str]]:

@@ -2,7 +2,7 @@
 /* A workload (workload.h) and checker for ACL users. One client repeatedly changes or
  * deletes the user `app`. Version N of that user has the password pN and may write only
  * the keys acl:N:*. The other clients log in with recent passwords and write keys of
- * recent versions. A version is "guaranteed" if its command was acknowledged while all
+ * recent versions, with SET or with a script that does not declare its key. A version is "guaranteed" if its command was acknowledged while all
  * servers were reachable.
  *
  *   A1  A server never enforces a lower revision of the users than it has enforced
@@ -136,7 +136,7 @@ static void change(struct workload_client *m)
     if (!all->is_final && prng_chance(&m->prng, 100))
         workload_send(m, "ACL DELUSER app");
     else
-        workload_send(m, "ACL SETUSER app reset on >p%u ~acl:%u:* +set", n, n);
+        workload_send(m, "ACL SETUSER app reset on >p%u ~acl:%u:* +set +eval", n, n);
 }
 
 static void changed(struct workload_client *m, enum fate fate)
@@ -191,7 +191,12 @@ static void send_step(struct workload_client *m)
     case STEP_LOGIN: workload_send(m, "AUTH app p%u", a->version); break;
     case STEP_WRITE:
         a->key = ++all->n_keys;
-        workload_send(m, "SET acl:%u:%u x", a->version, a->key);
+        if (prng_chance(&m->prng, 500))
+            workload_send(m, "SET acl:%u:%u x", a->version, a->key);
+        else
+            workload_send(m,
+                          "EVAL \"return redis.call('SET', ARGV[1], 'x')\" 0 acl:%u:%u",
+                          a->version, a->key);
         break;
     case STEP_RESET: workload_send(m, "RESET"); break;
     case STEP_VERIFY: workload_send(m, "EXISTS acl:%u:%u", a->version, a->key); break;
@@ -204,7 +209,9 @@ static void step_ended(struct workload_client *m, enum fate fate, struct bytes r
     struct application *a = &all->applications[m->number];
     struct world *w = m->run->world;
 
-    if (a->step == STEP_WRITE && reply_begins(reply, "-NOPERM")) a->step = STEP_RESET;
+    if (a->step == STEP_WRITE &&
+        (reply_begins(reply, "-NOPERM") || reply_begins(reply, "-ERR ACL failure")))
+        a->step = STEP_RESET;
     if (fate != FATE_DONE) return;
     switch (a->step) {
     case STEP_LOGIN:

@@ -87,7 +87,7 @@ void auth_update_clients(struct server *s)
             auth_begin(s, c);
         else if (entry == NULL || entry->created != c->login.user_created)
             close_deleted(s, c);
-        else
+        else if (entry->user != c->client_ctx.user)
             set_user(s, c, entry->user);
     }
 }

@@ -160,10 +160,12 @@ def test_idle_transactions_are_evicted_and_active_ones_finish(servers, connect):
     wait_until(lambda: number(s, "evicted_clients") > 0)
 
 
-@pytest.mark.parametrize("subscribers,size,messages", [
-    (120, 1000000, 1), (120, 300, 2000), (30, 5000, 100),
-    long(3000, 1000000, 1), long(100, 1000000, 40), long(1000, 100, 5000)])
-def test_subscribers_share_a_message(servers, connect, subscribers, size, messages):
+@pytest.mark.parametrize("subscribers,size,messages,rounds", [
+    (120, 1000000, 1, 1), (120, 300, 2000, 1), (30, 5000, 100, 1),
+    long(3000, 1000000, 1, 1), long(100, 1000000, 4, 10), long(1000, 100, 5000, 1)])
+def test_subscribers_share_a_message(servers, connect, subscribers, size, messages, rounds):
+    """One copy of a round's messages fits into maxmemory-clients. A larger round would rightly
+    disconnect subscribers whenever this process reads more slowly than the server sends."""
     kinds = [("SUBSCRIBE", "news", b"message"), ("PSUBSCRIBE", "n*", b"pmessage"),
              ("SSUBSCRIBE", "news", b"smessage")]
     payloads = [b"%*d" % (size, i) for i in range(messages)]
@@ -177,12 +179,13 @@ def test_subscribers_share_a_message(servers, connect, subscribers, size, messag
             streams[kind, resp] = b"".join(
                 (b"*" if resp == 2 else b">") + encode(*head, p)[1:] for p in payloads)
         expected[c] = streams[kind, resp]
+    publisher = connect(servers["leader"], timeout=120)
+    commands = [(command, "news", p) for p in payloads for command in ("PUBLISH", "SPUBLISH")]
     with ThreadPoolExecutor() as pool:
-        counts = pool.submit(connect(servers["leader"], timeout=120).pipeline,
-                             [(command, "news", p) for p in payloads
-                              for command in ("PUBLISH", "SPUBLISH")])
-        read_all(expected, servers)
-        assert sum(counts.result()) == subscribers * messages
+        for _ in range(rounds):
+            counts = pool.submit(publisher.pipeline, commands)
+            read_all(expected, servers)
+            assert sum(counts.result()) == subscribers * messages
     assert_memory_is_limited(servers)
 
 

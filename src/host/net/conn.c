@@ -240,7 +240,9 @@ bool conn_report_data(struct host_conn *c, size_t len)
 static bool check_received(struct host_conn *c, ssize_t done)
 {
     if (done > 0) return true;
-    if (done != -EAGAIN)
+    if (done == 0 && c->tls != NULL)
+        tls_conn_end_of_input(c);
+    else if (done != -EAGAIN)
         conn_lost(c, done == 0 ? "closed by the other side" : strerror((int)-done));
     return false;
 }

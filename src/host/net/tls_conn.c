@@ -48,23 +48,30 @@ void tls_conn_opened(struct host_conn *c)
 
 /* ---- input ---- */
 
-/* Closes the connection after the other side's close_notify or after a failure. Replies
- * with close_notify or with the alert in `io`, if the socket has space. */
-static void end_input(struct host_conn *c, enum tls_result result, struct tls_io *io)
+/* Closes the connection. Sends the alert in the shared output buffer, or else
+ * close_notify, if the socket has space. */
+static void end_connection(struct host_conn *c, const char *why)
 {
+    struct tls_output *out = &c->loop->tls.out;
+
     if (c->kind == CONN_PEER) busy_thread_remove(c->loop->busy, c);
-    tls_session_close(c->tls, io->out);
-    if (c->out == NULL && io->out->len > 0)
-        (void)send(c->fd, io->out->at, io->out->len, MSG_DONTWAIT | MSG_NOSIGNAL);
-    io->out->len = 0;
-    if (result == TLS_FAILED) tls_report_failure(c, &io->error);
-    conn_lost(c, result == TLS_FAILED ? io->error.text : "closed by the other side");
+    tls_session_close(c->tls, out);
+    if (c->out == NULL && out->len > 0)
+        (void)send(c->fd, out->at, out->len, MSG_DONTWAIT | MSG_NOSIGNAL);
+    out->len = 0;
+    conn_lost(c, why);
+}
+
+void tls_conn_end_of_input(struct host_conn *c)
+{
+    end_connection(c, "closed by the other side");
 }
 
 bool tls_conn_receive(struct host_conn *c, struct bytes in)
 {
     struct tls_io io; /* No initializer, because clearing the error text takes time. */
     enum tls_result result;
+    bool has_delivered = false;
 
     io.in = in;
     io.out = &c->loop->tls.out;
@@ -75,9 +82,22 @@ bool tls_conn_receive(struct host_conn *c, struct bytes in)
         if (c->kind == CONN_PEER) busy_thread_lock(c->loop->busy);
         result = tls_session_read(c->tls, &io, at, room, &len);
         if (c->kind == CONN_PEER) busy_thread_unlock(c->loop->busy);
-        if (len > 0 && !conn_report_data(c, len)) return false;
+        if (len > 0 && !conn_report_data(c, len)) {
+            io.out->len = 0;
+            return false;
+        }
+        has_delivered = has_delivered || len > 0;
     } while (result == TLS_OK);
-    if (result != TLS_NEEDS_INPUT) end_input(c, result, &io);
+
+    if (result == TLS_FAILED) {
+        tls_report_failure(c, &io.error);
+        end_connection(c, io.error.text);
+    } else if (result == TLS_CLOSED &&
+               (!has_delivered || shutdown(c->fd, SHUT_RD) != 0)) {
+        /* After shutdown(), the next iteration finds the end of the input. So the core
+         * first gets to work on the last commands, as it does for plain text. */
+        tls_conn_end_of_input(c);
+    }
     return result == TLS_NEEDS_INPUT;
 }
 

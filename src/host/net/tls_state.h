@@ -77,8 +77,10 @@ void tls_handshake_end(struct host_conn *c);
 /* Reports to the core that a connection that was just opened uses TLS. */
 void tls_conn_opened(struct host_conn *c);
 /* Decrypts all of `in`, and passes the plain text to the core. Returns false if the
- * connection has closed or the server has exited. */
+ * input has ended or the server has exited. */
 bool tls_conn_receive(struct host_conn *c, struct bytes in);
+/* Closes a connection whose other side has finished sending. */
+void tls_conn_end_of_input(struct host_conn *c);
 /* Adds a SERVER_SEND to the current batch. tls_conns_flush() must follow. */
 void tls_conn_send(struct host_conn *c, struct bytes plain);
 /* Sends the current batch. */

@@ -24,9 +24,12 @@ static bool base64_decode(struct bytes text, struct buf *out)
     return true;
 }
 
-/* Returns whether `address` ("host:port") has the host `name`, ignoring case. */
+/* Returns whether `address` ("host:port" or "https://host:port") has the host `name`,
+ * ignoring case. */
 static bool has_host(struct bytes address, const char *name)
 {
+    while (address.len > 0 && memchr(address.at, '/', address.len) != NULL)
+        (void)http_cut(&address, '/');
     return bytes_equal_nocase(http_cut(&address, ':'), name);
 }
 

@@ -6,6 +6,7 @@
 #include "route/authorize.h"
 
 #include "base/hash.h"
+#include "context/audit.h"
 #include "context/users_check.h"
 #include "route/request_run.h"
 #include "route/request_wait.h"
@@ -43,12 +44,18 @@ static bool is_permitted(const struct principal *p, enum acl_log_context context
                          const struct command *command, const struct bytes *args,
                          uint32_t n_args, struct buf *why)
 {
+    static const char *const reasons[] = {[ACL_DENIED_COMMAND] = "command",
+                                          [ACL_DENIED_KEY] = "key",
+                                          [ACL_DENIED_CHANNEL] = "channel"};
     struct acl_denial denial;
 
     if (users_check(p->server, p->user, command, args, n_args, &denial)) return true;
     if (why == NULL) return false;
     acl_log_add(p->server, p->client_ctx, (enum acl_log_reason)denial.reason, context,
                 denial.object, p->user->name);
+    audit_denial(p->server, p->user->name,
+                 p->client_ctx != NULL ? p->client_ctx->address : NULL, command,
+                 reasons[denial.reason], denial.object);
     acl_denial_text(p->user, command, &denial, false, why);
     return false;
 }

@@ -42,6 +42,35 @@ static bool put_operand(struct buf *out, struct bytes word)
     return word.len > 0 && word.at[0] != '-' && shell_put_word(out, word);
 }
 
+static bool setting_is(const struct server *s, const char *name, const char *value)
+{
+    char text[16];
+
+    return status_host_text(s, name, text, sizeof text) && strcmp(text, value) == 0;
+}
+
+void remedy_tls_options(const struct server *s, struct buf *out)
+{
+    static const struct {
+        const char *option, *setting;
+    } files[] = {{"--cacert", "tls-ca-cert-file"},
+                 {"--cert", "tls-cert-file"},
+                 {"--key", "tls-key-file"}};
+    const size_t n = setting_is(s, "tls-auth-clients", "yes") ? 3 : 1;
+    char path[PATH_TEXT_MAX];
+
+    if (!setting_is(s, "tls-clients", "require")) return;
+    buf_putf(out, " --tls");
+    for (size_t i = 0; i < n; i++) {
+        if (!status_host_text(s, files[i].setting, path, sizeof path) || path[0] == 0)
+            continue;
+        const size_t start = out->len;
+        buf_putf(out, " %s", files[i].option);
+        /* Without the option, the command fails with an error that names the option. */
+        if (!put_operand(out, bytes_of_str(path))) out->len = start;
+    }
+}
+
 /* Appends the options with which the sennit CLI connects to this server. */
 static bool put_connection(struct server *s, struct buf *out)
 {
@@ -49,6 +78,7 @@ static bool put_connection(struct server *s, struct buf *out)
 
     buf_putf(out, " --server");
     if (!put_operand(out, s->config.advertise_client)) return false;
+    remedy_tls_options(s, out);
     if (s->config.password.len == 0) return true;
     buf_putf(out, " --password-file");
     return status_host_text(s, "password-file", path, sizeof path) &&
@@ -207,7 +237,9 @@ static bool put_raise_memory(struct server *s, const struct server_set *servers,
         admin_address_of(s, servers->all[i], &at);
         buf_putf(out, "%sredis-cli -h", out->len > start ? " && " : "");
         if (!put_operand(out, bytes_of_str(at.host))) return false;
-        buf_putf(out, " -p %lld%s CONFIG SET maxmemory %llumb", (long long)at.port,
+        buf_putf(out, " -p %lld", (long long)at.port);
+        remedy_tls_options(s, out);
+        buf_putf(out, "%s CONFIG SET maxmemory %llumb",
                  s->config.password.len > 0 ? " --askpass" : "", (unsigned long long)mb);
     }
     return true;

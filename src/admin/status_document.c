@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/remedy.h"
 #include "admin/status_state.h"
 #include "base/histogram.h"
 #include "base/json.h"
@@ -192,6 +193,18 @@ static void put_recent(const struct server *s, const struct gather *g, const cha
 
 /* ---- the document ---- */
 
+static void put_tls_options(struct server *s, struct buf *out)
+{
+    struct buf options = buf_new(s->mem);
+
+    remedy_tls_options(s, &options);
+    /* Leave out the leading space. */
+    json_pair_text(out, "tls_options",
+                   options.len > 0 ? (struct bytes){options.at + 1, options.len - 1}
+                                   : BYTES_OF(""));
+    buf_free(&options);
+}
+
 /* Appends the document up to the start of the "servers" array. */
 static void put_head(struct server *s, const struct gather *g, struct wall time,
                      const struct cluster_health *health, struct buf *out)
@@ -208,6 +221,7 @@ static void put_head(struct server *s, const struct gather *g, struct wall time,
     json_pair_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
     json_pair_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
     json_pair_bool(out, "password", s->config.password.len > 0);
+    put_tls_options(s, out);
     json_open(out, "health", '{');
     status_health_put(s, g, health, out);
     json_close(out, '}');

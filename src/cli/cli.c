@@ -10,6 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "cli/hints.h"
 #include "host/config/config_hint.h"
 #include "host/net/unix_socket.h"
 
@@ -72,12 +73,15 @@ int usage_error(const char *format, ...)
 int problem(const char *format, ...)
 {
     va_list args;
+    char *text;
 
-    fputs("sennit: ", stderr);
     va_start(args, format);
-    vfprintf(stderr, format, args);
+    const int len = vasprintf(&text, format, args);
     va_end(args);
-    fputc('\n', stderr);
+    check(len >= 0);
+    fprintf(stderr, "sennit: %s\n", text);
+    hints_print(stderr, text);
+    free(text);
     return 1;
 }
 
@@ -160,18 +164,18 @@ int read_server_address(struct bytes text, struct endpoint *out)
     return 0;
 }
 
-static int take_target(struct target *t, const char *server, const char *password_file)
+static int take_target(struct target *t, const char *server,
+                       struct credential_options *options)
 {
-    struct config_error why;
-
     if (server != NULL && read_server_address(bytes_of_str(server), &t->server) != 0)
         return 2;
-    if (password_file != NULL && !secret_load(password_file, &t->password, &why))
-        return usage_error("--password-file: %s", why.text);
+    t->credentials = credentials_load(options, true);
+    if (t->credentials == NULL) return 2;
+    hints_set_options(server, options);
     return 0;
 }
 
-enum { OPTIONS_MAX = 20 };
+enum { OPTIONS_MAX = 32 };
 
 static int take_word(const struct grammar *g, const struct option *options, size_t n,
                      const char *word, struct words *out)
@@ -190,15 +194,17 @@ static int take_word(const struct grammar *g, const struct option *options, size
 
 int read_words(const struct grammar *g, int n, const char *const *args, struct words *out)
 {
-    const char *server = NULL, *password_file = NULL;
-    struct option options[OPTIONS_MAX] = {
-        {"--server", .value = &server, .wants = "HOST:PORT"},
-        {"--password-file", .value = &password_file, .wants = "a file"}};
-    size_t n_options = g->target != NULL ? 2 : 0;
+    const char *server = NULL;
+    struct credential_options given = {.tls = false};
+    const struct option shared[] = {{"--server", .value = &server, .wants = "HOST:PORT"},
+                                    CREDENTIAL_OPTIONS(&given)};
+    const size_t n_shared = g->target != NULL ? sizeof shared / sizeof *shared : 0;
+    const size_t n_options = g->n_options + n_shared;
+    struct option options[OPTIONS_MAX];
 
-    check(n_options + g->n_options <= OPTIONS_MAX);
-    for (size_t k = 0; k < g->n_options; k++)
-        options[n_options++] = g->options[k];
+    check(n_options <= OPTIONS_MAX);
+    for (size_t k = 0; k < n_options; k++)
+        options[k] = k < g->n_options ? g->options[k] : shared[k - g->n_options];
     out->n = 0;
     for (int i = 0; i < n; i++) {
         size_t k = 0;
@@ -215,7 +221,7 @@ int read_words(const struct grammar *g, int n, const char *const *args, struct w
             *options[k].set = true;
         if (wrong != 0) return wrong;
     }
-    return g->target == NULL ? 0 : take_target(g->target, server, password_file);
+    return g->target == NULL ? 0 : take_target(g->target, server, &given);
 }
 
 bool words_have(const struct words *w, const char *word)
@@ -311,9 +317,8 @@ bool confirm(bool yes, const char *format, ...)
 
 bool target_open(const struct target *t, struct client *c)
 {
-    if (client_open(c, &t->server, CALL_TIMEOUT_MS, &t->password)) return true;
-    problem("%s; is a server running there? (use --server HOST:PORT for another address)",
-            c->error);
+    if (client_open(c, &t->server, CALL_TIMEOUT_MS, t->credentials)) return true;
+    problem("%s%s", c->error, c->is_denied ? "" : ADVICE_NO_SERVER);
     client_close(c);
     return false;
 }
@@ -325,7 +330,7 @@ static const char *advice_on(struct bytes text)
     static const struct {
         const char *code, *advice;
     } all[] = {
-        {"NOAUTH ", "pass the password with --password-file FILE"},
+        {"NOAUTH ", "pass the password with --password-file FILE, and any --user NAME"},
         {"NOLEADER ", "`sennit status` shows which servers are unreachable"},
         {"NOQUORUM ", "`sennit status` shows which servers are unreachable"},
         {"UNCERTAIN ", "check `sennit status` to see whether the change was applied"},
@@ -346,7 +351,9 @@ int print_error_reply(const struct value *reply)
     const char *advice = advice_on(reply->text);
 
     problem("%.*s", (int)reply->text.len, (const char *)reply->text.at);
-    if (advice != NULL) fprintf(stderr, "        %s\n", advice);
+    if (advice == NULL) return 1;
+    fprintf(stderr, "        %s\n", advice);
+    hints_print(stderr, advice);
     return 1;
 }
 

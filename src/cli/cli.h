@@ -8,7 +8,7 @@
 
 #include <stdbool.h>
 
-#include "cli/client.h"
+#include "cli/credentials.h"
 
 /* Runs the command named by argv[1] and returns its exit code. */
 int cli_main(int argc, const char *const *argv);
@@ -50,12 +50,12 @@ struct words {
     int n;
 };
 
-/* The server to connect to, from --server and --password-file. */
+/* The server to connect to, from --server and the options of credentials.h. */
 struct target {
     struct endpoint server;
-    struct secret password;
+    const struct credentials *credentials; /* Set by read_words(). */
 };
-/* Returns the default target: 127.0.0.1:6379 without a password. */
+/* Returns the default target: 127.0.0.1:6379. */
 struct target target_default(void);
 /* Parses a value of --server: HOST:PORT, or the path of an admin socket if the value has
  * a slash. Returns 0, or an exit code after printing an error. */
@@ -77,8 +77,8 @@ struct grammar {
     const char *command;
     const struct option *options;
     size_t n_options;
-    /* Receives --server and --password-file. NULL if the command does not use these
-     * shared options. */
+    /* Receives --server and the options of credentials.h. NULL if the command does not
+     * use these shared options. An option in `options` hides a shared one. */
     struct target *target;
 };
 
@@ -121,7 +121,8 @@ const struct subcommand *family_find(const struct family *f, const struct words 
 bool wants_help(int n, const char *const *args);
 /* Prints a usage error to stderr and returns exit code 2. */
 PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
-/* Prints an error or warning to stderr and returns exit code 1. */
+/* Prints an error or warning to stderr, followed by any hints (hints.h), and returns exit
+ * code 1. */
 PRINTF_LIKE(1, 2) int problem(const char *format, ...);
 /* Prints the errors and warnings of a server's configuration to stderr. */
 void print_config_problems(const struct config_problems *p);
@@ -141,10 +142,12 @@ PRINTF_LIKE(2, 3) MUST_USE bool confirm(bool yes, const char *format, ...);
 
 enum { CALL_TIMEOUT_MS = 15000 };
 
+#define ADVICE_NO_SERVER                                                                 \
+    "; is a server running there? (use --server HOST:PORT for another address)"
 #define HELP_SERVER                                                                      \
     "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"    \
-    "  --server DATA/admin.sock a server on this machine, without a password\n"          \
-    "  --password-file FILE     file that contains the password for AUTH\n"
+    "  --server DATA/admin.sock a server on this machine, without a "                    \
+    "password\n" HELP_CREDENTIALS
 #define HELP_COLOR                                                                       \
     "  --color WHEN             auto, always or never (default auto: color on a\n"       \
     "                           terminal, unless NO_COLOR is set or TERM is dumb)\n"

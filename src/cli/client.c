@@ -22,8 +22,29 @@ enum { PING_MS = 5000 };
 
 static bool fail(struct client *c, const char *what, const char *why)
 {
-    snprintf(c->error, sizeof c->error, "%.200s%.200s", what, why);
+    snprintf(c->error, sizeof c->error, "%.300s%.400s", what, why);
     return false;
+}
+
+/* Records a failure that is caused by the credentials. */
+static bool deny(struct client *c, const char *why)
+{
+    char address[CONFIG_ENDPOINT_TEXT];
+
+    endpoint_text(&c->to, address);
+    snprintf(c->error, sizeof c->error, "cannot connect to %.270s: %.400s", address, why);
+    c->is_denied = true;
+    return false;
+}
+
+/* Records the failure of a call on the transport, which has set errno. */
+static bool fail_transport(struct client *c, const char *what)
+{
+    const bool is_tls_failure = errno == EPROTO;
+    char why[TRANSPORT_ERROR_MAX];
+
+    transport_error(&c->transport, errno, why);
+    return is_tls_failure && !c->has_received ? deny(c, why) : fail(c, what, why);
 }
 
 /* ---- connecting ---- */
@@ -71,17 +92,46 @@ static int connect_within(const struct addrinfo *to, unsigned timeout_ms)
     return -1;
 }
 
-static bool authenticate(struct client *c, const struct secret *password)
+static bool starts_with(struct bytes text, const char *prefix)
 {
-    char text[CONFIG_SECRET_MAX + 1];
-    const struct value *reply;
+    return text.len >= strlen(prefix) && memcmp(text.at, prefix, strlen(prefix)) == 0;
+}
 
-    memcpy(text, password->at, password->len);
-    text[password->len] = 0;
-    const char *const args[] = {"AUTH", text};
-    if (!client_call(c, 2, args, &reply)) return false;
-    if (reply->kind != VALUE_ERROR) return true;
-    return fail(c, "the password was refused; see --password-file", "");
+/* Sends AUTH. A user without a password sends the empty password, which `nopass`
+ * accepts. */
+static bool authenticate(struct client *c)
+{
+    const struct credentials *own = c->credentials;
+    char password[CONFIG_SECRET_MAX + 1] = "";
+    const char *const args[] = {"AUTH", own->user != NULL ? own->user : password,
+                                password};
+    const struct value *reply;
+    char why[TRANSPORT_ERROR_MAX];
+
+    memcpy(password, own->password.at, own->password.len);
+    if (!client_call(c, own->user != NULL ? 3 : 2, args, &reply)) return false;
+    c->is_logged_in = reply->kind != VALUE_ERROR;
+    if (c->is_logged_in) return true;
+    if (starts_with(reply->text, "ERR AUTH") && own->user == NULL) {
+        if (own->login_is_inherited) return true;
+        return deny(c, "the password was refused, because the default user has none; "
+                       "omit --password-file, or add --user NAME");
+    }
+    if (!starts_with(reply->text, "WRONGPASS")) {
+        snprintf(why, sizeof why, "%.*s", (int)reply->text.len,
+                 (const char *)reply->text.at);
+        return fail(c, "AUTH: ", why);
+    }
+    snprintf(why, sizeof why,
+             own->password.len == 0
+                 ? "user '%.100s' needs a password, is disabled or does not exist "
+                   "(WRONGPASS); see %s"
+                 : "the password was refused for user '%.100s', or that user is disabled "
+                   "or does not exist (WRONGPASS); see %s",
+             own->user != NULL ? own->user : "default",
+             own->login_is_inherited ? "SENNIT_USER and SENNIT_PASSWORD_FILE"
+                                     : "--user and --password-file");
+    return deny(c, why);
 }
 
 /* These two functions connect to c->to. They return NULL, or the reason of a failure. */
@@ -94,11 +144,12 @@ static const char *connect_tcp(struct client *c)
     snprintf(port, sizeof port, "%u", (unsigned)c->to.port);
     const int error = getaddrinfo(c->to.host, port, &hints, &found);
     if (error != 0) return gai_strerror(error);
-    for (const struct addrinfo *a = found; a != NULL && c->fd < 0; a = a->ai_next)
-        c->fd = connect_within(a, c->timeout_ms);
+    for (const struct addrinfo *a = found; a != NULL && c->transport.fd < 0;
+         a = a->ai_next)
+        c->transport.fd = connect_within(a, c->timeout_ms);
     const int last_error = errno;
     freeaddrinfo(found);
-    return c->fd < 0 ? strerror(last_error) : NULL;
+    return c->transport.fd < 0 ? strerror(last_error) : NULL;
 }
 
 static const char *connect_unix(struct client *c)
@@ -108,37 +159,66 @@ static const char *connect_unix(struct client *c)
         .ai_family = AF_UNIX, .ai_addr = (struct sockaddr *)&at, .ai_addrlen = sizeof at};
 
     memcpy(at.sun_path, c->to.host, sizeof at.sun_path - 1);
-    c->fd = connect_within(&to, c->timeout_ms);
-    if (c->fd >= 0) return NULL;
+    c->transport.fd = connect_within(&to, c->timeout_ms);
+    if (c->transport.fd >= 0) return NULL;
     return errno == EACCES ? "only root and the server's user may use this socket"
                            : strerror(errno);
 }
 
-bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_ms,
-                 const struct secret *password)
+static bool start_tls(struct client *c, const char *what)
 {
+    const char *sni = c->credentials->sni;
+
+    transport_use_tls(&c->transport, c->credentials->tls, sni != NULL ? sni : c->to.host);
+    const enum handshake_result result = transport_handshake(&c->transport);
+    if (result == HANDSHAKE_DONE) return true;
+    if (result != HANDSHAKE_FAILED)
+        return fail(c, what,
+                    "the TLS handshake timed out; the server hangs, or it does not use "
+                    "TLS on this port (then omit --tls)");
+    if (errno != ECONNRESET && errno != EPIPE) return fail_transport(c, what);
+    return fail(c, what,
+                "the server closed the connection during the TLS handshake; the server "
+                "is overloaded, or it does not use TLS on this port (then omit --tls)");
+}
+
+/* Works like client_open(), but sends no AUTH. */
+static bool connect_transport(struct client *c, const struct endpoint *to,
+                              unsigned timeout_ms, const struct credentials *credentials)
+{
+    static const struct credentials none;
     char text[CONFIG_ENDPOINT_TEXT], what[CONFIG_ENDPOINT_TEXT + 32];
 
-    *c = (struct client){.fd = -1, .to = *to, .timeout_ms = timeout_ms};
+    *c = (struct client){.transport.fd = -1,
+                         .to = *to,
+                         .credentials = credentials != NULL ? credentials : &none,
+                         .timeout_ms = timeout_ms};
     endpoint_text(to, text);
     snprintf(what, sizeof what, "cannot reach %.180s: ", text);
     const char *why = to->port == 0 ? connect_unix(c) : connect_tcp(c);
     if (why != NULL) return fail(c, what, why);
-    if (password == NULL || password->len == 0) return true;
+    return c->credentials->tls == NULL || to->port == 0 || start_tls(c, what);
+}
+
+bool client_open(struct client *c, const struct endpoint *to, unsigned timeout_ms,
+                 const struct credentials *credentials)
+{
+    if (!connect_transport(c, to, timeout_ms, credentials)) return false;
+    if (c->credentials->user == NULL && c->credentials->password.len == 0) return true;
+    if (c->credentials->login_is_inherited && to->port == 0) return true;
     /* A server replies to AUTH quickly. So fail at the timeout, instead of waiting longer
      * for as long as the server replies to PING. */
     c->strict_timeout = true;
-    const bool known = authenticate(c, password);
+    const bool known = authenticate(c);
     c->strict_timeout = false;
     return known;
 }
 
 void client_close(struct client *c)
 {
-    if (c->fd >= 0) close(c->fd);
+    transport_close(&c->transport);
     free(c->in);
     free(c->values);
-    c->fd = -1;
     c->in = NULL;
     c->values = NULL;
     c->len = c->cap = c->used = 0;
@@ -241,12 +321,27 @@ static enum parse_result parse_reply(struct client *c)
 
 /* ---- sending and receiving ---- */
 
+static bool send_failed(struct client *c)
+{
+    const int error = errno;
+    uint8_t byte;
+
+    /* With TLS 1.3, the handshake ends before the server has checked the client's
+     * certificate. If the server has closed the connection, its alert gives the reason. */
+    const bool has_alert = c->transport.tls != NULL && !c->has_received &&
+                           (error == EPIPE || error == ECONNRESET) &&
+                           transport_receive(&c->transport, &byte, 1) < 0 &&
+                           errno == EPROTO;
+    errno = has_alert ? EPROTO : error;
+    return fail_transport(c, "cannot send: ");
+}
+
 bool client_send(struct client *c, struct bytes bytes)
 {
     while (bytes.len > 0) {
-        const ssize_t n = send(c->fd, bytes.at, bytes.len, MSG_NOSIGNAL);
+        const ssize_t n = transport_send(&c->transport, bytes);
         if (n < 0 && errno == EINTR) continue;
-        if (n < 0) return fail(c, "cannot send: ", strerror(errno));
+        if (n < 0) return send_failed(c);
         bytes.at += n;
         bytes.len -= (size_t)n;
     }
@@ -278,12 +373,27 @@ static bool server_is_alive(const struct client *c)
     const unsigned most_ms = c->timeout_ms < PING_MS ? c->timeout_ms : PING_MS;
     const struct value *reply;
     struct client other;
-    bool lives = client_open(&other, &c->to, most_ms, NULL);
+    bool lives = connect_transport(&other, &c->to, most_ms, c->credentials);
 
     other.strict_timeout = true;
     lives = lives && client_call(&other, 1, ping, &reply);
     client_close(&other);
     return lives;
+}
+
+/* Returns whether this is a plain-text TCP connection that has had no reply yet. */
+static bool may_lack_tls(const struct client *c)
+{
+    return c->transport.tls == NULL && c->to.port != 0 && !c->has_received;
+}
+
+bool client_receive_failed(struct client *c, ssize_t result)
+{
+    if (result < 0 && errno == EAGAIN)
+        return fail(c, "timed out waiting for a reply", "");
+    if (result < 0 && errno != ECONNRESET) return fail_transport(c, "cannot receive: ");
+    return fail(c, "the server closed the connection",
+                may_lack_tls(c) ? "; if the server requires TLS, add --tls" : "");
 }
 
 static bool receive_more(struct client *c)
@@ -295,17 +405,26 @@ static bool receive_more(struct client *c)
         check(c->in != NULL);
     }
     for (;;) {
-        const ssize_t n = recv(c->fd, c->in + c->len, c->cap - c->len, 0);
+        const ssize_t n = transport_receive(&c->transport, c->in + c->len,
+                                            c->cap - c->len);
         if (n < 0 && errno == EINTR) continue;
-        if (n == 0) return fail(c, "the server closed the connection", "");
-        if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
-            if (!c->strict_timeout && server_is_alive(c)) continue;
-            return fail(c, "timed out waiting for a reply", "");
+        if (n < 0 && errno == EAGAIN && !c->strict_timeout) {
+            if (server_is_alive(c)) continue;
+            errno = EAGAIN;
         }
-        if (n < 0) return fail(c, "cannot receive: ", strerror(errno));
+        if (n <= 0) return client_receive_failed(c, n);
         c->len += (size_t)n;
         return true;
     }
+}
+
+/* Returns whether the first reply on a plain-text connection asks for TLS. */
+static bool asks_for_tls(const struct client *c)
+{
+    const struct value *v = c->values;
+
+    return may_lack_tls(c) && v->kind == VALUE_ERROR &&
+           memmem(v->text.at, v->text.len, "requires TLS", 12) != NULL;
 }
 
 bool client_receive(struct client *c, const struct value **reply)
@@ -321,6 +440,10 @@ bool client_receive(struct client *c, const struct value **reply)
     }
     if (result == PARSE_BROKEN)
         return fail(c, "the reply is not valid RESP; check the address", "");
+    if (asks_for_tls(c))
+        return deny(c, "the server requires TLS; add --tls, and --cacert FILE unless "
+                       "this machine trusts the server's authority");
+    c->has_received = true;
     *reply = c->values;
     return true;
 }

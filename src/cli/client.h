@@ -15,6 +15,7 @@
  * client. */
 #pragma once
 
+#include "cli/transport.h"
 #include "host/config/config.h"
 #include "host/config/config_load.h"
 
@@ -43,13 +44,31 @@ struct value {
     uint32_t span;
 };
 
+/* How a client authenticates itself and the server. All zeros mean plain text without
+ * AUTH. */
+struct credentials {
+    const char *user; /* NULL for the default user. */
+    struct secret password;
+    /* The user and the password come from the environment, where they may be meant for a
+     * server. They are then not needed on a Unix socket, or if the server has no
+     * password. */
+    bool login_is_inherited;
+    SSL_CTX *tls;    /* NULL for plain text. A Unix socket never uses TLS. */
+    const char *sni; /* The name to verify, or NULL for the host of each address. */
+};
+
 struct client {
-    int fd; /* The socket, or -1 if not connected. */
+    struct transport transport;
     struct endpoint to;
+    const struct credentials *credentials;
     unsigned timeout_ms;
     /* Fail at the timeout, even if the server still replies to PING. */
     bool strict_timeout;
-    char error[512];
+    bool is_logged_in; /* The server has accepted AUTH. */
+    bool has_received; /* The server has sent a complete reply. */
+    /* The failure is caused by the credentials, so another attempt would fail too. */
+    bool is_denied;
+    char error[768];
     uint8_t *in;
     size_t len, cap;
     size_t used; /* Bytes at the start of `in` that belong to the last returned reply. */
@@ -57,10 +76,11 @@ struct client {
     uint32_t n_values, values_cap;
 };
 
-/* Connects to `to`, and sends AUTH if `password` is non-NULL and not empty. Returns false
- * on failure. Call client_close() in either case. */
+/* Connects to `to`, completes the TLS handshake and sends AUTH, as far as `credentials`
+ * ask for those. `credentials` may be NULL, and must outlive the client. Returns false on
+ * failure. Call client_close() in either case. */
 MUST_USE bool client_open(struct client *c, const struct endpoint *to,
-                          unsigned timeout_ms, const struct secret *password);
+                          unsigned timeout_ms, const struct credentials *credentials);
 /* Closes the connection and frees the buffers. */
 void client_close(struct client *c);
 /* Sends a command of n arguments and waits for the reply. Returns false on failure. */
@@ -82,6 +102,9 @@ void owned_reply_free(struct owned_reply *k);
 /* Sends RESP-encoded commands without waiting for replies, for pipelining. Returns false
  * on failure. */
 MUST_USE bool client_send(struct client *c, struct bytes bytes);
+/* Sets `error` after a call on the transport has returned `result`, which is 0 or -1.
+ * Returns false. */
+bool client_receive_failed(struct client *c, ssize_t result);
 /* Waits for the next reply of a pipeline. Returns false on failure. */
 MUST_USE bool client_receive(struct client *c, const struct value **reply);
 

@@ -44,7 +44,7 @@ static enum init_step ask(struct init *in, uint32_t at)
 
     if (reply == NULL) {
         set_problem(in, bytes_of_str(link->error));
-        return strstr(link->error, "--password-file") ? INIT_FAILED : INIT_NO_REPLY;
+        return link->is_denied ? INIT_FAILED : INIT_NO_REPLY;
     }
     if (reply->kind == VALUE_ERROR) {
         set_problem(in, reply->text);

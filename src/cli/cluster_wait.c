@@ -49,12 +49,6 @@ static bool connect_link(struct link *link, const struct target *target)
     return link->open || link_reconnect(link);
 }
 
-/* Returns whether the link failed for a reason that waiting cannot fix. */
-static bool is_password_error(const struct link *link)
-{
-    return strstr(link->error, "--password-file") != NULL;
-}
-
 static void print_progress(struct waiter *w)
 {
     const struct messages *m = &w->state.obstacles;
@@ -82,7 +76,7 @@ static enum wait_code poll_until_safe(struct waiter *w, const struct target *tar
         if (result == SAFE_STOP_NO_REPLY) {
             w->state.obstacles.n = w->state.obstacles.omitted = 0;
             messages_add(&w->state.obstacles, "%s", w->link.error);
-            if (is_password_error(&w->link)) return WAIT_NO_REPLY;
+            if (w->link.is_denied) return WAIT_NO_REPLY;
         }
         if (clock_ms() - w->started_ms >= w->timeout_ms)
             return result == SAFE_STOP_NO_REPLY ? WAIT_NO_REPLY : WAIT_TIMED_OUT;

@@ -74,13 +74,15 @@ static bool say_database(struct link *l)
 bool link_to(struct link *l, uint32_t at)
 {
     lose(l);
-    if (!client_open(&l->client, &l->servers[at], l->timeout_ms, &l->target.password) ||
+    if (!client_open(&l->client, &l->servers[at], l->timeout_ms, l->target.credentials) ||
         !say_name(l)) {
         snprintf(l->error, sizeof l->error, "%s", l->client.error);
+        l->is_denied = l->client.is_denied;
         client_close(&l->client);
         return false;
     }
     l->open = true;
+    l->is_denied = false;
     l->at = at;
     if (l->database != 0 && !say_database(l)) lose(l);
     return l->open;
@@ -165,10 +167,8 @@ bool link_open(struct link *l, const struct target *target, unsigned timeout_ms)
                        .n_servers = 1,
                        .timeout_ms = timeout_ms};
     if (link_to(l, 0)) return learn(l);
-    snprintf(
-        l->error, sizeof l->error,
-        "%s; is a server running there? (use --server HOST:PORT for another address)",
-        l->client.error);
+    if (!l->is_denied)
+        snprintf(l->error, sizeof l->error, "%s" ADVICE_NO_SERVER, l->client.error);
     return false;
 }
 
@@ -214,9 +214,11 @@ const struct value *link_ask(struct link *l, int n, const char *const *args)
     const struct value *reply = link_call(l, n, args);
 
     if (reply == NULL || reply->kind != VALUE_ERROR) return reply;
+    l->is_denied = is_code(reply, "NOAUTH") || is_code(reply, "NOPERM");
     if (is_code(reply, "NOAUTH")) {
         snprintf(l->error, sizeof l->error,
-                 "the server requires a password (NOAUTH); see --password-file");
+                 "the server requires a password (NOAUTH); see --password-file and "
+                 "--user");
         return NULL;
     }
     snprintf(l->error, sizeof l->error, "%s: %.*s", args[0], (int)reply->text.len,

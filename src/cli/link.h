@@ -14,7 +14,7 @@
 /* A long timeout for backup and restore: a server may be transferring a 512 MB value or
  * writing a checkpoint. */
 enum { LINK_TIMEOUT_MS = 120000 };
-enum { LINK_SERVERS_MAX = 256, LINK_ERROR_MAX = 768, LINK_WORDS_MAX = 72 };
+enum { LINK_SERVERS_MAX = 256, LINK_ERROR_MAX = 1024, LINK_WORDS_MAX = 72 };
 
 struct link {
     struct target target;
@@ -25,6 +25,9 @@ struct link {
     unsigned timeout_ms;
     unsigned database; /* Database to SELECT on every new connection. */
     bool open;
+    /* The last failure is caused by the credentials or by a missing permission, so waiting
+     * does not help. */
+    bool is_denied;
     struct client client;
     char error[LINK_ERROR_MAX];
 };

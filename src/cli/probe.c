@@ -1,20 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements `sennit probe`, a health check for containers that have no curl. */
+/* Implements `sennit probe`, a health check for containers that have no curl.
+ *
+ * A container's health check is the same command whether or not the server has TLS. So
+ * without a TLS option, the probe tries plain text first, and switches to TLS if the server
+ * asks for that. The probe then does not verify the certificate, just like the probes of
+ * Kubernetes. It sends no secret, and an expired certificate must not make a supervisor
+ * restart every server. For the same reason, it ignores the variables of credentials.h. */
 #include <errno.h>
+#include <openssl/ssl.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <sys/socket.h>
 
 #include "cli/cli.h"
 
 enum { PROBE_TIMEOUT_MS = 3000, RESPONSE_MAX = 4096 };
 
 static const char help[] =
-    "usage: sennit probe [live|ready] [--http HOST:PORT]\n"
+    "usage: sennit probe [live|ready] [--http HOST:PORT] [--tls]\n"
     "\n"
     "  Checks the health of one server over HTTP. Exits with 0 if the check passes.\n"
-    "  Otherwise prints the reason and exits with 1. No password is needed.\n"
+    "  Otherwise prints the reason and exits with 1. No user, password or client\n"
+    "  certificate is needed. If the server requires TLS, the check uses TLS. The\n"
+    "  server's certificate is verified only with --tls.\n"
     "\n"
     "  live              the server's event loop is running (/livez)\n"
     "  ready             the server has started and reaches a majority (/readyz);\n"
@@ -22,23 +29,18 @@ static const char help[] =
     "  --http HOST:PORT  HTTP address of the server (default: SENNIT_HTTP, or else\n"
     "                    SENNIT_CLIENT with 2000 added to the port, or else\n"
     "                    127.0.0.1:8379)\n"
+    "\n" HELP_TLS
+    "  --user NAME              accepted and ignored, as is --password-file\n"
     "\n"
     "example:\n"
     "  sennit probe live --http 127.0.0.1:8379\n";
-
-static const char *variable(const char *name)
-{
-    const char *value = getenv(name);
-
-    return value != NULL && value[0] != 0 ? value : NULL;
-}
 
 /* Finds the address that a server with the same environment listens on, unless --http is
  * given. Returns an exit code. */
 static int find_address(const char *flag, struct endpoint *out)
 {
-    const char *http = flag != NULL ? flag : variable("SENNIT_HTTP");
-    const char *client = variable("SENNIT_CLIENT");
+    const char *http = flag != NULL ? flag : environment_value("SENNIT_HTTP");
+    const char *client = environment_value("SENNIT_CLIENT");
     struct endpoint at = target_default().server;
 
     if (http != NULL) {
@@ -72,30 +74,74 @@ static int report(char *response, const char *address)
     return 0;
 }
 
-static int probe(struct client *c, const char *path)
+/* Requests `path` and stores the response as a string. On failure, sets c->error. */
+static bool request(struct client *c, const char *path, char response[RESPONSE_MAX + 1])
 {
-    char request[64], response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT];
+    char text[64];
+    size_t len = 0;
+    ssize_t n = 1;
 
-    endpoint_text(&c->to, address);
-    snprintf(request, sizeof request, "GET %s HTTP/1.0\r\n\r\n", path);
-    if (!client_send(c, bytes_of_str(request))) return problem("probe: %s", c->error);
+    snprintf(text, sizeof text, "GET %s HTTP/1.0\r\n\r\n", path);
+    if (!client_send(c, bytes_of_str(text))) return false;
     /* The server closes an HTTP/1.0 connection after the response. */
-    const ssize_t len = recv(c->fd, response, RESPONSE_MAX, MSG_WAITALL);
-    if (len < 0)
-        return problem("probe: no response from %s: %s", address,
-                       strerror(errno == EAGAIN ? ETIMEDOUT : errno));
+    while (n > 0 && len < RESPONSE_MAX) {
+        n = transport_receive(&c->transport, response + len, RESPONSE_MAX - len);
+        len += n > 0 ? (size_t)n : 0;
+    }
     response[len] = 0;
-    return report(response, address);
+    return len > 0 || client_receive_failed(c, n);
+}
+
+/* Connects and requests `path`. Returns false after printing an error. */
+static bool fetch(const struct endpoint *at, const struct credentials *credentials,
+                  const char *path, char response[RESPONSE_MAX + 1])
+{
+    char address[CONFIG_ENDPOINT_TEXT];
+    struct client c;
+
+    endpoint_text(at, address);
+    const bool is_open = client_open(&c, at, PROBE_TIMEOUT_MS, credentials);
+    const bool replied = is_open && request(&c, path, response);
+    if (!is_open || c.is_denied)
+        problem("probe: %s", c.error);
+    else if (!replied)
+        problem("probe: no response from %s: %s", address, c.error);
+    client_close(&c);
+    return replied;
+}
+
+static bool asks_for_tls(const char *response)
+{
+    return strncmp(response, "HTTP/1.1 400", 12) == 0 &&
+           strstr(response, "requires TLS") != NULL;
+}
+
+static int probe(const struct endpoint *at, const struct credentials *credentials,
+                 const char *path)
+{
+    char response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT];
+    bool replied = fetch(at, credentials, path, response);
+
+    if (replied && credentials->tls == NULL && asks_for_tls(response)) {
+        const struct credentials unverified = {.tls = SSL_CTX_new(TLS_client_method())};
+        check(unverified.tls != NULL);
+        replied = fetch(at, &unverified, path, response);
+        SSL_CTX_free(unverified.tls);
+    }
+    endpoint_text(at, address);
+    return replied ? report(response, address) : 1;
 }
 
 int command_probe(int n, const char *const *args)
 {
     const char *http = NULL;
-    const struct option options[] = {{"--http", .value = &http, .wants = "HOST:PORT"}};
-    const struct grammar grammar = {"probe", options, 1, NULL};
+    struct credential_options given = {.tls = false};
+    const struct option options[] = {{"--http", .value = &http, .wants = "HOST:PORT"},
+                                     CREDENTIAL_OPTIONS(&given)};
+    const struct grammar grammar = {"probe", options, sizeof options / sizeof *options,
+                                    NULL};
     struct endpoint address;
     struct words words;
-    struct client c;
 
     if (wants_help(n, args)) {
         fputs(help, stdout);
@@ -108,10 +154,12 @@ int command_probe(int n, const char *const *args)
         return usage_error("probe: the check must be either live or ready");
     code = find_address(http, &address);
     if (code != 0) return code;
-    if (client_open(&c, &address, PROBE_TIMEOUT_MS, NULL))
-        code = probe(&c, live ? "/livez" : "/readyz");
-    else
-        code = problem("probe: %s", c.error);
-    client_close(&c);
-    return code;
+    /* No certificate lists a wildcard address. */
+    if (endpoint_is_wildcard(&address) && given.sni == NULL &&
+        credentials_imply_tls(&given))
+        given.sni = strchr(address.host, ':') != NULL ? "::1" : "127.0.0.1";
+    credentials_unset_variables();
+    const struct credentials *credentials = credentials_load(&given, false);
+    return credentials != NULL ? probe(&address, credentials, live ? "/livez" : "/readyz")
+                               : 2;
 }

@@ -138,13 +138,13 @@ static void check_broken_links(struct safe_stop *s, const struct value *servers)
 static void check_links_of(struct safe_stop *s, const struct link *link,
                            const struct value *server)
 {
-    struct client c = {.fd = -1, .error = "its client address is invalid"};
+    struct client c = {.transport.fd = -1, .error = "its client address is invalid"};
     const struct value *reply;
     struct endpoint address;
 
     const bool open = endpoint_parse(row_text(server, "client"), &address) &&
                       client_open(&c, &address, DIRECT_TIMEOUT_MS,
-                                  &link->target.password);
+                                  link->target.credentials);
     c.strict_timeout = true;
     if (!open || !client_call(&c, 2, (const char *const[]){"SERVER", "LIST"}, &reply))
         messages_add(&s->warnings, "the links of server %.*s were not checked: %s",

@@ -195,7 +195,8 @@ endforeach
 config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
     'config/config_problems.c', 'config/text_file.c']
 host_unit_tests = [
-    ['cli/client', ['cli/client_test.c'], ['../cli/client.c'] + config_parser, []],
+    ['cli/client', ['cli/client_test.c'],
+        ['../cli/transport.c', '../cli/client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
     ['host/net/socket_batch', ['host/net/socket_batch_test.c'], ['net/socket_batch.c', 'net/uring_probe.c'], [liburing]],
     ['host/config/config', ['host/config/config_test.c'], config_parser, []],
     ['host/config/config_edit', ['host/config/config_edit_test.c'], config_parser + ['config/config_edit.c'], []],

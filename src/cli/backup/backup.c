@@ -435,7 +435,9 @@ static bool take_with_retries(struct run *r, const struct set *set)
         }
         r->progress.keys = before.keys;
         r->progress.bytes = before.bytes;
-        if (clock_ms() - began_ms >= TRY_FOR_MS) break;
+        if (clock_ms() - began_ms >= TRY_FOR_MS ||
+            strstr(r->link.error, "NOPERM ") != NULL)
+            break;
         sleep_ms(PAUSE_MS);
         /* Retry through the next server, which may have newer information about the
          * leader. */

@@ -61,6 +61,16 @@ static void take_names(struct holds *h, uint32_t link, const struct value *reply
             if (value_at(reply, k)->integer == shards[i]->shard) h->of[i] = link;
 }
 
+static void note_missing_leader(struct holds *h, uint32_t shard)
+{
+    snprintf(h->error, sizeof h->error,
+             "shard %u has no leader, or another backup holds it", shard);
+    /* The leader may be a server with which the connection failed. */
+    for (uint32_t i = 0; i < h->n_links; i++)
+        if (h->links[i].is_denied)
+            snprintf(h->error, sizeof h->error, "%s", h->links[i].error);
+}
+
 static enum holds_result hold(struct holds *h, struct manifest_shard *const *shards)
 {
     struct buf command = buf_new(h->mem);
@@ -83,8 +93,7 @@ static enum holds_result hold(struct holds *h, struct manifest_shard *const *sha
     }
     for (uint32_t i = 0; i < h->n && result == HOLDS_TAKEN; i++) {
         if (h->of[i] != UINT32_MAX) continue;
-        snprintf(h->error, sizeof h->error,
-                 "shard %u has no leader, or another backup holds it", shards[i]->shard);
+        note_missing_leader(h, shards[i]->shard);
         result = HOLDS_FAILED;
     }
     return result;

@@ -8,6 +8,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/resource.h>
 #include <sys/un.h>
 #include <time.h>
@@ -17,6 +18,7 @@
 #include "cli/link.h"
 #include "cli/units.h"
 #include "host/os/clock.h"
+#include "host/os/memory.h"
 
 enum {
     FDS_RESERVED = 32,
@@ -33,7 +35,7 @@ static const uint64_t second_ns = 1000000000, begin_in_ns = 1000000;
 struct bench {
     const struct plan *plan;
     struct place places[PLAN_SERVERS_MAX];
-    char greeting[CONFIG_SECRET_MAX + 64];
+    struct mem mem;
     struct worker **workers;
     struct measurement *all;
     uint32_t n_done;
@@ -60,37 +62,58 @@ static int raise_descriptors(const struct plan *p)
                    p->clients, (unsigned long long)needed, (unsigned long long)before);
 }
 
-static void make_greeting(struct bench *b)
+static void put_argument(struct buf *out, struct bytes text)
 {
-    const struct secret *password = &b->plan->password;
+    buf_putf(out, "$%zu\r\n", text.len);
+    buf_put(out, text.at, text.len);
+    buf_putf(out, "\r\n");
+}
 
-    if (password->len == 0)
-        snprintf(b->greeting, sizeof b->greeting, "*1\r\n$4\r\nPING\r\n");
-    else
-        snprintf(b->greeting, sizeof b->greeting, "*2\r\n$4\r\nAUTH\r\n$%zu\r\n%.*s\r\n",
-                 password->len, (int)password->len, (const char *)password->at);
+/* Writes the first command of each connection to the server of `client`. */
+static void put_greeting(const struct client *client, struct buf *out)
+{
+    const char *user = client->credentials->user;
+    const struct secret *password = &client->credentials->password;
+
+    if (!client->is_logged_in) {
+        buf_putf(out, "*1\r\n$4\r\nPING\r\n");
+        return;
+    }
+    buf_putf(out, "*%d\r\n$4\r\nAUTH\r\n", user != NULL ? 3 : 2);
+    if (user != NULL) put_argument(out, bytes_of_str(user));
+    put_argument(out, (struct bytes){password->at, password->len});
 }
 
 /* Checks that a server is reachable and accepts the password, so that a failure is
  * reported once instead of for every connection. Stores the resolved address in *out for
  * the workers. Returns an exit code. */
-static int find_place(const struct endpoint *server, const struct secret *password,
-                      struct place *out)
+static int find_place(const struct endpoint *server,
+                      const struct credentials *credentials, struct place *out)
 {
     static const char *const ping[] = {"PING"};
-    const struct target target = {*server, *password};
+    const struct target target = {*server, credentials};
     const struct value *reply;
     struct client client;
     int code = 0;
 
     if (!target_open(&target, &client)) return 1;
     endpoint_text(server, out->name);
+    put_greeting(&client, &out->greeting);
+    if (client.transport.tls != NULL) {
+        out->tls = credentials->tls;
+        snprintf(out->tls_name, sizeof out->tls_name, "%s", client.transport.name);
+    }
     out->len = sizeof out->address;
-    if (getpeername(client.fd, (struct sockaddr *)&out->address, &out->len) != 0 ||
-        !client_call(&client, 1, ping, &reply))
+    if (getpeername(client.transport.fd, (struct sockaddr *)&out->address, &out->len) !=
+        0)
+        out->len = 0;
+    /* A user who has logged in needs no permission for PING. */
+    if (!client.is_logged_in && !client_call(&client, 1, ping, &reply))
+        code = problem("%s", client.error);
+    else if (out->len == 0)
         code = problem("%s: the connection was lost immediately after it was opened",
                        out->name);
-    else if (reply->kind == VALUE_ERROR)
+    else if (!client.is_logged_in && reply->kind == VALUE_ERROR)
         code = print_error_reply(reply);
     if (server->port == 0) {
         /* getpeername() has returned the socket's path as the server sees it. */
@@ -107,19 +130,22 @@ static int prepare(struct bench *b)
     const struct plan *p = b->plan;
     int code = raise_descriptors(p);
 
-    make_greeting(b);
-    for (uint32_t i = 0; i < p->n_servers && code == 0; i++)
-        code = find_place(&p->servers[i], &p->password, &b->places[i]);
+    b->mem = memory_new(0);
+    for (uint32_t i = 0; i < p->n_servers && code == 0; i++) {
+        b->places[i].greeting = buf_new(&b->mem);
+        code = find_place(&p->servers[i], p->credentials, &b->places[i]);
+    }
     return code;
 }
 
 /* Fetches the keyspace's policy for the report, and returns an exit code. An ERR reply is
- * ignored, because Redis has no KEYSPACE command. */
+ * ignored, because Redis has no KEYSPACE command. So is NOPERM, because the benchmark
+ * should run as an application's user. */
 static int ask_policy(const struct plan *p, struct measurement *m)
 {
     const char *const args[] = {"KEYSPACE", "INFO",
                                 m->keyspace != NULL ? m->keyspace : "default"};
-    const struct target target = {p->servers[0], p->password};
+    const struct target target = {p->servers[0], p->credentials};
     const struct value *reply;
     struct client client;
     int code = 0;
@@ -130,7 +156,8 @@ static int ask_policy(const struct plan *p, struct measurement *m)
     } else if (reply->kind == VALUE_ARRAY) {
         client_take(&client, &m->policy);
         m->keyspace = args[2];
-    } else if (reply->kind == VALUE_ERROR && !is_code(reply, "ERR")) {
+    } else if (reply->kind == VALUE_ERROR && !is_code(reply, "ERR") &&
+               !is_code(reply, "NOPERM")) {
         code = print_error_reply(reply);
     }
     client_close(&client);
@@ -290,7 +317,7 @@ static void begin_workers(struct bench *b)
         const uint32_t first = p->clients * i / p->threads,
                        end = p->clients * (i + 1) / p->threads;
         b->workers[i] = worker_begin((struct share){first, end - first, p->clients},
-                                     b->places, p->n_servers, bytes_of_str(b->greeting));
+                                     b->places, p->n_servers);
     }
 }
 

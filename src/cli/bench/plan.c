@@ -38,10 +38,8 @@ const char plan_help[] =
     "\n"
     "  --histogram              print a latency histogram\n"
     "  --json                   print a JSON array with one object per "
-    "keyspace\n" HELP_COLOR
-    "  --server HOST:PORT,...   servers to spread the connections over (127.0.0.1:6379)\n"
-    "  --password-file FILE     file that contains the password for AUTH\n"
-    "\n"
+    "keyspace\n" HELP_COLOR "  --server HOST:PORT,...   servers to spread the "
+                            "connections over (127.0.0.1:6379)\n" HELP_CREDENTIALS "\n"
     "  A broken connection is reopened, and its pending requests count as errors.\n"
     "  Ctrl-C stops early and prints the results so far. Exit code 1 means errors.\n"
     "\n"
@@ -64,7 +62,7 @@ static const uint64_t rate_max = 100000000, requests_max = UINT64_C(1) << 53,
 /* The unparsed text of each option that takes a value. */
 struct raw_options {
     const char *mix, *commands, *keys, *distribution, *value, *clients, *threads,
-        *pipeline, *rate, *seconds, *requests, *warmup, *color, *password_file;
+        *pipeline, *rate, *seconds, *requests, *warmup, *color;
     struct words keyspaces, servers;
 };
 
@@ -248,12 +246,11 @@ int plan_read(struct plan *p, int n, const char *const *args)
         {"--histogram", .set = &p->histogram},
         {"--json", .set = &p->json},
         {"--color", .value = &w.color, .wants = "auto, always or never"},
-        {"--server", .values = &w.servers, .wants = "HOST:PORT"},
-        {"--password-file", .value = &w.password_file, .wants = "a file"}};
+        {"--server", .values = &w.servers, .wants = "HOST:PORT"}};
+    struct target target = target_default();
     const struct grammar grammar = {"bench", options, sizeof options / sizeof *options,
-                                    NULL};
+                                    &target};
     struct words words;
-    struct config_error why;
 
     *p = (struct plan){.threads = 1,
                        .clients = 50,
@@ -271,9 +268,7 @@ int plan_read(struct plan *p, int n, const char *const *args)
     if (wrong == 0) wrong = each_word(p, &w.keyspaces, take_keyspace);
     if (wrong == 0) wrong = each_word(p, &w.servers, take_server);
     if (wrong == 0) wrong = color_choose("bench", w.color, &p->coloured);
-    if (wrong == 0 && w.password_file != NULL &&
-        !secret_load(w.password_file, &p->password, &why))
-        wrong = usage_error("--password-file: %s", why.text);
-    if (p->n_servers == 0) p->servers[p->n_servers++] = target_default().server;
+    if (p->n_servers == 0) p->servers[p->n_servers++] = target.server;
+    p->credentials = target.credentials;
     return wrong;
 }

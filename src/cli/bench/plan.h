@@ -10,7 +10,7 @@ enum { PLAN_SERVERS_MAX = 64, PLAN_KEYSPACES_MAX = 64, PLAN_CLIENTS_MAX = 10000 
 struct plan {
     struct endpoint servers[PLAN_SERVERS_MAX];
     uint32_t n_servers;
-    struct secret password;
+    const struct credentials *credentials;
     char keyspaces[PLAN_KEYSPACES_MAX][CONFIG_NAME_MAX + 1];
     uint32_t n_keyspaces; /* Number of --keyspace names. With 0, keys have no prefix. */
     uint32_t threads, clients, pipeline;

@@ -39,9 +39,10 @@ static const uint64_t second_ns = 1000000000, ms_ns = 1000000;
  *   closed ─► opening ─► idle ◄─► busy
  *
  * A failure in any state closes the connection. While opening, the connection waits for
- * the reply to the greeting (AUTH or PING). */
+ * the TLS handshake, and then for the reply to the greeting (AUTH or PING). */
 struct conn {
-    int fd; /* The socket, or -1 if closed. */
+    struct transport transport;
+    bool is_in_handshake;
     uint32_t place;
     /* True once the server has replied successfully to the connection's first command
      * (AUTH or PING). */
@@ -67,7 +68,6 @@ struct conn {
 struct worker {
     struct share share;
     const struct place *places;
-    struct bytes greeting;
     int epoll;
     struct conn *conns;
     uint32_t n_open, n_opening, n_busy; /* Connection counts. n_open includes n_busy. */
@@ -117,29 +117,37 @@ static void conn_close(struct worker *w, struct conn *c, const char *why)
         w->n_opening--;
         snprintf(w->why, sizeof w->why, "%.250s: %.140s", w->places[c->place].name, why);
     }
-    close(c->fd);
+    transport_close(&c->transport);
     free(c->rest);
     c->rest = NULL;
-    c->fd = -1;
+    c->is_in_handshake = false;
     c->is_open = false;
     c->asked = c->answered = 0;
+}
+
+/* Closes the connection after a call that has set errno. */
+static void conn_fail(struct worker *w, struct conn *c)
+{
+    char why[TRANSPORT_ERROR_MAX];
+
+    conn_close(w, c, transport_error(&c->transport, errno, why));
 }
 
 static void watch_for(struct worker *w, struct conn *c, int how, uint32_t events)
 {
     struct epoll_event event = {.events = events, .data.ptr = c};
-    const int error = epoll_ctl(w->epoll, how, c->fd, &event);
+    const int error = epoll_ctl(w->epoll, how, c->transport.fd, &event);
 
     check(error == 0);
 }
 
 static void conn_send(struct worker *w, struct conn *c, struct bytes bytes)
 {
-    ssize_t n = send(c->fd, bytes.at, bytes.len, MSG_NOSIGNAL);
+    ssize_t n = transport_send(&c->transport, bytes);
 
     if (n == (ssize_t)bytes.len) return;
     if (n < 0 && errno != EAGAIN) {
-        conn_close(w, c, strerror(errno));
+        conn_fail(w, c);
         return;
     }
     if (n < 0) n = 0;
@@ -153,12 +161,13 @@ static void conn_send(struct worker *w, struct conn *c, struct bytes bytes)
 
 static void on_writable(struct worker *w, struct conn *c)
 {
-    const ssize_t n = send(c->fd, c->rest + c->rest_sent, c->rest_len - c->rest_sent,
-                           MSG_NOSIGNAL);
+    const ssize_t n = transport_send(
+        &c->transport,
+        (struct bytes){c->rest + c->rest_sent, c->rest_len - c->rest_sent});
 
     if (n < 0 && errno == EAGAIN) return;
     if (n < 0) {
-        conn_close(w, c, strerror(errno));
+        conn_fail(w, c);
         return;
     }
     c->rest_sent += (size_t)n;
@@ -168,33 +177,53 @@ static void on_writable(struct worker *w, struct conn *c)
     watch_for(w, c, EPOLL_CTL_MOD, EPOLLIN);
 }
 
+static void continue_handshake(struct worker *w, struct conn *c)
+{
+    const enum handshake_result result = transport_handshake(&c->transport);
+
+    if (result == HANDSHAKE_FAILED) {
+        conn_fail(w, c);
+        return;
+    }
+    watch_for(w, c, EPOLL_CTL_MOD, result == HANDSHAKE_WANTS_WRITE ? EPOLLOUT : EPOLLIN);
+    c->is_in_handshake = result != HANDSHAKE_DONE;
+    if (result == HANDSHAKE_DONE)
+        conn_send(w, c, buf_bytes(&w->places[c->place].greeting));
+}
+
 static void conn_open(struct worker *w, struct conn *c)
 {
     const struct place *to = &w->places[c->place];
     const int one = 1;
 
-    c->fd = socket(to->address.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (c->fd < 0) {
+    c->transport.fd = socket(to->address.ss_family,
+                             SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (c->transport.fd < 0) {
         snprintf(w->why, sizeof w->why, "%s", strerror(errno));
         return;
     }
-    setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+    setsockopt(c->transport.fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
     w->n_opening++;
     c->replies = (struct replies){.skip = 0};
     c->asked = 1;
-    if (connect(c->fd, (const struct sockaddr *)&to->address, to->len) != 0 &&
+    if (connect(c->transport.fd, (const struct sockaddr *)&to->address, to->len) != 0 &&
         errno != EINPROGRESS) {
-        conn_close(w, c, strerror(errno));
+        conn_fail(w, c);
         return;
     }
     watch_for(w, c, EPOLL_CTL_ADD, EPOLLIN);
-    conn_send(w, c, w->greeting);
+    if (to->tls == NULL) {
+        conn_send(w, c, buf_bytes(&to->greeting));
+        return;
+    }
+    transport_use_tls(&c->transport, to->tls, to->tls_name);
+    continue_handshake(w, c);
 }
 
 static void open_closed(struct worker *w)
 {
     for (uint32_t i = 0; i < w->share.n && w->n_opening < OPENING_MAX; i++)
-        if (w->conns[i].fd < 0) conn_open(w, &w->conns[i]);
+        if (w->conns[i].transport.fd < 0) conn_open(w, &w->conns[i]);
 }
 
 /* ---- sending requests ---- */
@@ -355,15 +384,15 @@ static bool take_greeting(struct worker *w, struct conn *c, enum reply reply)
     return true;
 }
 
-static void on_readable(struct worker *w, struct conn *c)
+/* Receives once and handles the replies. Returns whether the connection received bytes and
+ * is still open. */
+static bool receive_replies(struct worker *w, struct conn *c)
 {
-    const ssize_t n = recv(c->fd, w->in, IN_BYTES, 0);
+    const ssize_t n = transport_receive(&c->transport, w->in, IN_BYTES);
 
-    if (n < 0 && errno == EAGAIN) return;
-    if (n <= 0) {
-        conn_close(w, c, n == 0 ? "the server closed it" : strerror(errno));
-        return;
-    }
+    if (n < 0 && errno != EAGAIN) conn_fail(w, c);
+    if (n == 0) conn_close(w, c, "the server closed it");
+    if (n <= 0) return false;
     const uint64_t now = clock_monotonic_ns();
     struct cursor in = {w->in, w->in + n};
     enum reply reply;
@@ -371,14 +400,21 @@ static void on_readable(struct worker *w, struct conn *c)
     while ((reply = replies_next(&c->replies, &in)) != REPLY_MORE) {
         if (reply == REPLY_BROKEN || c->answered == c->asked) {
             conn_close(w, c, "invalid or unexpected RESP2 reply");
-            return;
+            return false;
         }
         if (c->is_open)
             take_reply(w, c, reply, now);
         else if (!take_greeting(w, c, reply))
-            return;
+            return false;
     }
     if (c->is_open && c->answered == c->asked && !is_open_loop(w)) next_batch(w, c, now);
+    return c->transport.fd >= 0;
+}
+
+static void on_readable(struct worker *w, struct conn *c)
+{
+    while (receive_replies(w, c) && transport_has_buffered(&c->transport))
+        continue;
 }
 
 /* ---- the loop ---- */
@@ -407,8 +443,12 @@ static void poll_once(struct worker *w, uint64_t now)
 
     for (int i = 0; i < n; i++) {
         struct conn *c = events[i].data.ptr;
+        if (c->is_in_handshake) {
+            continue_handshake(w, c);
+            continue;
+        }
         if ((events[i].events & EPOLLOUT) != 0 && c->rest != NULL) on_writable(w, c);
-        if ((events[i].events & ~(uint32_t)EPOLLOUT) != 0 && c->fd >= 0)
+        if ((events[i].events & ~(uint32_t)EPOLLOUT) != 0 && c->transport.fd >= 0)
             on_readable(w, c);
     }
     if (n == 0 && has_rate) nap(w, now);
@@ -571,21 +611,20 @@ void worker_join(struct worker *w)
 /* ---- setup and cleanup ---- */
 
 struct worker *worker_begin(struct share share, const struct place *places,
-                            uint32_t n_places, struct bytes greeting)
+                            uint32_t n_places)
 {
     struct worker *w = calloc(1, sizeof *w);
 
     check(w != NULL);
     w->share = share;
     w->places = places;
-    w->greeting = greeting;
     w->epoll = epoll_create1(EPOLL_CLOEXEC);
     w->conns = calloc(share.n, sizeof *w->conns);
     w->queue = calloc(share.n, sizeof(struct conn *));
     w->in = malloc(IN_BYTES);
     check(w->epoll >= 0 && w->conns != NULL && w->queue != NULL && w->in != NULL);
     for (uint32_t i = 0; i < share.n; i++) {
-        w->conns[i].fd = -1;
+        w->conns[i].transport.fd = -1;
         w->conns[i].place = (share.first + i) % n_places;
     }
     return w;
@@ -599,7 +638,7 @@ const struct outcome *worker_outcome(const struct worker *w)
 void worker_end(struct worker *w)
 {
     for (uint32_t i = 0; i < w->share.n; i++) {
-        if (w->conns[i].fd >= 0) close(w->conns[i].fd);
+        transport_close(&w->conns[i].transport);
         free(w->conns[i].rest);
     }
     close(w->epoll);

@@ -28,10 +28,12 @@
 
 #include <sys/socket.h>
 
+#include "base/buf.h"
 #include "cli/bench/faults.h"
 #include "cli/bench/histogram.h"
 #include "cli/bench/replies.h"
 #include "cli/bench/requests.h"
+#include "cli/client.h"
 
 enum { WORKER_ERROR_MAX = 400 };
 
@@ -40,6 +42,11 @@ struct place {
     struct sockaddr_storage address;
     socklen_t len;
     char name[300]; /* HOST:PORT, for messages. */
+    SSL_CTX *tls;   /* NULL for plain text. */
+    /* The name that the server's certificate must have. */
+    char tls_name[CONFIG_HOST_MAX + 1];
+    /* The encoded AUTH or PING that each new connection sends first. */
+    struct buf greeting;
 };
 
 /* One benchmark phase, shared by all workers. */
@@ -90,10 +97,9 @@ struct share {
 
 struct worker; /* Defined in worker.c. */
 
-/* Creates a worker. `places` and `greeting` must outlive the worker. `greeting` is the
- * encoded AUTH or PING that each new connection sends first. */
+/* Creates a worker. `places` must outlive the worker. */
 struct worker *worker_begin(struct share share, const struct place *places,
-                            uint32_t n_places, struct bytes greeting);
+                            uint32_t n_places);
 /* Opens all of the worker's connections. On failure, returns false and sets `error`. */
 MUST_USE bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX]);
 /* Assigns the next benchmark phase (task) to the worker and resets the worker's

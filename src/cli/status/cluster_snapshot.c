@@ -142,11 +142,10 @@ static void read_node(const struct cluster_snapshot *snap, struct snapshot_serve
 }
 
 /* Sends a command directly to server `s`. Returns the reply, which is empty on any
- * failure. The callers share the deadline `until_ms` among all servers, so that the
+ * failure. Sets s->denial if the credentials caused the failure. The callers share the deadline `until_ms` among all servers, so that the
  * timeouts of unreachable servers do not add up. */
-static struct owned_reply ask_server(const struct snapshot_server *s,
-                                     const struct link *link, uint64_t until_ms, int n,
-                                     const char *const *args)
+static struct owned_reply ask_server(struct snapshot_server *s, const struct link *link,
+                                     uint64_t until_ms, int n, const char *const *args)
 {
     const uint64_t now_ms = clock_ms();
     const uint64_t left_ms = now_ms < until_ms ? until_ms - now_ms : 1;
@@ -158,11 +157,16 @@ static struct owned_reply ask_server(const struct snapshot_server *s,
     if (!endpoint_parse(s->address, &e)) return kept;
     if (client_open(&c, &e,
                     left_ms < INFO_TIMEOUT_MS ? (unsigned)left_ms : INFO_TIMEOUT_MS,
-                    &link->target.password)) {
+                    link->target.credentials)) {
         c.strict_timeout = true;
-        if (client_call(&c, n, args, &reply) && reply->kind != VALUE_ERROR)
+        const bool replied = client_call(&c, n, args, &reply);
+        if (replied && reply->kind != VALUE_ERROR)
             client_take(&c, &kept);
+        else if (replied && is_code(reply, "NOPERM"))
+            snprintf(s->denial, sizeof s->denial, "%.*s", (int)reply->text.len,
+                     (const char *)reply->text.at);
     }
+    if (c.is_denied) snprintf(s->denial, sizeof s->denial, "%s", c.error);
     client_close(&c);
     return kept;
 }

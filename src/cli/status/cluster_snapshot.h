@@ -30,6 +30,8 @@ enum status_code {
 };
 
 struct snapshot_server {
+    /* Why the server refused this command's credentials or permissions, or empty. */
+    char denial[LINK_ERROR_MAX];
     struct bytes id, flags;     /* Node id and flags from CLUSTER NODES. */
     struct bytes name, address; /* Server name and client address. */
     const struct value *row;    /* The server's row in SERVER LIST. */

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "cli/cli.h"
 #include "cli/grid.h"
+#include "cli/hints.h"
 #include "cli/json.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/paxos_status.h"
@@ -146,23 +147,28 @@ static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap,
                               uint32_t width)
 {
     char text[NOTE_TEXT_MAX];
+    const char *denial = "";
     size_t len = 0;
 
     for (uint32_t i = 0; i < snap->n_servers && len < sizeof text; i++) {
         const struct snapshot_server *s = &snap->servers[i];
         if (!s->connected || s->info.reply != NULL) continue;
-        len += (size_t)snprintf(
-            text + len, sizeof text - len, "%s%.*s",
-            len == 0
-                ? "no load figures, because the client address is unreachable from here "
-                  "or needs a password: "
-                : ", ",
-            (int)s->name.len, (const char *)s->name.at);
+        if (denial[0] == 0) denial = s->denial;
+        len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
+                                len > 0 ? ", "
+                                : denial[0] != 0
+                                    ? "no load figures for "
+                                    : "no load figures, because the client address is "
+                                      "unreachable from here or needs a password: ",
+                                (int)s->name.len, (const char *)s->name.at);
     }
     if (len == 0) return;
+    if (denial[0] != 0 && len < sizeof text)
+        snprintf(text + len, sizeof text - len, ": %s", denial);
     fputs("  ", out);
     print_wrapped(out, width, 2, text);
     fputc('\n', out);
+    hints_print(out, denial);
 }
 
 static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
@@ -439,10 +445,11 @@ static void print_summary(FILE *out, const struct options *opts,
     if (snap->help[0] == 0) return;
     snprintf(text, sizeof text, "  to do: %s", snap->help);
     print_toned(out, opts, TONE_PLAIN, 9, text);
+    hints_print(out, snap->help);
     if (snap->command.len == 0) return;
     /* The command is not wrapped, so that it can be copied. */
     fputs("    run: ", out);
-    print_escaped(out, snap->command);
+    print_escaped(out, hints_adapt_command(snap->command));
     fputc('\n', out);
 }
 
@@ -620,7 +627,7 @@ static void print_json(FILE *out, const struct cluster_snapshot *snap)
     fprintf(out, ",\"code\":%d,", snap->code);
     json_field(out, "summary", bytes_of_str(snap->summary));
     json_field(out, "help", bytes_of_str(snap->help));
-    json_field(out, "command", snap->command);
+    json_field(out, "command", hints_adapt_command(snap->command));
     json_field(out, "dashboard", bytes_of_str(dashboard_url(snap, url)));
     fprintf(out, "\"since_ms\":%lld,", (long long)snap->since_ms);
     fputs("\"members\":", out);

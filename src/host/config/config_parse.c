@@ -159,13 +159,14 @@ static bool is_service_link(struct bytes name, const char *value)
     return glob_match(BYTES_OF("*_PORT"), name) && strstr(value, "://") != NULL;
 }
 
-/* Returns whether the variable, without its prefix, is one that sennit's tests and
- * scripts read. The servers that they start inherit these variables. */
+/* Returns whether the variable, without its prefix, is one that sennit's tests, scripts
+ * or other commands (cli/credentials.h) read. Servers often share that environment. */
 static bool is_for_tools(struct bytes name)
 {
-    static const char *const names[] = {"FUZZ_SECONDS", "JOBS",    "LEVEL_3",
-                                        "LONG",         "OLD",     "REDIS",
-                                        "SIM_ABORT",    "VERSION", "WAIT_SERVER"};
+    static const char *const names[] = {"FUZZ_SECONDS", "JOBS",  "LEVEL_3",   "LONG",
+                                        "OLD",          "REDIS", "SIM_ABORT", "VERSION",
+                                        "WAIT_SERVER",  "USER",  "TLS",       "CACERT",
+                                        "CERT",         "KEY",   "SNI"};
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
         if (bytes_equal(name, bytes_of_str(names[i]))) return true;

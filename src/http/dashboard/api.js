@@ -83,6 +83,7 @@
  * @property {string | null} cluster_id
  * @property {number} feature_level
  * @property {boolean} password Whether clients need a password.
+ * @property {string} tls_options The quoted TLS options for sennit and redis-cli.
  * @property {Health} health
  * @property {number[]} bucket_limits_us
  * @property {Server[]} servers

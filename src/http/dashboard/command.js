@@ -17,6 +17,15 @@ function quote(word) {
   return /^[\w.,:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 }
 
+/**
+ * Joins words to a command, and adds the server's TLS options, which are already quoted.
+ * @param {Status} status
+ * @param {string[]} words
+ */
+function connectCommand(status, words) {
+  return [...words.map(quote), ...(status.tls_options ? [status.tls_options] : [])].join(' ');
+}
+
 /** @param {Status} status */
 function clientAddress(status) {
   return status.servers.find((server) => server.name === status.server)?.client ?? DEFAULT_ADDRESS;
@@ -44,11 +53,11 @@ export function maySuggestBench({ health, servers }) {
  */
 export function benchCommand(status, ...options) {
   const address = clientAddress(status);
-  return [
+  return connectCommand(status, [
     'sennit', 'bench', ...options, '--keys', '1000',
     ...(address === DEFAULT_ADDRESS ? [] : ['--server', address]),
     ...(status.password ? ['--password-file', 'FILE'] : []),
-  ].map(quote).join(' ');
+  ]);
 }
 
 /**
@@ -61,13 +70,13 @@ export function createCommand(status, example, mode) {
   let name = example;
   for (let i = 2; taken.has(name); i++) name = `${example}${i}`;
   const [, host = '127.0.0.1', port = '6379'] = /^\[?(.*?)\]?:(\d+)$/.exec(clientAddress(status)) ?? [];
-  return [
+  const connect = connectCommand(status, [
     'redis-cli',
     ...(host === '127.0.0.1' ? [] : ['-h', host]),
     ...(port === '6379' ? [] : ['-p', port]),
     ...(status.password ? ['--askpass'] : []),
-    'KEYSPACE', 'CREATE', name, 'MODE', mode,
-  ].map(quote).join(' ');
+  ]);
+  return `${connect} KEYSPACE CREATE ${quote(name)} MODE ${mode}`;
 }
 
 /**

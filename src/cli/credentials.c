@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Turns the options and variables of credentials.h into a struct credentials. */
+#include "cli/credentials.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "cli/cli.h"
+#include "host/tls/client_context.h"
+
+const char *environment_value(const char *name)
+{
+    /* An environment file with CR LF leaves a CR in each value. */
+    static const char space[] = " \t\r\n";
+    const char *value = getenv(name);
+
+    if (value == NULL) return NULL;
+    value += strspn(value, space);
+    size_t len = strlen(value);
+    while (len > 0 && strchr(space, value[len - 1]) != NULL)
+        len--;
+    if (len == 0) return NULL;
+    if (value[len] == 0) return value;
+    /* Let the environment own the trimmed copy. */
+    char *trimmed = strndup(value, len);
+    check(trimmed != NULL);
+    setenv(name, trimmed, 1);
+    free(trimmed);
+    return getenv(name);
+}
+
+void credentials_unset_variables(void)
+{
+    static const char *const names[] = {
+        "SENNIT_USER", "SENNIT_PASSWORD_FILE", "SENNIT_TLS", "SENNIT_CACERT",
+        "SENNIT_CERT", "SENNIT_KEY",           "SENNIT_SNI"};
+
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+        unsetenv(names[i]);
+}
+
+static const char *flag_or_variable(const char *flag, const char *variable)
+{
+    return flag != NULL ? flag : environment_value(variable);
+}
+
+bool credentials_imply_tls(const struct credential_options *o)
+{
+    return o->tls || o->cacert != NULL || o->cert != NULL || o->key != NULL ||
+           o->sni != NULL;
+}
+
+static int load_tls(struct credential_options *o, struct credentials *out)
+{
+    const char *variable = credentials_imply_tls(o) ? NULL
+                                                    : environment_value("SENNIT_TLS");
+    /* A certificate and its key belong together, so they come from the same source. */
+    const bool has_pair = o->cert != NULL || o->key != NULL;
+    char why[1024];
+
+    if (variable != NULL && bytes_equal_nocase(bytes_of_str(variable), "no")) return 0;
+    if (variable != NULL && !bytes_equal_nocase(bytes_of_str(variable), "yes"))
+        return usage_error("SENNIT_TLS must be yes or no");
+    o->cacert = flag_or_variable(o->cacert, "SENNIT_CACERT");
+    o->sni = flag_or_variable(o->sni, "SENNIT_SNI");
+    if (!has_pair) {
+        o->cert = environment_value("SENNIT_CERT");
+        o->key = environment_value("SENNIT_KEY");
+    }
+    o->tls = variable != NULL || credentials_imply_tls(o);
+    if (!o->tls) return 0;
+    /* OpenSSL would take a leading dot to mean any name in that domain. */
+    if (o->sni != NULL && (strlen(o->sni) > CONFIG_HOST_MAX || o->sni[0] == '.'))
+        return usage_error("--sni must be a host name of at most %d bytes",
+                           CONFIG_HOST_MAX);
+    out->sni = o->sni;
+    out->tls = tls_client_context(o->cacert, o->cert, o->key, why, sizeof why);
+    return out->tls != NULL ? 0 : usage_error("%s", why);
+}
+
+static int load_login(struct credential_options *o, struct credentials *out)
+{
+    const bool has_file_flag = o->password_file != NULL;
+    struct config_error why;
+
+    out->login_is_inherited = o->user == NULL && !has_file_flag;
+    out->user = o->user = flag_or_variable(o->user, "SENNIT_USER");
+    o->password_file = flag_or_variable(o->password_file, "SENNIT_PASSWORD_FILE");
+    if (o->password_file == NULL || secret_load(o->password_file, &out->password, &why))
+        return 0;
+    if (has_file_flag) return usage_error("--password-file: %s", why.text);
+    /* The admin socket must stay usable in a container whose password file is lost. */
+    problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
+    o->password_file = NULL;
+    return 0;
+}
+
+const struct credentials *credentials_load(struct credential_options *options,
+                                           bool logs_in)
+{
+    static struct credentials loaded;
+
+    if (load_tls(options, &loaded) != 0) return NULL;
+    return !logs_in || load_login(options, &loaded) == 0 ? &loaded : NULL;
+}

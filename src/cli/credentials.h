@@ -1,0 +1,48 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the options with which a command authenticates itself and the servers: --user,
+ * --password-file and the TLS options. Each option also has a SENNIT_* variable. */
+#pragma once
+
+#include "cli/client.h"
+
+/* The unparsed options. An option that is absent is NULL or false. */
+struct credential_options {
+    const char *user, *password_file, *cacert, *cert, *key, *sni;
+    bool tls;
+};
+
+/* The rows of a command's option table (cli.h) that fill in *o. */
+/* clang-format off */
+#define CREDENTIAL_OPTIONS(o) \
+    {"--user", .value = &(o)->user, .wants = "a name"}, \
+    {"--password-file", .value = &(o)->password_file, .wants = "a file"}, \
+    {"--tls", .set = &(o)->tls}, \
+    {"--cacert", .value = &(o)->cacert, .wants = "a file"}, \
+    {"--cert", .value = &(o)->cert, .wants = "a file"}, \
+    {"--key", .value = &(o)->key, .wants = "a file"}, \
+    {"--sni", .value = &(o)->sni, .wants = "a host name"}
+/* clang-format on */
+
+/* Returns whether the options include --tls or any other TLS option. */
+bool credentials_imply_tls(const struct credential_options *o);
+/* Removes the variables of all options from the environment. */
+void credentials_unset_variables(void);
+/* Returns the value of an environment variable without surrounding white space, or NULL
+ * if the variable is unset or empty. */
+const char *environment_value(const char *name);
+
+/* Completes *options from the environment and reads the files. Reads no user and no
+ * password unless `logs_in` is set. Returns the credentials, which stay valid until the
+ * process exits, or NULL after printing a usage error. Call this function only once. */
+const struct credentials *credentials_load(struct credential_options *options,
+                                           bool logs_in);
+
+#define HELP_TLS                                                                         \
+    "  --tls                    connect with TLS; the next four options imply --tls\n"   \
+    "  --cacert FILE            authorities to trust (default: those of the system)\n"   \
+    "  --cert FILE              client certificate, if the server requires one\n"        \
+    "  --key FILE               its private key, unless the key is in the same file\n"   \
+    "  --sni NAME               name to verify, instead of the host in the address\n"
+#define HELP_CREDENTIALS                                                                 \
+    "  --user NAME              user to log in as\n"                                     \
+    "  --password-file FILE     file that contains the password for AUTH\n" HELP_TLS

@@ -1,0 +1,297 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Queries the servers of `sennit up` until they form a cluster, and creates the example
+ * keyspaces. */
+#include <stdio.h>
+#include <string.h>
+
+#include "cli/link.h"
+#include "cli/up/up.h"
+#include "host/os/clock.h"
+
+/* The example keyspaces, which cover every replication mode. If a server refuses to
+ * create a keyspace, the summary omits that keyspace. */
+const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES] = {
+    {"default", "greeting", "raft: on a majority, linearizable", {NULL}},
+    {"cache",
+     "cache:page",
+     "primary, ACK async: on the leader's disk",
+     {"MODE", "primary", "ACK", "async"}},
+    {"orders",
+     "orders:1",
+     "primary, ACK 1: on two servers' disks",
+     {"MODE", "primary", "ACK", "1"}},
+    {"bank", "bank:alice", "raft: for data that must not be lost", {"MODE", "raft"}},
+    {"config", "config:flag", "paxos: on a majority, no leader", {"MODE", "paxos"}},
+    {"cart", "cart:42", "multi: write on any server, merge later", {"MODE", "multi"}},
+};
+
+/* ---- querying the servers ---- */
+
+static bool open_server(const struct up *up, const struct up_server *s, struct client *c)
+{
+    struct endpoint to = {"127.0.0.1", s->port};
+
+    if (client_open(c, &to, UP_ASK_MS, up->credentials)) {
+        /* Fail at the timeout instead of waiting longer. The callers retry, and a long
+         * wait would delay the handling of Ctrl-C. */
+        c->strict_timeout = true;
+        return true;
+    }
+    client_close(c);
+    return false;
+}
+
+/* Returns whether server `s` is ready, which means that it is connected to all running
+ * members. */
+static bool is_ready(const struct up *up, const struct up_server *s)
+{
+    static const char *const nodes[] = {"CLUSTER", "NODES"};
+    const struct value *reply;
+    struct client c;
+    uint32_t seen = 0;
+
+    if (!open_server(up, s, &c)) return false;
+    if (client_call(&c, 2, nodes, &reply) && reply->kind == VALUE_BULK)
+        for (size_t at = 0; at + 10 <= reply->text.len; at++)
+            seen += memcmp(reply->text.at + at, " connected", 10) == 0;
+    client_close(&c);
+    return seen >= up_count_members(up);
+}
+
+/* Returns whether the cluster already has a member with the name of server `s`. */
+static bool is_known(const struct up *up, const struct up_server *s)
+{
+    static const char *const list[] = {"SERVER", "LIST"};
+    const struct value *reply;
+    struct client c;
+    bool found = false;
+
+    if (!open_server(up, up_first_member(up), &c)) return false;
+    if (client_call(&c, 2, list, &reply))
+        for (uint32_t i = 0; !found && i < reply->n; i++)
+            found = bytes_equal(value_text(value_of(value_at(reply, i), "name")),
+                                bytes_of_str(s->name));
+    client_close(&c);
+    return found;
+}
+
+/* Returns whether `s` is a member whose data directory has been lost. Such a server waits
+ * for `sennit cluster replace`, because the cluster relies on its data. A joining server
+ * is also briefly a member without data, so the condition must hold for UP_LOST_MS. */
+static bool has_lost_data(const struct up *up, struct up_server *s)
+{
+    const uint64_t now_ns = clock_monotonic_ns();
+
+    if (!s->joins || up_has_data(up, s) || !is_known(up, s))
+        s->lost_ns = 0;
+    else if (s->lost_ns == 0)
+        s->lost_ns = now_ns;
+    return s->lost_ns != 0 && now_ns >= s->lost_ns + UP_LOST_MS * MS_NS;
+}
+
+/* Returns whether startup can continue after some servers have exited. This requires a
+ * running majority of servers with existing data. A new cluster must start completely. */
+static bool can_continue(const struct up *up)
+{
+    uint32_t back = 0;
+
+    for (uint32_t i = 0; i < up->n; i++)
+        back += up->servers[i].pid != 0 && up->servers[i].had_data;
+    return back > up->n / 2;
+}
+
+/* Returns whether server `s` refuses the credentials of this process, and if so prints
+ * why. The caller then need not wait for the timeout. */
+static bool refuses_access(const struct up *up, const struct up_server *s)
+{
+    static const char *const nodes[] = {"CLUSTER", "NODES"};
+    const struct value *reply;
+    struct client c;
+
+    const bool replied = open_server(up, s, &c) && client_call(&c, 2, nodes, &reply);
+    const bool refused = replied &&
+                         (is_code(reply, "NOAUTH") || is_code(reply, "NOPERM"));
+    if (refused) print_error_reply(reply);
+    if (c.is_denied) problem("up: %s", c.error);
+    client_close(&c);
+    return refused || c.is_denied;
+}
+
+int up_wait_ready(struct up *up)
+{
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * MS_NS;
+    uint32_t ready = 0;
+
+    while (ready < up->n) {
+        struct up_server *s = &up->servers[ready];
+        const bool opened = s->pid != 0 && is_ready(up, s);
+        if (opened) s->joins = false;
+        if (opened || s->pid == 0 || has_lost_data(up, s)) {
+            ready++;
+            continue;
+        }
+        /* A server that is still joining does not know the cluster's users. */
+        if (s->had_data && refuses_access(up, s)) return 1;
+        if (up_is_stop_signal(up_wait_signal(up, UP_POLL_MS))) return 2;
+        if (up_reap(up, true) > 0 && !can_continue(up)) return 1;
+        if (clock_monotonic_ns() < give_up_ns) continue;
+        problem("up: %s was not ready after %d s", s->name, UP_READY_MS / 1000);
+        up_print_log_tail(up, s);
+        return 1;
+    }
+    return 0;
+}
+
+int up_wait_open(struct up *up, const struct up_server *s)
+{
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * MS_NS;
+    struct client c;
+
+    while (!open_server(up, s, &c)) {
+        if (c.is_denied) return problem("up: %s", c.error);
+        if (up_is_stop_signal(up_wait_signal(up, UP_POLL_MS))) return 2;
+        if (up_reap(up, true) > 0) return 1;
+        if (clock_monotonic_ns() < give_up_ns) continue;
+        problem("up: %s did not open its port within %d s", s->name, UP_READY_MS / 1000);
+        return 1;
+    }
+    client_close(&c);
+    return 0;
+}
+
+static bool has_keyspace(const struct up *up, const char *name)
+{
+    const char *const args[] = {"KEYSPACE", "INFO", name};
+    const struct value *reply;
+    struct client c;
+
+    if (!open_server(up, up_first_member(up), &c)) return false;
+    const bool found = client_call(&c, 3, args, &reply) && reply->kind == VALUE_ARRAY;
+    client_close(&c);
+    return found;
+}
+
+bool up_create_keyspace(const struct up *up, size_t which)
+{
+    const char *args[16] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
+    const struct value *reply;
+    struct client c;
+    int n = 3;
+
+    if (has_keyspace(up, example_keyspaces[which].name)) return true;
+    if (example_keyspaces[which].policy[0] == NULL) return false;
+    for (size_t i = 0; i < 6 && example_keyspaces[which].policy[i] != NULL; i++)
+        args[n++] = example_keyspaces[which].policy[i];
+    for (int i = 0; i < 10; i++) {
+        if (!open_server(up, up_first_member(up), &c)) return false;
+        const bool answered = client_call(&c, n, args, &reply);
+        const bool made = answered && reply->kind != VALUE_ERROR;
+        const bool refused = answered && reply->kind == VALUE_ERROR &&
+                             strncmp((const char *)reply->text.at, "NO", 2) != 0 &&
+                             strncmp((const char *)reply->text.at, "UNCERTAIN", 9) != 0;
+        client_close(&c);
+        if (made) return true;
+        if (refused) break;
+        const int number = up_wait_signal(up, UP_POLL_MS * 10);
+        if (up_is_stop_signal(number)) {
+            /* Raise the signal again. The signal is blocked, so it stays pending until
+             * the caller waits for signals. */
+            raise(number);
+            return false;
+        }
+        if (has_keyspace(up, example_keyspaces[which].name)) return true;
+    }
+    return false;
+}
+
+/* ---- shards ---- */
+
+uint32_t up_expected_voters(uint32_t servers)
+{
+    return servers >= 3 ? 3 : 1;
+}
+
+/* Returns the keyspace's REPLICAS option, limited to the number of servers. Returns the
+ * number of servers if the query fails. */
+static uint32_t replicas_wanted(const struct up *up, struct bytes keyspace)
+{
+    char name[CONFIG_NAME_MAX + 1];
+    const char *const args[] = {"KEYSPACE", "INFO", name};
+    const struct value *reply;
+    struct client c;
+    uint32_t wanted = up->n;
+
+    snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
+    if (!open_server(up, up_first_member(up), &c)) return wanted;
+    if (client_call(&c, 3, args, &reply)) {
+        const struct value *replicas = value_of(reply, "replicas");
+        if (replicas != NULL && replicas->kind == VALUE_INTEGER &&
+            replicas->integer >= 0 && replicas->integer < wanted)
+            wanted = (uint32_t)replicas->integer;
+    }
+    client_close(&c);
+    return wanted;
+}
+
+static bool is_voter(const struct value *replica)
+{
+    return row_is_authoritative(replica) ||
+           bytes_equal(value_text(value_of(replica, "role")), BYTES_OF("follower"));
+}
+
+/* Returns whether every shard in a SHARD LIST reply has its expected number of voters.
+ * The reply has one row per replica, and the rows of a shard are consecutive. */
+static bool shards_have_voters(const struct up *up, const struct value *rows)
+{
+    uint32_t i = 0;
+
+    if (rows->kind != VALUE_ARRAY || rows->n == 0) return false;
+    while (i < rows->n) {
+        const struct value *first = value_at(rows, i);
+        const struct bytes shard = value_text(value_of(first, "shard"));
+        uint32_t voters = 0;
+        for (; i < rows->n; i++) {
+            const struct value *replica = value_at(rows, i);
+            if (!bytes_equal(value_text(value_of(replica, "shard")), shard)) break;
+            voters += is_voter(replica);
+        }
+        if (voters >= up_expected_voters(up->n)) continue;
+        const struct bytes keyspace = value_text(value_of(first, "keyspace"));
+        if (voters < up_expected_voters(replicas_wanted(up, keyspace))) return false;
+    }
+    return true;
+}
+
+static bool is_replicated(const struct up *up)
+{
+    static const char *const list[] = {"SHARD", "LIST"};
+    const struct value *reply;
+    struct client c;
+
+    if (!open_server(up, up_first_member(up), &c)) return false;
+    const bool whole = client_call(&c, 2, list, &reply) && shards_have_voters(up, reply);
+    client_close(&c);
+    return whole;
+}
+
+int up_wait_replicated(struct up *up, bool *whole)
+{
+    const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * MS_NS;
+    uint32_t looks = 0;
+
+    while (looks < 2) {
+        /* Stop waiting if a server is missing from the cluster, because the shards then
+         * cannot get all their voters. */
+        if (up_count_members(up) < up->n) return 0;
+        looks = is_replicated(up) ? looks + 1 : 0;
+        if (up_is_stop_signal(up_wait_signal(up, UP_POLL_MS))) return 2;
+        if (up_reap(up, true) > 0 && !can_continue(up)) return 1;
+        if (clock_monotonic_ns() < give_up_ns) continue;
+        problem("up: after %d s some shards still have too few voters, and may become "
+                "unavailable if a server stops; `sennit status` shows them",
+                UP_WHOLE_MS / 1000);
+        break;
+    }
+    *whole = looks == 2;
+    return 0;
+}

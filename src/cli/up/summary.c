@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Prints the screen that `sennit up` shows when the cluster is ready. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "cli/grid.h"
+#include "cli/hints.h"
+#include "cli/up/up.h"
+#include "host/os/memory.h"
+
+/* Returns the connection options of a printed command, which `storage` holds. */
+static const char *options_text(const struct up *up, bool for_redis_cli,
+                                struct buf *storage)
+{
+    hints_put_options(storage, &up->options, for_redis_cli);
+    buf_put_u8(storage, 0);
+    return (const char *)storage->at;
+}
+
+static void print_servers(const struct up *up, bool coloured)
+{
+    static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
+                                                 {"ADDRESS", GRID_TEXT},
+                                                 {"PID", GRID_NUMBER},
+                                                 {"LOG", GRID_TEXT}};
+    struct grid g = grid_new(columns, 4);
+
+    for (uint32_t i = 0; i < up->n; i++) {
+        const struct up_server *s = &up->servers[i];
+        char log[PATH_MAX];
+
+        if (!up_is_member(s)) continue;
+        up_path(up, s, ".log", log);
+        grid_put(&g, bytes_of_str(s->name), TONE_PLAIN);
+        grid_putf(&g, TONE_PLAIN, "127.0.0.1:%u", (unsigned)s->port);
+        grid_putf(&g, TONE_PLAIN, "%ld", (long)s->pid);
+        grid_put(&g, bytes_of_str(log), TONE_PLAIN);
+    }
+    grid_print(&g, stdout, coloured);
+    grid_free(&g);
+}
+
+static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
+                            const char *options, bool coloured)
+{
+    static const struct grid_column columns[] = {
+        {"KEYSPACE", GRID_TEXT}, {"REPLICATION", GRID_TEXT}, {"TRY", GRID_TEXT}};
+    struct grid g = grid_new(columns, 3);
+
+    for (size_t i = 0; i < EXAMPLE_KEYSPACES; i++) {
+        if (!there[i]) continue;
+        /* Vary the port in the examples, to show that any server accepts any command. */
+        const struct up_server *s = &up->servers[i % up->n];
+        if (!up_is_member(s)) s = up_first_member(up);
+        grid_put(&g, bytes_of_str(example_keyspaces[i].name), TONE_PLAIN);
+        grid_put(&g, bytes_of_str(example_keyspaces[i].what), TONE_PLAIN);
+        grid_putf(&g, TONE_PLAIN, "redis-cli -p %u%s SET %s hello", (unsigned)s->port,
+                  options, example_keyspaces[i].key);
+    }
+    grid_print(&g, stdout, coloured);
+    grid_free(&g);
+}
+
+/* Returns the name of this executable for use in printed commands. This is "sennit" if
+ * PATH resolves that name to this executable. Otherwise it is the full path, shell-quoted
+ * if necessary. */
+static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
+{
+    static const char plain[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+        "/._-+,:@%";
+    const char *path = getenv("PATH");
+    size_t len = 0;
+
+    while (path != NULL && *path != 0) {
+        char name[PATH_MAX], real[PATH_MAX];
+        const size_t n = strcspn(path, ":");
+        snprintf(name, sizeof name, "%.*s/sennit", (int)(n < 3000 ? n : 3000), path);
+        if (n > 0 && access(name, X_OK) == 0) {
+            if (path[0] == '/' && realpath(name, real) != NULL &&
+                strcmp(real, up->program) == 0)
+                return "sennit";
+            /* The first sennit in PATH is not known to be this executable, so print the
+             * full path. */
+            break;
+        }
+        path += n + (path[n] == ':');
+    }
+    if (up->program[strspn(up->program, plain)] == 0) return up->program;
+    out[len++] = '\'';
+    for (const char *at = up->program; *at != 0; at++)
+        if (*at == '\'')
+            len += (size_t)snprintf(out + len, 5, "'\\''");
+        else
+            out[len++] = *at;
+    out[len++] = '\'';
+    out[len] = 0;
+    return out;
+}
+
+static void print_missing(const struct up *up, const char *options)
+{
+    char word[PROGRAM_WORD];
+    const char *program = program_word(up, word);
+
+    for (uint32_t i = 0; i < up->n; i++) {
+        const struct up_server *s = &up->servers[i];
+        if (up_is_member(s)) continue;
+        if (s->pid != 0) {
+            printf(
+                "%s is missing: its data is gone, and the other servers continue without "
+                "it.\nIf the data is permanently lost, let the server rejoin with an "
+                "empty disk:\n  %s cluster replace %s --server 127.0.0.1:%u%s\n\n",
+                s->name, program, s->name, (unsigned)up_first_member(up)->port, options);
+            continue;
+        }
+        printf(
+            "%s is missing, and the other servers continue without it; see its "
+            "log.\nIf its data is lost, run this command and restart `sennit up`; %s "
+            "then rejoins:\n  %s cluster remove %s --shrink --server 127.0.0.1:%u%s\n\n",
+            s->name, s->name, program, s->name, (unsigned)up_first_member(up)->port,
+            options);
+    }
+}
+
+static void print_dashboard(const struct up *up, bool coloured)
+{
+    if (up->http_off) return;
+    for (uint32_t i = 0; i < up->n; i++) {
+        const struct up_server *s = &up->servers[i];
+        if (!up_is_member(s) || s->http_port == 0) continue;
+        printf("  %sDashboard: %s://127.0.0.1:%u/%s\n\n", coloured ? "\033[1m" : "",
+               up->options.tls ? "https" : "http", (unsigned)s->http_port,
+               coloured ? "\033[0m" : "");
+        return;
+    }
+    printf("  No dashboard: the HTTP ports are in use; choose others with --http.\n\n");
+}
+
+void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
+                      bool whole)
+{
+    const bool coloured = color_is_supported();
+    const uint32_t n = up_count_members(up);
+    char word[PROGRAM_WORD];
+    struct mem mem = memory_new(0);
+    struct buf for_sennit = buf_new(&mem), for_redis_cli = buf_new(&mem);
+    const char *options = options_text(up, false, &for_sennit);
+
+    printf("sennit %s: %u server%s ready, data in %s\n\n", SENNIT_VERSION, n,
+           n == 1 ? " is" : "s are", up->dir);
+    print_dashboard(up, coloured);
+    print_missing(up, options);
+    print_servers(up, coloured);
+    putchar('\n');
+    print_keyspaces(up, there, options_text(up, true, &for_redis_cli), coloured);
+    printf("\n  Show the cluster status:\n    %s status --server 127.0.0.1:%u%s\n",
+           program_word(up, word), (unsigned)up_first_member(up)->port, options);
+    if (whole && up_expected_voters(up->n) >= 3)
+        printf("  Test a failover: kill a server, then connect to another port:\n    "
+               "kill -9 %ld\n",
+               (long)up->servers[0].pid);
+    printf("  Ctrl-C stops the cluster. Restart with the same --dir to keep the data.\n");
+    fflush(stdout);
+    buf_free(&for_sennit);
+    buf_free(&for_redis_cli);
+}

@@ -1,0 +1,227 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit up`, which runs a local cluster, with each server in a child
+ * process.
+ *
+ *    1. Start the servers, and wait until each is connected to all the others.
+ *    2. Create the example keyspaces.
+ *    3. Wait until every shard has its voters.
+ *    4. Print the summary and wait for a signal.
+ *    5. On Ctrl-C, send SIGTERM to all servers, and SIGKILL after UP_STOP_MS.
+ *
+ * Each server has its own process group, so that Ctrl-C reaches only this process. If
+ * this process is killed, the kernel sends SIGTERM to the servers (PR_SET_PDEATHSIG). */
+#include "cli/up/up.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/text.h"
+
+static const char help[] =
+    "usage: sennit up [--nodes N] [--dir DIR] [--port P] [--http P|off] [--tls]\n"
+    "\n"
+    "  Runs a local cluster in the foreground. Ctrl-C stops all servers cleanly.\n"
+    "  Run the command again with the same directory to keep the data.\n"
+    "\n"
+    "  --nodes N    number of servers (default 3)\n"
+    "  --dir DIR    directory for data and logs: DIR/s1, DIR/s1.log, ...\n"
+    "               (default ./sennit-cluster)\n"
+    "  --port P     client ports are P, P+1, ...; peer ports are 10000 higher\n"
+    "               (default 6379)\n"
+    "  --http P     HTTP ports for the dashboard and metrics are P, P+1, ...; or off\n"
+    "               (default: 2000 above the client ports, if those are free)\n"
+    "  --tls        require TLS, with an authority and certificates that are created\n"
+    "               in DIR/certs\n"
+    "\n"
+    "  The following options are needed only if you have restricted the default user\n"
+    "  or replaced the certificates. They also appear in the printed commands.\n"
+    "\n"
+    "  --user NAME           user that queries the servers\n"
+    "  --password-file FILE  file that contains the password of that user\n"
+    "  --cacert FILE         authorities to trust (default DIR/certs/ca.crt)\n"
+    "  --cert FILE           client certificate\n"
+    "  --key FILE            private key of the client certificate\n"
+    "\n"
+    "example:\n"
+    "  sennit up --nodes 3 --dir ./data\n"
+    "  redis-cli -p 6379 SET greeting hello\n";
+
+static bool prepare(struct up *up)
+{
+    const uint32_t asked = up->n;
+    const ssize_t len = readlink("/proc/self/exe", up->program, sizeof up->program - 1);
+
+    if (len <= 0) {
+        problem("up: cannot find this program in /proc: %s", strerror(errno));
+        return false;
+    }
+    up->program[len] = 0;
+    if (mkdir(up->dir, 0700) != 0 && errno != EEXIST) {
+        problem("up: cannot create --dir %s: %s", up->dir, strerror(errno));
+        return false;
+    }
+    for (uint32_t i = 0; i < UP_NODES_MAX; i++) {
+        struct up_server *s = &up->servers[i];
+        s->port = (uint16_t)(up->port + i);
+        snprintf(s->name, sizeof s->name, "s%u", i + 1);
+        s->had_data = up_has_data(up, s);
+        if (s->had_data && i >= up->n) up->n = i + 1;
+    }
+    /* Start every server that has data, even if that is more than --nodes asks for. Fewer
+     * servers might not form a majority. */
+    if (up->n > asked)
+        printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
+    up_hide_from_git(up);
+    return up_ports_are_free(up) && up_choose_http_ports(up) &&
+           (!up->options.tls || up_prepare_certificates(up));
+}
+
+static void catch_signals(struct up *up)
+{
+    sigemptyset(&up->signals);
+    sigaddset(&up->signals, SIGINT);
+    sigaddset(&up->signals, SIGTERM);
+    sigaddset(&up->signals, SIGHUP);
+    sigaddset(&up->signals, SIGCHLD);
+    sigprocmask(SIG_BLOCK, &up->signals, &up->before);
+}
+
+/* Returns the index of the first server at or after `from` that had data, or up->n if
+ * there is none. */
+static uint32_t with_data(const struct up *up, uint32_t from)
+{
+    while (from < up->n && !up->servers[from].had_data)
+        from++;
+    return from;
+}
+
+/* Starts all servers and waits for them. The return values are those of up_wait_ready().
+ *
+ * Servers with data serve no client until a majority is running, so they all start
+ * without waiting for each other. A server without data joins a server that has data. If
+ * no server has data, the first server founds the cluster, and the others start once its
+ * port is open. The first server with data also gets --join, because an interrupted first
+ * start may have left a log without any membership. */
+static int start_all(struct up *up)
+{
+    const uint32_t first = with_data(up, 0);
+    const uint32_t founder = first < up->n ? first : 0;
+    const uint32_t second = with_data(up, founder + 1);
+
+    if (!up_start_server(up, &up->servers[founder],
+                         second < up->n ? &up->servers[second] : NULL))
+        return 1;
+    if (first == up->n) {
+        const int waited = up_wait_open(up, &up->servers[founder]);
+        if (waited != 0) return waited;
+    }
+    for (uint32_t i = 0; i < up->n; i++) {
+        if (i == founder) continue;
+        up->servers[i].joins = first < up->n && !up->servers[i].had_data;
+        if (!up_start_server(up, &up->servers[i], &up->servers[founder])) return 1;
+    }
+    return up_wait_ready(up);
+}
+
+static int run(struct up *up)
+{
+    bool there[EXAMPLE_KEYSPACES], whole = false;
+    int started = start_all(up);
+
+    for (size_t i = 0; started == 0 && i < EXAMPLE_KEYSPACES; i++)
+        there[i] = up_create_keyspace(up, i);
+    if (started == 0) started = up_wait_replicated(up, &whole);
+    if (started != 0) {
+        up_stop_all(up);
+        return started == 2 ? 0 : 1;
+    }
+    up_print_summary(up, there, whole);
+    for (;;) {
+        const int number = up_wait_signal(up, 1000);
+        if (up_is_stop_signal(number)) break;
+        if (up_reap(up, true) > 0 && up_count_running(up) > 0)
+            problem("up: %u of %u servers are still running; restart `sennit up` to "
+                    "start all of them",
+                    up_count_running(up), up->n);
+        if (up_count_running(up) > 0) continue;
+        return up_all_exited_cleanly(up) ? 0 : problem("up: all servers have exited");
+    }
+    printf("\nstopping %u servers\n", up_count_running(up));
+    fflush(stdout);
+    return up_stop_all(up);
+}
+
+static bool parse_number(const char *text, int64_t lo, int64_t hi, int64_t *out)
+{
+    return parse_i64(bytes_of_str(text), out) && *out >= lo && *out <= hi;
+}
+
+/* Removes the SENNIT_* variables that describe one particular server, such as its
+ * addresses or password, so that the local servers do not inherit them. The settings that
+ * CONFIG SET can change, such as SENNIT_LOG_LEVEL, apply to every local server, except
+ * for credentials. The variables of credentials.h are for another cluster too. */
+static void unset_server_variables(void)
+{
+    char name[CONFIG_VARIABLE_MAX];
+
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        config_variable(id, name);
+        const bool is_shared = settings[id].may_set &&
+                               settings[id].reloads == RELOAD_NONE;
+        if (!settings[id].is_flag || is_shared || getenv(name) == NULL) continue;
+        problem("up: ignoring %s, which applies only to `sennit server`", name);
+        unsetenv(name);
+    }
+    credentials_unset_variables();
+}
+
+int command_up(int n, const char *const *args)
+{
+    struct up up = {.n = 0};
+    const char *nodes_text = "3", *port_text = "6379", *dir = "./sennit-cluster";
+    const char *http_text = NULL;
+    const struct option options[] = {
+        {"--nodes", .value = &nodes_text, .wants = "a value"},
+        {"--dir", .value = &dir, .wants = "a value"},
+        {"--http", .value = &http_text, .wants = "a port, or off"},
+        {"--port", .value = &port_text, .wants = "a value"},
+        CREDENTIAL_OPTIONS(&up.options)};
+    const struct grammar grammar = {"up", options, sizeof options / sizeof *options,
+                                    NULL};
+    struct words words;
+    int64_t nodes, port, http_port = 0;
+
+    if (wants_help(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int wrong = read_words(&grammar, n, args, &words);
+    if (wrong != 0) return wrong;
+    if (words.n > 0) return usage_error("up: unknown argument '%s'", words.all[0]);
+    unset_server_variables();
+    if (!parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
+        return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
+    if (strlen(dir) > 2900)
+        return usage_error("up: --dir is too long: at most 2900 bytes");
+    if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX, &port))
+        return usage_error("up: --port must be from 1 to %d",
+                           65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);
+    up.http_off = http_text != NULL && strcmp(http_text, "off") == 0;
+    if (http_text != NULL && !up.http_off &&
+        !parse_number(http_text, 1, 65535 - UP_NODES_MAX, &http_port))
+        return usage_error("up: --http must be off, or a port from 1 to %d",
+                           65535 - UP_NODES_MAX);
+    up.http_port = (uint16_t)http_port;
+    snprintf(up.dir, sizeof up.dir, "%s", dir);
+    up.n = (uint32_t)nodes;
+    up.port = (uint16_t)port;
+    up.options.tls = credentials_imply_tls(&up.options);
+    catch_signals(&up);
+    if (!prepare(&up)) return 1;
+    up.credentials = credentials_load(&up.options, true);
+    return up.credentials != NULL ? run(&up) : 2;
+}

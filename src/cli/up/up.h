@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The state of `sennit up`, and the functions that its files share. up.c describes the
+ * steps. */
+#pragma once
+
+#include <limits.h>
+#include <signal.h>
+
+#include "cli/cli.h"
+
+enum {
+    UP_NODES_MAX = 32,
+    UP_READY_MS = 60000,
+    UP_WHOLE_MS = 30000,
+    UP_STOP_MS = 10000,
+    UP_POLL_MS = 50,
+    UP_LOST_MS = 1000,
+    UP_ASK_MS = 2000,
+    UP_PATH_MAX = 3000,
+    /* Buffer size for a shell-quoted path. Quoting can turn one character into 4
+     * bytes. */
+    PROGRAM_WORD = 4 * PATH_MAX + 4,
+    LOG_TAIL_BYTES = 1500,
+};
+
+struct up_server {
+    pid_t pid;  /* Process id, or 0 if not running. */
+    int status; /* Exit status from waitpid(). */
+    uint16_t port;
+    uint16_t http_port; /* 0 if the server runs without HTTP. */
+    bool had_data;
+    /* True if the server started without data while other servers had data. Such a server
+     * must first join the cluster, so it does not count as a member until it is connected
+     * to all running members. */
+    bool joins;
+    /* When the server first appeared to be a member that lost its data, or 0. */
+    uint64_t lost_ns;
+    char name[8];
+};
+
+struct up {
+    uint32_t n;
+    uint16_t port;
+    uint16_t http_port; /* The value of --http, or 0 for the default or off. */
+    bool http_off;
+    char dir[UP_PATH_MAX];
+    char program[PATH_MAX];
+    /* How this process and the printed commands connect to the servers. */
+    struct credential_options options;
+    const struct credentials *credentials;
+    /* With --tls, the absolute paths of DIR/certs and of the authority's certificate. */
+    char certs[PATH_MAX], authority[PATH_MAX + 16];
+    /* The signals that this process waits for, and the original signal mask, which is
+     * restored in the children. */
+    sigset_t signals, before;
+    struct up_server servers[UP_NODES_MAX];
+};
+
+struct example_keyspace {
+    const char *name, *key, *what;
+    const char *policy[6];
+};
+enum { EXAMPLE_KEYSPACES = 6 };
+extern const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES];
+
+/* ---- processes.c ---- */
+
+/* Writes the path of a server's data directory, followed by `suffix`. */
+void up_path(const struct up *up, const struct up_server *s, const char *suffix,
+             char out[PATH_MAX]);
+/* Starts server `s`, which joins `join` unless that is NULL. Returns false after printing
+ * an error. */
+bool up_start_server(struct up *up, struct up_server *s, const struct up_server *join);
+/* Prints the last lines of a server's log. */
+void up_print_log_tail(const struct up *up, const struct up_server *s);
+/* Reaps the servers that have exited, and returns their number. If `reports` is set, prints
+ * each exit, with the end of the server's log after a failure. */
+uint32_t up_reap(struct up *up, bool reports);
+/* Returns the number of servers whose process is running. */
+uint32_t up_count_running(const struct up *up);
+/* Returns whether the server is running and belongs to the cluster. */
+bool up_is_member(const struct up_server *s);
+/* Returns the number of servers for which up_is_member() is true. */
+uint32_t up_count_members(const struct up *up);
+/* Returns the first running member (or the first server if there is none), to which
+ * queries about the cluster are sent. */
+const struct up_server *up_first_member(const struct up *up);
+/* Waits up to `ms` for a signal. Returns the signal number, or 0 on timeout. */
+int up_wait_signal(const struct up *up, uint64_t ms);
+/* Returns whether the signal asks `sennit up` to stop. */
+bool up_is_stop_signal(int number);
+/* Returns whether no server has exited with an error. */
+bool up_all_exited_cleanly(const struct up *up);
+/* Stops all servers, and returns the exit code. */
+int up_stop_all(struct up *up);
+
+/* ---- directory.c ---- */
+
+/* Returns whether the server's directory has a write-ahead log file. A server that has
+ * not yet joined a cluster has a directory, but no log. */
+bool up_has_data(const struct up *up, const struct up_server *s);
+/* Writes a .gitignore, so that the logs are not committed by accident when sennit is
+ * tried inside a Git repository. Each server already does this for its own data
+ * directory. A directory that contains unrelated files is left alone. */
+void up_hide_from_git(const struct up *up);
+/* Sets the HTTP port of each server. A server whose default port is in use runs without
+ * HTTP. Returns false if a port of --http is in use. */
+bool up_choose_http_ports(struct up *up);
+/* Returns whether all client and peer ports are free. If not, prints an error. */
+bool up_ports_are_free(const struct up *up);
+
+/* ---- startup.c ---- */
+
+/* Waits until every server is ready, has exited or has lost its data. Returns 0 on
+ * success, 1 on timeout or if too many servers exited, and 2 if the user interrupted the
+ * wait. */
+int up_wait_ready(struct up *up);
+/* Waits until the founding server accepts connections, so that the other servers can
+ * join. The return values are those of up_wait_ready(). */
+int up_wait_open(struct up *up, const struct up_server *s);
+/* Creates an example keyspace if it is missing, and returns whether the keyspace exists
+ * afterwards. Retries temporary errors, because a new cluster may briefly have no
+ * leader. */
+bool up_create_keyspace(const struct up *up, size_t which);
+/* Returns the number of voters to expect with this many servers. Two servers have one
+ * voter, because a majority of two voters would need both. */
+uint32_t up_expected_voters(uint32_t servers);
+/* Waits until every shard has its voters, and sets *whole if so. The return values are
+ * those of up_wait_ready(), except that a timeout only prints a warning and returns 0.
+ *
+ * Two consecutive checks must pass. A new replica reports the follower role as soon as it
+ * receives the membership change, but that change takes two more round trips to commit.
+ * Until then the shard still depends on its previous voters. */
+int up_wait_replicated(struct up *up, bool *whole);
+
+/* ---- summary.c ---- */
+
+/* Prints the servers, the keyspaces that exist (`there`), and commands to try. `whole`
+ * means that every shard has its voters. */
+void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
+                      bool whole);
+
+/* ---- certificates.c ---- */
+
+/* Creates the authority and the servers' certificates in DIR/certs, unless they exist,
+ * and makes that authority the default of --cacert. Returns false after printing an
+ * error. */
+bool up_prepare_certificates(struct up *up);

@@ -16,6 +16,7 @@
 
 enum {
     CHAIN_BYTES_MAX = 64 << 10, /* Limit on the other side's certificates together. */
+    DEFERRED_BYTES_MAX = 4 << 10,
     DNS_NAME_MAX = 253,
 };
 
@@ -24,6 +25,8 @@ struct tls_session {
     /* The arguments of the current call. `in` is NULL in a call that only writes. */
     struct bytes *in;
     struct tls_output *out;
+    /* Replies to key updates, which a read has produced and the next write sends. */
+    struct tls_output deferred;
     bool has_ended; /* The session has failed or sent close_notify. */
 };
 
@@ -46,10 +49,8 @@ static int bio_read(BIO *bio, char *to, size_t room, size_t *len)
     return 1;
 }
 
-static int bio_write(BIO *bio, const char *from, size_t len, size_t *written)
+static void append(struct tls_output *out, const void *from, size_t len)
 {
-    struct tls_output *out = ((struct tls_session *)BIO_get_data(bio))->out;
-
     if (len > out->cap - out->len) {
         out->cap = out->len + len > 2 * out->cap ? out->len + len : 2 * out->cap;
         out->at = realloc(out->at, out->cap);
@@ -57,6 +58,11 @@ static int bio_write(BIO *bio, const char *from, size_t len, size_t *written)
     }
     if (len > 0) memcpy(out->at + out->len, from, len);
     out->len += len;
+}
+
+static int bio_write(BIO *bio, const char *from, size_t len, size_t *written)
+{
+    append(((struct tls_session *)BIO_get_data(bio))->out, from, len);
     *written = len;
     return 1;
 }
@@ -146,6 +152,7 @@ void tls_session_free(struct tls_session *s)
 {
     if (s == NULL) return;
     SSL_free(s->ssl);
+    free(s->deferred.at);
     free(s);
 }
 
@@ -200,21 +207,37 @@ static enum tls_result read_records(struct tls_session *s, struct tls_io *io, ui
     return TLS_NEEDS_INPUT;
 }
 
+static void release_deferred(struct tls_session *s, struct tls_output *out)
+{
+    if (s->deferred.at == NULL) return;
+    append(out, s->deferred.at, s->deferred.len);
+    free(s->deferred.at);
+    s->deferred = (struct tls_output){0};
+}
+
 enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at,
                                  size_t room, size_t *len)
 {
-    const size_t out_len = io->out->len;
-
     *len = 0;
-    begin_call(s, &io->in, io->out);
-    const enum tls_result result = read_records(s, io, at, room, len);
-    if (result == TLS_FAILED || io->out->len == out_len) return result;
-    /* OpenSSL has declined a renegotiation. Its reply to a key update, in contrast, waits
-     * for the next write. Failing here means that input never makes output pile up. */
-    s->has_ended = true;
-    tls_error_set(&io->error, TLS_CAUSE_PROTOCOL,
-                  "the other side requested a renegotiation, which is not supported");
-    return TLS_FAILED;
+    begin_call(s, &io->in, &s->deferred);
+    enum tls_result result = read_records(s, io, at, room, len);
+
+    if (result != TLS_FAILED && s->deferred.len > 0) {
+        /* In TLS 1.2, OpenSSL writes during a read only to decline a renegotiation. The
+         * other side would wait for that reply, so the reply cannot be deferred. */
+        const bool is_renegotiation = SSL_version(s->ssl) < TLS1_3_VERSION;
+
+        if (!is_renegotiation && s->deferred.len <= DEFERRED_BYTES_MAX) return result;
+        tls_error_set(
+            &io->error, TLS_CAUSE_PROTOCOL,
+            is_renegotiation
+                ? "the other side requested a renegotiation, which is not supported"
+                : "the other side requested too many key updates");
+        s->has_ended = true;
+        result = TLS_FAILED;
+    }
+    if (result == TLS_FAILED) release_deferred(s, io->out);
+    return result;
 }
 
 bool tls_session_write(struct tls_session *s, struct bytes plain, struct tls_output *out)
@@ -222,6 +245,7 @@ bool tls_session_write(struct tls_session *s, struct bytes plain, struct tls_out
     size_t written = 0;
 
     begin_call(s, NULL, out);
+    release_deferred(s, out);
     if (!s->has_ended && plain.len > 0)
         s->has_ended = SSL_write_ex(s->ssl, plain.at, plain.len, &written) != 1 ||
                        written != plain.len;
@@ -231,6 +255,7 @@ bool tls_session_write(struct tls_session *s, struct bytes plain, struct tls_out
 void tls_session_close(struct tls_session *s, struct tls_output *out)
 {
     begin_call(s, NULL, out);
+    release_deferred(s, out);
     if (!s->has_ended && SSL_is_init_finished(s->ssl)) (void)SSL_shutdown(s->ssl);
     s->has_ended = true;
 }

@@ -6,8 +6,8 @@
  * read or write many sockets with one system call.
  *
  * TLS transmits data in records of at most TLS_RECORD_BYTES. Between two calls, a session
- * holds at most one incomplete record of input, and no output. An idle session holds no
- * buffer.
+ * holds at most one incomplete record of input, and no output except replies to key
+ * updates. An idle session holds no buffer.
  *
  * A session refers to no loop and no server. Any thread may use a session, but only one
  * thread at a time. */

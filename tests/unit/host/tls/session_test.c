@@ -262,6 +262,24 @@ static void a_key_update_does_not_disturb_the_stream(void **state)
     pair_close(&p);
 }
 
+static void replies_to_key_updates_do_not_pile_up(void **state)
+{
+    struct pair p;
+    uint8_t got[64];
+
+    (void)state;
+    pair_open(&p, (struct options){0});
+    assert_true(handshake(&p, SIZE_MAX));
+    for (int i = 0; i < 1000 && p.server.result != TLS_FAILED; i++) {
+        assert_int_equal(SSL_key_update(p.client.ssl, SSL_KEY_UPDATE_REQUESTED), 1);
+        send_bytes(&p.client, BYTES_OF("x"));
+        (void)receive(&p.server, &p.client, SIZE_MAX, 32, got);
+    }
+    assert_int_equal(p.server.result, TLS_FAILED);
+    assert_non_null(strstr(p.server.error.text, "too many key updates"));
+    pair_close(&p);
+}
+
 static void a_renegotiation_ends_the_session(void **state)
 {
     struct pair p;
@@ -386,6 +404,7 @@ int main(void)
         cmocka_unit_test(close_notify_comes_after_the_data),
         cmocka_unit_test(a_corrupt_record_ends_the_session),
         cmocka_unit_test(a_key_update_does_not_disturb_the_stream),
+        cmocka_unit_test(replies_to_key_updates_do_not_pile_up),
         cmocka_unit_test(a_renegotiation_ends_the_session),
         cmocka_unit_test(the_certificate_must_list_the_host),
         cmocka_unit_test(only_the_two_ends_share_a_channel_binding),

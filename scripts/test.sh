@@ -4,8 +4,8 @@
 # the later phases. A phase that finds nothing to check counts as failed. The last line of the output
 # is "N passed, N failed" for all phases together.
 #
-#   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, deeper searches in the
-#            models, clang-tidy's path analysis, and the system tests that are marked long.
+#   --long   Takes hours: 10,000 simulator seeds, 600 s for each fuzz target, exhaustive searches in
+#            the models, clang-tidy's path analysis, and the system tests that are marked long.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -41,18 +41,14 @@ tidy_seconds=7200
 export long
 fuzz_seconds=${SENNIT_FUZZ_SECONDS:-3}
 fuzz_seed=1 # A fixed seed makes runs repeatable. --long uses random seeds.
-model_length=3
-model_more=0
 model_search=(--seconds 5 --seed 1)
 sim_seconds=900
-sim_options=(--ci --seeds 3)
+sim_options=(--ci --seeds 2)
 system_seconds=1500
 if [ $long = yes ]; then
     fuzz_seconds=${SENNIT_FUZZ_SECONDS:-600}
     package_groups+=(long)
     fuzz_seed=0
-    model_length=4
-    model_more=1
     model_search=(--seconds 300 --seed "$RANDOM")
     sim_seconds=14400
     sim_options=(--long)
@@ -166,20 +162,21 @@ check_types() {
 run_model() {
     local model=tests/model/multi
     expect "each rule of MODE multi is needed" /usr/bin/python3 $model/cases.py
-    expect "all MODE multi histories of $model_length steps pass" \
-        /usr/bin/python3 $model/exhaustive.py --length "$model_length"
     expect "random MODE multi histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
     expect "one write removes or hides a collection" /usr/bin/python3 $model/mass.py
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
-    expect "the exhaustive search of transactions passes" \
-        /usr/bin/python3 $model/exhaustive.py --more "$model_more"
     expect "random transactions pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
-    expect "the exhaustive search of MODE paxos passes" /usr/bin/python3 $model/exhaustive.py
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    [ $long = yes ] || return 0
+    expect "all MODE multi histories of 4 steps pass" \
+        /usr/bin/python3 tests/model/multi/exhaustive.py --length 4
+    expect "the exhaustive search of transactions passes" \
+        /usr/bin/python3 tests/model/txn/exhaustive.py --more 1
+    expect "the exhaustive search of MODE paxos passes" /usr/bin/python3 $model/exhaustive.py
 }
 
 tidy_sources() {
@@ -416,7 +413,7 @@ run_phase() {
         if [ $long = yes ]; then
             run_unit build-clang
         else # The phase "unit" has already run all seeds and the mutants.
-            UNIT_QUICK=1 RAFT_SEEDS=60 CAUSAL_SEEDS=80 run_unit build-clang
+            UNIT_QUICK=1 RAFT_SEEDS=20 CAUSAL_SEEDS=30 run_unit build-clang
         fi
         ;;
     fuzz)

@@ -16,6 +16,14 @@ LOG_TAIL_LINES = 40
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "long: only with SENNIT_LONG=1 (scripts/test.sh --long)")
+    config.addinivalue_line("markers", "long_except(*ids): all other cases of the test are long")
+
+
+def is_long(item):
+    exceptions = item.get_closest_marker("long_except")
+    if exceptions:
+        return item.callspec.id not in exceptions.args
+    return item.get_closest_marker("long") is not None
 
 
 def pytest_collection_modifyitems(config, items):
@@ -25,9 +33,9 @@ def pytest_collection_modifyitems(config, items):
     items.sort(key=lambda item: "test_upgrade" not in item.nodeid)
     if os.environ.get("SENNIT_LONG") == "1":
         return
-    left_out = [i for i in items if i.get_closest_marker("long")]
+    left_out = [i for i in items if is_long(i)]
     config.hook.pytest_deselected(items=left_out)
-    items[:] = [i for i in items if not i.get_closest_marker("long")]
+    items[:] = [i for i in items if not is_long(i)]
 
 
 @pytest.hookimpl(hookwrapper=True)

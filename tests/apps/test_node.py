@@ -27,6 +27,7 @@ def run(cluster, program, *args):
 
 @pytest.mark.parametrize("app", ["bullmq.js mail", "sessions.js", "limiter.js", "chat.js",
                                  "cache.js", "redlock.js redlock", "redlock.js redlock5"])
+@pytest.mark.long_except("bullmq.js mail", "redlock.js redlock")
 def test_the_application_outlives_the_leader(make_cluster, app):
     cluster = make_cluster(3, args=SERVER_FLAGS)
     run(cluster, *app.split())

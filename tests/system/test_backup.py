@@ -330,6 +330,7 @@ def many(tmp_path_factory):
     return path
 
 
+@pytest.mark.long
 def test_an_interrupted_restore_goes_on(make_cluster, many):
     cluster = make_cluster(1)
     process = begun(cluster, many)

@@ -573,6 +573,7 @@ def test_up_goes_on_without_one_and_says_so(up):
 
 
 @pytest.mark.parametrize("lost", ["s1", "s3"])
+@pytest.mark.long_except("s1")
 def test_up_goes_on_without_lost_data_and_says_what_is_missing(up, tmp_path, lost):
     one = up()
     one.wait_ready()

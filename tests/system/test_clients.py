@@ -219,6 +219,7 @@ def test_redis_cli(server):
 
 
 @pytest.mark.parametrize("pipeline,requests", [(1, 6000), (16, 40000)])
+@pytest.mark.long_except("one0-16-40000", "three0-1-6000")
 def test_redis_benchmark_runs_to_its_end(server, pipeline, requests):
     done = subprocess.run(
         ["redis-benchmark", "-p", str(server.port), "-t", "set,get,incr", "-P", str(pipeline),

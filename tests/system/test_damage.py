@@ -132,6 +132,7 @@ def test_a_server_alone_with_damage_is_read_only_and_says_what_to_do(make_cluste
     assert isinstance(reply, Error) and reply.code == "READONLY", reply
 
 
+@pytest.mark.long
 def test_a_torn_last_record_is_cut_wherever_it_is_torn(make_cluster):
     """R101: the records before it stay, and the server goes on."""
     cluster = make_cluster(1)
@@ -158,6 +159,7 @@ def test_a_torn_last_record_is_cut_wherever_it_is_torn(make_cluster):
 
 
 @pytest.mark.parametrize("part", [0, 1, 63, 64, 80, -1])
+@pytest.mark.long_except("0", "64", "-1")
 def test_a_log_file_that_lost_its_end_is_repaired_by_the_peers(make_cluster, part):
     """R101, R102: no crash makes a file shorter, so what is missing may have been
     acknowledged.  The server does not count until the others have made it whole."""

@@ -195,6 +195,7 @@ def copy(one, tmp_path_factory):
         return path, content(c)
 
 
+@pytest.mark.long
 def test_a_backup_brings_collections_back_and_spares_others(make_cluster, copy):
     path, wanted = copy
     server = make_cluster(1)[0]

@@ -75,6 +75,10 @@ def write_some(server):
 
 @pytest.mark.parametrize("error", PASSES)
 @pytest.mark.parametrize("part,call", PLACES)
+@pytest.mark.long_except("wal/wal--write-28",
+                         "wal/wal--sync-122",
+                         "store/data.mdb-write-28",
+                         "store/data.mdb-sync-122")
 def test_what_lacks_is_waited_for(refused, part, call, error):
     cluster, server, refusals = refused
     refusals.order(error, part, call)

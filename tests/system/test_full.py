@@ -133,6 +133,7 @@ def with_ballast(disk, megabytes):
 
 
 @pytest.mark.parametrize("kind", DISKS)
+@pytest.mark.long_except("tmpfs")
 def test_a_full_disk_of_the_only_server(make_cluster, small_disk, kind):
     disk = small_disk(600, kind)
     free_some = with_ballast(disk, 250)
@@ -145,6 +146,7 @@ def test_a_full_disk_of_the_only_server(make_cluster, small_disk, kind):
     assert cluster[0].ask("GET", "later") == b"1"
 
 
+@pytest.mark.long
 def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, small_disk):
     """R109: the one leaves the quorum, and returns when there is room for what it must hold
     (450 MB) and the log that it has: this makes way for the checkpoint."""
@@ -176,6 +178,7 @@ def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, smal
 
 
 @pytest.mark.parametrize("memory_mb,shards,nodes", [(64, 1, 1), (64, 1, 3), (256, 8, 1)])
+@pytest.mark.long_except("64-1-3")
 def test_what_is_written_over_and_over_never_fills_memory(make_cluster, memory_mb, shards, nodes):
     """Logs and tables hold what was written, not only what there is."""
     cluster = make_cluster(nodes, args=["--memory", f"{memory_mb}mb"])

@@ -112,6 +112,7 @@ def hidden():
         yield cluster
 
 
+@pytest.mark.long
 def test_many_hidden_keys_are_counted_while_others_are_served(hidden):
     with hidden[1].conn(timeout=60) as c, hidden[2].conn() as other:
         c.send("KEYSPACE", "CREATE", "old", "MODE", "raft")
@@ -134,6 +135,7 @@ def test_many_hidden_keys_are_counted_while_others_are_served(hidden):
 
 @pytest.mark.parametrize("of", [None, "default"])  # None: of the first shard, the meta shard
 @pytest.mark.parametrize("name", ["old", "new"])
+@pytest.mark.long_except("old-default", "new-None")
 def test_kill9_of_a_leader_in_the_middle_ends_in_one_of_two_ways(hidden, of, name):
     rng = random.Random(f"{of} {name}")
     for turn in range(3):
@@ -183,6 +185,7 @@ def test_what_is_dropped_does_not_come_back(three):
 
 
 @pytest.mark.parametrize("down", [0, 1, 2])
+@pytest.mark.long_except("0")
 def test_shards_begin_without_a_server_that_is_down(make_cluster, down):
     """The one that is down would lead a third of them."""
     cluster = make_cluster(3)

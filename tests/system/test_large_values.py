@@ -135,6 +135,7 @@ def test_a_leader_killed_in_the_middle_leaves_all_or_nothing(make_cluster, mb, a
             assert c("GET", "large") == found
 
 
+@pytest.mark.long
 def test_what_follows_a_large_request_does_not_pass_it(make_cluster):
     """A request to the leader elsewhere travels in pieces, a small one does not."""
     cluster = make_cluster(3)

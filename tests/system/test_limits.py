@@ -52,6 +52,7 @@ def test_a_pipeline_larger_than_all_buffers(one):
 
 
 @pytest.mark.parametrize("entry", [0, 1, 2])
+@pytest.mark.long_except("1")
 def test_a_pipeline_of_200000_that_is_sent_before_any_answer_is_read(three, entry):
     """As many clients do; their answers are far more than sockets and the server hold."""
     s = three[entry]
@@ -114,6 +115,7 @@ def test_a_reader_that_is_owed_too_much_is_disconnected_with_the_reason_in_the_l
         s.ask("DEL", "big")
 
 
+@pytest.mark.long
 def test_an_answer_longer_than_memory_is_refused_before_it_is_built(make_cluster):
     """A request of a few KB asks for GB: an error, and others are not held up for long."""
     s = make_cluster(1, args=["--memory", "200mb"])[0]
@@ -138,6 +140,7 @@ def test_an_answer_longer_than_memory_is_refused_before_it_is_built(make_cluster
     assert s.ask("PING") == "PONG"
 
 
+@pytest.mark.long
 def test_an_answer_between_servers_is_bounded_too(three):
     """One that were too long for a message would end the connection, or the leader."""
     leader = three.leader()
@@ -182,6 +185,7 @@ def test_what_is_watched_and_queued_is_bounded(make_cluster):
     wait_until(lambda: s.ask("SET", "after", 1) == "OK", 20)
 
 
+@pytest.mark.long
 def test_connections_to_the_peer_port_do_not_use_up_descriptors(make_cluster):
     """Anybody who reaches it can connect, before any secret is asked for.  The log still gets its
     files, members still connect, and a server still joins."""
@@ -421,6 +425,7 @@ def test_many_keys_that_are_due_at_once_go_within_a_second_or_two(one):
     assert took < 10
 
 
+@pytest.mark.long
 def test_many_shards(make_cluster):
     """Hundreds of groups on three servers: they all get leaders, and idle ones cost little."""
     cluster = make_cluster(3)

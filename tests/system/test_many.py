@@ -109,6 +109,7 @@ def test_R114_10240_shards_fall_silent_and_wake(make_cluster):
                "the leads are even again", 0.5)
 
 
+@pytest.mark.long
 def test_10000_clients(make_cluster):
     n = 10_000
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -69,6 +69,7 @@ def test_a_server_drains_under_load_and_takes_replicas_again(four):
     wait_until(lambda: int(servers(four)[leader.name]["replicas"]) >= 3, 30)
 
 
+@pytest.mark.long
 def test_who_leaves_under_load_puts_nothing_aside(four):
     """Entries that it never heard to be committed are committed where its replicas went."""
     assert four[0].ask("KEYSPACE", "CREATE", "quick", "MODE", "primary", "SHARDS", "4") == "OK"
@@ -260,6 +261,7 @@ def told_command(log):
 
 
 @pytest.mark.parametrize("n, lost", [(3, 0), (3, 1), (3, 2), (5, 1)])
+@pytest.mark.long_except("3-0")
 def test_a_server_with_a_lost_disk_is_back_by_one_command(make_cluster, n, lost):
     """The same name, addresses and flags; no other server is needed, and no second start."""
     cluster = make_cluster(n)

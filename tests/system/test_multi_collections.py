@@ -108,6 +108,7 @@ def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_pa
     wait_until(lambda: all(server.ask("DBSIZE") == 0 for server in cluster), what="all is gone")
 
 
+@pytest.mark.long
 def test_under_lww_a_del_takes_older_elements_from_behind_a_partition(make_cluster):
     cluster = make_cluster(3, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)
     create(cluster, "m", "CONFLICT", "lww")

@@ -258,6 +258,7 @@ def test_the_later_write_wins_though_a_clock_is_ahead(clocked):
 
 
 @pytest.mark.parametrize("offset_s", [7200, -7200, -int(time.time())], ids=["+2h", "-2h", "1970"])
+@pytest.mark.long_except("+2h")
 def test_a_server_with_a_wrong_clock_leaves_lww_to_others(clocked, offset_s):
     """Q1, Q3, Q4, MP10"""
     cluster, clock = clocked

@@ -126,6 +126,7 @@ def wait_equal(cluster, keyspace, replicas=None):
 # ---- digests ----
 
 @pytest.mark.parametrize("conflict", ["crdt", "siblings", "lww"])
+@pytest.mark.long_except("crdt")
 def test_sites_with_the_same_writes_have_the_same_digest(make_cluster, conflict):
     """Though each has a log of its own, and forgets in its own time."""
     c = make_cluster(3)
@@ -158,6 +159,7 @@ def sennit(asked, *args):
     return done
 
 
+@pytest.mark.long
 def test_servers_come_under_load(make_cluster):
     """PT11: each new site has all that the others have before anybody is served by it."""
     c = make_cluster(1, args=("--wal-keep", "1mb"))
@@ -177,6 +179,7 @@ def test_servers_come_under_load(make_cluster):
     work.check(c, "m")
 
 
+@pytest.mark.long
 def test_a_server_drains_and_takes_its_replicas_again(make_cluster):
     c = make_cluster(4)
     create(c, "m", "SHARDS", "3")

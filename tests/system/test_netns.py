@@ -163,6 +163,7 @@ def test_an_isolated_primary_gives_its_answers_up_with_a_trace(three):
     assert int(primary.info()["rollback_entries"]) >= acked
 
 
+@pytest.mark.long
 def test_a_flapping_link_resumes_from_the_log(three):
     """P19: away and back, again and again, while others write."""
     cluster = create(three, *LINEARIZABLE["ack1"])

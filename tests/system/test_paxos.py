@@ -143,6 +143,7 @@ def test_a_large_value_is_at_all_servers(agreed, mb):
     assert agreed[1].conn(timeout=120)("DEL", "p:large") == 1
 
 
+@pytest.mark.long
 def test_two_hundred_clients_work_side_by_side(agreed):
     with Load(agreed, threads=200, prefix="p:many") as load:
         load.wait_acked(5000, 60)
@@ -242,6 +243,7 @@ def test_all_killed_at_once_have_what_was_acknowledged(make_cluster):
 
 
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.long_except("1")
 def test_what_clients_see_is_linearizable_while_servers_are_killed(make_cluster, seed):
     cluster = create(make_cluster(3, args=QUICK))
     with History(cluster, keys_of("p"), clients=6, seed=seed) as history:

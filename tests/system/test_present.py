@@ -44,6 +44,7 @@ def follower(cluster):
 
 # ---- libraries that are tried ----
 
+@pytest.mark.long_except("auto", "single-password", "cluster-password")
 def test_plain_clients_work_at_any_server(three_as):
     s = follower(three_as)
     with s.redis(password=three_as.password) as client:
@@ -54,6 +55,7 @@ def test_plain_clients_work_at_any_server(three_as):
         run_node(s, script, "plain", three_as.password)
 
 
+@pytest.mark.long_except("auto", "single-password", "cluster-password")
 def test_cluster_clients_work_where_there_is_a_cluster(three_as):
     s = follower(three_as)
     kwargs = {"password": three_as.password, "read_from_replicas": True}
@@ -337,6 +339,7 @@ def tool(*args):
     return done.stdout
 
 
+@pytest.mark.long
 def test_tools_of_redis_find_three_masters(nodes):
     s = follower(nodes)
     measured = tool("redis-benchmark", "--cluster", "-p", s.port, "-t", "set,get", "-n", 20000,
@@ -352,6 +355,7 @@ def test_tools_of_redis_find_three_masters(nodes):
 
 
 @pytest.mark.parametrize("library", ["ioredis", "node-redis"])
+@pytest.mark.long_except("ioredis")
 def test_clients_of_node_go_on_when_a_master_dies(make_cluster, library):
     cluster = make_cluster(3, args=["--present", "cluster"])
     with subprocess.Popen(

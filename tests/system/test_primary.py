@@ -646,6 +646,7 @@ def test_an_alter_that_needs_force_says_so(make_cluster):
     wait_whole(cluster)
 
 
+@pytest.mark.long
 def test_a_keyspace_moves_between_its_levels_under_load(make_cluster):
     """P33: async, ACK 1, raft and back, with kill -9 of the leader at each that keeps all."""
     cluster = with_primary(make_cluster(3))

@@ -54,6 +54,7 @@ def test_a_follower_behind_the_log_catches_up_under_load(make_cluster):
         load.wait_acked(50)
 
 
+@pytest.mark.long
 def test_a_new_server_gets_what_is_no_longer_in_the_log(make_cluster):
     cluster = make_cluster(1, args=KEEP)
     first = cluster[0]

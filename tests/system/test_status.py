@@ -135,6 +135,7 @@ def dict_of(row):
     return {n.decode(): v.decode() if isinstance(v, bytes) else v for n, v in zip(names, values)}
 
 
+@pytest.mark.long
 def test_a_full_disk(make_cluster, small_disk):  # noqa: F811
     disk = small_disk(600)
     free_some = with_ballast(disk, 250)

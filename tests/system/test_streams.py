@@ -173,6 +173,7 @@ def compare(server, redis_port, commands, resp=2):
 @pytest.mark.parametrize("span", [8, 200], ids=["small", "large"])
 @pytest.mark.parametrize("mode,seed", [("raft", 0), ("raft", 1), ("primary", 2)] + [
     pytest.param("raft", n, marks=pytest.mark.long) for n in range(3, 12)])
+@pytest.mark.long_except("raft-0-small", "primary-2-large")
 def test_streams_answer_as_those_of_redis(three, databases, redis_port, span, mode, seed):
     draw = Draw(seed, span)
     commands = [["SELECT", databases[mode]], ["SET", "{s}text", "v"],

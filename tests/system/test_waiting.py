@@ -340,6 +340,7 @@ def test_waiters_outlive_leaders_and_each_other(make_cluster, block):
     assert got[0::2] == sorted(got[0::2]) and got[1::2] == sorted(got[1::2])
 
 
+@pytest.mark.long
 def test_many_waiters_cost_nothing(cluster):
     n = 10000
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

@@ -23,5 +23,5 @@ static inline bool unit_is_quick(void)
 /* Returns how many of `n` seeds a random test should run. */
 static inline uint64_t unit_seeds(uint64_t n)
 {
-    return unit_is_quick() ? (n + 4) / 5 : n;
+    return unit_is_quick() ? (n + 14) / 15 : n;
 }

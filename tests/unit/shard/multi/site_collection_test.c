@@ -114,8 +114,8 @@ static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
 static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf *shown)
 {
     struct shards *w = sites_under(conflict);
-    /* A quick run plays every fifth case, which still includes every state and write. */
-    const uint32_t step = unit_is_quick() ? 5 : 1;
+    /* A quick run plays every 17th case, which still includes every state and write. */
+    const uint32_t step = unit_is_quick() ? 17 : 1;
 
     for (uint32_t k = 0; k < KEYS; k += step)
         write_nth(w, 3, k, k / WRITES / WRITES);

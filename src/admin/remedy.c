@@ -10,6 +10,7 @@
 #include "admin/admin.h"
 #include "admin/status_state.h"
 #include "base/utf8.h"
+#include "context/users.h"
 #include "meta/record.h"
 
 enum { PATH_TEXT_MAX = 4096, RAISED_MB_MIN = 64 };
@@ -240,7 +241,7 @@ static bool put_raise_memory(struct server *s, const struct server_set *servers,
         buf_putf(out, " -p %lld", (long long)at.port);
         remedy_tls_options(s, out);
         buf_putf(out, "%s CONFIG SET maxmemory %llumb",
-                 s->config.password.len > 0 ? " --askpass" : "", (unsigned long long)mb);
+                 users_require_login(s) ? " --askpass" : "", (unsigned long long)mb);
     }
     return true;
 }

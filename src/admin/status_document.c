@@ -13,6 +13,7 @@
 #include "admin/status_state.h"
 #include "base/histogram.h"
 #include "base/json.h"
+#include "context/users.h"
 #include "meta/record.h"
 #include "peer/links.h"
 #include "peer/probe.h"
@@ -220,7 +221,7 @@ static void put_head(struct server *s, const struct gather *g, struct wall time,
                                             : s->config.name);
     json_pair_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
     json_pair_int_or_null(out, "feature_level", s->meta.founded, s->meta.cluster.feature);
-    json_pair_bool(out, "password", s->config.password.len > 0);
+    json_pair_bool(out, "password", users_require_login(s));
     put_tls_options(s, out);
     json_open(out, "health", '{');
     status_health_put(s, g, health, out);

@@ -452,7 +452,7 @@ def swap(path):
 
 def newer(path):
     with open(os.path.join(path, "manifest"), "r+b") as f:
-        text_of = f.read().replace(b"sennit-backup 1", b"sennit-backup 3")
+        text_of = f.read().replace(b"sennit-backup 1", b"sennit-backup 4")
         f.seek(0)
         f.write(text_of)
 

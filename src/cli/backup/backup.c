@@ -13,7 +13,7 @@
 #include "base/text.h"
 #include "cli/backup/backup_dir.h"
 #include "cli/backup/holds.h"
-#include "cli/backup/libraries.h"
+#include "cli/backup/metadata.h"
 #include "cli/progress.h"
 #include "cli/units.h"
 #include "host/os/memory.h"
@@ -34,8 +34,9 @@ static const char help[] =
     "  transaction. DIR/manifest is written last; a backup without it is incomplete.\n"
     "  Use `sennit restore` to load the backup into a cluster.\n"
     "\n"
-    "  --keyspace NAME          back up only this keyspace, and no functions; may be\n"
-    "                           repeated\n"
+    "  --keyspace NAME          back up only this keyspace, and no functions or\n"
+    "                           users; may be repeated\n"
+    "  --no-users               leave out the users and their password hashes\n"
     "  --verify                 verify the backup in DIR; needs no server\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "example: back up all keyspaces, then verify the backup\n"
@@ -46,7 +47,7 @@ struct options {
     struct target target;
     const char *dir;
     struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
-    bool verify, json;
+    bool verify, json, without_users;
 };
 
 struct run {
@@ -86,8 +87,9 @@ static void print_json(const struct run *r)
         keys += s->keys;
         bytes += s->bytes;
     }
-    printf("],\"keys\":%llu,\"bytes\":%llu,\"seconds\":%.3f}\n", (unsigned long long)keys,
-           (unsigned long long)bytes, progress_seconds(&r->progress));
+    printf("],\"keys\":%llu,\"bytes\":%llu,\"has_users\":%s,\"seconds\":%.3f}\n",
+           (unsigned long long)keys, (unsigned long long)bytes,
+           m->users.len > 0 ? "true" : "false", progress_seconds(&r->progress));
 }
 
 static void print_summary(const struct run *r, const char *what)
@@ -547,6 +549,24 @@ static bool take_shards(struct run *r)
     return good;
 }
 
+/* Adds the users to the backup. A backup job that may not read password hashes still gets
+ * a backup of the data. */
+static bool take_users(struct run *r)
+{
+    bool is_denied;
+
+    if (r->opts->keyspaces.n > 0 || r->opts->without_users) return true;
+    if (!user_list_dump(&r->link, &r->manifest.users, &is_denied)) {
+        problem("cannot back up the users: %s", r->link.error);
+        return false;
+    }
+    if (is_denied)
+        problem(
+            "warning: the backup has no users, because this user may not run ACL DUMP; "
+            "grant +acl|dump, or pass --no-users");
+    return true;
+}
+
 static bool take_all(struct run *r)
 {
     if (!choose(r) || !take_shards(r)) return false;
@@ -556,6 +576,7 @@ static bool take_all(struct run *r)
         problem("cannot back up the function libraries: %s", r->link.error);
         return false;
     }
+    if (!take_users(r)) return false;
     if (backup_dir_finish(&r->dir, &r->manifest)) return true;
     problem("%s", r->dir.error);
     return false;
@@ -587,8 +608,9 @@ static int read_options(struct options *w, int n, const char *const *args)
     const struct option options[] = {
         {"--verify", .set = &w->verify},
         {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
+        {"--no-users", .set = &w->without_users},
         {"--json", .set = &w->json}};
-    const struct grammar grammar = {"backup", options, 3, &w->target};
+    const struct grammar grammar = {"backup", options, 4, &w->target};
     struct words words;
 
     const int wrong = read_words(&grammar, n, args, &words);

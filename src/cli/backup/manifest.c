@@ -12,7 +12,8 @@ enum { WORDS_MAX = 64 };
 
 struct manifest manifest_new(struct mem *mem)
 {
-    return (struct manifest){.mem = mem, .functions = buf_new(mem)};
+    return (struct manifest){
+        .mem = mem, .functions = buf_new(mem), .users = buf_new(mem)};
 }
 
 void manifest_free(struct manifest *m)
@@ -22,6 +23,7 @@ void manifest_free(struct manifest *m)
     mem_free(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces);
     mem_free(m->mem, m->shards, m->shards_cap * sizeof *m->shards);
     buf_free(&m->functions);
+    buf_free(&m->users);
     *m = manifest_new(m->mem);
 }
 
@@ -102,23 +104,34 @@ static void print_shard(const struct manifest *m, const struct manifest_shard *s
              ull(s->checksum));
 }
 
+/* Returns the oldest format that can express the manifest. */
+static uint32_t format_of(const struct manifest *m)
+{
+    if (m->users.len > 0) return MANIFEST_FORMAT_USERS;
+    return m->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT;
+}
+
+static void print_payload(const char *name, const struct buf *payload, struct buf *out)
+{
+    if (payload->len == 0) return;
+    buf_putf(out, "%s ", name);
+    hex_put(out, buf_bytes(payload));
+    buf_put_u8(out, '\n');
+}
+
 void manifest_print(const struct manifest *m, struct buf *out)
 {
     const size_t begin = out->len;
 
-    buf_putf(out, "sennit-backup %d\n",
-             m->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT);
+    buf_putf(out, "sennit-backup %u\n", format_of(m));
     buf_putf(out, "cluster %016llx version %s time %lld\n", ull(m->cluster.v), m->version,
              (long long)m->time_ms);
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         buf_putf(out, "keyspace %s %s\n", m->keyspaces[i].name, m->keyspaces[i].policy);
     for (uint32_t i = 0; i < m->n_shards; i++)
         print_shard(m, &m->shards[i], out);
-    if (m->functions.len > 0) {
-        buf_putf(out, "functions ");
-        hex_put(out, buf_bytes(&m->functions));
-        buf_put_u8(out, '\n');
-    }
+    print_payload("functions", &m->functions, out);
+    print_payload("users", &m->users, out);
     const struct bytes all = {out->at + begin, out->len - begin};
     buf_putf(out, "end xxh3 %016llx\n", ull(hash64(all)));
 }
@@ -281,8 +294,10 @@ static bool shard_line(const struct line *l, struct manifest *m)
 static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
 {
     if (n == 0) return head_line(l, m);
-    /* In a manifest, only the final "end" line may follow the "functions" line, and the
-     * "end" line is not parsed here. */
+    /* The lines "functions" and "users" come last, in that order. The "end" line is not
+     * parsed here. */
+    if (m->users.len > 0) return false;
+    if (is_word(l, 0, "users")) return l->n == 2 && hex_get(l->words[1], &m->users);
     if (m->functions.len > 0) return false;
     if (is_word(l, 0, "functions"))
         return l->n == 2 && hex_get(l->words[1], &m->functions);
@@ -321,10 +336,8 @@ enum manifest_result manifest_parse(struct mem *mem, struct bytes text,
     if (!take_until(&rest, '\n', &first) || !split(first, &l)) return MANIFEST_FOREIGN;
     if (l.n != 2 || !field(&l, 0, "sennit-backup", INT64_MAX, &format))
         return MANIFEST_FOREIGN;
-    if (format > MANIFEST_FORMAT_FUNCTIONS) return MANIFEST_NEWER;
-    if (lines_read(text, out) &&
-        format == (out->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT))
-        return MANIFEST_OK;
+    if (format > MANIFEST_FORMAT_USERS) return MANIFEST_NEWER;
+    if (lines_read(text, out) && format == format_of(out)) return MANIFEST_OK;
     manifest_free(out);
     return MANIFEST_BROKEN;
 }

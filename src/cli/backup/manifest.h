@@ -2,12 +2,13 @@
 /* The manifest is the text file that lists the contents of a backup. It is written last,
  * so a directory without a manifest is not a complete backup.
  *
- *   sennit-backup 1                          format 2 if there is a functions line
+ *   sennit-backup 1                          3 with users, else 2 with functions
  *   cluster <16 hex digits> version <text> time <ms>
  *   keyspace <name> <OPTION value>...        one line per keyspace
  *   shard <n> keyspace <name> slots <a>-<b> epoch <n> term <n> index <n> time <ms>
  *         keys <n> bytes <n> size <n> xxh3 <16 hex digits>       one line per shard
  *   functions <hex digits>                   FUNCTION DUMP, if there are libraries
+ *   users <hex digits>                       ACL DUMP, if there are users
  *   end xxh3 <16 hex digits>                 checksum of all preceding lines
  *
  * The keyspace options are those of KEYSPACE CREATE, except that SCRIPT is hex-encoded.
@@ -23,6 +24,7 @@
 enum {
     MANIFEST_FORMAT = 1,
     MANIFEST_FORMAT_FUNCTIONS = 2,
+    MANIFEST_FORMAT_USERS = 3,
     MANIFEST_NAME_MAX = 64,
     MANIFEST_POLICY_MAX = 64 * 1024,
     MANIFEST_VERSION_MAX = 31,
@@ -52,6 +54,7 @@ struct manifest {
     struct manifest_keyspace_entry *keyspaces;
     struct manifest_shard *shards;
     struct buf functions; /* The FUNCTION DUMP payload, or empty. */
+    struct buf users;     /* The ACL DUMP payload, or empty. */
     uint32_t n_keyspaces, n_shards, keyspaces_cap, shards_cap;
 };
 

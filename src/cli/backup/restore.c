@@ -6,6 +6,8 @@
  *    2. Restore the function libraries, and create the keyspaces.
  *    3. Set the keys (load.h).
  *    4. Check the key counts.
+ *    5. Restore the users, in one command. This comes last, because it may change or
+ *       disable the user of the restore's own connections.
  *
  * Nothing is changed until step 1 has succeeded. The restored keys are new writes in the
  * target cluster's logs; the log positions of the source cluster are not carried over. */
@@ -13,8 +15,8 @@
 #include <string.h>
 
 #include "base/hex.h"
-#include "cli/backup/libraries.h"
 #include "cli/backup/load.h"
+#include "cli/backup/metadata.h"
 #include "host/os/memory.h"
 
 enum {
@@ -38,10 +40,11 @@ static const char help[] =
     "\n"
     "  --continue               resume an interrupted restore; an existing key that\n"
     "                           differs from the backup is reported and left unchanged\n"
-    "  --overwrite              replace existing keys with those from the "
-    "backup\n" HELP_YES
-    "  --keyspace NAME          restore only this keyspace, and no functions; may be\n"
-    "                           repeated\n"
+    "  --overwrite              replace existing keys and users with those from\n"
+    "                           the backup\n" HELP_YES
+    "  --keyspace NAME          restore only this keyspace, and no functions or\n"
+    "                           users; may be repeated\n"
+    "  --no-users               do not restore the users\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "example: restore Monday's accounts into a new cluster\n"
     "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
@@ -50,7 +53,7 @@ struct options {
     struct target target;
     const char *dir;
     struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
-    bool resume, overwrite, yes, json;
+    bool resume, overwrite, yes, json, without_users;
 };
 
 struct run {
@@ -527,6 +530,33 @@ static bool load_functions(struct run *r)
     return false;
 }
 
+static bool wants_users(const struct run *r)
+{
+    return r->manifest.users.len > 0 && r->opts->keyspaces.n == 0 &&
+           !r->opts->without_users;
+}
+
+/* Checks that the last step can succeed, before the restore changes anything. */
+static bool may_load_users(struct run *r)
+{
+    const struct buf no_users = buf_new(&r->mem);
+
+    if (!wants_users(r) || user_list_restore(&r->link, &no_users, false)) return true;
+    problem("cannot restore the backup's users: %s; --no-users restores only the data",
+            r->link.error);
+    return false;
+}
+
+static bool load_users(struct run *r)
+{
+    progress_hide(&r->progress);
+    if (!wants_users(r) ||
+        user_list_restore(&r->link, &r->manifest.users, r->opts->overwrite))
+        return true;
+    problem("cannot restore the users: %s", r->link.error);
+    return false;
+}
+
 static bool load_all(struct run *r)
 {
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
@@ -553,15 +583,16 @@ static int restore(struct run *r)
         return problem("%s", r->link.error);
     r->tallies = mem_zero(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
     if (!may_begin(r)) return 1;
-    if (!can_be_finished(r)) return problem("nothing was restored");
+    if (!can_be_finished(r) || !may_load_users(r)) return problem("nothing was restored");
     if (r->opts->overwrite &&
         !confirm(r->opts->yes,
-                 "This replaces existing keys with the keys of the same name in %s.",
-                 r->opts->dir))
+                 "This replaces existing %s with the %s of the same name in %s.",
+                 wants_users(r) ? "keys and users" : "keys",
+                 wants_users(r) ? "ones" : "keys", r->opts->dir))
         return 1;
     if (!each_shard(r, "verified", check_shard)) return problem("nothing was restored");
     if (!load_functions(r)) return problem("no key was restored");
-    if (!load_all(r)) {
+    if (!load_all(r) || !load_users(r)) {
         const struct load_tally sum = sum_of(r);
         progress_hide(&r->progress);
         return problem("the restore is not complete: %llu keys were set; run it again "
@@ -587,8 +618,9 @@ static int read_options(struct options *w, int n, const char *const *args)
         {"--overwrite", .set = &w->overwrite},
         {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
         {"--yes", .set = &w->yes},
+        {"--no-users", .set = &w->without_users},
         {"--json", .set = &w->json}};
-    const struct grammar grammar = {"restore", options, 5, &w->target};
+    const struct grammar grammar = {"restore", options, 6, &w->target};
     struct words words;
 
     const int wrong = read_words(&grammar, n, args, &words);

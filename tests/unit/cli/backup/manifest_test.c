@@ -149,7 +149,7 @@ static void other_formats_are_told_from_damage(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    assert_int_equal(parse_lines("sennit-backup 3\nwhat may come\n"), MANIFEST_NEWER);
+    assert_int_equal(parse_lines("sennit-backup 4\nwhat may come\n"), MANIFEST_NEWER);
     assert_int_equal(parse_lines("sennit-backup 0\n"), MANIFEST_BROKEN);
     assert_int_equal(parse_lines("sennit-backup x\n"), MANIFEST_FOREIGN);
     assert_int_equal(parse_lines("something else\n"), MANIFEST_FOREIGN);

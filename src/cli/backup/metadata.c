@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sends FUNCTION DUMP and FUNCTION RESTORE, and retries temporary errors. */
-#include "cli/backup/libraries.h"
+/* Sends the DUMP and RESTORE subcommands of FUNCTION and ACL, and retries temporary
+ * errors. */
+#include "cli/backup/metadata.h"
 
 #include <stdio.h>
 
@@ -49,15 +50,24 @@ static bool is_due_again(const struct value *reply, uint64_t began_ms)
     return true;
 }
 
-bool libraries_dump(struct link *l, struct buf *dump)
+/* Like call(), but retries after temporary errors. The command must be idempotent. */
+static const struct value *call_with_retries(struct link *l, struct mem *mem,
+                                             const struct bytes *words, uint32_t n)
 {
-    const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("DUMP")};
     const uint64_t began_ms = clock_ms();
     const struct value *reply;
 
     do {
-        reply = call(l, dump->mem, words, 2);
+        reply = call(l, mem, words, n);
     } while (is_due_again(reply, began_ms));
+    return reply;
+}
+
+bool libraries_dump(struct link *l, struct buf *dump)
+{
+    const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("DUMP")};
+    const struct value *reply = call_with_retries(l, dump->mem, words, 2);
+
     if (reply == NULL) return false;
     if (reply->kind != VALUE_BULK) return is_code(reply, "ERR unknown");
     if (reply->text.len > EMPTY_DUMP_BYTES)
@@ -84,4 +94,32 @@ bool libraries_restore(struct link *l, const struct buf *dump, bool replace)
         reply = call(l, dump->mem, words, 4);
     } while (is_due_again(reply, began_ms));
     return reply != NULL && reply->kind != VALUE_ERROR;
+}
+
+bool user_list_dump(struct link *l, struct buf *dump, bool *is_denied)
+{
+    const struct bytes words[] = {BYTES_OF("ACL"), BYTES_OF("DUMP")};
+    const struct value *reply = call_with_retries(l, dump->mem, words, 2);
+
+    if (reply == NULL) return false;
+    *is_denied = is_code(reply, "NOPERM");
+    if (reply->kind != VALUE_BULK) return *is_denied || is_code(reply, "ERR unknown");
+    buf_put(dump, reply->text.at, reply->text.len);
+    return true;
+}
+
+bool user_list_restore(struct link *l, const struct buf *dump, bool replace)
+{
+    const struct bytes words[] = {BYTES_OF("ACL"), BYTES_OF("RESTORE"), buf_bytes(dump),
+                                  BYTES_OF("REPLACE")};
+    const struct value *kept = call_with_retries(l, dump->mem, words, replace ? 4 : 3);
+
+    if (kept == NULL || kept->kind != VALUE_ARRAY) return false;
+    for (uint32_t i = 1; i <= kept->n; i++)
+        problem("warning: the user '%.*s' differs from the backup and was kept; %s",
+                (int)kept[i].text.len, (const char *)kept[i].text.at,
+                replace
+                    ? "a restore never lets clients in without a password as that user"
+                    : "--overwrite replaces existing users");
+    return true;
 }

@@ -22,6 +22,7 @@ fuzz_targets = [
     ['raft_msg', 'raft_msg_fuzz.c'],
     ['resp', 'resp_fuzz.c'],
     ['script', 'script_fuzz.c'],
+    ['users', 'users_fuzz.c'],
     ['wal', 'wal_fuzz.c'],
 ]
 

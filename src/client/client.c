@@ -693,11 +693,21 @@ static void admit_input(struct server *s, struct client *c)
     }
 }
 
+/* Replies to a TLS handshake in plain text. From the reply, the client's TLS library can
+ * report the cause, which it cannot if the connection is only closed. */
+static void refuse_tls(struct server *s, struct client *c)
+{
+    notice_event(s, NOTICE_CLIENT, notice_of(c->client_ctx.address, "tls"), LOG_WARNING,
+                 "disconnected client %llu at %s: the client sent a TLS handshake, but "
+                 "tls-clients is off",
+                 (unsigned long long)c->client_ctx.number, c->client_ctx.address);
+    fail_and_close(s, c, "ERR this server does not use TLS");
+}
+
 static void received(struct server *s, struct client *c, struct bytes run)
 {
     if (UNLIKELY(c->client_ctx.commands_total == 0 && tls_is_hello(run))) {
-        drop(s, c, LOG_WARNING,
-             "the client sent a TLS handshake, but tls-clients is off");
+        if (!c->closing && !c->dropped && !c->client_ctx.gone) refuse_tls(s, c);
         return;
     }
     const size_t used = may_parse(c) ? commands_run(s, c, run) : 0;

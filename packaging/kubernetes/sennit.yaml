@@ -104,18 +104,20 @@ spec:
             - {name: client, containerPort: 6379}
             - {name: http, containerPort: 8379}
             - {name: peer, containerPort: 16379}
+          # Unlike httpGet, `sennit probe` works both with and without TLS.
           # The startup probe allows an hour for opening a large data directory.
           startupProbe:
-            httpGet: {path: /livez, port: http}
+            exec: {command: [sennit, probe, live]}
             periodSeconds: 2
+            timeoutSeconds: 2
             failureThreshold: 1800
           livenessProbe:
-            httpGet: {path: /livez, port: http}
+            exec: {command: [sennit, probe, live]}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            exec: {command: [sennit, probe, ready]}
             periodSeconds: 2
             timeoutSeconds: 2
           # A ready pod may still lag, so a pod that is stopped first lets the replicas catch up.

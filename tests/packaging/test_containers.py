@@ -10,8 +10,6 @@ import json
 import os
 import re
 import shutil
-import urllib.error
-import urllib.request
 
 import pytest
 import yaml
@@ -178,19 +176,12 @@ def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
 
     def probe(name, kind):
         container, = stateful["containers"]
-        get = container[kind]["httpGet"]
-        port, = (p["containerPort"] for p in container["ports"] if p["name"] == get["port"])
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        url = f"http://{network.host(name)}:{port}{get['path']}"
-        try:
-            return direct.open(url, timeout=10).status
-        except urllib.error.HTTPError as error:
-            return error.code
+        return succeeds(pods[name].exec, *container[kind]["exec"]["command"])
 
     pods = {name: start(name, stateful) for name in names}
     for name in names:
-        wait_until(lambda: probe(name, "startupProbe") == 200, 60)
-        assert (probe(name, "livenessProbe"), probe(name, "readinessProbe")) == (200, 503)
+        wait_until(lambda: probe(name, "startupProbe"), 60)
+        assert (probe(name, "livenessProbe"), probe(name, "readinessProbe")) == (True, False)
     assert start("init", job).process.wait(120) == 0
     wait_healthy(pods["sennit-0"], "/etc/sennit/password")
     assert redis_cli(network, "sennit-1", "for clients", "SET", "greeting", "hello") == "OK"
@@ -203,5 +194,5 @@ def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
     assert start("init", job).process.wait(120) == 0
     wait_healthy(pods["sennit-0"], "/etc/sennit/password")
     for name in names:
-        wait_until(lambda: probe(name, "readinessProbe") == 200, 60)
+        wait_until(lambda: probe(name, "readinessProbe"), 60)
         assert redis_cli(network, name, "for clients", "GET", "greeting") == "hello"

@@ -4,6 +4,7 @@
 'use strict';
 const assert = require('assert');
 const Redis = require('ioredis');
+const { username, tls } = require('./node_security.js');
 
 const [what, port, password] = process.argv.slice(2);
 
@@ -20,7 +21,8 @@ async function scripts(redis, key) {
 }
 
 async function plain(port) {
-    const redis = new Redis({ port, host: '127.0.0.1', password, maxRetriesPerRequest: 2 });
+    const redis = new Redis({ port, host: '127.0.0.1', username, password, tls,
+        maxRetriesPerRequest: 2 });
     assert.strictEqual(await redis.set('io:a', 'wert ü'), 'OK');
     assert.strictEqual(await redis.get('io:a'), 'wert ü');
     assert.strictEqual(await redis.get('io:none'), null);
@@ -62,7 +64,7 @@ async function plain(port) {
 
 async function cluster(port) {
     const redis = new Redis.Cluster([{ host: '127.0.0.1', port }],
-        { scaleReads: 'all', redisOptions: { password } });
+        { scaleReads: 'all', redisOptions: { username, password, tls } });
     for (let i = 0; i < 200; i++) assert.strictEqual(await redis.set(`ioc:${i}`, i), 'OK');
     for (let i = 0; i < 200; i++) assert.strictEqual(await redis.get(`ioc:${i}`), `${i}`);
     assert.strictEqual(await redis.mset('{ioc}1', 'a', '{ioc}2', 'b'), 'OK');
@@ -74,7 +76,8 @@ async function cluster(port) {
 
 async function sentinel(port, role = 'master') {
     const redis = new Redis({ sentinels: [{ host: '127.0.0.1', port }], name: 'default', role,
-        password, sentinelPassword: password });
+        username, password, sentinelUsername: username, sentinelPassword: password,
+        tls, sentinelTLS: tls, enableTLSForSentinelMode: Boolean(tls) });
     assert.strictEqual(await redis.set('ios:a', 'x'), 'OK');
     assert.strictEqual(await redis.get('ios:a'), 'x');
     await redis.del('ios:a');

@@ -4,11 +4,14 @@
 'use strict';
 const assert = require('assert');
 const { createClient, createCluster, WatchError } = require('redis');
+const { username, tls } = require('./node_security.js');
 
 const [what, port, password] = process.argv.slice(2);
+const socket = tls ? { tls: true, ...tls } : {};
 
 async function plain(port) {
-    const client = await createClient({ socket: { host: '127.0.0.1', port }, password }).connect();
+    const client = await createClient({ socket: { host: '127.0.0.1', port, ...socket },
+        username, password }).connect();
     assert.strictEqual(await client.set('nr:a', 'wert ü'), 'OK');
     assert.strictEqual(await client.get('nr:a'), 'wert ü');
     assert.strictEqual(await client.get('nr:none'), null);
@@ -41,8 +44,8 @@ async function plain(port) {
 }
 
 async function cluster(port, useReplicas = false) {
-    const client = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }],
-        defaults: { password }, useReplicas });
+    const client = createCluster({ rootNodes: [{ socket: { host: '127.0.0.1', port } }],
+        defaults: { username, password, socket }, useReplicas });
     await client.connect();
     for (let i = 0; i < 200; i++) assert.strictEqual(await client.set(`nrc:${i}`, `${i}`), 'OK');
     for (let i = 0; i < 200; i++) assert.strictEqual(await client.get(`nrc:${i}`), `${i}`);

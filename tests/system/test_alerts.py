@@ -26,7 +26,8 @@ class Prometheus:
     def __init__(self, cluster, directory):
         rules = re.sub(r"(?m)^( +for:) (\d+)m$", r"\1 \2s", RULES)
         (directory / "sennit.rules.yml").write_text(rules)
-        config = re.search(r"```yaml\n(.*?)```", (MANUAL / "monitor.md").read_text(), re.S)[1]
+        configs = re.findall(r"```yaml\n(.*?)```", (MANUAL / "monitor.md").read_text(), re.S)
+        config = configs[1 if cluster.authority else 0]
         config = config.replace("15s", "500ms").replace("/usr/share/sennit/", "")
         targets = json.dumps([f"127.0.0.1:{server.http_port}" for server in cluster])
         (directory / "prometheus.yml").write_text(re.sub(r"\[.*\]", targets, config))
@@ -99,6 +100,18 @@ def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard
         assert not set(codes) - set(re.findall(r'code="(\w+)"', metrics))
         return 'le="0.1024"' in metrics
     wait_until(nothing_is_missing, every_s=0.2)
+
+
+@pytest.mark.long
+def test_prometheus_scrapes_over_https_with_a_client_certificate(make_cluster, tmp_path):
+    secure = make_cluster(3, http=True, tls="mutual", directory=str(tmp_path))
+    prometheus = Prometheus(secure, tmp_path)
+    try:
+        wait_until(lambda: len(prometheus.query("up == 1")) == 3, 60, every_s=0.2)
+        assert len(prometheus.query('sennit_failures_tolerated{keyspace="default"}')) == 3
+    finally:
+        prometheus.process.kill()
+        prometheus.process.wait(10)
 
 
 @pytest.mark.long

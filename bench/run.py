@@ -21,12 +21,15 @@ import time
 from typing import Any
 
 import chart
+import parts
+import security
 from loads import fill, percentile
-from parts import PARTS, Part, Run
+from parts import Part, Run
 from report import tell
 from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+PARTS = parts.PARTS + security.PARTS
 
 
 # ---- the machine itself ----
@@ -119,18 +122,32 @@ def parse_args() -> argparse.Namespace:
         epilog="parts: " + "; ".join(f"{part.name} ({part.title})" for part in PARTS))
     p.add_argument("--quick", action="store_true", help="short rounds, fewer keys")
     p.add_argument("--only", metavar="PART", action="append",
-                   choices=[part.name for part in PARTS], help="this part; may be repeated")
+                   choices=[*(part.name for part in PARTS), "security"],
+                   help="this part; may be repeated; security means tls, acl and handshakes")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")
     p.add_argument("--svg", metavar="DIR", help="also a chart for each strategy")
     p.add_argument("--dir", help="where the data directories are made (the system's default)")
     p.add_argument("--sennit", metavar="PROGRAM", default=os.path.join(ROOT, "build", "sennit"),
                    help="another build than build/sennit")
+    p.add_argument("--baseline", metavar="PROGRAM", help="an earlier sennit for the part acl")
     return p.parse_args()
+
+
+def chosen_parts(args: argparse.Namespace) -> list[Part]:
+    return [part for part in PARTS
+            if part.keys[0 if args.quick else 1] > 0
+            and (not args.only or part.name in args.only
+                 or (part in security.PARTS and "security" in args.only))]
+
+
+def needs_etcd(args: argparse.Namespace) -> bool:
+    return any("etcd" in part.systems for part in chosen_parts(args))
 
 
 def find_programs(args: argparse.Namespace) -> None:
     Sennit.program, Redis.program, Etcd.program = args.sennit, "redis-server", "etcd"
-    for program in (Sennit.program, Redis.program, Etcd.program, "h2load"):
+    security.Baseline.program = args.baseline
+    for program in (Sennit.program, Redis.program, *[Etcd.program, "h2load"] * needs_etcd(args)):
         if shutil.which(program) is None:
             fail(f"{program} is not there; bench/run.sh installs and builds what is missing")
 
@@ -147,16 +164,15 @@ def measure_all(args: argparse.Namespace, directory: str) -> tuple[dict[str, Any
     began = time.monotonic()
     result: dict[str, Any] = {
         "machine": machine(), "form": "quick" if args.quick else "full",
-        "versions": [version_of(c) for c in (Sennit, Etcd, Redis)]}
+        "versions": [version_of(c) for c in (Sennit, Etcd, Redis)
+                     if c is not Etcd or needs_etcd(args)]}
     result["origin"] = (f"{', '.join(result['versions'])}; {result['machine']['processors']} x "
                         f"{result['machine']['cpu']}; {result['form']} form")
     say(f"{result['origin']}; data in {directory}")
     result["floor"] = measure_floor(directory)
     say("\nMedians, and how far the rounds are from them.  A ratio above 1: sennit is better by "
         "that factor.")
-    measured = [measure(part, args.quick, directory) for part in PARTS
-                if part.keys[0 if args.quick else 1] > 0
-                and (not args.only or part.name in args.only)]
+    measured = [measure(part, args.quick, directory) for part in chosen_parts(args)]
     result["parts"] = [{"name": run.part.name, "strategy": run.part.strategy,
                         "title": run.part.title, "rows": [row.as_json() for row in run.rows]}
                        for run in measured]

@@ -475,7 +475,7 @@ uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room
         c->in_at = 0;
     }
     buf_reserve(&c->in, more);
-    *room = waits ? more : c->in.cap - c->in.len;
+    *room = waits || !c->client_ctx.authenticated ? more : c->in.cap - c->in.len;
     return c->in.at + c->in.len;
 }
 

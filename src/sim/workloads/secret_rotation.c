@@ -26,7 +26,7 @@ struct rotation {
     uint32_t first_machine,
         n_done;         /* The order of the machines, and the step's progress. */
     uint32_t forgotten; /* The index of a machine, or PLAN_MACHINES_MAX. */
-    uint64_t elections; /* Their number before the first rotation. */
+    uint64_t elections, refusals; /* Their numbers before the first rotation. */
     bool has_ended;
 };
 
@@ -102,22 +102,33 @@ static bool has_faults(const struct world *w)
     return w->plan->faults[0].kind != 0;
 }
 
+static uint64_t count_refusals(const struct world *w)
+{
+    uint64_t n = 0;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].process != NULL)
+            n += w->machines[i].process->server->stats.peer_refused;
+    return n;
+}
+
 static void check_undisturbed(struct world *w, const struct rotation *r)
 {
     if (has_faults(w)) return;
     if (w->report.marks[MARK_elections] != r->elections)
         world_fail(w, "a rotation of the secret caused an election (SR2)");
-    for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process->server->stats.peer_refused > 0)
-            world_fail(w, "%s refused a connection during a rotation (SR2)",
-                       w->machines[i].name);
+    if (count_refusals(w) != r->refusals)
+        world_fail(w, "a server refused a connection during a rotation (SR2)");
 }
 
 static void begin_rotation(struct world *w, struct rotation *r)
 {
     const uint32_t machines = w->plan->machines;
 
-    if (r->new_secret++ == 0) r->elections = w->report.marks[MARK_elections];
+    if (r->new_secret++ == 0) {
+        r->elections = w->report.marks[MARK_elections];
+        r->refusals = count_refusals(w);
+    }
     r->step = STEP_ADD;
     r->forgotten = has_faults(w) && prng_chance(&r->prng, 500)
                        ? (uint32_t)prng_below(&r->prng, machines)
@@ -193,7 +204,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 
     if (fate != FATE_DONE && r->new_secret > 0 && !has_faults(w))
         world_fail(w, "a write failed during a rotation of the secret: %.*s (SR2)",
-                   (int)reply.len, (const char *)reply.at);
+                   (int)(reply.len > 2 ? reply.len - 2 : 0), (const char *)reply.at);
     m->run->done |= fate == FATE_DONE && m->run->ends && r->has_ended;
 }
 

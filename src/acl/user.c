@@ -301,6 +301,20 @@ static void put_reason(struct buf *out, enum rule_error error)
     }
 }
 
+/* Returns whether a rule has digits or mixed case. Keywords and command names do not, so
+ * the rule may be a password that lacks its ">". */
+static bool looks_generated(struct bytes rule)
+{
+    bool has_lower = false, has_upper = false;
+
+    for (size_t i = 0; i < rule.len; i++) {
+        if (rule.at[i] >= '0' && rule.at[i] <= '9') return true;
+        has_lower |= rule.at[i] >= 'a' && rule.at[i] <= 'z';
+        has_upper |= rule.at[i] >= 'A' && rule.at[i] <= 'Z';
+    }
+    return has_lower && has_upper;
+}
+
 /* Appends the error text for `rule`. If `previous` set a password, then a rule that is not
  * understood may be the rest of that password, which lacked quotes around a space. */
 static void put_error(struct buf *out, enum rule_error error, struct bytes rule,
@@ -310,7 +324,9 @@ static void put_error(struct buf *out, enum rule_error error, struct bytes rule,
     const bool has_sign = rule.at[0] != 0 && strchr("~%&(+-", rule.at[0]) != NULL;
 
     buf_putf(out, "Error in ACL SETUSER modifier '");
-    if (error == RULE_SYNTAX && after_password && !has_sign)
+    if ((error == RULE_SYNTAX && !has_sign &&
+         (after_password || looks_generated(rule))) ||
+        (error == RULE_UNKNOWN_NAME && looks_generated(rule)))
         buf_putf(out, "(redacted)");
     else
         quote_rule(out, rule);

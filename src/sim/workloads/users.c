@@ -2,8 +2,8 @@
 /* A workload (workload.h) and checker for ACL users. One client repeatedly changes or
  * deletes the user `app`. Version N of that user has the password pN and may write only
  * the keys acl:N:*. The other clients log in with recent passwords and write keys of
- * recent versions, with SET or with a script that does not declare its key. A version is "guaranteed" if its command was acknowledged while all
- * servers were reachable.
+ * recent versions, with SET or with a script that does not declare its key. A version is
+ * "guaranteed" if its command was acknowledged while all servers were reachable.
  *
  *   A1  A server never enforces a lower revision of the users than it has enforced
  *       before, even after a crash.

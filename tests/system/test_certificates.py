@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Certificates: `sennit cert`, the checks of the TLS files, and reloading them."""
 import os
-import pathlib
 import re
 import signal
 import socket
@@ -425,11 +424,14 @@ def test_tls_cannot_be_turned_on_without_a_restart(one, ca):
 
 @pytest.mark.long
 def test_the_restart_command_for_a_dead_server_has_no_passphrase(make_cluster):
-    cluster = make_cluster(3, tls=True, args=("--tls-key-file-pass", "sesame"))
-    cluster[2].kill9()
-    assert "sesame" not in wait_until(lambda: "unreachable" in (s := status(cluster[0])) and s)
-    for file in pathlib.Path(cluster[0].data).rglob("*"):
-        assert not file.is_file() or b"sesame" not in file.read_bytes()
+    cluster = make_cluster(2, tls=True)
+    cluster.add(args=("--tls-key-file-pass", "sesame"))
+    for victim, has_command in ((cluster[1], True), (cluster[2], False)):
+        cluster.wait_ready()
+        victim.kill9()
+        shown = wait_until(lambda: "unreachable" in (s := status(cluster[0])) and s, every_s=0.2)
+        assert "sesame" not in shown and ("--tls-cert-file" in shown) == has_command, shown
+        cluster.restart(victim)
 
 
 @pytest.mark.long

@@ -18,6 +18,7 @@ from cluster import SENNIT, Cluster, run, wait_until
 from load import Workers
 from peer_wire import BATCH, PROOF, REFUSED, Peer
 from releases import level_3
+from test_broken_link import wait_relayed
 from test_busy import steady_terms, terms
 from wire import Closed, Error, encode
 
@@ -251,7 +252,7 @@ def test_the_secret_rotates_through_a_relay_and_during_probes(make_cluster, file
     assert done.returncode == 0, done
     cluster.wait_ready()
     cluster.network.isolate("s1", ["s2"], True, True)
-    wait_until(lambda: all("through s3" in s.log_text() for s in servers[:2]))
+    wait_relayed(cluster, *servers)
     cluster.wait_ready()
     before = steady_terms(cluster)
     with Traffic(cluster) as traffic:

@@ -450,15 +450,37 @@ static void R44_nothing_is_heard_before_the_greeting(void **state)
     lone_free(l);
 }
 
+static void digest_hello(struct lone *l, const struct frame *hello, uint8_t out[32])
+{
+    struct buf text = buf_new(&l->outside);
+
+    buf_put_u64(&text, hello->cluster.v);
+    buf_put_u64(&text, hello->from.v);
+    buf_put_u64(&text, hello->to.v);
+    buf_put_u64(&text, hello->incarnation.v);
+    buf_put(&text, hello->body.at, hello->body.len);
+    mac_for_test(BYTES_OF("hello"), buf_bytes(&text), out);
+    buf_free(&text);
+}
+
 static void a_server_proves_that_it_knows_the_secret(void **state)
 {
     struct lone *l = lone_new("cluster secret");
-    const struct frame hello = head_of(l, FRAME_HELLO), proof = head_of(l, FRAME_PROOF);
-    struct frame f;
-    struct hello h;
-    uint8_t message[17] = "d", mac[32];
+    struct frame hello = head_of(l, FRAME_HELLO), f;
+    const struct frame proof = head_of(l, FRAME_PROOF);
+    /* The role, the channel binding and the digests of both HELLO frames. */
+    uint8_t message[1 + 3 * 32] = {0}, mac[32];
+    struct buf body = buf_new(&l->outside);
     (void)state;
 
+    hello_encode(&body, &(struct hello){.name = BYTES_OF("s2"),
+                                        .nonce = {1, 2, 3},
+                                        .secret = true,
+                                        .feature = META_FEATURE});
+    hello.body = buf_bytes(&body);
+    digest_hello(l, &hello, message + 33);
+    hello.body = BYTES_OF("");
+    buf_free(&body);
     give_hello(l, 1, &hello, false);
     expect_refused(l, 1, "secret");
     for (uint64_t conn = 3; conn <= 9; conn += 2) {
@@ -466,9 +488,8 @@ static void a_server_proves_that_it_knows_the_secret(void **state)
         turn(l);
         turn(l);
         assert_true(got_frame(l, conn, FRAME_HELLO, 0, &f));
-        assert_true(hello_decode(f.body, &h));
-        memcpy(message + 1, h.nonce, 16);
-        message[0] = conn == 7 ? 'a' : 'd';
+        digest_hello(l, &f, message + 65);
+        message[0] = conn == 7 ? 'A' : 'D';
         mac_for_test(conn == 3 ? BYTES_OF("another secret") : BYTES_OF("cluster secret"),
                      (struct bytes){message, sizeof message}, mac);
         /* Send the server's own proof back to it. */

@@ -6,7 +6,10 @@
 
 #include "client/auth.h"
 #include "client/multi.h"
+#include "context/audit.h"
+#include "context/users.h"
 #include "mem_test_alloc.h"
+#include "route/authorize.h"
 #include "unit.h"
 
 struct half *half;
@@ -406,4 +409,76 @@ bool cross_shard_waits(struct server *s, struct client *c, const struct command 
 void cross_shard_resume(struct server *s)
 {
     (void)s;
+}
+
+/* ---- these tests have no audit log and no logins ---- */
+
+void audit_put_actor(struct buf *fields, const char *event, struct bytes user,
+                     const char *address)
+{
+    (void)fields;
+    (void)event;
+    (void)user;
+    (void)address;
+    abort();
+}
+
+void audit_put_name(struct buf *fields, const char *field, struct bytes name)
+{
+    (void)fields;
+    (void)field;
+    (void)name;
+    abort();
+}
+
+void audit_write(struct server *s, struct bytes fields, const char *result,
+                 struct bytes error_code)
+{
+    (void)s;
+    (void)fields;
+    (void)result;
+    (void)error_code;
+    abort();
+}
+
+void audit_denial(struct server *s, struct bytes user, const char *address,
+                  const struct command *command, const char *reason, struct bytes object)
+{
+    (void)s;
+    (void)user;
+    (void)address;
+    (void)command;
+    (void)reason;
+    (void)object;
+    abort();
+}
+
+bool users_require_login(const struct server *s)
+{
+    (void)s;
+    return false;
+}
+
+bool client_may_see_all(const struct client_ctx *c)
+{
+    (void)c;
+    return true;
+}
+
+bool client_may_see_command(const struct client_ctx *c, const struct bytes *args,
+                            uint32_t n_args)
+{
+    (void)c;
+    (void)args;
+    (void)n_args;
+    abort();
+}
+
+void session_client_describe(const struct server *s, const struct client_ctx *c,
+                             struct buf *out)
+{
+    (void)s;
+    (void)c;
+    (void)out;
+    abort();
 }

@@ -13,7 +13,7 @@ WITH_KEYS = {
          "pfadd geopos geohash sort_ro memory|usage object|encoding object|freq object|idletime "
          "object|refcount xinfo|stream xinfo|groups lock|info",
     "K 1": "set setnx getset append incrby decrby incrbyfloat getbit bitpos expire pexpire "
-           "expireat pexpireat move txfilter vdel hget hmget hexists hstrlen hdel hscan lpush "
+           "expireat pexpireat txfilter vdel hget hmget hexists hstrlen hdel hscan lpush "
            "rpush lpushx rpushx lindex sadd srem sismember smismember sscan zrem zscore zmscore "
            "zrank zrevrank zscan xdel xpending xgroup|destroy xinfo|consumers xsetid "
            "lock|acquire lock|release fence",
@@ -26,6 +26,7 @@ WITH_KEYS = {
            "pfcount pfmerge watch",
     "K K K": "sinterstore sunionstore sdiffstore",
     "K 1 K 1": "mset msetnx",
+    "K 0": "move",
     "K K 1": "smove",
     "K K 0 1": "zrangestore",
     "2 K K": "sintercard zunion zinter zdiff zintercard",

@@ -44,11 +44,8 @@ def four():
 
 
 def set_user(cluster, name, *rules):
-    """Changes a user, and waits until all servers enforce the change."""
+    """Changes a user. The reply means that all servers enforce the change."""
     assert cluster[0].ask("ACL", "SETUSER", name, *rules) == "OK"
-    wanted = cluster[0].ask("ACL", "GETUSER", name)
-    for server in cluster[1:]:
-        wait_until(lambda s=server: s.ask("ACL", "GETUSER", name) == wanted, every_s=0.002)
 
 
 def new_user(cluster, *rules):
@@ -316,14 +313,19 @@ def test_a_leader_that_has_never_received_the_user_applies_its_rules(make_cluste
     cluster.voters["lone"] = 1
     cluster.wait_ready()
     put(cluster, ("SET", "lone:mine", 1), ("SET", f"lone:{HIDDEN}", HIDDEN))
-    leader, meta_leader = cluster.wait_leader("lone"), cluster.wait_leader("(meta)")
-    if leader is meta_leader:
-        cluster.isolate(leader)
-        meta_leader = cluster.wait_leader("(meta)", cluster.others(leader)[0], other_than=leader)
-        cluster.heal()
+
+    def meta_leader_seen_by(server):
+        name = next((row["name"] for row in cluster.shard_rows(server)
+                     if row["keyspace"] == "(meta)" and row["role"] == "leader"), None)
+        return next((s for s in cluster.others(leader) if s.name == name), None)
+
+    leader = cluster.wait_leader("lone")
+    cluster.isolate(leader)
+    meta_leader = wait_until(lambda: meta_leader_seen_by(cluster.others(leader)[0]))
     entry = next(s for s in cluster if s not in (leader, meta_leader))
-    cluster.network.isolate(leader.name, [s.name for s in cluster if s not in (leader, entry)])
-    assert meta_leader.ask("ACL", "SETUSER", "late", "on", ">pw", *MINE) == "OK"
+    wait_until(lambda: meta_leader.ask("ACL", "SETUSER", "late", "on", ">pw", *MINE) == "OK")
+    cluster.network._change(lambda: cluster.network.cuts.difference_update(
+        [(entry.name, leader.name), (leader.name, entry.name)]))
     with wait_until(lambda: login(entry, "late")) as c:
         wait_until(lambda: c("EVAL", CALL, 1, "lone:mine", "GET", "lone:mine") == b"1")
         assert c("EVAL", CALL, 1, "lone:mine", "GET", f"lone:{HIDDEN}").startswith(IN_SCRIPT)

@@ -93,6 +93,10 @@ class Network:
         pairs = [(o, name) for o in others if inbound] + [(name, o) for o in others if outbound]
         self.cut(*pairs)
 
+    def restore(self, *pairs):
+        """Ends the cuts of these (from, to) pairs."""
+        self._change(lambda: self.cuts.difference_update(pairs))
+
     def heal(self):
         self._change(lambda: (self.cuts.clear(), self.delays.clear()))
 

@@ -324,8 +324,7 @@ def test_a_leader_that_has_never_received_the_user_applies_its_rules(make_cluste
     meta_leader = wait_until(lambda: meta_leader_seen_by(cluster.others(leader)[0]))
     entry = next(s for s in cluster if s not in (leader, meta_leader))
     wait_until(lambda: meta_leader.ask("ACL", "SETUSER", "late", "on", ">pw", *MINE) == "OK")
-    cluster.network._change(lambda: cluster.network.cuts.difference_update(
-        [(entry.name, leader.name), (leader.name, entry.name)]))
+    cluster.network.restore((entry.name, leader.name), (leader.name, entry.name))
     with wait_until(lambda: login(entry, "late")) as c:
         wait_until(lambda: c("EVAL", CALL, 1, "lone:mine", "GET", "lone:mine") == b"1")
         assert c("EVAL", CALL, 1, "lone:mine", "GET", f"lone:{HIDDEN}").startswith(IN_SCRIPT)

@@ -14,7 +14,7 @@ from cluster import ROOT, SENNIT, run
 
 # Each case is a command line and the words that may complete it.
 CASES = [
-    ("sennit c", {"cluster", "config"}),
+    ("sennit c", {"cert", "cluster", "config"}),
     ("sennit cluster re", {"remove", "replace"}),
     ("sennit cluster --server db:6379 dr", {"drain"}),
     ("sennit cluster drain --s", {"--server", "--shrink"}),

@@ -14,7 +14,7 @@ import socket
 import ssl
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,12 +22,13 @@ from heavy import BALANCING_S
 from loads import VALUE, Load, fill
 from parts import ASYNC, CACHE, Part, Run
 from report import LESS, MORE
-from systems import Cluster, Redis, RedisServer, Sennit, Server, fail, redis_client, text
+from systems import (Cluster, Redis, RedisServer, Sennit, Server, fail, redis_client, text,
+                     wait_until)
 
 LOADS = (Load("SET", "set", 50), Load("GET", "get", 50), Load("GET, pipeline 16", "get", 50, 16))
 PATTERNS = 100
 HANDSHAKES = 1000
-HANDSHAKES_TIMEOUT_S = 20
+HANDSHAKES_TIMEOUT_S = 25
 
 Turns = dict[str, list[dict[str, float]]]
 
@@ -114,32 +115,57 @@ def cpu_ns(server: Server) -> int:
     return total
 
 
-def bench_words(variant: Variant, load: Load, keys: int) -> list[str]:
-    return [Sennit.program, "bench", *variant.options, "--mix", load.test, "--keys", str(keys),
-            "--clients", str(load.clients), "--pipeline", str(load.at_once),
-            "--value", str(len(VALUE)), "--json"]
+def commands_processed(server: Server) -> int:
+    with redis_client(server) as c:
+        return int(c.info("stats")["total_commands_processed"])
+
+
+@contextlib.contextmanager
+def under_load(variant: Variant, load: Load, keys: int) -> Iterator[dict[str, Any]]:
+    """Runs `sennit bench` during the block, which starts after all handshakes and logins. The
+    dictionary receives the results of `sennit bench` when the block ends."""
+    words = [Sennit.program, "bench", *variant.options, "--mix", load.test, "--keys", str(keys),
+             "--clients", str(load.clients), "--pipeline", str(load.at_once),
+             "--value", str(len(VALUE)), "--seconds", "120", "--json"]
+    result: dict[str, Any] = {}
+
+    def calls() -> int:
+        with redis_client(variant.server) as c:
+            return int(c.info("commandstats").get(f"cmdstat_{load.test}", {}).get("calls", 0))
+
+    before = calls()
+    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            wait_until(lambda: process.poll() is not None or calls() > before, 30, "the load")
+            yield result
+        finally:
+            process.send_signal(signal.SIGINT)
+        output = process.communicate()[0]
+    if not output:
+        fail("sennit bench did not start")
+    result.update(json.loads(output)[0])
 
 
 def take_turn(variant: Variant, load: Load, keys: int, length_ms: int) -> dict[str, float]:
-    """The CPU time includes the 50 handshakes or logins of the turn."""
-    before_ns = cpu_ns(variant.server)
-    done = subprocess.run([*bench_words(variant, load, keys), "--seconds", f"{length_ms}ms"],
-                          capture_output=True, text=True, check=False, timeout=60)
-    if done.returncode != 0:
-        fail(f"sennit bench: {done.stdout[-500:]} {done.stderr[-500:]}")
-    time.sleep(0.02)  # The kernel updates the CPU time when a thread stops running.
-    result = json.loads(done.stdout)[0]
-    return {"ops": result["rate"],
-            "cpu": (cpu_ns(variant.server) - before_ns) / 1e3 / result["requests"]}
+    """Reads the server's counters during the load, so that no handshake is included."""
+    def sample() -> tuple[int, int, float]:
+        return commands_processed(variant.server), cpu_ns(variant.server), time.monotonic()
+
+    with under_load(variant, load, keys) as result:
+        time.sleep(0.05)
+        first = sample()
+        time.sleep(length_ms / 1000)
+        requests, used_ns, seconds = (new - old for new, old in zip(sample(), first))
+    if result["errors"] > 0:
+        fail(f"{variant.server.name} replied with errors: {result}")
+    return {"ops": requests / seconds, "cpu": used_ns / 1e3 / requests}
 
 
 def take_turns(run: Run, load: Load, variants: Mapping[str, Variant]) -> Turns:
     turns: Turns = {name: [] for name in variants}
-    for variant in variants.values():
-        take_turn(variant, load, run.keys, 100)  # Warm up.
     for number in range(run.times(1, 5)):
         for name, variant in list(variants.items())[::-1 if number % 2 else 1]:
-            turns[name].append(take_turn(variant, load, run.keys, run.times(200, 800)))
+            turns[name].append(take_turn(variant, load, run.keys, run.times(200, 600)))
     return turns
 
 
@@ -275,19 +301,9 @@ def terms(cluster: Cluster) -> int:
 def shake_hands_beside_writer(cluster: Cluster, count: int, keys: int) -> dict[str, float]:
     """The writer is another process, so that the work of the handshakes does not delay it."""
     before = terms(cluster)
-    words = [*bench_words(encrypted(cluster), Load("writer", "set", 1), keys),
-             "--rate", "200", "--seconds", "120"]
-    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as writer:
-        try:
-            time.sleep(0.3)
-            figures = shake_hands(cluster, count)
-            time.sleep(0.3)
-        finally:
-            writer.send_signal(signal.SIGINT)
-        output = writer.communicate()[0]
-    if not output:
-        fail("the writer beside the handshakes did not start")
-    result = json.loads(output)[0]
+    with under_load(encrypted(cluster), Load("writer", "set", 1), keys) as result:
+        figures = shake_hands(cluster, count)
+        time.sleep(0.3)
     return {**figures, "wait": result["latency_us"]["max"] / 1e3, "errors": result["errors"],
             "elections": terms(cluster) - before}
 
@@ -296,15 +312,12 @@ def measure_handshakes(run: Run) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     time.sleep(BALANCING_S)
-    for count in run.times([HANDSHAKES], [HANDSHAKES, 3 * HANDSHAKES]):
-        found = run.each(run.times(1, 2), lambda cluster:
-                         shake_hands_beside_writer(cluster, count, run.keys))
-        # Each row has the worst round, because a median would hide a single election.
-        for figure, unit in (("elections", "elections"), ("wait", "ms, wait"),
-                             ("errors", "errors"), ("failed", "failed"), ("took", "ms in all")):
-            run.add(f"{count:,} handshakes, worst round", unit, LESS,
-                    {name: [max(turn[figure] for turn in turns)] for name, turns in found.items()},
-                    drawn=figure == "wait")
+    found = run.each(1, lambda cluster: shake_hands_beside_writer(cluster, HANDSHAKES, run.keys))
+    for figure, unit in (("elections", "elections"), ("wait", "ms, wait"), ("errors", "errors"),
+                         ("failed", "failed"), ("took", "ms in all")):
+        run.add(f"{HANDSHAKES:,} handshakes", unit, LESS,
+                {name: [turn[figure] for turn in turns] for name, turns in found.items()},
+                drawn=figure == "wait")
 
 
 PARTS = (

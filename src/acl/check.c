@@ -152,8 +152,13 @@ static bool permits_channel(const struct acl_selector *s, struct bytes channel,
                             bool is_pattern)
 {
     if (s->channels.all) return true;
-    return is_pattern ? pattern_set_find(&s->channels, channel) != NULL
-                      : pattern_set_matches(&s->channels, channel, 0);
+    if (!is_pattern) return pattern_set_matches(&s->channels, channel, 0);
+
+    /* A pattern begins with its own prefix, so an equal pattern is a candidate. */
+    const struct pattern *p = pattern_set_candidates(&s->channels, channel);
+    while (p != NULL && !bytes_equal(p->text, channel))
+        p = p->shorter;
+    return p != NULL;
 }
 
 /* Returns the number of channels that the command uses. They start at args[1]. */

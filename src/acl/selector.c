@@ -152,7 +152,7 @@ static enum rule_error command_rule(struct acl_selector *s, struct mem *mem,
                                     struct bytes rule, bool stored)
 {
     struct buf text = buf_new(mem);
-    uint32_t kept = 0;
+    uint32_t kept = stored ? s->n_rules : 0;
 
     for (size_t i = 0; i < rule.len; i++)
         buf_put_u8(&text, lower_case(rule.at[i]));
@@ -161,8 +161,8 @@ static enum rule_error command_rule(struct acl_selector *s, struct mem *mem,
         buf_free(&text);
         return error;
     }
-    for (uint32_t i = 0; i < s->n_rules; i++) {
-        if (!stored && replaces(buf_bytes(&text), buf_bytes(&s->rules[i].text)))
+    for (uint32_t i = kept; i < s->n_rules; i++) {
+        if (replaces(buf_bytes(&text), buf_bytes(&s->rules[i].text)))
             buf_free(&s->rules[i].text);
         else
             s->rules[kept++] = s->rules[i];

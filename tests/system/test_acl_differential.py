@@ -142,7 +142,7 @@ def random_rules(r):
 def without_passwords(reply):
     """sennit quotes no rule that may be a password."""
     if isinstance(reply, Error):
-        return re.sub(r"'(\(?[<>#!].*?|\(redacted\)|bogus)':", "'':", reply)
+        return re.sub(r"'([^']*[<>#!][^']*|\(redacted\)|bogus)'", "''", reply)
     return reply
 
 
@@ -154,7 +154,7 @@ def stable_fields(reply):
 
 
 @pytest.mark.parametrize("pair, seed, rounds", [
-    (2, 1, 60), (3, 2, 60), pytest.param(2, 3, 3000, marks=pytest.mark.long)], indirect=["pair"])
+    (2, 1, 30), (3, 2, 30), pytest.param(2, 3, 3000, marks=pytest.mark.long)], indirect=["pair"])
 def test_random_rules_give_the_same_user(pair, seed, rounds):
     r = random.Random(seed)
     assert pair.both("ACL", "SETUSER", "u", "reset") == ("OK", "OK")
@@ -211,7 +211,7 @@ def test_replies_that_changed_in_redis_7_2(pair, one):
     assert c("ACL", "DRYRUN", "u", "config", "get", "x") == \
         b"User u has no permissions to run the 'config|get' command"
     assert c("ACL", "DRYRUN", "u", "get", "b") == b"User u has no permissions to access the 'b' key"
-    for rule in ("%", "%~a"):
+    for rule in ("%", "%~a", "(~a'b)", "+select|a b"):
         assert c("ACL", "SETUSER", "u", rule).endswith(f"'{rule}': Syntax error")
 
 

@@ -168,8 +168,8 @@ void pattern_set_index(struct pattern_set *set, struct mem *mem)
 
 /* ---- Matching ---- */
 
-/* Returns whether `text`, which begins with the pattern's prefix, matches the rest. A glob
- * never matches a text that is longer than any key, which limits the time taken. */
+/* Returns whether `text`, which begins with the pattern's prefix, matches the rest. A
+ * glob never matches a text that is longer than any key, which limits the time taken. */
 static bool rest_matches(const struct pattern *p, struct bytes text)
 {
     const size_t n = p->prefix_len;

@@ -4,8 +4,8 @@
  * channels. Only this module uses this header.
  *
  * A selector keeps its command rules as text, such as "+@read" and "-keys", and the last
- * rule that covers a command decides. So a stored "+@read" also covers the commands that a
- * later version adds. selector_compile() turns the rules into a table. */
+ * rule that covers a command decides. So a stored "+@read" also covers the commands that
+ * a later version adds. selector_compile() turns the rules into a table. */
 #pragma once
 
 #include "acl/check.h"
@@ -28,8 +28,8 @@ enum rule_error {
 
 struct command_rule {
     struct buf text; /* In lower case, with the leading "+" or "-". */
-    /* If the rule permits a command only with one first argument, as "+select|0" does, and
-     * no later rule overrides the rule: that command. Otherwise COMMAND_NONE. */
+    /* If the rule permits a command only with one first argument, as "+select|0" does,
+     * and no later rule overrides the rule: that command. Otherwise COMMAND_NONE. */
     enum command_id first_argument_of;
 };
 

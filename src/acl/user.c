@@ -164,8 +164,8 @@ static enum rule_error password_rule(struct acl_user *user, struct bytes rule)
 
 /* ---- Rules ---- */
 
-/* Applies "(rule ...)". The rules are separated and quoted like the arguments of an inline
- * command. They count against *rules_left. */
+/* Applies "(rule ...)". The rules are separated and quoted like the arguments of an
+ * inline command. They count against *rules_left. */
 static enum rule_error selector_rule(struct acl_user *user, struct bytes rule,
                                      uint32_t *rules_left)
 {
@@ -315,8 +315,8 @@ static bool looks_generated(struct bytes rule)
     return has_lower && has_upper;
 }
 
-/* Appends the error text for `rule`. If `previous` set a password, then a rule that is not
- * understood may be the rest of that password, which lacked quotes around a space. */
+/* Appends the error text for `rule`. If `previous` set a password, then a rule that is
+ * not understood may be the rest of that password, which lacked quotes around a space. */
 static void put_error(struct buf *out, enum rule_error error, struct bytes rule,
                       struct bytes previous)
 {

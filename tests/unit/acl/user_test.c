@@ -275,7 +275,8 @@ static void the_stored_form_is_stable(void **state)
     acl_user_free(copy);
 }
 
-/* Ignoring "-@later" could grant too much, but a command that does not exist cannot run. */
+/* Ignoring "-@later" could grant too much, but a command that does not exist cannot
+ * run. */
 static void a_stored_user_may_name_later_commands_but_not_later_categories(void **state)
 {
     (void)state;

@@ -152,7 +152,7 @@ struct server_config {
     struct bytes password; /* Client password, or empty if there is none. */
     struct bytes secret;   /* Cluster secret, or empty if there is none. */
     /* A further password and cluster secret that are accepted during a rotation, or
-     * empty. All four values can change while the server runs (server/secrets.h). */
+     * empty. All four values can change while the server runs (secret_files.h). */
     struct bytes password_second, secret_second;
     const char *version; /* sennit's version, such as "0.1.0". */
     /* The client port is reachable from other machines, and --insecure is not set. Only

@@ -197,10 +197,12 @@ def test_every_changeable_setting_survives_a_restart(make_cluster, tmp_path):
     assert server.ask("CONFIG", "REWRITE") == "OK"
     assert path.read_text() == sample
 
-    words = {"yes": "no", "no": "yes", "info": "warn", "25%": "100mb", "": "Ex$"}
+    words = {"yes": "no", "no": "yes", "info": "warn", "25%": "100mb", "": "Ex$",
+             "connection,admin": "write"}
     names = re.findall(r"^# CONFIG SET.*\n#(\S+)", sample, re.M)
     assert "memtable-bytes-max" in names
-    for name in names:
+    # The settings that name credentials need real files. Their own tests save them.
+    for name in (n for n in names if not n.startswith("tls-") and not n.endswith("-file")):
         old = server.ask("CONFIG", "GET", name)[1].decode()
         new = int(old) - 1 if old.isdigit() else words.get(old, "pubsub 1mb 0 0")
         assert server.ask("CONFIG", "SET", name, new) == "OK", name

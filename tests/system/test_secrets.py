@@ -367,6 +367,7 @@ def test_a_password_appears_in_no_output_and_no_file(single, tmp_path):
     paths = [p for top in (single.directory, tmp_path) for p in pathlib.Path(top).rglob("*")
              if p.is_file()]
     assert tmp_path / "audit.log" in paths and len(paths) > 6
+    assert '"command":"config|set","reason":"auth"' in (tmp_path / "audit.log").read_text()
     assert [p for p in paths if MARKER.encode() in p.read_bytes()] == []
 
 

@@ -189,9 +189,9 @@ waiting and other clients are active, handshakes get at most half of the server'
      "The handshake fails."),
 ]) + """
 
-**Memory.** `--memory` does not include the memory of TLS. An idle connection takes about 15 KB. A
+**Memory.** `--memory` does not include the memory of TLS. An idle connection takes about 21 KB. A
 connection holds at most 17 KB more for incomplete input, and as much for output that the client has
-not read. A handshake in progress takes about 60 KB, or about 250 KB if its messages have the
+not read. A handshake in progress takes about 50 KB, or about 170 KB if its first message has the
 maximum size.
 
 **Errors.** The server logs a failure as `TLS failed on the client connection from ADDRESS: CAUSE`,

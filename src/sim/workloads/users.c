@@ -37,7 +37,7 @@ struct application {
 struct server_history {
     struct server_id id;
     uint64_t revision; /* The highest revision that the server `id` has enforced. */
-    /* The highest revision of any server when this server had not joined yet. */
+    /* The highest committed revision when this server had not joined yet. */
     uint64_t at_join;
 };
 
@@ -50,7 +50,7 @@ struct user_clients {
     uint32_t
         finished; /* One bit for each client that has written under the last version. */
     struct server_history servers[PLAN_MACHINES_MAX];
-    uint64_t highest;   /* The highest revision of any server. */
+    uint64_t highest;   /* The highest committed revision. */
     struct hmap hashes; /* Maps a revision to the hash of its record. */
 };
 
@@ -90,8 +90,12 @@ static void inspect(struct workload_run *run, const struct machine *m)
     struct server_history *history = &all->servers[m->index];
     const struct server *s = m->process->server;
     const uint64_t revision = revision_of(s);
+    const uint64_t committed = meta_users_revision(buf_bytes(&s->users->committed));
 
-    if (history->id.v != s->identity.server.v) history->revision = 0;
+    if (committed > all->highest) all->highest = committed;
+    /* The server has lost its disk. */
+    if (history->id.v != 0 && s->identity.server.v == 0)
+        *history = (struct server_history){0};
     history->id = s->identity.server;
     if (history->id.v == 0 && s->phase == PHASE_JOINING && history->at_join == 0)
         history->at_join = all->highest;
@@ -110,7 +114,6 @@ static void inspect(struct workload_run *run, const struct machine *m)
                    (unsigned long long)revision);
     if (revision > history->revision) check_record(run, m);
     history->revision = revision;
-    if (revision > all->highest) all->highest = revision;
 }
 
 static bool have_converged(const struct workload_run *run)

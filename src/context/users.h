@@ -34,7 +34,7 @@ struct users {
 
     /* The remaining fields belong to controller/users.c. */
     struct buf committed; /* The newest record that this server has applied. */
-    /* A record that takes effect once a checkpoint covers `saving_index`, or empty. */
+    /* A record that takes effect once `saving_index` is saved, or empty. */
     struct buf saving;
     struct log_index saving_index;
     /* Every change of the users up to this index of the meta shard is enforced. */

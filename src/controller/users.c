@@ -5,6 +5,7 @@
 #include "controller/controller.h"
 #include "controller/propagation.h"
 #include "meta/users.h"
+#include "shard/durable_commit.h"
 
 /* A starting server waits at most this long for the changes that it has missed. Without a
  * quorum, the server then continues with the users that it has. */
@@ -24,13 +25,27 @@ bool users_apply_effect(struct server *s, const struct effect *e)
 
 /* ---- enforcing changes ---- */
 
-static void enforce_if_saved(struct server *s, struct shard *meta)
+/* Returns whether a restart would find the record that is being saved. */
+static bool is_saved(struct server *s, struct group_state *meta)
+{
+    const struct users *u = s->users;
+    bool must_step = false;
+
+    if (store_base(shard_store(meta->shard)).index.v >= u->saving_index.v) return true;
+    if (u->enforced.len == 0) return false;
+    const bool is_logged = shard_commit_is_logged(meta->shard, u->saving_index,
+                                                  s->durable, &must_step);
+    if (must_step) group_state_touch(s, meta);
+    return is_logged;
+}
+
+static void enforce_if_saved(struct server *s, struct group_state *meta)
 {
     struct users *u = s->users;
 
     if (u->saving.len == 0) return;
-    if (store_base(shard_store(meta)).index.v < u->saving_index.v &&
-        s->store_lacks == 0 && s->config.mutant != MUTANT_users_unsaved)
+    if (!is_saved(s, meta) && s->store_lacks == 0 &&
+        s->config.mutant != MUTANT_users_unsaved)
         return;
     if (!users_enforce(s, buf_bytes(&u->saving))) {
         reconcile_refuse_newer(s);
@@ -55,7 +70,7 @@ static void save_if_changed(struct server *s, struct group_state *meta)
     u->saving_index = shard_applied(meta->shard);
     shard_want_checkpoint(meta->shard);
     group_state_touch(s, meta);
-    enforce_if_saved(s, meta->shard);
+    enforce_if_saved(s, meta);
 }
 
 /* ---- startup ---- */
@@ -102,7 +117,11 @@ void users_follow(struct server *s)
     struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (meta == NULL || meta->shard == NULL || s->controller->meta_rebuild) return;
-    enforce_if_saved(s, meta->shard);
+    /* After a restart, the log may have newer users than the checkpoint. */
+    if (u->enforced_index.v == 0 &&
+        shard_applied(meta->shard).v < shard_status(meta->shard).commit.v)
+        return;
+    enforce_if_saved(s, meta);
     save_if_changed(s, meta);
     if (u->saving.len == 0) u->enforced_index = shard_applied(meta->shard);
     if (UNLIKELY(!u->are_known)) u->are_known = knows_users(s, meta->shard);

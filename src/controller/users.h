@@ -2,13 +2,16 @@
 /* Decides when a committed change of the users takes effect on this server, and when a
  * starting server knows the users well enough to accept clients.
  *
- * A server must never return to older users than it has enforced. Applying a change is not
- * enough for that. A follower may apply an entry before its own log has the entry, and the
- * commit index is saved only later. After a crash without a quorum, the server could not
- * tell that the change was committed. A change therefore takes effect only when a
- * checkpoint of the meta shard contains it, and startup reads the users from that
- * checkpoint. The same checkpoint has the feature level, so a version without users
- * refuses the data directory.
+ * A server must never return to older users than it has enforced. Applying a change is
+ * not enough for that. A follower may apply an entry before its own log has the entry,
+ * and the commit index is saved only later. After a crash without a quorum, the server
+ * could not tell that the change was committed.
+ *
+ * A change therefore takes effect only when it is saved: a checkpoint of the meta shard
+ * contains the change, or the synced log has both the change and a commit index that
+ * covers it. The log is the faster way, because a checkpoint may wait for a long storage
+ * job. The first record always waits for a checkpoint. That checkpoint also has the
+ * feature level, so a version without users refuses the data directory.
  *
  *  U1  The enforced revision never decreases, even across a restart. The exception is a
  *      server that cannot write checkpoints because its disk is full. That server enforces

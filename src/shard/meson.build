@@ -4,6 +4,7 @@ core_sources += files(
     'close.c',
     'command_view.c',
     'counts.c',
+    'durable_commit.c',
     'evaluate.c',
     'expiry.c',
     'follower_read.c',

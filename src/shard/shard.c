@@ -525,6 +525,9 @@ static void write_log(struct shard *s, const struct raft_out *r, struct wal *wal
             .body = buf_bytes(&s->scratch),
         };
         lsn = wal_append(wal, &record);
+        /* A replica that awaits repair ignores the commit index at a restart. */
+        s->logged_commit.v = r->state.trust == RAFT_TRUST_WHOLE ? r->state.commit.v : 0;
+        s->logged_commit_at = lsn;
     }
     for (uint64_t i = r->append_from.v; i != 0 && i <= r->append_upto.v; i++) {
         struct raft_entry e;

@@ -311,6 +311,11 @@ struct shard {
      * data that FLUSHALL or a dropped shard has left behind. */
     struct instant sweep_at;
     struct lsn appended; /* WAL position after this shard's last record. */
+    /* The commit index that a restart would read from the WAL, the WAL position after that
+     * record, and the last index for which a record was requested (durable_commit.h). */
+    struct log_index logged_commit;
+    struct lsn logged_commit_at;
+    struct log_index commit_requested;
     /* WAL position after this shard's last record at the time when the memtable was
      * frozen for a checkpoint. */
     struct lsn frozen_at;

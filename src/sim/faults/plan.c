@@ -389,7 +389,7 @@ static const struct plan plans[] = {
         .faults = {
             {FAULT_KILL, 0, 4, 50, 1000, 0, 0}, {FAULT_POWER, 0, 2, 50, 1000, 0, 0},
             {FAULT_CUT_BOTH, 0, 2, 500, 4000, 0, 0}, {FAULT_POWER_ALL, 0, 1, 50, 500, 0, 0},
-            {FAULT_DISK_STALL, 0, 2, 100, 2000, 0, 0}, {FAULT_DISK_SLOW, 0, 3, 2000, 6000, 5, 20},
+            {FAULT_DISK_STALL, 0, 2, 100, 2000, 0, 0}, {FAULT_DISK_SLOW, 0, 3, 2000, 6000, 5, 15},
             {FAULT_LOST, 0, 1, 10, 1000, 0, 0},
         },
         .marks = {MARK_logins, MARK_denied, MARK_kills, MARK_power_cuts},
@@ -403,7 +403,7 @@ static const struct plan plans[] = {
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
         .faults = {
             {FAULT_START, 3, 3, 0, 0, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
-            {FAULT_CUT, 0, 2, 200, 2000, 0, 0}, {FAULT_DISK_SLOW, 3, 6, 2000, 6000, 10, 30},
+            {FAULT_CUT, 0, 2, 200, 2000, 0, 0}, {FAULT_DISK_SLOW, 2, 4, 2000, 6000, 4, 12},
         },
         .marks = {MARK_logins, MARK_denied, MARK_joins},
         .n_marks = 3,

@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the commit index in the write-ahead log. See durable_commit.h. */
+#include "shard/durable_commit.h"
+
+#include "shard/shard_internal.h"
+
+bool shard_commit_is_logged(struct shard *s, struct log_index index, struct lsn durable,
+                            bool *must_step)
+{
+    if (s->logged_commit.v >= index.v) return s->logged_commit_at.v <= durable.v;
+    /* Raft logs no commit index beyond the entries that are already synced. */
+    if (s->commit_requested.v < index.v && shard_status(s).durable.v >= index.v) {
+        s->commit_requested = index;
+        shard_note_commit(s);
+        *must_step = true;
+    }
+    return false;
+}

@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "mem_test_alloc.h"
+#include "route/authorize.h"
 #include "route/route.h"
 #include "store/workbench.h"
 #include "txn/move.h"
@@ -70,6 +71,13 @@ struct shard_position client_ctx_must_see(const struct client_ctx *c,
     (void)c;
     (void)group;
     return (struct shard_position){0};
+}
+
+struct bytes caller_encode(struct server *s, const struct client_ctx *c)
+{
+    (void)s;
+    (void)c;
+    return (struct bytes){NULL, 0};
 }
 
 /* ---- helpers that build and compare plans as text ---- */

@@ -68,6 +68,13 @@ strings() {
     load $(($1 / 8)) --commands 'MULTI; INCR {a}__key__; SET {a}x__key__ __data__; EXEC'
 }
 
+# Sends commands as a user with key patterns, so that the permission check is optimized too.
+restricted() {
+    echo training >"$work/password"
+    ask --clients 1 --requests 1 --commands 'ACL SETUSER app on >training ~bank:* ~cache:* +@all'
+    load "$1" --user app --password-file "$work/password" --keyspace cache --mix get,set
+}
+
 collections() {
     local commands
     while read -r commands; do
@@ -100,6 +107,7 @@ train() (
     for nodes in 1 3; do
         start $nodes
         strings $((keys / nodes / nodes))
+        restricted $((keys / nodes / nodes))
         collections $((keys / nodes))
         waiting $((keys / nodes))
         stop

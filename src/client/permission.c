@@ -11,6 +11,10 @@ enum { LOG_DEFAULT_COUNT = 10 };
 void permission_refuse(struct server *s, struct client *c, const struct command *command,
                        const struct bytes *args, uint32_t n_args)
 {
+    if (!c->client_ctx.authenticated) {
+        client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+        return;
+    }
     const bool ends_multi = c->multi && command->id == COMMAND_EXEC;
     struct buf text = buf_new(s->mem);
 

@@ -23,7 +23,8 @@ static inline bool permission_lacks(const struct server *s, const struct client 
            !users_check(s, c->client_ctx.user, command, args, n_args, &denial);
 }
 
-/* Logs the denial of a command for which permission_lacks() is true, and replies. */
+/* Logs the denial of a command for which permission_lacks() is true, and replies. A client
+ * that has not logged in gets NOAUTH instead. */
 void permission_refuse(struct server *s, struct client *c, const struct command *command,
                        const struct bytes *args, uint32_t n_args);
 /* Applies the new rules of the client's user to everything that the client has queued, is

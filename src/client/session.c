@@ -313,34 +313,42 @@ static void refuse_dedup(struct server *s, struct client *c,
     client_ctx_error(s, &c->client_ctx, text);
 }
 
+/* Makes `command` the client's current command, whose reply is written next. */
+static inline void command_begin(struct server *s, struct client *c,
+                                 const struct command *command)
+{
+    c->client_ctx.reply_skip = c->reply_skip_next;
+    c->reply_skip_next = false;
+    dedup_step(c);
+    c->client_ctx.last_command = command;
+    c->client_ctx.commands_total++;
+    s->stats.commands++;
+}
+
 void session_command(struct server *s, struct client *c, const struct command *command,
                      const struct bytes *args, uint32_t n_args)
 {
     /* This check comes first, because database_waits() may create a keyspace. */
-    const bool is_denied = permission_lacks(s, c, command, args, n_args);
-    const bool may_lack = command != NULL && !is_denied &&
-                          database_may_lack(s, c, command);
+    if (UNLIKELY(permission_lacks(s, c, command, args, n_args))) {
+        command_begin(s, c, command);
+        permission_refuse(s, c, command, args, n_args);
+        return;
+    }
+    const bool may_lack = command != NULL && database_may_lack(s, c, command);
     if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
-    c->client_ctx.reply_skip = c->reply_skip_next;
-    c->reply_skip_next = false;
-    dedup_step(c);
-    c->client_ctx.commands_total++;
-    s->stats.commands++;
+    command_begin(s, c, command);
     if (UNLIKELY(command == NULL)) {
         unknown_reply(s, c, args, n_args);
         return;
     }
-    c->client_ctx.last_command = command;
     if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
-        !is_denied && (!c->multi || runs_inside_multi(command)))
+        (!c->multi || runs_inside_multi(command)))
         observe_command(s, c, command, args, n_args);
     calls_begin(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
         wrong_arity(s, c, command);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
         client_ctx_error_code(s, &c->client_ctx, ERROR_NOAUTH);
-    else if (UNLIKELY(is_denied))
-        permission_refuse(s, c, command, args, n_args);
     else if (UNLIKELY(reads_messages(c)) && !channel_allows(command))
         refuse_listener(s, c, command);
     else if (UNLIKELY(c->client_ctx.dedup_len > 0) && !c->multi && cannot_dedup(command))

@@ -124,7 +124,12 @@ static void line(const struct server *s, const struct client *c,
 void session_client_describe(const struct server *s, const struct client_ctx *c,
                              struct buf *out)
 {
-    line(s, (const struct client *)(const void *)c, NULL, out);
+    /* Client libraries parse the line, so it needs all fields even without a client. */
+    const struct acl_user no_user = {.name = BYTES_OF("")};
+    const struct client none = {
+        .client_ctx.user = &no_user, .born = s->now, .active = s->now};
+
+    line(s, c != NULL ? (const struct client *)(const void *)c : &none, NULL, out);
     out->len--; /* Remove the newline. */
 }
 

@@ -84,7 +84,7 @@ void acl_log_add(struct server *s, const struct client_ctx *c, enum acl_log_reas
     e->count++;
     e->updated = s->wall;
     e->client.len = 0;
-    if (c != NULL && s->acl_log.describe != NULL) s->acl_log.describe(s, c, &e->client);
+    if (s->acl_log.describe != NULL) s->acl_log.describe(s, c, &e->client);
     link_newest(&s->acl_log, e);
     acl_log_trim(s, s->config.limits.acl_log_max);
 }

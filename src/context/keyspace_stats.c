@@ -9,9 +9,9 @@ const char *const error_labels[ERROR_LABELS] = {
     "BADPOLICY", "BUSYGROUP", "BUSYKEY",  "CLOCKSKEW", "CROSSSLOT",  "DONE",
     "ERR",       "EXECABORT", "FENCED",   "FULL",      "INVALIDOBJ", "KEYSEXIST",
     "LOST",      "MODE",      "MOVED",    "NOAUTH",    "NOGROUP",    "NOKEYSPACE",
-    "NOLEADER",  "NOPROTO",   "NOQUORUM", "NOSCRIPT",  "NOTBUSY",    "READONLY",
-    "STALE",     "TRYAGAIN",  "TXNABORT", "UNBLOCKED", "UNCERTAIN",  "WRONGPASS",
-    "WRONGTYPE", "(other)",
+    "NOLEADER",  "NOPERM",    "NOPROTO",  "NOQUORUM",  "NOSCRIPT",   "NOTBUSY",
+    "READONLY",  "STALE",     "TRYAGAIN", "TXNABORT",  "UNBLOCKED",  "UNCERTAIN",
+    "WRONGPASS", "WRONGTYPE", "(other)",
 };
 
 const struct keyspace_stats *keyspace_stats_of(const struct server *s, uint32_t keyspace)

@@ -118,7 +118,7 @@ static inline enum shard_refusal run_here(struct server *s, const struct call_he
         .now = s->wall,
         .at = s->now,
         .outbox = command_is_script(call->command) ? route_outbox(s) : NULL,
-        .caller = UNLIKELY(c->restricted) && command_asks_caller(call->command)
+        .caller = UNLIKELY(c->restricted) && command_reaches_keys(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
         .writer.client = request_client_id(c),

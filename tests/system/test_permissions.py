@@ -218,6 +218,17 @@ def test_no_command_without_keys_reveals_or_changes_other_keys(one, other_keys):
                     assert HIDDEN not in repr(c.transaction(calls[name])), name
 
 
+def test_a_client_that_has_not_logged_in_gets_noauth_from_a_restricted_default_user(one):
+    with one[0].conn() as admin:
+        assert admin("ACL", "SETUSER", "default", ">pw", "-get") == "OK"
+        try:
+            with one[0].conn() as c:
+                replies = c.pipeline([("GET", "mine"), ("AUTH", "pw"), ("GET", "mine")])
+                assert [reply.split()[0] for reply in replies] == ["NOAUTH", "OK", "NOPERM"]
+        finally:
+            assert admin("ACL", "SETUSER", "default", "nopass", "+@all") == "OK"
+
+
 def test_a_denied_write_creates_no_database(one, other_keys):
     with unchanged(one[0]), login(one[0], new_user(one, *MINE)) as c:
         assert c("SELECT", 7) == "OK"
@@ -591,6 +602,17 @@ def test_denials_are_logged_grouped_and_counted(one):
         assert info["cmdstat_get"].startswith("calls=0,")
         assert info["cmdstat_get"].endswith("rejected_calls=3,failed_calls=0")
         assert info["errorstat_NOPERM"] == "count=5"
+
+
+def test_the_server_that_executes_a_script_logs_its_denial(four):
+    user = new_user(four, *MINE)
+    leader = four.wait_leader("raft")
+    with login(four.others(leader)[0], user) as c:
+        assert c("EVAL", CALL, 1, "raft:mine", "GET", "raft:theirs").startswith(IN_SCRIPT)
+    with leader.redis() as r:
+        [entry] = r.acl_log(1)
+    assert (entry["context"], entry["object"], entry["username"]) == ("lua", "raft:theirs", user)
+    assert entry["client-info"]["id"] == 0
 
 
 def test_the_acl_log_is_limited(one):

@@ -157,8 +157,9 @@ def test_health_checks_need_no_certificate(secure):
 
 # ---- errors ----
 
-COMMANDS = [("status", 3), ("keyspace list", 1), ("lock list", 1), ("cluster list", 1),
-            ("cluster wait", 3), ("cluster init --wait", 1), ("backup {}/b", 1), ("bench", 1)]
+COMMANDS = [("cluster wait", 3), *(pytest.param(*case, marks=pytest.mark.long) for case in [
+    ("status", 3), ("keyspace list", 1), ("lock list", 1), ("cluster list", 1),
+    ("cluster init --wait", 1), ("backup {}/b", 1), ("bench", 1)])]
 
 
 @pytest.mark.parametrize("command,code", COMMANDS)
@@ -243,6 +244,7 @@ def test_a_missing_client_certificate_in_tls_1_2(tmp_path):
             "lock", "list", "--server", f"127.0.0.1:{port}", "--cacert", authority.cert)
 
 
+@pytest.mark.long
 def test_a_handshake_that_times_out(secure):
     with socket.create_server(("127.0.0.1", free_port())) as silent:
         assert "TLS handshake timed out" in fails(
@@ -276,6 +278,7 @@ def test_the_remedy_of_status_runs_as_printed(secure):
     wait_until(lambda: ask(secure[0], "SET", "a", "1") == "OK")
 
 
+@pytest.mark.long
 def test_the_remedy_of_the_dashboard_runs_as_printed(make_cluster):
     cluster = make_cluster(0, http=True, tls="mutual")
     servers = [cluster.new_server() for _ in range(2)]

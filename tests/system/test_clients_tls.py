@@ -11,6 +11,8 @@ import redis.sentinel
 
 from cluster import Cluster, wait_until
 
+pytestmark = pytest.mark.long
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 PASSWORD = "s3cret"
 # The libraries need INFO and the commands with which they find the servers.
@@ -64,12 +66,9 @@ def test_redis_py(secure, login, mode):
             client.flushall()
 
 
-# Node.js is slow to start, so only the cluster mode runs by default.
 @pytest.mark.parametrize("script,mode", [
-    ("ioredis.js", "cluster"), ("node_redis.js", "cluster"),
-    *(pytest.param(*case, marks=pytest.mark.long) for case in [
-        ("ioredis.js", "plain"), ("ioredis.js", "sentinel"),
-        ("node_redis.js", "plain"), ("node_redis.js", "replicas")])])
+    ("ioredis.js", "plain"), ("ioredis.js", "cluster"), ("ioredis.js", "sentinel"),
+    ("node_redis.js", "plain"), ("node_redis.js", "cluster"), ("node_redis.js", "replicas")])
 def test_node_clients(secure, login, script, mode):
     credentials = login[1]
     password = [PASSWORD] if "password" in credentials else []

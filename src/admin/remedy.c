@@ -9,68 +9,11 @@
 
 #include "admin/admin.h"
 #include "admin/status_state.h"
-#include "base/utf8.h"
+#include "context/shell_command.h"
 #include "context/users.h"
 #include "meta/record.h"
 
 enum { PATH_TEXT_MAX = 4096, RAISED_MB_MIN = 64 };
-
-bool shell_put_word(struct buf *out, struct bytes word)
-{
-    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-                                "0123456789_@%+=:,./-";
-    bool quoted = word.len == 0;
-
-    if (!utf8_is_printable(word)) return false;
-    for (size_t i = 0; i < word.len; i++)
-        quoted = quoted || strchr(plain, word.at[i]) == NULL;
-    if (quoted) buf_put_u8(out, '\'');
-    for (size_t i = 0; i < word.len; i++) {
-        if (word.at[i] == '\'')
-            buf_putf(out, "'\\''");
-        else
-            buf_put_u8(out, word.at[i]);
-    }
-    if (quoted) buf_put_u8(out, '\'');
-    return true;
-}
-
-/* Appends a space and an operand. Quoting does not keep a program from reading a leading
- * '-' as an option, so such an operand is refused. */
-static bool put_operand(struct buf *out, struct bytes word)
-{
-    buf_put_u8(out, ' ');
-    return word.len > 0 && word.at[0] != '-' && shell_put_word(out, word);
-}
-
-static bool setting_is(const struct server *s, const char *name, const char *value)
-{
-    char text[16];
-
-    return status_host_text(s, name, text, sizeof text) && strcmp(text, value) == 0;
-}
-
-void remedy_tls_options(const struct server *s, struct buf *out)
-{
-    static const struct {
-        const char *option, *setting;
-    } files[] = {{"--cacert", "tls-ca-cert-file"},
-                 {"--cert", "tls-cert-file"},
-                 {"--key", "tls-key-file"}};
-    const size_t n = setting_is(s, "tls-auth-clients", "yes") ? 3 : 1;
-    char path[PATH_TEXT_MAX];
-
-    if (!setting_is(s, "tls-clients", "require")) return;
-    buf_putf(out, " --tls");
-    for (size_t i = 0; i < n; i++) {
-        if (!status_host_text(s, files[i].setting, path, sizeof path) || path[0] == 0)
-            continue;
-        const size_t start = out->len;
-        buf_putf(out, " %s", files[i].option);
-        /* Without the option, the command fails with an error that names the option. */
-        if (!put_operand(out, bytes_of_str(path))) out->len = start;
-    }
-}
 
 /* Appends the options with which the sennit CLI connects to this server. */
 static bool put_connection(struct server *s, struct buf *out)
@@ -78,12 +21,12 @@ static bool put_connection(struct server *s, struct buf *out)
     char path[PATH_TEXT_MAX];
 
     buf_putf(out, " --server");
-    if (!put_operand(out, s->config.advertise_client)) return false;
-    remedy_tls_options(s, out);
+    if (!shell_put_operand(out, s->config.advertise_client)) return false;
+    shell_put_tls_options(s, out);
     if (s->config.password.len == 0) return true;
     buf_putf(out, " --password-file");
     return status_host_text(s, "password-file", path, sizeof path) &&
-           put_operand(out, bytes_of_str(path));
+           shell_put_operand(out, bytes_of_str(path));
 }
 
 /* Appends `command`, so that the command runs on the machine of server `id`. A server with
@@ -100,7 +43,8 @@ static bool put_on_machine(struct server *s, struct server_id id, struct bytes c
         return true;
     }
     buf_putf(out, "ssh -t");
-    return put_operand(out, bytes_of_str(at.host)) && put_operand(out, command);
+    return shell_put_operand(out, bytes_of_str(at.host)) &&
+           shell_put_operand(out, command);
 }
 
 /* ---- how a server was started ---- */
@@ -197,7 +141,7 @@ static bool put_show_disk(struct server *s, struct server_id id, struct buf *out
     struct buf command = buf_new(s->mem);
 
     buf_putf(&command, "df -h");
-    bool ok = put_operand(&command, profile.data_directory);
+    bool ok = shell_put_operand(&command, profile.data_directory);
     if (launcher != NULL && launcher->execute != NULL) {
         buf_putf(out, "%s", launcher->execute);
         ok = ok && put_lines_as_words(out, arguments);
@@ -237,9 +181,9 @@ static bool put_raise_memory(struct server *s, const struct server_set *servers,
         if (mb == 0) continue;
         admin_address_of(s, servers->all[i], &at);
         buf_putf(out, "%sredis-cli -h", out->len > start ? " && " : "");
-        if (!put_operand(out, bytes_of_str(at.host))) return false;
+        if (!shell_put_operand(out, bytes_of_str(at.host))) return false;
         buf_putf(out, " -p %lld", (long long)at.port);
-        remedy_tls_options(s, out);
+        shell_put_tls_options(s, out);
         buf_putf(out, "%s CONFIG SET maxmemory %llumb",
                  users_require_login(s) ? " --askpass" : "", (unsigned long long)mb);
     }
@@ -259,11 +203,11 @@ static bool put_remedy(struct server *s, const struct gather *g,
     case REMEDY_SHOW_DISK: return put_show_disk(s, first, out);
     case REMEDY_REMOVE:
         buf_putf(out, "sennit cluster remove");
-        return put_operand(out, bytes_of_str(meta_server_name(&s->meta, first))) &&
+        return shell_put_operand(out, bytes_of_str(meta_server_name(&s->meta, first))) &&
                put_connection(s, out);
     case REMEDY_ADD_REPLICAS:
         buf_putf(out, "sennit keyspace alter");
-        if (!put_operand(out, meta_text_bytes(&k->name))) return false;
+        if (!shell_put_operand(out, meta_text_bytes(&k->name))) return false;
         buf_putf(out, " REPLICAS 3");
         return put_connection(s, out);
     case REMEDY_EXPLAIN_RECOVER: buf_putf(out, "sennit recover --help"); return true;

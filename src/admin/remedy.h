@@ -39,9 +39,3 @@ struct remedy {
 void remedy_command(struct server *s, const struct gather *g,
                     const struct meta_keyspace *k, const struct remedy *remedy,
                     struct buf *out);
-/* Appends the TLS options that sennit and redis-cli need on this server's machine, each
- * after a space. Appends nothing unless clients must use TLS. */
-void remedy_tls_options(const struct server *s, struct buf *out);
-/* Appends `word` so that a POSIX shell reads it as one argument. Returns false if `word`
- * is not printable. */
-MUST_USE bool shell_put_word(struct buf *out, struct bytes word);

@@ -9,10 +9,10 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "admin/remedy.h"
 #include "admin/status_state.h"
 #include "base/histogram.h"
 #include "base/json.h"
+#include "context/shell_command.h"
 #include "context/users.h"
 #include "meta/record.h"
 #include "peer/links.h"
@@ -198,7 +198,7 @@ static void put_tls_options(struct server *s, struct buf *out)
 {
     struct buf options = buf_new(s->mem);
 
-    remedy_tls_options(s, &options);
+    shell_put_tls_options(s, &options);
     /* Leave out the leading space. */
     json_pair_text(out, "tls_options",
                    options.len > 0 ? (struct bytes){options.at + 1, options.len - 1}

@@ -4,7 +4,7 @@
 
 #include <string.h>
 
-#include "admin/remedy.h"
+#include "context/shell_command.h"
 #include "host/os/memory.h"
 
 static const char *own_server;

@@ -12,6 +12,7 @@ core_sources += files(
     'password.c',
     'redact.c',
     'setting.c',
+    'shell_command.c',
     'tombstone.c',
     'users.c',
 )

@@ -35,6 +35,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "context/shell_command.h"
 #include "controller/controller.h"
 #include "peer/probe.h"
 
@@ -242,7 +243,10 @@ static void report(struct server *s, struct bootstrap *b)
     s->waits_for = b->status;
     if (strcmp(status, b->status) == 0) return;
     memcpy(b->status, status, strlen(status) + 1);
-    if (!is_joining(s) || b->refusal[0] == 0) server_log(s, LOG_INFO, "%s", status);
+    if (!is_joining(s) || b->refusal[0] == 0) {
+        server_log(s, LOG_INFO, "%s", status);
+        if (strstr(status, "sennit cluster ") != NULL) shell_log_tls_options(s);
+    }
 }
 
 /* ---- entry points ---- */

@@ -22,7 +22,9 @@
  * keys until such a claim would have arrived. */
 #include "base/file_error.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "context/out_of_space.h"
+#include "context/shell_command.h"
 #include "controller/bootstrap.h"
 #include "meta/record.h"
 #include "server/lifecycle.h"
@@ -424,6 +426,7 @@ static void not_joined(struct server *s, struct bytes why)
     s->lifecycle->join_why = hash;
     server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s",
                (int)why.len, (const char *)why.at);
+    if (glob_match(BYTES_OF("*sennit cluster *"), why)) shell_log_tls_options(s);
 }
 
 void start_joined(struct server *s, const struct joined *j)

@@ -289,6 +289,7 @@ def test_the_remedy_of_the_dashboard_runs_as_printed(make_cluster):
         return json.loads(servers[0].http_get("/api/status").text)
     command = wait_until(lambda: status()["health"]["command"])
     assert command.endswith(status()["tls_options"]) and "--key" in shlex.split(command)
+    assert f"add to that command: {status()['tls_options']}\n" in servers[0].log_text()
     assert "the cluster was created" in shell(command).stdout
 
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Explains why a TLS connection failed. OpenSSL's own texts, such as "wrong version
- * number", rarely name the cause. The server and the command line share these texts. */
+ * number", rarely name the cause. The command line has its own texts, which name its options (cli/transport.c). */
 #pragma once
 
 #include <openssl/types.h>

@@ -285,9 +285,11 @@ static void a_tls_hello_is_no_command(void **state)
 
     half_client(h, 1);
     half_data(h, 1, BYTES_OF("\x16\x03\x01\x02\r\nflushall\r\n"));
-    half_turn(h, &out, 0);
+    half_turn(h, &out, SIZE_MAX);
+    half_turn(h, &out, SIZE_MAX);
     assert_int_equal(h->n_commands, 0);
     assert_int_equal(half_count(h, SERVER_CLOSE), 1);
+    expect_out(&out, "-ERR this server does not use TLS\r\n");
     buf_free(&out);
     half_free(h);
 }

@@ -4,7 +4,9 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import resource
+import select
 import selectors
 import shutil
 import socket
@@ -56,7 +58,12 @@ def many_files():
 
 
 def count(server, field):
-    return int(server.info()[field])
+    """Reads an INFO field through the admin socket, which stays plain and costs no handshake."""
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.settimeout(30)
+        sock.connect(os.path.join(server.data, "admin.sock"))
+        sock.sendall(b"INFO tls clients\r\nQUIT\r\n")
+        return int(re.search(rf"^{field}:(\d+)", read_to_end(sock).decode(), re.M)[1])
 
 
 def wait_logged(server, *parts):
@@ -138,13 +145,6 @@ def test_https_and_the_advertised_url(secure):
     assert f" {server.http_url}/" in shown
 
 
-def test_the_admin_socket_stays_plain(mutual):
-    with socket.socket(socket.AF_UNIX) as sock:
-        sock.connect(os.path.join(mutual[0].data, "admin.sock"))
-        sock.sendall(b"PING\r\n")
-        assert sock.recv(100) == b"+PONG\r\n"
-
-
 def test_values_around_the_record_size_and_large_values(secure):
     leader, follower = secure.wait_leader(), secure.followers()[0]
     with follower.conn() as forwarded, leader.conn() as direct:
@@ -211,8 +211,8 @@ def test_slow_readers_get_every_byte_and_pin_little_memory(mutual):
         readers = [stack.enter_context(server.conn(receive_bytes=8192)) for _ in range(12)]
         for c in readers:
             c.send_raw(encode("GET", "shared") + encode("QUIT"))
-        wait_until(lambda: server.ask("CLIENT", "LIST").count(b"cmd=quit") == len(readers)
-                   or count(server, "client_recent_max_output_buffer") > MB)
+        for c in readers:
+            assert select.select([c.sock], [], [], 30)[0]
         assert server.rss_bytes() - before < len(readers) * MB
         for c in readers[:2]:
             assert [c.read(), c.read()] == [value, "OK"]

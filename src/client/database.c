@@ -11,7 +11,7 @@
 #include "data/keys/database.h"
 
 #include "client/client.h"
-#include "controller/propagation.h"
+#include "controller/meta_position.h"
 #include "data/collection/blocking.h"
 #include "store/workbench.h"
 

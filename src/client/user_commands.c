@@ -11,6 +11,7 @@
 #include "client/auth.h"
 #include "context/users.h"
 #include "controller/controller.h"
+#include "controller/meta_position.h"
 #include "controller/propagation.h"
 #include "meta/users.h"
 

@@ -8,6 +8,7 @@ core_sources += files(
     'join_request.c',
     'keyspace.c',
     'keyspace_close.c',
+    'meta_position.c',
     'propagation.c',
     'reconcile.c',
     'retire.c',

@@ -40,15 +40,3 @@ void hearing_close(struct server *s, struct hearing *h)
     if (h->asks != NULL) gather_close(s, h->asks);
     h->asks = NULL;
 }
-
-/* A WATCH without keys replies with the log position, after the leader has confirmed its
- * leadership. */
-struct request *meta_position_request(struct server *s)
-{
-    struct request *r = request_new(s, FORWARD_WATCH, (struct group_id){META_GROUP}, 2);
-
-    forward_encode(&r->body, &(struct forward){.kind = FORWARD_WATCH, .resp = 2});
-    r->reads_only = true;
-    r->read = READ_LINEARIZABLE;
-    return r;
-}

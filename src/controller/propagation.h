@@ -24,7 +24,3 @@ struct hearing {
 bool hearing_is_done(struct server *s, struct hearing *h);
 /* Cancels the query in flight, if there is one. */
 void hearing_close(struct server *s, struct hearing *h);
-
-/* Returns a new request for the meta leader's log position. A server that has applied
- * that position has every change that was acknowledged before the request. */
-struct request *meta_position_request(struct server *s);

@@ -3,7 +3,7 @@
 #include "controller/users.h"
 
 #include "controller/controller.h"
-#include "controller/propagation.h"
+#include "controller/meta_position.h"
 #include "meta/users.h"
 #include "shard/durable_commit.h"
 

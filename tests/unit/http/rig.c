@@ -8,6 +8,7 @@
 #include "admin/metrics.h"
 #include "admin/status.h"
 #include "base/hash.h"
+#include "context/users.h"
 #include "mem_test_alloc.h"
 
 static struct rig *rig_of(const struct server *s)
@@ -46,6 +47,7 @@ struct rig *rig_new(const char *password)
         .world = r,
     };
     context_begin(&r->s, &config, (struct instant){SEC_NS}, (struct wall){0});
+    users_begin(&r->s, NULL);
     r->s.phase = PHASE_RUNNING;
     add_keyspace(r, &r->up, BYTES_OF("up"));
     add_keyspace(r, &r->down, BYTES_OF("down"));
@@ -58,6 +60,7 @@ struct rig *rig_new(const char *password)
 void rig_free(struct rig *r)
 {
     http_free(&r->s);
+    users_free(&r->s);
     context_free(&r->s);
     for (uint32_t i = 0; i < RIG_CONNECTIONS; i++)
         buf_free(&r->connections[i].received);

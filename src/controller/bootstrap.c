@@ -35,6 +35,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "base/text.h"
 #include "context/shell_command.h"
 #include "controller/controller.h"
 #include "peer/probe.h"
@@ -245,7 +246,8 @@ static void report(struct server *s, struct bootstrap *b)
     memcpy(b->status, status, strlen(status) + 1);
     if (!is_joining(s) || b->refusal[0] == 0) {
         server_log(s, LOG_INFO, "%s", status);
-        if (strstr(status, "sennit cluster ") != NULL) shell_log_tls_options(s);
+        if (glob_match(BYTES_OF("*sennit cluster *"), bytes_of_str(status)))
+            shell_log_tls_options(s);
     }
 }
 

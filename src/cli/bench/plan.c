@@ -37,9 +37,13 @@ const char plan_help[] =
     "  --warmup TIME            duration of unmeasured load before the test (0)\n"
     "\n"
     "  --histogram              print a latency histogram\n"
-    "  --json                   print a JSON array with one object per "
-    "keyspace\n" HELP_COLOR "  --server HOST:PORT,...   servers to spread the "
-                            "connections over (127.0.0.1:6379)\n" HELP_CREDENTIALS "\n"
+    "  --json                   print a JSON array with one object per keyspace\n"
+    /* clang-format off */
+    HELP_COLOR
+    "  --server HOST:PORT,...   servers to spread the connections over (127.0.0.1:6379)\n"
+    HELP_CREDENTIALS
+    /* clang-format on */
+    "\n"
     "  A broken connection is reopened, and its pending requests count as errors.\n"
     "  Ctrl-C stops early and prints the results so far. Exit code 1 means errors.\n"
     "\n"

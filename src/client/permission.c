@@ -50,6 +50,12 @@ static bool is_monitor(const struct server *s, const struct client_ctx *c)
            hmap_find(&s->channel->new_monitors, c->conn.v) != NULL;
 }
 
+static bool may_monitor(struct server *s, const struct client_ctx *c)
+{
+    return authorize_command(s, c, ACL_LOG_TOPLEVEL, command_row(COMMAND_MONITOR),
+                             &BYTES_OF("MONITOR"), 1, NULL);
+}
+
 /* Returns whether the client receives data without sending further commands. */
 static bool awaits_data(const struct server *s, const struct client_ctx *c)
 {
@@ -75,8 +81,7 @@ void permission_user_changed(struct server *s, struct client *c)
         client_drop(s, c, "its user may no longer acquire the lock that it waits for");
     else if (!may_keep_subscriptions(ctx))
         client_drop(s, c, "its user may no longer access a subscribed channel");
-    else if (is_monitor(s, ctx) && permission_lacks(s, c, command_row(COMMAND_MONITOR),
-                                                    &BYTES_OF("MONITOR"), 1))
+    else if (is_monitor(s, ctx) && !may_monitor(s, ctx))
         client_drop(s, c, "its user may no longer run MONITOR");
 }
 

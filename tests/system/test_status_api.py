@@ -168,6 +168,7 @@ def test_names_stay_text_and_passwords_stay_secret(modes):
                         "ACL SETUSER u >hunter2", "MIGRATE h 1 k 0 1 AUTH hunter2",
                         "SENTINEL SET default auth-pass hunter2"):
             c(*command.split())
+        assert c("CONFIG", "SET", "requirepass", "") == "OK"
         assert c("CONFIG", "SET", "slowlog-log-slower-than", "10000000") == "OK"
         assert isinstance(c("KEYSPACE", "CREATE", NASTY, "MODE", "raft"), Error)
         assert isinstance(c("CLIENT", "SETNAME", NASTY), Error)

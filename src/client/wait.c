@@ -98,14 +98,18 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
 static bool counted(struct server *s, struct wait *w)
 {
     const struct task_result *last = &w->task.last;
+    /* A leader replies UNCERTAIN if it loses its leadership while it waits. */
+    const bool is_deposed = last->outcome == ERROR_UNCERTAIN ||
+                            error_is_reply(ERROR_UNCERTAIN, last->bytes);
     int64_t copies;
 
     w->called = false;
-    if (is_late(s, w) &&
-        (last->outcome == ERROR_NOLEADER || last->outcome == ERROR_NOQUORUM)) {
+    if (is_late(s, w) && (is_deposed || last->outcome == ERROR_NOLEADER ||
+                          last->outcome == ERROR_NOQUORUM)) {
         none(w);
         return false;
     }
+    if (is_deposed) return false; /* Ask the new leader. */
     if (last->outcome != ERROR_NONE || !reply_read_int(last->bytes, &copies))
         return task_pass(&w->task);
     if (copies >= w->wanted || is_late(s, w)) {

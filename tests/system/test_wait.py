@@ -109,6 +109,20 @@ def test_a_repeat_with_the_same_id_is_counted_after_uncertain(cluster):
         assert c("WAIT", 2, 10000) == 2
 
 
+@pytest.mark.parametrize("keyspace", ["raft", "primary"])
+def test_wait_continues_after_a_leadership_transfer(cluster, keyspace):
+    leader = cluster.wait_leader(keyspace)
+    successor, paused = cluster.others(leader)
+    with leader.conn() as local, successor.conn() as forwarded:
+        paused.pause()
+        for c in (local, forwarded):
+            assert c("SET", f"{keyspace}:k", 1) == "OK"
+            c.send("WAIT", 2, 20000)
+        assert successor.ask("FAILOVER", keyspace, "TO", successor.name) == "OK"
+        paused.resume()
+        assert (local.read(), forwarded.read()) == (2, 2)
+
+
 @pytest.mark.parametrize("args, error", [
     ((2, 0, 0), "ERR value is out of range, value must between 0 and 1"),
     (("x", 0, 0), "ERR value is not an integer or out of range"),

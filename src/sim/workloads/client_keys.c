@@ -426,6 +426,8 @@ void client_end_wait(struct client *c, const struct parsed_part *answer)
         cs->world->report.marks[MARK_held]++;
     } else if (answer->type == '-' && client_text_begins(answer->b, "LOST ")) {
         cs->world->report.marks[MARK_wait_lost]++;
+    } else if (answer->type == '-' && client_text_begins(answer->b, "UNCERTAIN ")) {
+        world_fail(cs->world, "WAIT replied UNCERTAIN instead of asking the new leader");
     } else if (answer->type == '-') {
         (void)client_state_of_error(cs, answer->b);
     }

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Any input of a socket leads to a clear error or a closed connection, and the server lives on,
 with its memory and its sockets as before."""
+import errno
 import os
 import random
 import socket
@@ -126,6 +127,8 @@ def test_random_bytes(one):
                 assert c.is_closed()
             except ConnectionError:
                 pass
+            except OSError as error:  # The server has reset the connection before shutdown().
+                assert error.errno == errno.ENOTCONN
 
 
 def test_broken_copies_of_right_requests(one):

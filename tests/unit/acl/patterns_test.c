@@ -43,14 +43,16 @@ static void the_index_agrees_with_the_plain_match(void **state)
     uint64_t matches = 0, tries = 0;
     uint8_t space[TEXT_MAX];
 
-    for (uint64_t seed = 0; seed < unit_seeds(500); seed++) {
+    for (uint64_t seed = 0; seed < 500; seed++) {
         struct prng prng = prng_seed(seed);
         struct pattern_set set = {.n = 0};
         const char *alphabet = seed % 2 ? "aaabbb::\x01\xff*?[]^-\\"
                                         : "aaaabbb::\x01\xff*";
-        for (uint64_t n = prng_below(&prng, 60); n > 0; n--)
+        for (uint64_t n = prng_below(&prng, 60); n > 0; n--) {
+            const uint32_t access = (uint32_t)prng_range(&prng, 1, 3);
             pattern_set_add(&set, &mem, random_text(&prng, &set, alphabet, space),
-                            (uint32_t)prng_range(&prng, 1, 3));
+                            access);
+        }
         pattern_set_index(&set, &mem);
         for (uint32_t i = 0; i < 300; i++, tries++) {
             const struct bytes text = random_text(&prng, &set, "aabb:\x01\xff*", space);

@@ -160,6 +160,8 @@ def test_random_rules_give_the_same_user(pair, seed, rounds):
     assert pair.both("ACL", "SETUSER", "u", "reset") == ("OK", "OK")
     for _ in range(rounds):
         rules = ["reset"] * (r.random() < 0.25) + random_rules(r)
+        if pair.old and re.search(r"\([^)]*\(", " ".join(rules)):
+            continue  # Redis 7.0 discards an unfinished selector; 7.2 reports the error.
         print(rules)
         pair.assert_same([("ACL", "SETUSER", "u", *rules)], without_passwords)
         pair.assert_same([("ACL", "DRYRUN", "u", *call) for call in PROBES], pair.verdict)

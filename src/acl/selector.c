@@ -105,6 +105,7 @@ static bool split_name(struct bytes name, struct bytes *command, struct bytes *w
 /* Checks a command rule in lower case, such as "+get", "-@read" or "+select|0". */
 static enum rule_error command_rule_error(struct bytes rule, bool stored)
 {
+    check(rule.len > 0);
     const struct bytes name = after(rule, 1);
     struct bytes command, word, unused;
 

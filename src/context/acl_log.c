@@ -34,6 +34,7 @@ void acl_log_trim(struct server *s, uint32_t most)
 {
     while (s->acl_log.n > most) {
         struct acl_log_entry *e = s->acl_log.oldest;
+        check(e != NULL);
         unlink_entry(&s->acl_log, e);
         buf_free(&e->object);
         buf_free(&e->username);

@@ -289,7 +289,7 @@ static bool group_text(const struct group *g, const char *name, char *out,
 
 bool reload_text(const struct reload *r, const char *name, char *out, size_t out_bytes)
 {
-    for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
+    for (enum reload_kind k = RELOAD_NONE + 1; k < RELOAD_KINDS; k++) {
         if (r->groups[k].reloader.load == NULL) continue;
         const size_t len = strlen(labels[k]);
         if (strncmp(name, labels[k], len) == 0)

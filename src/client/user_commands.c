@@ -23,7 +23,7 @@ struct user_command {
     struct bytes *args; /* Point into `texts`. */
     uint32_t n_args;
     struct buf texts;
-    struct hearing hearing;
+    struct propagation propagation;
 };
 
 static bool is_subcommand(const struct bytes *args, const char *name)
@@ -102,10 +102,10 @@ static bool after_change(struct server *s, struct user_command *u)
     if (t->deadline.ns == 0)
         t->deadline.ns = s->now.ns + 2 * s->config.limits.request_timeout_ns;
     if (reconcile_known(s).v < t->last.index.v) return false;
-    if (u->hearing.upto.v == 0) u->hearing.upto = reconcile_known(s);
-    if (s->users->enforced_index.v < u->hearing.upto.v) return false;
-    if (hearing_is_done(s, &u->hearing)) return task_pass(t);
-    if (u->hearing.again.ns > s->now.ns) task_pause(s, u->hearing.again);
+    if (u->propagation.index.v == 0) u->propagation.index = reconcile_known(s);
+    if (s->users->enforced_index.v < u->propagation.index.v) return false;
+    if (propagation_is_done(s, &u->propagation)) return task_pass(t);
+    if (u->propagation.next_poll.ns > s->now.ns) task_pause(s, u->propagation.next_poll);
     return false;
 }
 
@@ -134,7 +134,7 @@ static void command_end(struct server *s, struct task *t)
     struct client *c = client_of(t->answer->client_ctx);
 
     if (c != NULL) c->login.changes_users = false;
-    hearing_close(s, &u->hearing);
+    propagation_close(s, &u->propagation);
     buf_free(&u->texts);
     mem_free(s->mem, u->args, u->n_args * sizeof *u->args);
 }

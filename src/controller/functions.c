@@ -11,7 +11,7 @@
 
 struct change {
     struct task task;
-    struct hearing hearing;
+    struct propagation propagation;
 };
 
 static bool change_step(struct server *s, struct task *t)
@@ -25,7 +25,8 @@ static bool change_step(struct server *s, struct task *t)
     if (t->deadline.ns == 0)
         t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
     if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
-    if (reconcile_known(s).v < t->last.index.v || !hearing_is_done(s, &c->hearing))
+    if (reconcile_known(s).v < t->last.index.v ||
+        !propagation_is_done(s, &c->propagation))
         return false;
     return task_pass(t);
 }
@@ -40,7 +41,7 @@ static void change_too_late(struct server *s, struct task *t)
 
 static void change_end(struct server *s, struct task *t)
 {
-    hearing_close(s, &((struct change *)(void *)t)->hearing);
+    propagation_close(s, &((struct change *)(void *)t)->propagation);
 }
 
 void functions_change(struct server *s, struct client_ctx *c, const struct bytes *args,

@@ -20,7 +20,7 @@ enum {
     WAIT_TIMEOUTS = 4,
     /* Once a keyspace change is complete in this server's cluster metadata, wait at most
      * this long for the other servers to apply the change too. */
-    HEAR_MS = 1000,
+    PROPAGATION_MS = 1000,
 };
 
 struct change {
@@ -33,8 +33,8 @@ struct change {
     struct log_index begun;
     enum { CREATE = 1, ALTER, DROP, SWAP } kind;
     /* Waits for the other servers to apply the completed change. */
-    struct hearing hearing;
-    struct instant hearing_end;
+    struct propagation propagation;
+    struct instant propagation_end;
 };
 
 /* ---- detecting completion ---- */
@@ -87,8 +87,9 @@ static bool all_settled(const struct server *s, uint32_t keyspace)
 
 static bool all_have_heard(struct server *s, struct change *w)
 {
-    if (w->hearing_end.ns == 0) w->hearing_end.ns = s->now.ns + HEAR_MS * MS_NS;
-    return s->now.ns >= w->hearing_end.ns || hearing_is_done(s, &w->hearing);
+    if (w->propagation_end.ns == 0)
+        w->propagation_end.ns = s->now.ns + PROPAGATION_MS * MS_NS;
+    return s->now.ns >= w->propagation_end.ns || propagation_is_done(s, &w->propagation);
 }
 
 static bool has_ended(struct server *s, struct change *w, const struct meta_keyspace *k)
@@ -151,7 +152,7 @@ static void change_end(struct server *s, struct task *t)
 {
     struct change *w = (struct change *)(void *)t;
 
-    hearing_close(s, &w->hearing);
+    propagation_close(s, &w->propagation);
 }
 
 static const struct task_kind change_kind = {

@@ -6,37 +6,37 @@
 #include "controller/controller.h"
 
 enum {
-    AGAIN_MS = 20,
+    POLL_MS = 20,
     /* The keyspace id that makes gather_open() ask the servers about the meta shard. */
     OF_META = 0,
 };
 
-static bool has_heard(const struct gather_part *part, struct log_index upto)
+static bool has_applied(const struct gather_part *part, struct log_index index)
 {
     const struct report_row *row = gather_row(part, (struct group_id){META_GROUP});
 
-    return part->state != PART_ANSWERED || (row != NULL && row->applied.v >= upto.v);
+    return part->state != PART_ANSWERED || (row != NULL && row->applied.v >= index.v);
 }
 
-bool hearing_is_done(struct server *s, struct hearing *h)
+bool propagation_is_done(struct server *s, struct propagation *p)
 {
     bool all = true;
 
-    if (h->upto.v == 0) h->upto = reconcile_known(s);
-    if (s->now.ns < h->again.ns) return false;
-    if (h->asks == NULL) h->asks = gather_open(s, REPORT_ASK_REPLICAS, OF_META);
-    if (!gather_ended(s, h->asks)) return false;
+    if (p->index.v == 0) p->index = reconcile_known(s);
+    if (s->now.ns < p->next_poll.ns) return false;
+    if (p->query == NULL) p->query = gather_open(s, REPORT_ASK_REPLICAS, OF_META);
+    if (!gather_ended(s, p->query)) return false;
     /* parts[] has one report per server. Skip parts[0], which is this server's own
      * report. */
-    for (uint32_t i = 1; i < h->asks->n_parts; i++)
-        all &= has_heard(&h->asks->parts[i], h->upto);
-    hearing_close(s, h);
-    h->again.ns = s->now.ns + AGAIN_MS * MS_NS;
+    for (uint32_t i = 1; i < p->query->n_parts; i++)
+        all &= has_applied(&p->query->parts[i], p->index);
+    propagation_close(s, p);
+    p->next_poll.ns = s->now.ns + POLL_MS * MS_NS;
     return all;
 }
 
-void hearing_close(struct server *s, struct hearing *h)
+void propagation_close(struct server *s, struct propagation *p)
 {
-    if (h->asks != NULL) gather_close(s, h->asks);
-    h->asks = NULL;
+    if (p->query != NULL) gather_close(s, p->query);
+    p->query = NULL;
 }

@@ -9,7 +9,7 @@
 #include "server/lifecycle.h"
 #include "unit.h"
 
-/* ---- stub that records log lines in `said` ---- */
+/* ---- a server_log() that records its lines in `said` ---- */
 
 static char said[1 << 16];
 static uint32_t n_said;

@@ -58,6 +58,7 @@ threads = dependency('threads')
 libm = cc.find_library('m')
 libcrypto = dependency('libcrypto')
 libssl = dependency('libssl', version: '>= 3.0')
+zstd = dependency('libzstd')
 
 src_inc = include_directories('src')
 

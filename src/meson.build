@@ -31,7 +31,7 @@ http_parser = cc.find_library('http_parser', has_headers: 'http_parser.h')
 
 core = {
     'include_directories': src_inc,
-    'dependencies': [xxhash, lua, libcrypto, libm, http_parser],
+    'dependencies': [xxhash, lua, libcrypto, libm, http_parser, zstd],
     'pic': false,
 }
 # Only the code under test gets the fuzzer's coverage counters, because they slow everything down.

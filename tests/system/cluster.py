@@ -15,6 +15,7 @@ import time
 import redis
 
 from certs import Authority
+from distance import DistantNetwork
 from partition import Network
 from wire import Conn, Error, table, text
 
@@ -97,6 +98,7 @@ class Server:
         self.data = os.path.join(directory, name)
         self.log = os.path.join(directory, name + ".log")
         self.zone = zone
+        self.region = None
         self.args = list(args)
         self.env = {}
         self.network = network
@@ -143,6 +145,8 @@ class Server:
             command += ["--advertise-peer", self.advertised]
         if self.zone is not None:
             command += ["--zone", self.zone]
+        if self.region is not None and "--region" in subprocess.getoutput(self.binary + " server --help"):  # TEMPORARY
+            command += ["--region", self.region]
         if join is not None:
             command += ["--join", join]
         if self.certificate is not None:
@@ -274,16 +278,22 @@ class Cluster:
 
     With tls=True, the servers require TLS and have certificates from `authority`. With
     tls="mutual", they also require a client certificate, such as `client_certificate`.
+
+    With `regions`, server i is in regions[i], and the links between regions have a round trip of
+    `rtt_ms` and a rate of `mbit` (distance.py).
     """
 
     def __init__(self, n=1, zones=None, args=(), partitions=False, directory=None,
-                 password=None, network=None, binary=SENNIT, http=False, tls=False):
+                 password=None, network=None, binary=SENNIT, http=False, tls=False,
+                 regions=None, rtt_ms=0, mbit=0):
         self.own_directory = directory is None
         self.directory = directory or tempfile.mkdtemp(prefix="sennit-test-")
         self.args = list(args)
         self.password = password
         self.http = http
         self.binary = binary
+        if regions is not None and network is None:
+            network = DistantNetwork(rtt_ms, mbit)
         self.network = network or (Network() if partitions else None)
         self.authority = Authority(os.path.join(self.directory, "certs")) if tls else None
         self.client_certificate = (self.authority.issue("client", hosts=(), server=False)
@@ -293,7 +303,7 @@ class Cluster:
         live.append(self)
         try:
             for i in range(n):
-                self.add(zone=zones[i] if zones else None)
+                self.add(zone=zones[i] if zones else None, region=regions[i] if regions else None)
             if n > 0:
                 self.wait_ready()
         except BaseException:
@@ -312,6 +322,13 @@ class Cluster:
     def __len__(self):
         return len(self.servers)
 
+    @property
+    def net(self):
+        return self.network
+
+    def in_region(self, region):
+        return [s for s in self.servers if s.region == region]
+
     def close(self, keep=False):
         for s in self.servers:
             s.end()
@@ -327,19 +344,22 @@ class Cluster:
 
     # ---- growing ----
 
-    def new_server(self, zone=None, args=None, name=None):
+    def new_server(self, zone=None, args=None, name=None, region=None):
         s = Server(name or f"s{len(self.servers) + 1}", self.directory, zone,
                    self.args if args is None else args, self.network, self.binary,
                    self.http)
+        s.region = region
+        if isinstance(self.network, DistantNetwork):
+            self.network.region_of[s.name] = region
         if self.authority is not None:
             s.use_tls(self.authority, self.client_certificate)
         self.servers.append(s)
         return s
 
-    def add(self, zone=None, args=None):
+    def add(self, zone=None, args=None, region=None):
         """One more server, started and joined to the first one that runs."""
         member = next((s for s in self.servers if s.is_running), None)
-        s = self.new_server(zone, args)
+        s = self.new_server(zone, args, region=region)
         s.start(join=member.advertised if member is not None else None)
         wait_until(lambda: self.ask(s, "PING") == "PONG", 30, f"{s.name} serves")
         return s

@@ -56,7 +56,7 @@ class Network:
             async def accept(reader, writer):
                 self.tasks.add(asyncio.current_task())
                 await self._serve(name, port, to_port, reader, writer)
-            self.servers.append(await asyncio.start_server(accept, "127.0.0.1", port))
+            self.servers.append(await self._start_server(accept, port))
         self._call(begin())
 
     def close(self):
@@ -105,6 +105,12 @@ class Network:
 
     # ---- one connection ----
 
+    async def _start_server(self, accept, port):
+        return await asyncio.start_server(accept, "127.0.0.1", port)
+
+    async def _connect(self, _pair, port):
+        return await asyncio.open_connection("127.0.0.1", port)
+
     def _dialer(self, inode):
         for name, pid in list(self.pid_of.items()):
             for fd in glob.glob(f"/proc/{pid}/fd/*"):
@@ -121,7 +127,7 @@ class Network:
             dialer = self._dialer(_inode_of(writer.get_extra_info("peername")[1], port))
             if dialer is None:
                 return
-            in_from, out = await asyncio.open_connection("127.0.0.1", to_port)
+            in_from, out = await self._connect((dialer, name), to_port)
             there = asyncio.ensure_future(self._pump((dialer, name), reader, out))
             back = asyncio.ensure_future(self._pump((name, dialer), in_from, writer))
             self.tasks.update((there, back))

@@ -72,7 +72,7 @@ void admin_servers(struct server *s, struct reply *r)
         const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
         char problem[CLOCKS_PROBLEM_MAX];
 
-        reply_map(r, 17);
+        reply_map(r, 18);
         reply_pair_int(r, "id", server->id.v);
         pair_text(r, "name", &server->name);
         reply_bulk_str(r, "state");
@@ -102,5 +102,6 @@ void admin_servers(struct server *s, struct reply *r)
          * names remain for existing programs. */
         reply_pair_str(r, "problem", problem);
         reply_pair_int(r, "shards-remaining", remaining);
+        pair_text(r, "region", &server->region);
     }
 }

@@ -23,9 +23,9 @@ static const struct subcommand subcommands[] = {
     {"init", 0, 0, "init [--wait] [--timeout TIME] [--json]",
      "create the cluster of the servers in a --join list", CLUSTER_INIT_HELP},
     {"list", 0, 0, "list [--json]", "list the servers and their replica counts",
-     "  Prints one line per server: its state, zone and addresses, the number of\n"
-     "  shards that it stores and leads, and the number of shards that must still move\n"
-     "  before a drain or removal is complete.\n"
+     "  Prints one line per server: its state, zone, addresses and region, the number\n"
+     "  of shards that it stores and leads, and the number of shards that must still\n"
+     "  move before a drain or removal is complete.\n"
      "\n"
      "example: list the servers that still have shards to move\n"
      "  sennit cluster list --json | jq '.[] | select(.\"shards-remaining\" > 0) | "
@@ -162,17 +162,24 @@ static void print_list(const struct value *servers, const struct value *shards,
         {"SERVER", GRID_TEXT},     {"STATE", GRID_TEXT},   {"REACHABLE", GRID_TEXT},
         {"ZONE", GRID_TEXT},       {"ADDRESS", GRID_TEXT}, {"PEER ADDRESS", GRID_TEXT},
         {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER}, {"TO MOVE", GRID_NUMBER},
-        {"LEVEL", GRID_NUMBER}};
-    static const char *const keys[] = {"name", "state",    "reachable", "zone",  "client",
-                                       "peer", "replicas", "leads",     "to-go", "level"};
-    enum { KEYS = sizeof keys / sizeof *keys };
-    struct grid g = grid_new(columns, KEYS);
+        {"LEVEL", GRID_NUMBER},    {"REGION", GRID_TEXT}};
+    static const char *const keys[] = {"name",   "state", "reachable", "zone",
+                                       "client", "peer",  "replicas",  "leads",
+                                       "to-go",  "level", "region"};
+    /* The last column appears only in a cluster with regions. */
+    uint32_t n_keys = sizeof keys / sizeof *keys - 1;
+    bool has_regions = false;
+
+    for (uint32_t i = 0; i < servers->n; i++)
+        has_regions |= value_text(value_of(value_at(servers, i), "region")).len > 0;
+    n_keys += has_regions;
+    struct grid g = grid_new(columns, n_keys);
 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct value *row = value_at(servers, i);
         const bool stays = bytes_equal(value_text(value_of(row, "state")),
                                        BYTES_OF("active"));
-        for (size_t k = 0; k < KEYS; k++) {
+        for (size_t k = 0; k < n_keys; k++) {
             struct bytes text = value_text(value_of(row, keys[k]));
             enum grid_tone tone = TONE_PLAIN;
             if (strcmp(keys[k], "reachable") == 0) {

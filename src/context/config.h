@@ -145,7 +145,7 @@ struct server_config {
     struct bytes advertise_client, advertise_peer;
     /* The "host:port" address of the HTTP endpoint, or empty if there is none. */
     struct bytes advertise_http;
-    struct bytes zone;
+    struct bytes zone, region;
     /* Peer address ("host:port") of a server of the cluster to join, or several such
      * addresses separated by commas. If empty, a new server creates a new cluster. */
     struct bytes join;

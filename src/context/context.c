@@ -200,7 +200,7 @@ static void copy_texts(struct server *s)
                            &c->zone,           &c->join,
                            &c->password,       &c->secret,
                            &c->config_file,    &c->password_second,
-                           &c->secret_second};
+                           &c->secret_second,  &c->region};
     size_t total = 1;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         total += all[i]->len;

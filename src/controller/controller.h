@@ -299,11 +299,14 @@ const struct meta_server *failover_server(const struct server *s, struct bytes t
  * ones. If `to` is 0, the replica with the longest log leads each shard. */
 void force_begin(struct server *s, struct client_ctx *c,
                  const struct meta_keyspace *keyspace, struct server_id to);
+/* Runs FAILOVER ... TO REGION ... FORCE. */
+void force_to_region(struct server *s, struct client_ctx *c,
+                     const struct meta_keyspace *keyspace, struct bytes region);
 /* Moves the single voter of a keyspace with FAILOVER manual to server `to`. */
 void force_move(struct server *s, struct client_ctx *c,
                 const struct meta_keyspace *keyspace, struct server_id to);
-/* Evaluates META_COMMAND_FORCE or META_COMMAND_MOVE on the meta leader, and writes the
- * reply. */
+/* Evaluates META_COMMAND_FORCE, META_COMMAND_MOVE or META_COMMAND_HOME on the meta
+ * leader, and writes the reply. */
 void force_evaluate(struct server *s, const struct meta_command *o,
                     struct meta_change *change, struct reply *reply);
 /* Records on the meta leader where the log of the replica on server `from` ends (one row

@@ -27,12 +27,18 @@ void admit_join(struct server *s, struct conn_id way, struct incarnation incarna
 {
     const bool replaces = j->replace_lost &&
                           s->meta.cluster.feature >= META_FEATURE_BOOTSTRAP;
-    const struct meta_command order = {.kind = replaces ? META_COMMAND_REJOIN
-                                                        : META_COMMAND_JOIN,
+    /* At a lower feature level, the new member reports its region after the upgrade. */
+    const bool has_region = j->region.len > 0 &&
+                            s->meta.cluster.feature >= META_FEATURE_REGIONS;
+    const struct meta_command order = {.kind = has_region ? META_COMMAND_JOIN_REGION
+                                               : replaces ? META_COMMAND_REJOIN
+                                                          : META_COMMAND_JOIN,
                                        .name = j->name,
                                        .client = j->client,
                                        .peer = j->peer,
                                        .zone = j->zone,
+                                       .region = j->region,
+                                       .force = replaces,
                                        .incarnation = incarnation};
     struct request *r = request_meta_command(s, 2, &order);
     r->done = admitted;

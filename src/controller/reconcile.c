@@ -521,7 +521,14 @@ static bool judge_unfit(void *ctx, struct server_id id)
 
 struct meta_judge reconcile_judge(struct server *s)
 {
-    return (struct meta_judge){judge_health, judge_leader, s, judge_unfit};
+    const struct meta_region_bugs bugs = {
+        .spills = s->config.mutant == MUTANT_region_spills,
+        .all_vote = s->config.mutant == MUTANT_region_all_vote,
+        .unspread = s->config.mutant == MUTANT_region_unspread,
+        .home_kept = s->config.mutant == MUTANT_region_home_kept,
+    };
+
+    return (struct meta_judge){judge_health, judge_leader, s, judge_unfit, bugs};
 }
 
 static uint32_t speaks(void *ctx, struct server_id id)
@@ -548,6 +555,8 @@ static void found_cluster(struct server *s, struct meta_change *change)
     text_set(&self.client, s->config.advertise_client);
     text_set(&self.peer, s->config.advertise_peer);
     text_set(&self.zone, s->config.zone);
+    if (s->config.feature >= META_FEATURE_REGIONS)
+        text_set(&self.region, s->config.region);
     const struct probes *list = probes_of(s);
     const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
     meta_found(change, s->identity.cluster, s->config.feature, forms ? list->n : 0,
@@ -607,8 +616,8 @@ bool reconcile_tell(struct server *s, const struct meta_command *order)
     return true;
 }
 
-/* Reports this server's addresses and zone to the meta leader if they differ from the
- * metadata. */
+/* Reports this server's addresses, zone and region to the meta leader if they differ from
+ * the metadata. */
 static void tell_moved(struct server *s)
 {
     struct buf effects = buf_new(s->mem);
@@ -616,14 +625,18 @@ static void tell_moved(struct server *s)
     const bool moved = meta_update_self(
         &s->meta, s->identity.server, s->config.advertise_client,
         s->config.advertise_peer, s->config.zone, &change);
+    const bool region_differs = meta_update_region(&s->meta, s->identity.server,
+                                                   s->config.region, &change);
     buf_free(&effects);
-    if (!moved) return;
+    if (!moved && !region_differs) return;
 
-    const struct meta_command order = {.kind = META_COMMAND_MOVED,
+    const struct meta_command order = {.kind = moved ? META_COMMAND_MOVED
+                                                     : META_COMMAND_REGION,
                                        .server = s->identity.server,
                                        .client = s->config.advertise_client,
                                        .peer = s->config.advertise_peer,
-                                       .zone = s->config.zone};
+                                       .zone = s->config.zone,
+                                       .region = s->config.region};
     (void)reconcile_tell(s, &order);
 }
 
@@ -717,10 +730,11 @@ static void evaluate_join(struct server *s, const struct meta_command *o,
         .client = o->client,
         .peer = o->peer,
         .zone = o->zone,
+        .region = o->region,
         .incarnation = o->incarnation,
         .bug_same_id = s->config.mutant == MUTANT_same_id ||
                        s->config.mutant == MUTANT_replace_same_id,
-        .replace_lost = o->kind == META_COMMAND_REJOIN,
+        .replace_lost = o->kind == META_COMMAND_REJOIN || o->force != 0,
         .absent_ns = absence_of(s, o->name),
     };
     struct joined j = {.ok = meta_join(&s->meta, &judge, &joiner, change, &id, &why)};
@@ -765,6 +779,7 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
     switch (o.kind) {
     case META_COMMAND_NONE: evaluate_command(s, args, n_args, change, reply); return;
     case META_COMMAND_JOIN:
+    case META_COMMAND_JOIN_REGION:
     case META_COMMAND_REJOIN: evaluate_join(s, &o, change, reply); return;
     case META_COMMAND_DATABASE:
         meta_database_make(&s->meta, &judge, o.databases[0], change, reply);
@@ -773,9 +788,13 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
         meta_database_swap(&s->meta, o.databases, change, reply);
         return;
     case META_COMMAND_FORCE:
+    case META_COMMAND_HOME:
     case META_COMMAND_MOVE: force_evaluate(s, &o, change, reply); return;
     case META_COMMAND_MOVED:
         (void)meta_update_self(&s->meta, o.server, o.client, o.peer, o.zone, change);
+        break;
+    case META_COMMAND_REGION:
+        (void)meta_update_region(&s->meta, o.server, o.region, change);
         break;
     case META_COMMAND_SETTLED:
         for (uint32_t i = 0; i < o.n_rows; i++)

@@ -327,6 +327,7 @@ static int run_server(struct host *h, const char *version)
         .advertise_peer = bytes_of_str(peer),
         .advertise_http = bytes_of_str(loop_advertised_http(h->loop)),
         .zone = bytes_of_str(c->zone),
+        .region = bytes_of_str(c->region),
         .join = bytes_of_str(c->join),
         .password = secret_bytes(&h->secrets->password.first),
         .password_second = secret_bytes(&h->secrets->password.second),

@@ -44,6 +44,11 @@ static bool is_open(const struct meta_server *s)
 
 /* ---- checking a join request ---- */
 
+static bool is_region_good(struct bytes region)
+{
+    return region.len == 0 || meta_name_good(region);
+}
+
 static const char *malformed(const struct meta *m, const struct meta_joiner *j)
 {
     if (!m->founded) return "this server does not belong to a cluster yet";
@@ -54,6 +59,8 @@ static const char *malformed(const struct meta *m, const struct meta_joiner *j)
     if (j->peer.len == 0 || j->peer.len > META_ADDRESS_MAX)
         return "the peer address is empty or longer than 255 bytes";
     if (j->zone.len > META_ADDRESS_MAX) return "the zone is longer than 255 bytes";
+    if (!is_region_good(j->region))
+        return "a region must be 1 to 64 of the characters A-Z a-z 0-9 _ . -";
     return NULL;
 }
 
@@ -332,6 +339,8 @@ bool meta_join(const struct meta *m, const struct meta_judge *judge,
     meta_text_set(&server.client, joiner->client);
     meta_text_set(&server.peer, joiner->peer);
     meta_text_set(&server.zone, joiner->zone);
+    if (m->cluster.feature >= META_FEATURE_REGIONS)
+        meta_text_set(&server.region, joiner->region);
     if (!same_id) {
         struct meta_cluster cluster = m->cluster;
         cluster.next_server++;
@@ -364,6 +373,21 @@ bool meta_update_self(const struct meta *m, struct server_id self, struct bytes 
     meta_text_set(&server.client, client);
     meta_text_set(&server.peer, peer);
     meta_text_set(&server.zone, zone);
+    record_put_server(out->effects, &server, false);
+    return true;
+}
+
+bool meta_update_region(const struct meta *m, struct server_id self, struct bytes region,
+                        struct meta_change *out)
+{
+    const struct meta_server *old = meta_server(m, self);
+
+    if (old == NULL || m->cluster.feature < META_FEATURE_REGIONS) return false;
+    if (!is_region_good(region) || bytes_equal(meta_text_bytes(&old->region), region))
+        return false;
+
+    struct meta_server server = *old;
+    meta_text_set(&server.region, region);
     record_put_server(out->effects, &server, false);
     return true;
 }

@@ -399,6 +399,18 @@ const char *meta_server_label(const struct meta *m, struct server_id id,
     return out;
 }
 
+struct bytes meta_region_of(const struct meta *m, struct server_id id)
+{
+    const struct meta_server *server = meta_server(m, id);
+
+    return server == NULL ? BYTES_OF("") : meta_text_bytes(&server->region);
+}
+
+bool meta_same_region(const struct meta *m, struct server_id a, struct server_id b)
+{
+    return bytes_equal(meta_region_of(m, a), meta_region_of(m, b));
+}
+
 const struct meta_server *meta_server_named(const struct meta *m, struct bytes name)
 {
     for (uint32_t i = 0; i < m->n_servers; i++)

@@ -102,10 +102,14 @@ enum {
     /* Proofs of the cluster secret are bound to their connection (peer/proof.h). */
     META_FEATURE_BOUND_PROOF = 4,
     META_FEATURE_USERS = 4, /* The record of the ACL users. */
+    /* The region of a server, the REGIONS option, and more than
+     * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
+    META_FEATURE_REGIONS = 4,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
-    META_REPLICAS_MAX = 16, /* Maximum number of replicas in a shard's record. */
+    META_REPLICAS_MAX = 32, /* Maximum number of replicas in a shard's record. */
+    META_REPLICAS_LEVEL_3_MAX = 16,
 };
 
 struct meta_text { /* A short, NUL-terminated string with its length. */
@@ -148,6 +152,7 @@ struct meta_server {
     struct server_id id;
     enum meta_server_state state;
     struct meta_text name, client, peer, zone;
+    struct meta_text region; /* Empty if the server has no --region. */
     /* Identifies the run of the server process (incarnation) that sent the join request,
      * so that a repeated request is recognized. */
     struct incarnation joined;
@@ -289,6 +294,12 @@ const char *meta_server_label(const struct meta *m, struct server_id id,
                               char out[META_LABEL_MAX]);
 /* Returns the server's index in m->servers, or m->n_servers if the id is unknown. */
 uint32_t meta_server_place(const struct meta *m, struct server_id id);
+/* Returns the region of a server. The name is empty if the server is unknown or has no
+ * region, and is valid until the next meta_apply(). */
+struct bytes meta_region_of(const struct meta *m, struct server_id id);
+/* Returns whether two servers are in the same region. Unknown servers and servers without
+ * a region count as one region. */
+bool meta_same_region(const struct meta *m, struct server_id a, struct server_id b);
 /* Returns the server with this name, or NULL. */
 const struct meta_server *meta_server_named(const struct meta *m, struct bytes name);
 /* Returns the keyspace with this name, or NULL. */
@@ -362,7 +373,7 @@ void meta_target_of(const struct meta *m, const struct meta_shard *s,
 
 /* ---- changes, evaluated on the meta leader ---- */
 struct meta_joiner {
-    struct bytes name, client, peer, zone;
+    struct bytes name, client, peer, zone, region;
     struct incarnation incarnation;
     /* A deliberate bug for testing the simulator's checks: a server that lost its disk
      * gets its old id back. */
@@ -391,6 +402,10 @@ struct meta_judge {
     /* Returns whether the server's clock is wrong, so that the server should lead a shard
      * only if no other server can. This callback may be NULL. */
     bool (*unfit)(void *ctx, struct server_id id);
+    /* Deliberate bugs in the placement by region, for testing the simulator's checks. */
+    struct meta_region_bugs {
+        bool spills, all_vote, unspread, home_kept;
+    } bugs;
 };
 /* The output of a metadata change. `effects` collects the encoded record updates, which
  * form the payload of one log entry of the meta shard. */
@@ -410,6 +425,11 @@ void meta_found(struct meta_change *out, struct cluster_id id, uint32_t feature,
 void meta_command(const struct meta *m, const struct meta_judge *judge,
                   const struct bytes *args, uint32_t n_args, struct meta_change *out,
                   struct reply *reply);
+/* Stores the record `now` of a keyspace whose options were `old`, and places its shards
+ * again if the options require that. */
+void meta_alter(const struct meta *m, const struct meta_judge *judge,
+                const struct meta_keyspace *old, const struct meta_keyspace *now,
+                struct meta_change *out);
 /* Creates a keyspace for `database` with the policy of keyspace `default`, unless the
  * database already has one. Replies with the keyspace id, or with an error. */
 void meta_database_make(const struct meta *m, const struct meta_judge *judge,
@@ -474,6 +494,10 @@ bool meta_raise(const struct meta *m, uint32_t (*speaks)(void *ctx, struct serve
  * update was appended to `out`, and false if the record is current or missing. */
 bool meta_update_self(const struct meta *m, struct server_id self, struct bytes client,
                       struct bytes peer, struct bytes zone, struct meta_change *out);
+/* Updates the region in the record of server `self`, once the feature level allows that.
+ * Returns true if an update was appended to `out`. */
+bool meta_update_region(const struct meta *m, struct server_id self, struct bytes region,
+                        struct meta_change *out);
 /* The planner's position, kept between calls of meta_plan(). A round is one pass of each
  * planning step over all shards. Zero this struct before the first call. */
 struct meta_planner {
@@ -498,7 +522,8 @@ struct meta_planner {
  *   1. Required changes: new members for shards that lack REPLICAS or LEARNERS, or that
  *      have draining or lost members. The meta shard gets 3 voters, or 5 with at least
  *      5 servers.
- *   2. Optional moves, a few at a time, that spread replicas over zones and servers.
+ *   2. Optional moves, a few at a time, that spread replicas over regions, zones and
+ *      servers.
  *   3. Preferred leaders.
  *
  * Only live servers get new replicas. A shard has 1, 3 or 5 voters, so an even REPLICAS
@@ -543,6 +568,12 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
  * has not started, or a shard has no replica on `to`. */
 bool meta_move_voter(const struct meta *m, uint32_t keyspace, struct server_id to,
                      struct meta_change *out);
+/* Evaluates FAILOVER ... TO REGION: makes `region` the home region of the keyspace, and
+ * also starts a forced failover if `force` is set. Appends the metadata updates to `out`
+ * and writes a reply, or writes only an error reply. */
+void meta_move_home(const struct meta *m, const struct meta_judge *judge,
+                    uint32_t keyspace, struct bytes region, bool force,
+                    struct meta_change *out, struct reply *reply);
 /* Returns how many replicas must report in a forced failover to guarantee that no
  * acknowledged write is lost. */
 uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *s);

@@ -26,13 +26,38 @@ enum policy_conflict {
     CONFLICT_END
 };
 
+/* The values of the SURVIVE option. With SURVIVE_ZONE only the replicas in the home
+ * region vote; with SURVIVE_REGION all replicas vote. */
+enum policy_survive { SURVIVE_ZONE = 0, SURVIVE_REGION, SURVIVE_END };
+
+enum {
+    POLICY_REGIONS_MAX = 16,
+    POLICY_REGION_NAME_MAX = 64,
+    /* The most replicas that REGIONS may ask for in MODE raft and primary. */
+    POLICY_MEMBERS_MAX = 16,
+    POLICY_SITES_MAX = 32, /* The most replicas that REGIONS may ask for in MODE multi. */
+};
+
+/* One row of the REGIONS option. */
+struct policy_region {
+    char name[POLICY_REGION_NAME_MAX + 1]; /* NUL-terminated. */
+    uint8_t count;                         /* The number of replicas in the region. */
+};
+
 struct policy {
     enum policy_mode mode;
     enum policy_read read;
     enum policy_durability durability;
     enum policy_failover failover;
     uint8_t ack;
+    /* With REGIONS, `replicas` is the number of replicas that may vote, and `learners` is
+     * the number of the others. */
     uint8_t replicas, learners;
+    /* The REGIONS option, which has no rows if it was not given. regions[0] is the home
+     * region. */
+    uint8_t n_regions;
+    struct policy_region regions[POLICY_REGIONS_MAX];
+    enum policy_survive survive;
     uint16_t shards;
     uint64_t maxlag_ms;
     uint64_t maxmemory_bytes;
@@ -72,6 +97,9 @@ struct policy policy_default(enum policy_mode mode);
  * the error code, to `why`. */
 MUST_USE bool policy_parse(struct policy *p, bool create, const struct bytes *args,
                            uint32_t n_args, struct buf *why);
+/* Returns whether the options are consistent with each other. If not, writes the error to
+ * `why`. */
+MUST_USE bool policy_is_consistent(const struct policy *p, struct buf *why);
 /* Appends the policy as command options, for example "MODE raft REPLICAS 3 ...". */
 void policy_print(struct buf *out, const struct policy *p);
 /* Returns the READ level that the leader must satisfy before it replies to a read. */
@@ -86,7 +114,7 @@ const char *policy_durability_name(enum policy_durability durability);
 const char *policy_failover_name(enum policy_failover failover);
 /* Returns the name of a CONFLICT value. */
 const char *policy_conflict_name(enum policy_conflict conflict);
-/* Appends the binary form of the policy, without the DATABASE option. */
+/* Appends the binary form of the policy, without DATABASE, REGIONS and SURVIVE. */
 void policy_encode(struct buf *out, const struct policy *p);
 /* Reads the output of policy_encode(). Returns false if the input is malformed. */
 MUST_USE bool policy_decode(struct cursor *in, struct policy *out);

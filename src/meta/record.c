@@ -133,6 +133,7 @@ void record_put_server(struct buf *effects, const struct meta_server *s, bool fr
     buf_put_u64(&v, s->joined.v);
     buf_put_u8(&v, s->shrink);
     buf_put_u32(&v, s->successor.v);
+    if (s->region.len > 0) buf_put_blob(&v, meta_text_bytes(&s->region));
     put(effects, key_of_id(key, 's', s->id.v), &v, fresh);
 }
 
@@ -282,7 +283,7 @@ bool record_cluster_decode(struct bytes in, struct meta_cluster *out)
 bool record_server_decode(struct bytes in, struct meta_server *out)
 {
     struct cursor c = cursor_of(in);
-    struct meta_server v;
+    struct meta_server v = {.region.len = 0};
     uint8_t state;
 
     if (!get_version(&c)) return false;
@@ -292,6 +293,9 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     if (!get_text(&c, &v.peer) || !get_text(&c, &v.zone)) return false;
     if (!get_u64(&c, &v.joined.v) || !get_bool(&c, &v.shrink)) return false;
     if (!get_u32(&c, &v.successor.v)) return false;
+    if (cursor_left(&c) > 0 &&
+        !(get_text(&c, &v.region) && meta_name_good(meta_text_bytes(&v.region))))
+        return false;
     if (cursor_left(&c) != 0) return false;
     v.state = (enum meta_server_state)state;
     *out = v;

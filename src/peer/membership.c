@@ -48,6 +48,7 @@ void peer_send_join(struct server *s, struct peer_conn *c)
         .client = s->config.advertise_client,
         .peer = s->config.advertise_peer,
         .zone = s->config.zone,
+        .region = c->feature >= META_FEATURE_REGIONS ? s->config.region : BYTES_OF(""),
         .replace_lost = s->config.limits.replace_lost != 0 &&
                         c->feature >= META_FEATURE_BOOTSTRAP,
     };

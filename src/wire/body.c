@@ -49,30 +49,43 @@ bool hello_decode(struct bytes in, struct hello *out)
     return true;
 }
 
+/* The bits of the optional flags byte in a FRAME_JOIN. */
+enum { JOIN_REPLACES = 1, JOIN_HAS_REGION = 2 };
+
 void join_encode(struct buf *out, const struct join *j)
 {
     check(j->name.len <= WIRE_NAME_MAX);
     check(j->client.len <= WIRE_ADDRESS_MAX);
     check(j->peer.len <= WIRE_ADDRESS_MAX);
     check(j->zone.len <= WIRE_ADDRESS_MAX);
+    check(j->region.len <= WIRE_NAME_MAX);
 
     buf_put_blob(out, j->name);
     buf_put_blob(out, j->client);
     buf_put_blob(out, j->peer);
     buf_put_blob(out, j->zone);
-    if (j->replace_lost) buf_put_u8(out, 1);
+    const uint8_t flags = (j->replace_lost ? JOIN_REPLACES : 0) |
+                          (j->region.len > 0 ? JOIN_HAS_REGION : 0);
+    if (flags != 0) buf_put_u8(out, flags);
+    if (j->region.len > 0) buf_put_blob(out, j->region);
 }
 
 bool join_decode(struct bytes in, struct join *out)
 {
     struct cursor c = cursor_of(in);
     struct join j = {.replace_lost = false};
+    uint8_t flags = 0;
 
     if (!get_text(&c, WIRE_NAME_MAX, &j.name)) return false;
     if (!get_text(&c, WIRE_ADDRESS_MAX, &j.client)) return false;
     if (!get_text(&c, WIRE_ADDRESS_MAX, &j.peer)) return false;
     if (!get_text(&c, WIRE_ADDRESS_MAX, &j.zone)) return false;
-    if (get_flag(&c, &j.replace_lost) && !j.replace_lost) return false;
+    if (get_u8(&c, &flags) && (flags == 0 || flags > (JOIN_REPLACES | JOIN_HAS_REGION)))
+        return false;
+    j.replace_lost = (flags & JOIN_REPLACES) != 0;
+    if (flags & JOIN_HAS_REGION &&
+        (!get_text(&c, WIRE_NAME_MAX, &j.region) || j.region.len == 0))
+        return false;
     if (cursor_left(&c) != 0) return false;
 
     *out = j;

@@ -198,7 +198,8 @@ struct join {
     /* The joining server's name, the addresses that it advertises to clients and to other
      * servers, and its zone. */
     struct bytes name, client, peer, zone;
-    bool replace_lost; /* The server has --replace-lost. Since feature level 4. */
+    bool replace_lost;   /* The server has --replace-lost. Since feature level 4. */
+    struct bytes region; /* Empty without --region. Since feature level 4. */
 };
 /* Appends the body of a FRAME_JOIN to `out`. */
 void join_encode(struct buf *out, const struct join *j);

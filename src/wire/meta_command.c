@@ -3,7 +3,7 @@
  * The layout tables are generated from meta_command.def. */
 #include "wire/meta_command.h"
 
-enum { NUMBERS_MAX = 4, ARGUMENTS_MAX = 6 };
+enum { NUMBERS_MAX = 4, ARGUMENTS_MAX = 7 };
 
 /* Offset and size of an integer field in struct meta_command. The field has the same
  * bytes in memory as on the wire. */

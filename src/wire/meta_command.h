@@ -35,11 +35,12 @@ struct meta_command_row {
  * meta_command.def lists the fields that each kind uses; the other fields are 0. */
 struct meta_command {
     enum meta_command_kind kind;
-    struct bytes name, client, peer, zone;
+    struct bytes name, client, peer, zone, region;
     struct incarnation incarnation;
     struct server_id server;
     struct group_id group;
     uint32_t keyspace;
+    uint32_t force;
     uint32_t databases[2];
     uint64_t keys;
     uint32_t n_rows;

@@ -53,6 +53,7 @@ struct endpoint {
 struct config {
     char name[CONFIG_NAME_MAX + 1];
     char zone[CONFIG_NAME_MAX + 1];
+    char region[CONFIG_NAME_MAX + 1];
     char data[CONFIG_PATH_MAX + 1];
     char config_file[CONFIG_PATH_MAX + 1];
     char password_file[CONFIG_PATH_MAX + 1];

@@ -47,7 +47,8 @@
 #include "base/ids.h"
 #include "crdt/dot.h"
 
-enum { CAUSAL_SITES_MAX = 32 };
+/* A shard has at most 32 sites, and as many former sites during a membership change. */
+enum { CAUSAL_SITES_MAX = 64 };
 
 /* ---- entries and stamps ---- */
 

@@ -153,7 +153,8 @@ static bool unfit(void *ctx, struct server_id id)
 
 struct meta_judge meta_world_judge(struct meta_world *w)
 {
-    return (struct meta_judge){health, leader, w, unfit};
+    return (struct meta_judge){
+        .health = health, .leader = leader, .ctx = w, .unfit = unfit};
 }
 
 void meta_world_arrive(struct meta_world *w)

@@ -56,6 +56,19 @@ static const struct travels {
       .zone = TEXT(""),
       .incarnation = {0x0102030405060708}},
      TEXT("\6\6REJOIN\1n\3c:1\3p:2\0\10\10\7\6\5\4\3\2\1")},
+    {{.kind = META_COMMAND_JOIN_REGION,
+      .name = TEXT("n"),
+      .client = TEXT("c:1"),
+      .peer = TEXT("p:2"),
+      .zone = TEXT(""),
+      .region = TEXT("us"),
+      .incarnation = {0x0102030405060708},
+      .force = 1},
+     TEXT("\7\13JOIN_REGION\1n\3c:1\3p:2\0\2us\14\10\7\6\5\4\3\2\1\1\0\0\0")},
+    {{.kind = META_COMMAND_REGION, .server = {3}, .region = TEXT("us")},
+     TEXT("\3\6REGION\4\3\0\0\0\2us")},
+    {{.kind = META_COMMAND_HOME, .keyspace = 2, .force = 1, .region = TEXT("us")},
+     TEXT("\3\4HOME\10\2\0\0\0\1\0\0\0\2us")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 

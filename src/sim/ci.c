@@ -9,7 +9,7 @@
 
 #include "sim/run.h"
 
-enum { PLANS_MAX = 192, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
+enum { PLANS_MAX = 256, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
 
 struct tally {
     const struct ci_options *order;
@@ -58,6 +58,8 @@ static void print_schedule(const struct run_options *order)
            (const char *)text.at);
     printf("replay: sennit-sim --plan %s --seed %" PRIu64 " --verbose", order->plan->name,
            order->seed);
+    if (order->distance.has_rtt) printf(" --rtt %u", order->distance.rtt_ms);
+    if (order->distance.has_mbit) printf(" --mbit %u", order->distance.mbit);
     if (told < schedule.n) {
         const char *comma = "";
         printf(" --keep ");
@@ -100,6 +102,7 @@ static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
     if (!wants(t->order, plan)) return false;
     out->plan = plan_at(plan);
     out->seed = t->order->first_seed + i / plan_count();
+    out->distance = t->order->distance;
     out->seconds_max = t->order->run_seconds_max;
     return true;
 }

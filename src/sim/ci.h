@@ -8,6 +8,7 @@
 #include <stdint.h>
 
 #include "context/mutant.h"
+#include "sim/world/distance.h"
 
 /* Number of seeds per test plan in --ci. With at least this many seeds, a plan fails
  * unless every event that the plan must cover (mark, see report.h) occurs. */
@@ -20,6 +21,7 @@ struct ci_options {
     uint32_t jobs;
     uint32_t run_seconds_max;
     bool replays, mutants;
+    struct distance_options distance; /* Applies to the seeds of the plans. */
     /* Path of the file that lists the regression seeds, which are seeds that failed in
      * the past. No such seeds are run if this is NULL or the file is missing. */
     const char *seeds_file;

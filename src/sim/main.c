@@ -22,7 +22,9 @@ static const char usage[] =
     "and seed always give the same run.\n"
     "\n"
     "  --plan NAME    use only this plan (default: every plan)\n"
-    "  --seed N       run this seed once\n"
+    "  --seed N       run this seed once; seeds from 1000000 on have distant regions\n"
+    "  --rtt MS       round trip between regions, for any seed; 0: no distance\n"
+    "  --mbit N       rate of the links between regions in Mbit/s; 0: unlimited\n"
     "  --keep I,J     inject only these faults of the seed's schedule, or 'none'\n"
     "  --verbose      print faults, server logs, requests and replies\n"
     "  --here         run in this process instead of a child, for a debugger\n"
@@ -89,6 +91,12 @@ static int read_option(struct arguments *a, const char *option, const char *valu
     } else if (strcmp(option, "--mutant") == 0) {
         a->run.mutant = mutant_named(value);
         if (a->run.mutant == MUTANT_NONE) wrong("no such mutant", value);
+    } else if (strcmp(option, "--rtt") == 0) {
+        a->run.distance.has_rtt = true;
+        a->run.distance.rtt_ms = (uint32_t)number(option, value);
+    } else if (strcmp(option, "--mbit") == 0) {
+        a->run.distance.has_mbit = true;
+        a->run.distance.mbit = (uint32_t)number(option, value);
     } else if (strcmp(option, "--salt") == 0) {
         a->run.salt = (uint8_t)number(option, value);
     } else if (strcmp(option, "--seeds") == 0) {
@@ -166,6 +174,7 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc;)
         i += read_option(&a, argv[i], i + 1 < argc ? argv[i + 1] : NULL);
     read_keep(&a.run, a.keep);
+    a.ci.distance = a.run.distance;
     if (a.ci.jobs == 0) wrong("--jobs must be at least 1", NULL);
     switch (a.mode) {
     case MODE_LIST: list(); return 0;

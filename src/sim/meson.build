@@ -73,6 +73,7 @@ sim_sources = files(
     'workloads/synced_writer.c',
     'workloads/workload.c',
     'world/disk.c',
+    'world/distance.c',
     'world/event_loop.c',
     'world/jobs.c',
     'world/net.c',

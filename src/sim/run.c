@@ -211,6 +211,7 @@ _Noreturn void run_here(const struct run_options *order)
     struct world *w = world_new(order->plan, order->seed, order->salt, order->verbose);
 
     w->mutant = order->mutant;
+    distance_set_up(w, &order->distance);
     memcpy(w->schedule.left_out, order->left_out, sizeof order->left_out);
     if (order->seconds_max > 0) (void)alarm(order->seconds_max);
     set_up(w);
@@ -223,6 +224,7 @@ _Noreturn void run_here(const struct run_options *order)
     sites_check(w);
     cross_shard_check(w);
     end_all(w);
+    distance_log_traffic(w);
 
     w->report.verdict = REPORT_PASSED;
     w->report.happened = w->time.happened;

@@ -7,7 +7,7 @@
     .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000
 
 /* clang-format off */
-const struct plan bootstrap_plans[] = {
+static const struct plan plans[] = {
     {
         .name = "init",
         .about = "the cluster is created during crashes, partitions and disk losses",
@@ -77,4 +77,4 @@ const struct plan bootstrap_plans[] = {
     },
 };
 /* clang-format on */
-const uint32_t n_bootstrap_plans = sizeof bootstrap_plans / sizeof *bootstrap_plans;
+const struct plan_table bootstrap_plans = PLAN_TABLE(plans);

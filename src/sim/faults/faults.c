@@ -70,7 +70,7 @@ static void deafen(struct world *w, uint32_t machine, bool mend)
  * writes are lost when the server is removed. */
 static void cast_out(struct world *w, struct machine *m, bool mend)
 {
-    const struct fault f = {.a = 1u << m->index, .b = (1u << w->plan->machines) - 1};
+    const struct fault f = {.a = 1u << m->index, .b = plan_all_machines(w->plan)};
 
     cut(w, &f, true, mend);
     if (mend || m->removed) return;
@@ -238,7 +238,7 @@ static uint32_t other_replica(struct world *w, uint32_t mask)
 
 static uint32_t all_but(const struct world *w, uint32_t mask)
 {
-    return ((1u << w->plan->machines) - 1) & ~mask;
+    return plan_all_machines(w->plan) & ~mask;
 }
 
 static uint32_t peers_of(struct world *w, uint32_t leader)

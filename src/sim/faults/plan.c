@@ -1861,16 +1861,31 @@ static const struct plan plans[] = {
     },
 };
 /* clang-format on */
-enum { N_PLANS = sizeof plans / sizeof plans[0] };
+static const struct plan_table main_plans = PLAN_TABLE(plans);
+extern const struct plan_table bootstrap_plans;
+
+static const struct plan_table *const tables[] = {
+    &main_plans,
+    &bootstrap_plans,
+};
 
 uint32_t plan_count(void)
 {
-    return N_PLANS + n_bootstrap_plans;
+    uint32_t n = 0;
+
+    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++)
+        n += tables[i]->n;
+    return n;
 }
 
 const struct plan *plan_at(uint32_t index)
 {
-    return index < N_PLANS ? &plans[index] : &bootstrap_plans[index - N_PLANS];
+    const struct plan_table *const *table = tables;
+
+    check(index < plan_count());
+    for (; index >= (*table)->n; table++)
+        index -= (*table)->n;
+    return &(*table)->plans[index];
 }
 
 bool plan_reserves_keyspace(const struct plan *plan)

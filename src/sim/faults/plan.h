@@ -13,7 +13,8 @@
 #include "sim/report.h"
 
 enum {
-    PLAN_MACHINES_MAX = 5,
+    PLAN_MACHINES_MAX = 32,
+    PLAN_LINKS_MAX = 3,
     PLAN_FAULTS_MAX = 16,
     SCHEDULE_MAX = 160,
     PLAN_MARKS_MAX = 10,
@@ -247,6 +248,14 @@ enum plan_trait {
 
 struct workload;
 
+/* The link between two regions. See world/distance.h. */
+struct plan_link {
+    uint32_t rtt_ms;
+    uint32_t mbit; /* The rate in each direction, or 0 if unlimited. */
+    const char
+        *between; /* In plan.links, the letters of the two regions, such as "ac". */
+};
+
 struct plan {
     const char *name, *about;
     uint32_t machines;
@@ -261,6 +270,12 @@ struct plan {
     /* Range of the network delay. If both are equal, the delay never varies. */
     uint32_t net_us_low, net_us_high;
     uint32_t sync_us_low, sync_us_high;
+    /* One letter for each machine's region: a is "eu", b is "us", c is "ap" and d is "sa".
+     * If NULL, a run with distance draws the regions. */
+    const char *regions;
+    /* The link between any two regions, and the pairs of regions with another link. If
+     * link.rtt_ms is 0, the seed decides whether the run has distance. */
+    struct plan_link link, links[PLAN_LINKS_MAX];
     /* Adds clients that write collections at every MODE multi replica. See
      * multi_collections.h. */
     bool crdt_clients;
@@ -308,9 +323,22 @@ struct plan {
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
 };
 
-/* The plans of bootstrap_plans.c. */
-extern const struct plan bootstrap_plans[];
-extern const uint32_t n_bootstrap_plans;
+/* The plans of one file. Each table is listed at the end of plan.c. */
+struct plan_table {
+    const struct plan *plans;
+    uint32_t n;
+};
+#define PLAN_TABLE(plans)                                                                \
+    {                                                                                    \
+        plans, sizeof(plans) / sizeof *(plans)                                           \
+    }
+
+/* Returns the bit mask of all machines of the plan. */
+static inline uint32_t plan_all_machines(const struct plan *plan)
+{
+    return (uint32_t)((UINT64_C(1) << plan->machines) - 1);
+}
+
 /* Returns the number of all plans. */
 uint32_t plan_count(void);
 /* Returns the plan with this index, which must be below plan_count(). */

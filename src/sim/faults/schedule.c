@@ -23,7 +23,7 @@ static uint32_t some_machine(const struct plan *plan, struct prng *p)
  * the bit masks of the sides in f->a and f->b. */
 static void draw_sides(const struct plan *plan, struct prng *p, struct fault *f)
 {
-    const uint32_t all = (1u << plan->machines) - 1;
+    const uint32_t all = plan_all_machines(plan);
 
     if (plan->machines <= 1) return;
     f->a = (uint32_t)prng_range(p, 1, all - 1);

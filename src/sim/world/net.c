@@ -4,6 +4,16 @@
 
 #include "wire/frame.h"
 
+enum {
+    /* The TCP window: the limit on the bytes that were sent but not read. The kernel
+     * enlarges the window of a connection with a long round trip. */
+    WINDOW_BYTES = 256 << 10,
+    DISTANT_WINDOW_BYTES = 4 << 20,
+    /* The limit on the bytes that wait for a link: TCP_NOTSENT_LOWAT of host/net/conn.c. */
+    UNSENT_BYTES_MAX = 512 << 10,
+    PACKET_BYTES = 8 << 10,
+};
+
 struct net_chunk {
     struct net_chunk *next;
     uint64_t arrives_ns;
@@ -18,7 +28,6 @@ void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t se
     n->mem = mem;
     n->time = time;
     n->prng = prng_seed(seed);
-    n->window_bytes = 256 * 1024;
     for (uint32_t i = 0; i < NET_NODES_MAX; i++)
         n->slow[i] = 1;
 }
@@ -30,8 +39,8 @@ static void chunks_drop(struct net *n, struct net_pipe *p)
         p->head = c->next;
         mem_free(n->mem, c, sizeof *c + c->len);
     }
-    p->tail = NULL;
-    p->on_way = 0;
+    p->tail = p->unsent = NULL;
+    p->on_way = p->unsent_bytes = 0;
 }
 
 void net_free(struct net *n)
@@ -54,18 +63,21 @@ static bool is_cut(const struct net *n, uint32_t from, uint32_t to)
     return n->cut[from][to] > 0;
 }
 
-/* Returns a random network delay between two nodes, usually near the low end of the
- * configured range. One delay in a hundred is much longer, unless the range has only one
- * value. */
-static uint64_t delay(struct net *n, uint32_t from, uint32_t to)
+/* Returns a random network delay from end `side` of the connection to the other end. The
+ * delay is half the round trip of the link, if any, plus a time that is usually near the
+ * low end of the configured range. One such time in a hundred is much longer, unless the
+ * range has only one value. */
+static uint64_t delay(struct net *n, const struct net_stream *s, int side)
 {
+    const struct net_link *link = s->pipes[side].link;
     const uint64_t a = prng_range(&n->prng, n->low_ns, n->high_ns);
     const uint64_t b = prng_range(&n->prng, n->low_ns, n->high_ns);
     uint64_t d = a < b ? a : b;
 
     if (prng_chance(&n->prng, 10) && n->low_ns < n->high_ns)
         d += n->high_ns * prng_below(&n->prng, 10);
-    return d * n->slow[from] * n->slow[to];
+    d *= (uint64_t)n->slow[s->ends[0].node] * n->slow[s->ends[1].node];
+    return d + (link != NULL ? link->rtt_ns / 2 : 0);
 }
 
 static struct net_stream *stream_of(const struct net *n, uint64_t id)
@@ -121,12 +133,12 @@ static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
     struct net_pipe *p = &s->pipes[side];
     bool news = false, ended = false;
 
-    if (p->head == NULL || p->held) return;
+    if (p->head == p->unsent || p->held) return;
     if (is_cut(n, s->ends[side].node, s->ends[1 - side].node)) {
         hold(n, s, side);
         return;
     }
-    while (p->head != NULL && p->head->arrives_ns <= n->time->now_ns && !ended) {
+    while (p->head != p->unsent && p->head->arrives_ns <= n->time->now_ns && !ended) {
         struct net_chunk *c = p->head;
         p->head = c->next;
         if (p->head == NULL) p->tail = NULL;
@@ -146,27 +158,140 @@ static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
         net_break(n, s);
 }
 
+/* ---- links between regions ---- */
+
+uint64_t net_space(const struct net_stream *s, int side)
+{
+    const struct net_pipe *p = &s->pipes[side];
+    const bool is_distant = p->link != NULL && p->link->rtt_ns > 0;
+    const uint64_t window = is_distant ? DISTANT_WINDOW_BYTES : WINDOW_BYTES;
+    const uint64_t used = p->on_way + p->readable.len;
+
+    if (used >= window || p->unsent_bytes >= UNSENT_BYTES_MAX) return 0;
+    if (!is_distant || window - used < UNSENT_BYTES_MAX - p->unsent_bytes)
+        return window - used;
+    return UNSENT_BYTES_MAX - p->unsent_bytes;
+}
+
+/* Notifies a sender that waits for space. Like the kernel, this function waits until half
+ * of the socket buffer is free. */
+static void wake_sender(struct net *n, struct net_stream *s, int side)
+{
+    struct net_pipe *p = &s->pipes[side];
+
+    if (!p->sender_waits || net_space(s, side) == 0 ||
+        p->unsent_bytes > UNSENT_BYTES_MAX / 2)
+        return;
+    p->sender_waits = false;
+    if (s->ends[side].open) n->user.writable(n->user.ctx, s, side);
+}
+
+static int side_of(const struct net_pipe *p)
+{
+    return (int)(p - p->stream->pipes);
+}
+
+/* Moves the pipe's first unsent chunk out of the socket buffer at the time `at_ns`, and
+ * schedules its arrival. */
+static void depart(struct net *n, struct net_pipe *p, uint64_t at_ns)
+{
+    struct net_chunk *c = p->unsent;
+    const uint64_t arrives = at_ns + delay(n, p->stream, side_of(p));
+
+    p->unsent = c->next;
+    p->unsent_bytes -= c->len;
+    if (arrives > p->arrival_ns) p->arrival_ns = arrives;
+    c->arrives_ns = p->arrival_ns;
+    schedule(n, p->stream, side_of(p), c->arrives_ns);
+}
+
+static void link_enqueue(struct net_pipe *p)
+{
+    struct net_link *link = p->link;
+
+    if (p->is_queued || p->unsent == NULL) return;
+    p->is_queued = true;
+    p->next = NULL;
+    *(link->first == NULL ? &link->first : &link->last->next) = p;
+    link->last = p;
+}
+
+/* Transmits about one packet of the pipe's unsent bytes. */
+static void link_transmit(struct net *n, struct net_pipe *p)
+{
+    struct net_link *link = p->link;
+
+    link->busy_until_ns = n->time->now_ns;
+    for (size_t sent = 0; p->unsent != NULL && sent < PACKET_BYTES;) {
+        const size_t len = p->unsent->len;
+        sent += len;
+        link->bytes += len;
+        if (link->mbit > 0) link->busy_until_ns += len * 8000 / link->mbit;
+        depart(n, p, link->busy_until_ns);
+    }
+}
+
+static void on_link_free(void *ctx, uint64_t from, uint64_t to);
+
+/* Serves the queued pipes in turn until the link is busy. */
+static void link_serve(struct net *n, uint64_t from, uint64_t to)
+{
+    struct net_link *link = &n->links[from][to];
+
+    while (link->first != NULL && link->busy_until_ns <= n->time->now_ns) {
+        struct net_pipe *p = link->first;
+        link->first = p->next;
+        p->is_queued = false;
+        link_transmit(n, p);
+        link_enqueue(p);
+        wake_sender(n, p->stream, side_of(p));
+    }
+    if (link->first == NULL || link->is_scheduled) return;
+    link->is_scheduled = true;
+    timeline_at(n->time, link->busy_until_ns, on_link_free, n, from, to);
+}
+
+static void on_link_free(void *ctx, uint64_t from, uint64_t to)
+{
+    struct net *n = ctx;
+
+    n->links[from][to].is_scheduled = false;
+    link_serve(n, from, to);
+}
+
+void net_set_link(struct net *n, uint32_t a, uint32_t b, uint64_t rtt_ns, uint32_t mbit)
+{
+    check(a != b && a < NET_REGIONS_MAX && b < NET_REGIONS_MAX);
+    n->links[a][b].rtt_ns = n->links[b][a].rtt_ns = rtt_ns;
+    n->links[a][b].mbit = n->links[b][a].mbit = mbit;
+}
+
+/* ---- chunks ---- */
+
 static void put_on_way(struct net *n, struct net_stream *s, int side, const uint8_t *at,
                        size_t len, bool end)
 {
     struct net_pipe *p = &s->pipes[side];
     struct net_chunk *c = mem_alloc(n->mem, sizeof *c + len);
-    const uint64_t arrives = n->time->now_ns +
-                             delay(n, s->ends[side].node, s->ends[1 - side].node);
 
     c->next = NULL;
     c->len = len;
     c->end = end;
-    c->arrives_ns = arrives > p->arrival_ns ? arrives : p->arrival_ns;
     if (len > 0) memcpy(c->bytes, at, len);
-    p->arrival_ns = c->arrives_ns;
     p->on_way += len;
+    p->unsent_bytes += len;
+    if (p->unsent == NULL) p->unsent = c;
     if (p->tail != NULL)
         p->tail->next = c;
     else
         p->head = c;
     p->tail = c;
-    schedule(n, s, side, c->arrives_ns);
+    if (p->link == NULL) {
+        depart(n, p, n->time->now_ns);
+        return;
+    }
+    link_enqueue(p);
+    link_serve(n, n->region[s->ends[side].node], n->region[s->ends[1 - side].node]);
 }
 
 /* Sends bytes, sometimes split at random positions, so that no reader can rely on
@@ -177,6 +302,7 @@ static void send_raw(struct net *n, struct net_stream *s, int side, struct bytes
         size_t len = b.len;
         if (len > 1 && prng_chance(&n->prng, 150))
             len = (size_t)prng_range(&n->prng, 1, len < 4096 ? len : 4096);
+        if (s->pipes[side].link != NULL && len > PACKET_BYTES) len = PACKET_BYTES;
         put_on_way(n, s, side, b.at, len, false);
         b = (struct bytes){b.at + len, b.len - len};
     }
@@ -256,8 +382,7 @@ static void send_framed(struct net *n, struct net_stream *s, int side, struct by
 size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes)
 {
     struct net_pipe *p = &s->pipes[side];
-    const uint64_t held = p->on_way + p->readable.len;
-    const uint64_t room = held < n->window_bytes ? n->window_bytes - held : 0;
+    const uint64_t room = net_space(s, side);
     const size_t len = bytes.len < room ? bytes.len : (size_t)room;
 
     p->sender_waits = len < bytes.len;
@@ -272,12 +397,8 @@ size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes byte
 
 void net_took(struct net *n, struct net_stream *s, int side, size_t len)
 {
-    struct net_pipe *p = &s->pipes[1 - side];
-
-    buf_cut_front(&p->readable, len);
-    if (!p->sender_waits || p->on_way + p->readable.len >= n->window_bytes) return;
-    p->sender_waits = false;
-    if (s->ends[1 - side].open) n->user.writable(n->user.ctx, s, 1 - side);
+    buf_cut_front(net_readable(s, side), len);
+    wake_sender(n, s, 1 - side);
 }
 
 static void go_deaf(struct net *n, struct net_stream *s, int side)
@@ -324,8 +445,7 @@ void net_break(struct net *n, struct net_stream *s)
         p->ended = true;
         /* Bytes in transit are lost. */
         chunks_drop(n, p);
-        const uint64_t soon = n->time->now_ns +
-                              delay(n, s->ends[0].node, s->ends[1].node);
+        const uint64_t soon = n->time->now_ns + delay(n, s, side);
         timeline_at(n->time, soon, on_reset, n, s->id, (uint64_t)(1 - side));
     }
 }
@@ -404,12 +524,12 @@ static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
         return;
     }
     if (answer == NET_REFUSED) {
-        timeline_at(n->time, now + delay(n, b, a), on_dial_failed, n, id, 1);
+        timeline_at(n->time, now + delay(n, s, 1), on_dial_failed, n, id, 1);
         return;
     }
     s->ends[1].open = true;
     n->user.opened(n->user.ctx, s, 1);
-    uint64_t at = now + delay(n, b, a);
+    uint64_t at = now + delay(n, s, 1);
     if (prng_chance(&n->prng, 20)) at += prng_below(&n->prng, 3 * SEC_NS);
     s->pipes[1].arrival_ns = at;
     timeline_at(n->time, at, on_dialer_opened, n, id, 0);
@@ -432,12 +552,15 @@ struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
     s->ends[0] = (struct net_end){.node = node, .process = process, .conn = conn};
     s->ends[1] = (struct net_end){.node = target};
     for (int side = 0; side < 2; side++) {
+        const uint8_t from = n->region[s->ends[side].node];
+        const uint8_t to = n->region[s->ends[1 - side].node];
+        s->pipes[side].stream = s;
+        if (peer && from != to) s->pipes[side].link = &n->links[from][to];
         s->pipes[side].readable = buf_new(n->mem);
         s->pipes[side].frames = buf_new(n->mem);
         s->pipes[side].late = buf_new(n->mem);
     }
-    timeline_at(n->time, n->time->now_ns + delay(n, node, target), on_dial_arrives, n,
-                s->id, 0);
+    timeline_at(n->time, n->time->now_ns + delay(n, s, 0), on_dial_arrives, n, s->id, 0);
     return s;
 }
 
@@ -467,7 +590,7 @@ void net_mend(struct net *n, uint32_t from, uint32_t to)
             /* The link works again. The bytes that were held back arrive after a random
              * delay, which stands for the sender's next TCP retransmission. */
             const uint64_t at = n->time->now_ns + prng_below(&n->prng, 400 * MS_NS);
-            for (struct net_chunk *c = p->head; c != NULL; c = c->next) {
+            for (struct net_chunk *c = p->head; c != p->unsent; c = c->next) {
                 if (c->arrives_ns < at) c->arrives_ns = at;
                 schedule(n, s, side, c->arrives_ns);
             }

@@ -9,6 +9,12 @@
  * that. Frames with forwarded requests are never touched, because servers rely on the
  * connection to deliver them once.
  *
+ * Each machine is in a region, and all connections between two regions share one link,
+ * which has a round trip and a rate in each direction. Bytes wait in the sender's socket
+ * buffer until the link takes them, and the link takes one packet from each connection in
+ * turn. A small message therefore waits for all earlier bytes of its own connection, but
+ * hardly for other connections. A full socket buffer accepts no more bytes.
+ *
  * Streams are freed only by net_free(). */
 #pragma once
 
@@ -17,12 +23,31 @@
 #include "sim/report.h"
 #include "sim/world/timeline.h"
 
-enum { NET_NODES_MAX = 19 };
+enum { NET_NODES_MAX = 46, NET_REGIONS_MAX = 4 };
 
 struct net_chunk;
+struct net_pipe;
+
+/* One direction of the link between two regions. */
+struct net_link {
+    uint64_t rtt_ns; /* 0 if the regions are as near as the machines of one region. */
+    uint32_t mbit;   /* The rate in Mbit/s, or 0 if unlimited. */
+    uint64_t bytes;  /* The number of bytes that the link has carried. */
+    uint64_t busy_until_ns; /* When the link can take the next packet. */
+    /* The pipes that have unsent bytes, in the order in which the link serves them. */
+    struct net_pipe *first, *last;
+    bool is_scheduled;
+};
 
 struct net_pipe {
+    struct net_stream *stream;
+    struct net_link *link;         /* NULL if both ends are in one region. */
     struct net_chunk *head, *tail; /* Chunks in transit, oldest first. */
+    /* The chunks from `unsent` to `tail` are still in the sender's socket buffer. */
+    struct net_chunk *unsent;
+    uint64_t unsent_bytes;
+    bool is_queued; /* The pipe is in the queue of its link, followed by `next`. */
+    struct net_pipe *next;
     /* `on_way` is the number of bytes in transit. `arrival_ns` is when the most recently
      * sent bytes will arrive. */
     uint64_t on_way, arrival_ns;
@@ -84,7 +109,8 @@ struct net {
     struct net_user user;
     uint64_t *marks;
     uint64_t low_ns, high_ns;
-    uint64_t window_bytes;
+    uint8_t region[NET_NODES_MAX];                           /* Used only for machines. */
+    struct net_link links[NET_REGIONS_MAX][NET_REGIONS_MAX]; /* links[from][to] */
     /* Split the bytes between servers into protocol frames, so that FAULT_FRAMES can
      * drop, duplicate and reorder whole frames. */
     bool by_frames;
@@ -106,8 +132,13 @@ void net_free(struct net *n);
  * `failed` callback reports the result. */
 struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process,
                             struct conn_id conn, uint32_t target, bool peer);
+/* Sets the round trip and the rate (0: unlimited) between two regions, in both
+ * directions. The link may be changed while it is in use. */
+void net_set_link(struct net *n, uint32_t a, uint32_t b, uint64_t rtt_ns, uint32_t mbit);
+/* Returns how many bytes net_send() would accept from end `side` of the connection. */
+uint64_t net_space(const struct net_stream *s, int side);
 /* Sends as many bytes from end `side` of the connection as fit in the simulated TCP
- * window. Returns the number of bytes sent. */
+ * window and socket buffer. Returns the number of bytes sent. */
 size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes);
 /* Removes the first `len` bytes from the receive buffer at end `side` of the
  * connection. */

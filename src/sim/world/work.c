@@ -51,8 +51,7 @@ static void send_notices(struct machine *m)
         struct net_stream *s = hmap_find(&m->process->streams, conn);
         if (s == NULL || n->is_mid_frame) continue;
         const int side = machine_side_of(m, s, (struct conn_id){conn});
-        const struct net_pipe *p = &s->pipes[side];
-        if (p->on_way + p->readable.len + n->frame.len > net->window_bytes) continue;
+        if (net_space(s, side) < n->frame.len) continue;
         (void)net_send(net, s, side, buf_bytes(&n->frame));
         m->world->report.marks[MARK_busy_notices]++;
     }

@@ -18,6 +18,7 @@
 #include "sim/faults/plan.h"
 #include "sim/report.h"
 #include "sim/world/disk.h"
+#include "sim/world/distance.h"
 #include "sim/world/net.h"
 #include "store/disk/kv_memory.h"
 
@@ -161,6 +162,7 @@ struct machine {
     struct world *world;
     uint32_t index;
     char name[16], client_address[24], peer_address[24];
+    const char *region; /* The server's --region, or NULL. */
     struct disk disk;
     struct kv_memory *kv;
     /* Saved image of the disk and the storage engine (restored_disk.h), or NULL. */

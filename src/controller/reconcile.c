@@ -220,6 +220,13 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_paxos_element_version] = RULE_ELEMENT_VERSION,
         [MUTANT_paxos_state_merges] = RULE_STATE_REPLACES,
         [MUTANT_paxos_backup_stale] = RULE_CATCH_UP,
+        [MUTANT_paxos_ancestry] = RULE_ANCESTRY,
+        [MUTANT_paxos_in_doubt] = RULE_IN_DOUBT,
+        [MUTANT_paxos_rivals] = RULE_RIVALS,
+        [MUTANT_paxos_refused_write] = RULE_REFUSED_WRITE,
+        [MUTANT_paxos_unfair] = RULE_ROUND_ROBIN,
+        [MUTANT_paxos_fixed_timers] = RULE_FOLLOWS_RTT,
+        [MUTANT_paxos_late_repair] = RULE_READ_REPAIRS,
     };
 
     if (m < sizeof rules / sizeof *rules) c->paxos.without = rules[m];

@@ -85,6 +85,7 @@ enum {
      * compares ballots with a majority to confirm a read that spans many hash slots, such
      * as KEYS. */
     META_FEATURE_SURVEY = 4,
+    META_FEATURE_PAXOS_TURNS = 4, /* The MODE paxos messages RIVALS and QUEUED. */
     META_FEATURE_PAXOS_TYPES = 4, /* Hashes, sets, sorted sets and lists in MODE paxos. */
     /* Feature level for the COPIES message, with which WAIT and WAITAOF ask a replica
      * whether it has a client's write. From this level on, the reply to a MODE paxos

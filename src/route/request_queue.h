@@ -80,6 +80,9 @@ struct request_queue {
      * whether the leader has deferred a request of the current run. */
     struct instant awaited_space_at;
     bool deferred;
+    /* MODE paxos: when a request of the queue last succeeded or was executed
+     * (paxos_wait.h), and when the queue's hash slots were last requested (prefetch.h). */
+    struct instant advanced_at, prefetched_at;
     /* The same client's next request queue. A client has one queue per Raft group. */
     struct request_queue *sibling;
     /* Links of the list that contains this queue. That is either the Raft group's list of

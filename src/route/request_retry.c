@@ -39,6 +39,7 @@ static void check_read_round(struct server *s, struct group_state *gs, struct re
         r->at_leader = true;
         requeue(s, r);
         return;
+    case CONDITION_DISCARDED:
     case CONDITION_LOST: requeue(s, r); return;
     }
 }

@@ -82,7 +82,12 @@ struct shard_reply_condition {
     uint64_t ahead_bytes;
 };
 
-enum shard_condition_state { CONDITION_MET = 1, CONDITION_PENDING, CONDITION_LOST };
+enum shard_condition_state {
+    CONDITION_MET = 1,
+    CONDITION_PENDING,
+    CONDITION_LOST,
+    CONDITION_DISCARDED, /* MODE paxos: the write is known to have had no effect. */
+};
 
 /* The state of the server's memory (route/throttle.h). */
 enum shard_pressure {
@@ -748,7 +753,7 @@ struct shard_site_info shard_site_info(struct shard *s, struct wall now,
 /* Returns whether the replica belongs to a MODE paxos shard. */
 bool shard_is_acceptor(const struct shard *s);
 /* Starts to acquire the hash slot of a key that a queued request will write. Returns
- * false if other servers compete for the slot. */
+ * false if this replica cannot write now. */
 bool shard_prefetch(struct shard *s, struct bytes key, struct instant now);
 /* Sets the Paxos members. During a membership change a quorum also needs a majority of
  * `old`. */

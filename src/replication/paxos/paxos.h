@@ -13,6 +13,10 @@
  * another server acquires the slot. ACCEPT carries only the change. An acceptor that
  * missed an earlier change receives the slot's whole state instead.
  *
+ * Servers that want the same hash slot own it in round-robin order (turns.c). A server
+ * that loses a slot while it has pending writes finds out whether they took effect
+ * (in_doubt.c).
+ *
  * A read needs no ownership. The server reads locally and then asks a majority to confirm
  * that they have the same versions of the keys. The "version" of a key is the ballot of
  * the write that last changed the key.
@@ -122,7 +126,7 @@ struct paxos_log {
 
 /* ---- the core ---- */
 
-/* Safety rules that tests and the simulator can disable, one at a time, to prove that
+/* Rules that tests and the simulator can disable, one at a time, to prove that
  * they detect the resulting bug. tests/model/paxos/rules.py describes each failure. */
 enum paxos_rule {
     PAXOS_RULE_NONE = 0,
@@ -147,6 +151,15 @@ enum paxos_rule {
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
     RULE_CENSUS_EMPTY,
+    RULE_ANCESTRY, /* An in-doubt write succeeds only if the slot's state includes it. */
+    RULE_ANCESTRY_CHOSEN, /* That state must have been accepted by a majority. */
+    RULE_REFUSED_WRITE,   /* An acceptor that has refused a write confirms no reads. */
+    /* The next rules make replies definite, fair and fast. */
+    RULE_IN_DOUBT,     /* A preempted server finds out the outcome of its writes. */
+    RULE_RIVALS,       /* Phase 1 waits for the servers that may have pending writes. */
+    RULE_ROUND_ROBIN,  /* Waiting servers own a hash slot in turn. */
+    RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */
+    RULE_READ_REPAIRS, /* A failed read of an idle hash slot fetches the slot. */
     /* The code for the remaining rules is in src/shard/paxos. */
     RULE_SWEEP,
     RULE_SWEEP_WRITES,
@@ -161,8 +174,10 @@ struct paxos_config {
     struct mem *mem;
     struct server_id self;
     uint64_t seed;
-    uint64_t resend_ns; /* Resend a request that has had no reply for this long. */
-    /* The initial backoff after losing a hash slot to another server. */
+    /* Resend a request that has had no reply for this long. This and the next time are
+     * minimums; see paxos_begin_iteration(). */
+    uint64_t resend_ns;
+    /* The initial backoff after losing a hash slot to an unreachable server. */
     uint64_t pause_ns;
     const struct paxos_log *log;
     void *ctx;
@@ -214,11 +229,10 @@ void paxos_durable(struct paxos *p, struct log_index upto);
  * Phase 1 for the slot, and may write now. Otherwise starts to acquire the slot, and the
  * caller tries again after paxos_out.progressed is set. */
 MUST_USE bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now);
-/* Starts to acquire a hash slot (by Paxos Phase 1) that a queued request will need. Until
- * paxos_owns() is called for the slot, this server gives the slot up as soon as another
- * server asks. Returns false and does nothing if another server has wanted the slot
- * recently, or if this server is not in the latest member list or does not have that list
- * yet. */
+/* Starts to acquire a hash slot (by Paxos Phase 1) that a queued request will need. If
+ * other servers want the slot too, this server may give the slot up again before that
+ * request runs. Returns false and does nothing if this server is not in the latest member
+ * list or does not have that list yet. */
 bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now);
 /* Reports that the request for which paxos_owns() was called will not write to the hash
  * slot. This server then gives the slot up as soon as another server asks. */
@@ -270,6 +284,9 @@ enum paxos_outcome {
     /* For a write: the outcome is unknown, and the write may still take effect. For a
      * read: no majority confirmed the result, so the read must be evaluated again. */
     PAXOS_LOST,
+    /* For a write: another server acquired the hash slot and continued without the write.
+     * The write has not taken effect and never will. */
+    PAXOS_DISCARDED,
 };
 /* Returns the current outcome of the read or write with the handle `ticket`. The handle
  * must not have been released with paxos_drop(). */
@@ -304,11 +321,24 @@ struct paxos_out {
      * write has finished or a hash slot was acquired. */
     bool progressed;
 };
+/* Properties of the cluster that change while the core runs. */
+struct paxos_network {
+    uint64_t rtt_ns; /* The largest round-trip time to a member, or 0 if unknown. */
+    bool has_turns;  /* All members support the messages RIVALS and QUEUED. */
+};
+/* Sets the current time, and adapts the timers to the round-trip time. Call this before
+ * paxos_durable() in each event loop iteration. */
+void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network,
+                           struct instant now);
 /* Runs the expired timers and fills `out` with the messages of this event loop iteration.
  * `out` is valid until the next call to the core. */
 void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out);
 
 /* ---- status ---- */
+enum { PAXOS_WINDOW_MAX = 2048 };
+/* Returns how many hash slots a pass over many slots should acquire concurrently. The
+ * number grows with the round-trip time, up to PAXOS_WINDOW_MAX. */
+uint32_t paxos_window(const struct paxos *p);
 /* Returns true if received messages are waiting for a later event loop iteration. */
 bool paxos_has_backlog(const struct paxos *p);
 /* Returns true if this server has logged a promise or a write for the hash slot. */

@@ -360,6 +360,7 @@ enum shard_condition_state acceptor_condition(
     switch (paxos_outcome(s->acceptor->core, condition->round)) {
     case PAXOS_AGREED: return CONDITION_MET;
     case PAXOS_WAITS: return CONDITION_PENDING;
+    case PAXOS_DISCARDED: return CONDITION_DISCARDED;
     case PAXOS_LOST: break;
     }
     return CONDITION_LOST;

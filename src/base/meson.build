@@ -12,6 +12,7 @@ core_sources += files(
     'mem.c',
     'omap.c',
     'prng.c',
+    'rtt.c',
     'sort.c',
     'text.c',
     'utf8.c',

@@ -178,7 +178,7 @@ struct instant server_deadline(const struct server *s, uint64_t bytes)
 {
     const uint64_t ahead = s->wal != NULL ? wal_backlog(s->wal) : 0;
     const uint64_t most = bytes > ahead ? bytes : ahead;
-    return (struct instant){s->now.ns + s->config.limits.request_timeout_ns +
+    return (struct instant){s->now.ns + server_request_timeout_ns(s) +
                             most * SERVER_NS_PER_BYTE};
 }
 
@@ -238,6 +238,7 @@ void context_begin(struct server *s, const struct server_config *config,
     s->work.apply_max = s->work.apply_left = s->config.limits.apply_work_max;
     s->slots = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
+    s->rtts = rtt_table_new(s->mem);
     s->keyspace_stats.by_id = hmap_new(s->mem);
     s->group_state_timers = heap_new(s->mem);
     s->due = heap_new(s->mem);
@@ -260,6 +261,7 @@ void context_free(struct server *s)
     acl_log_trim(s, 0);
     event_log_free(s);
     keyspace_stats_free(s);
+    rtt_table_free(&s->rtts);
     hmap_free(&s->jobs);
     hmap_free(&s->slots);
     meta_free(&s->meta);

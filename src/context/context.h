@@ -28,6 +28,7 @@
 #include "base/heap.h"
 #include "base/hmap.h"
 #include "base/prng.h"
+#include "base/rtt.h"
 #include "context/acl_log.h"
 #include "context/action.h"
 #include "context/config.h"
@@ -219,6 +220,7 @@ struct server {
     struct notifications notifications;
     struct scripts *scripts; /* The script cache (script/cache.h). */
 
+    struct rtt_table rtts; /* The round-trip time to each other server. */
     struct meta meta;
     struct users *users; /* The users that this server enforces (users.h). */
     /* The other servers have reported that this server was removed from the cluster. */
@@ -313,6 +315,22 @@ static inline void group_state_be_patient(const struct server *s, struct group_s
 void group_state_job(struct server *s, struct group_state *gs, struct kv_job *job);
 
 /* ---- time ---- */
+/* Returns a timeout of at least `base_ms` that allows for `round_trips` round trips to the
+ * farthest server. */
+static inline uint64_t server_timeout_ns(const struct server *s, uint64_t base_ms,
+                                         uint32_t round_trips)
+{
+    return rtt_timeout_ns(base_ms * MS_NS, round_trips, s->rtts.max_ns);
+}
+/* Returns how long a request may wait: request-timeout, or longer if the servers are so far
+ * apart that a failover and the request itself need more. */
+static inline uint64_t server_request_timeout_ns(const struct server *s)
+{
+    enum { ROUND_TRIPS = 16 };
+
+    return rtt_timeout_ns(s->config.limits.request_timeout_ns, ROUND_TRIPS,
+                          s->rtts.max_ns);
+}
 /* Assumed speed of a slow disk or link, about 16 MB/s. */
 enum { SERVER_NS_PER_BYTE = 64 };
 /* Returns the deadline for a request that starts now and transfers `bytes`. The deadline

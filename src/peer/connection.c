@@ -9,8 +9,7 @@
  * one. Requests that must not overtake those messages wait (route/request_queue.h).
  *
  * A connection that only sends would not notice that the other side is gone, for example
- * behind a firewall that drops packets. So the dialer pings regularly with an empty BATCH
- * frame, and the acceptor replies with another.
+ * behind a firewall that drops packets. So servers ping each other (ping.c).
  *
  * If the link between two servers is broken, they connect through a third server
  * (relay.h). */

@@ -282,6 +282,7 @@ static bool conn_is_up(struct server *s, struct peer_conn *c)
         clocks_tell(s, c->id);
         relay_report_closed(s, p);
     }
+    ping_on_handshake(s, c);
     peer_notify_up(s, c->id);
     return true;
 }

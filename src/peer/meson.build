@@ -9,6 +9,7 @@ core_sources += files(
     'membership.c',
     'moved.c',
     'peer.c',
+    'ping.c',
     'probe.c',
     'proof.c',
     'receive.c',

@@ -25,6 +25,7 @@ struct peer *peer_get(struct server *s, struct server_id id)
 static void peer_free(struct server *s, struct peer *p)
 {
     hmap_remove(&s->peer->all, p->id.v);
+    rtt_forget(&s->rtts, p->id);
     buf_free(&p->batch);
     buf_free(&p->links);
     mem_free(s->mem, p, sizeof *p);

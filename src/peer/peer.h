@@ -143,6 +143,16 @@ uint32_t peer_feature(const struct server *s, struct server_id id);
 struct conn_id peer_way(const struct server *s, struct server_id id);
 /* Returns when the sending connection to `p` was opened. The connection must exist. */
 struct instant peer_way_since(const struct peer *p);
+/* Returns the estimated round-trip time to the server (base/rtt.h), or 0 if unknown. */
+static inline uint64_t peer_rtt_ns(const struct server *s, struct server_id id)
+{
+    return rtt_of(&s->rtts, id);
+}
+/* Returns the estimated round-trip time to the farthest server, or 0 if unknown. */
+static inline uint64_t peers_rtt_max_ns(const struct server *s)
+{
+    return s->rtts.max_ns;
+}
 /* Returns whether there is a connection for sending to the server. */
 bool peer_reachable(const struct server *s, struct server_id id);
 /* Informs `shard`, a newly created local replica, of each server that is currently

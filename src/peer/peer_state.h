@@ -191,14 +191,27 @@ void peer_bulk_free(struct server *s, struct bulk *b);
 /* Returns the header for a frame of this kind on connection `c`. */
 struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
                              enum frame_kind kind);
-/* Queues a ping, which is an empty BATCH frame. */
-void peer_send_ping(struct server *s, struct peer_conn *c);
+/* Queues an empty BATCH frame, which shows the receiver that the connection works. */
+void peer_send_empty_batch(struct server *s, struct peer_conn *c);
 /* Moves the small messages queued for `p` into a BATCH frame on its sending
  * connection. */
 void peer_flush_batch(struct server *s, struct peer *p);
 /* Sends the output of this event loop iteration: on all connections through a relay if
  * `tunnels` is set, and otherwise on all direct connections. */
 void peers_flush(struct server *s, bool tunnels);
+
+/* ---- ping.c ---- */
+/* Records the duration of the handshake that `c` has just completed, and schedules the
+ * first ping. */
+void ping_on_handshake(struct server *s, struct peer_conn *c);
+/* Queues a ping on `c` if one is due. */
+void ping_if_due(struct server *s, struct peer_conn *c);
+/* Handles the body of a PING frame. Returns false if the connection was closed and
+ * freed. */
+bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body);
+/* Handles an empty BATCH frame: the reply to an idle heartbeat, or an older server's ping
+ * or reply. */
+void ping_on_empty_batch(struct server *s, struct peer_conn *c);
 
 /* ---- handshake.c ---- */
 /* Logs the refusal, sends a REFUSED frame with the code `what` and the text `why`, and

@@ -119,17 +119,6 @@ static bool on_notice(struct server *s, struct peer_conn *c, struct bytes body)
     return false;
 }
 
-/* Handles an empty BATCH frame: a ping on an accepted connection, or else the reply to a
- * ping. */
-static void on_ping(struct server *s, struct peer_conn *c)
-{
-    struct peer *p = peer_find(s, c->id);
-
-    if (!c->dialed) peer_send_ping(s, c);
-    if (p != NULL && c->ping_sent.ns != 0) p->round_trip_ns = s->now.ns - c->ping_sent.ns;
-    c->ping_sent.ns = 0;
-}
-
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (c->probe != NULL) return probe_on_frame(s, c, f);
@@ -162,6 +151,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_BATCH:
     case FRAME_BUSY:
     case FRAME_PROBE:
+    case FRAME_PING:
     case FRAME_PIECE: break;
     case FRAME_REFUSED:
     case FRAME_KIND_END: check(false);
@@ -171,11 +161,12 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         return false;
     }
     if (is_notice) return on_notice(s, c, f->body);
+    if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);
     if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
     if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
     if (f->kind == FRAME_BATCH && f->body.len == 0) {
-        on_ping(s, c);
+        ping_on_empty_batch(s, c);
         return true;
     }
     if (c->id.v == 0 || !s->wal_open) return true;

@@ -38,7 +38,7 @@ struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
     };
 }
 
-void peer_send_ping(struct server *s, struct peer_conn *c)
+void peer_send_empty_batch(struct server *s, struct peer_conn *c)
 {
     const struct frame head = peer_frame_head(s, c, FRAME_BATCH);
     frame_end(&c->out, frame_begin(&c->out, &head));
@@ -200,13 +200,8 @@ void peers_flush(struct server *s, bool tunnels)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (peer_conn_is_tunnel(c) != tunnels) continue;
-        if (c->dialed && c->state == PEER_UP && c->id.v != 0 &&
-            s->now.ns >= c->ping_at.ns) {
-            peer_send_ping(s, c);
-            c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;
-            if (c->ping_sent.ns == 0) c->ping_sent = s->now;
-        }
-        if (c->pong_due && c->state == PEER_UP) peer_send_ping(s, c);
+        ping_if_due(s, c);
+        if (c->pong_due && c->state == PEER_UP) peer_send_empty_batch(s, c);
         c->pong_due = false;
         flush_bulk(s, c);
         if (tunnels)

@@ -13,6 +13,7 @@ core_sources += files(
     'notifications.c',
     'position.c',
     'received.c',
+    'rtt.c',
     'shard.c',
     'transfer.c',
     'multi/conflict_log.c',

@@ -62,6 +62,8 @@ enum frame_kind {
     /* Asks or reports whether a server without a cluster agrees to a new one
      * (src/peer/probe.h). Since feature level 4. */
     FRAME_PROBE,
+    /* Measures the round-trip time (src/peer/ping.c). Since feature level 4. */
+    FRAME_PING,
     FRAME_KIND_END,
 };
 

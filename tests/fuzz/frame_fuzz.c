@@ -184,6 +184,7 @@ static void walk_body(const struct frame *f, struct mem *mem)
     case FRAME_BATCH: walk_messages(f->body, mem); break;
     case FRAME_PROOF:
     case FRAME_BUSY:
+    case FRAME_PING:
     case FRAME_REFUSED: break;
     case FRAME_KIND_END: check(false);
     }

@@ -20,10 +20,11 @@
  * leader is replaced quickly. The second rule does not, because a connection can break
  * while the leader is still alive and serving reads. */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 void raft_elect_reset_timer(struct raft *raft)
 {
-    const uint64_t election_ns = raft->settings.election_ns;
+    const uint64_t election_ns = raft_election_ns(raft);
 
     raft->deadline.ns = raft->now.ns + election_ns + prng_below(&raft->prng, election_ns);
 }
@@ -129,7 +130,7 @@ static bool leader_is_active(const struct raft *raft, struct server_id requester
     if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
     if (raft->now.ns < raft->promised_until) return true;
     return raft->leader.v != 0 && !raft->leader_lost &&
-           raft->now.ns < raft->leader_heard.ns + raft->settings.election_ns;
+           raft->now.ns < raft->leader_heard.ns + raft_election_ns(raft);
 }
 
 bool raft_elect_refuses(const struct raft *raft, const struct raft_msg *msg)
@@ -371,11 +372,11 @@ static uint32_t campaign_position(const struct raft *raft)
 
 /* Moves the next election forward because the leader is presumed dead. This replica first
  * waits until the leader's read lease, if any, has expired. The replica then waits one
- * heartbeat interval per follower that campaigns before it (campaign_position()), plus
+ * heartbeat interval or round trip per follower that campaigns before it (campaign_position()), plus
  * random jitter. The delay keeps the followers from all campaigning concurrently. */
 void raft_elect_on_leader_lost(struct raft *raft)
 {
-    const uint64_t beat_ns = raft->settings.heartbeat_ns;
+    const uint64_t beat_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);
     const uint64_t wait_ns = campaign_position(raft) * beat_ns +
                              prng_below(&raft->prng, beat_ns / 2 + 1);
     uint64_t at_ns = raft->now.ns > raft->promised_until ? raft->now.ns

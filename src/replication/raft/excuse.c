@@ -3,6 +3,7 @@
  * The timers only affect liveness. Leases, and the promises that back them, do not
  * move. */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 /* Moves `*at` forward by `ns`, but not beyond `limit_ns`. */
 static void move(struct instant *at, uint64_t ns, uint64_t limit_ns)
@@ -30,7 +31,7 @@ static void excuse_at_follower(struct raft *raft, struct server_id busy, uint64_
 {
     if (raft->leader.v == 0 || raft->leader_lost) return;
     if (busy.v != raft->leader.v && busy.v != raft->settings.self.v) return;
-    move(&raft->deadline, ns, raft->now.ns + 2 * raft->settings.election_ns);
+    move(&raft->deadline, ns, raft->now.ns + 2 * raft_election_ns(raft));
     move(&raft->leader_heard, ns, raft->now.ns);
     move(&raft->read_since, ns, raft->now.ns);
 }

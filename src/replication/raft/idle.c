@@ -25,6 +25,7 @@
  * sender and receiver track independently. A leader that was deposed or restarted is
  * therefore not considered active merely because its server is up. */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 void raft_idle_busy(struct raft *raft)
 {
@@ -112,14 +113,14 @@ static bool is_settled(const struct raft *raft)
 
 static bool is_unreachable(const struct raft *raft, const struct raft_progress *peer)
 {
-    return peer->gone && raft->now.ns >= peer->heard.ns + raft->settings.election_ns;
+    return peer->gone && !raft_peer_responds(raft, peer);
 }
 
 static bool has_all(const struct raft *raft, const struct raft_progress *peer)
 {
     return peer->flow == RAFT_FLOW_PIPELINE && peer->match.v == raft->log.last.v &&
            peer->read_number == 0 && peer->doubt == RAFT_REPAIR_NONE &&
-           raft->now.ns < peer->heard.ns + raft->settings.election_ns;
+           raft_peer_responds(raft, peer);
 }
 
 static uint64_t quiet_at(const struct raft *raft)

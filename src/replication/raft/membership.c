@@ -8,6 +8,7 @@
  *
  *      C_old ──RAFT_CHANGE──► C_old,new ──committed by both voter sets──► C_new */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 #include <string.h>
 
@@ -273,8 +274,7 @@ bool raft_member_can_ack(const struct raft *raft)
             continue;
         all++;
         heard += peer->doubt == RAFT_REPAIR_NONE &&
-                 ((raft->quiet && !peer->gone) ||
-                  raft->now.ns < peer->heard.ns + raft->settings.election_ns);
+                 ((raft->quiet && !peer->gone) || raft_peer_responds(raft, peer));
     }
     return heard >= (c->rules.ack == RAFT_ACK_ALL ? all : c->rules.ack);
 }

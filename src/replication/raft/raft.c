@@ -3,6 +3,7 @@
  * raft_end_iteration() collects the output. This file also tracks the pending disk writes
  * and keeps them consistent with changes to the log. */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 #include <string.h>
 
@@ -351,8 +352,7 @@ static void on_message(struct raft *raft, const struct raft_msg *msg)
 
 static bool is_active(const struct raft *raft, const struct raft_progress *peer)
 {
-    return (raft->quiet && !peer->gone) ||
-           raft->now.ns < peer->heard.ns + raft->settings.election_ns;
+    return (raft->quiet && !peer->gone) || raft_peer_responds(raft, peer);
 }
 
 /* Returns the highest index up to which the leader may compact its log without forcing
@@ -615,7 +615,7 @@ static struct instant next_wake(const struct raft *raft)
     if (raft_elect_leads_at_once(raft)) return raft->now;
     if (raft_follow_wake(raft).ns < at.ns) at = raft_follow_wake(raft);
     if (raft->read_asked != raft->read_answered) {
-        const uint64_t refuse_at = raft->read_since.ns + raft->settings.election_ns;
+        const uint64_t refuse_at = raft->read_since.ns + raft_election_ns(raft);
         const uint64_t again_at = raft->read_sent.ns + raft->settings.heartbeat_ns;
         if (refuse_at < at.ns) at.ns = refuse_at;
         if (again_at < at.ns) at.ns = again_at;
@@ -864,9 +864,9 @@ static void verify_peers(const struct raft *raft)
          * raft_state.h). */
         check(peer->match.v < peer->next.v);
         check(peer->next.v <= raft->log.last.v + 1);
-        /* At most inflight_max AppendEntries requests to the peer are unacknowledged (I10
+        /* Only a limited number of AppendEntries requests to the peer are unacknowledged (I10
          * in raft_state.h). */
-        check(peer->inflight_count <= raft->settings.inflight_max);
+        check(peer->inflight_count <= raft_inflight_max(raft, RTT_MAX_NS));
     }
 }
 

@@ -78,6 +78,7 @@
 
 #include "base/block.h"
 #include "base/ids.h"
+#include "base/rtt.h"
 #include "replication/raft/trust.h"
 
 /* Upper limits on the members of a group (learners included), the voters in one voter
@@ -290,9 +291,12 @@ enum raft_read_mode { RAFT_READ_ROUND = 1, RAFT_READ_LEASE };
 struct raft_settings {
     struct server_id self;
     /* The base election timeout, at least 1 s in production. Each actual timeout is drawn
-     * at random from [election_ns, 2 * election_ns). */
+     * at random from [election_ns, 2 * election_ns), or from a higher range if the voters
+     * are far apart (timing.h). A lease always lasts election_ns. */
     uint64_t election_ns;
     uint64_t heartbeat_ns;
+    const struct rtt_table
+        *rtts; /* The round-trip times to other servers; may be NULL. */
     /* The group becomes idle and stops sending heartbeats after this long without work. 0
      * means never. */
     uint64_t idle_after_ns;
@@ -303,7 +307,8 @@ struct raft_settings {
     uint64_t drift_ns;
     uint32_t append_entries_max; /* Maximum number of entries in one append. */
     uint64_t append_bytes_max;
-    uint32_t inflight_max; /* Maximum unacknowledged appends per follower. */
+    /* Maximum unacknowledged appends to a nearby follower; see raft_inflight_max(). */
+    uint32_t inflight_max;
     uint64_t inflight_bytes_max;
     uint64_t uncommitted_bytes_max;
     uint64_t log_bytes_max; /* Limit on the bytes of log entries kept in memory. */
@@ -317,7 +322,8 @@ struct raft_settings {
         bug_vote_shorter_log, bug_doubtful_counts, bug_ack_before_durable,
         bug_joint_one_majority, bug_no_truncate, bug_vote_bare_index, bug_elect_majority,
         bug_ack_counts_self, bug_reboot_ignored, bug_epoch_elects, bug_quiet_never_wakes,
-        bug_cut_past_followers, bug_old_epoch_accepted, bug_shown_forgotten;
+        bug_cut_past_followers, bug_old_epoch_accepted, bug_shown_forgotten,
+        bug_learners_slow_elections, bug_inflight_fixed;
 };
 
 /* The initial state for raft_new(). The log entries after index `base` are added

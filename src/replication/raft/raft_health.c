@@ -3,6 +3,7 @@
 #include "replication/raft/raft_health.h"
 
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 /* Returns the time from the later of `a` and `b` until `now`. */
 static uint64_t since_later(struct instant now, uint64_t a, uint64_t b)
@@ -30,8 +31,8 @@ static void measure_follower(const struct raft *raft, struct instant now,
 
     if (raft->leader.v == 0)
         out->leaderless_ns = since_later(now, raft->leader_heard.ns, raft->current_at.ns);
-    /* `fresh_ns` trails by a heartbeat interval even if nothing is written. */
-    const bool is_current = raft->leader.v != 0 && age_ns < raft->settings.election_ns &&
+    /* `fresh_ns` trails by a round trip and a heartbeat interval even if nothing is written. */
+    const bool is_current = raft->leader.v != 0 && age_ns < raft_election_ns(raft) &&
                             raft->applied.v >= raft->leader_last.v;
     if (!is_current) out->lag_ns = age_ns;
 }

@@ -28,7 +28,7 @@
  *       `base` (after a restart, at the checkpoint's index), the others are above `base`,
  *       and none is above `last`.
  *  I10  A peer's inflight window holds the AppendEntries requests that were sent but not
- *       acknowledged, at most inflight_max of them.
+ *       acknowledged, at most raft_inflight_max() of them.
  *  I11  An idle replica is the leader or knows the leader. Its whole log is durable and
  *       committed, and no disk write is pending.
  *  I12  An idle leader has committed an entry of its term and has no read waiting for a
@@ -122,7 +122,7 @@ struct raft_progress {
     bool probe_sent;
     bool send_now; /* Send an append in this iteration even if there are no entries. */
     /* A ring buffer of unacknowledged appends, which grows on demand up to
-     * inflight_max. */
+     * raft_inflight_max(). */
     struct raft_inflight *inflight;
     uint32_t inflight_head, inflight_count, inflight_cap;
     uint64_t inflight_bytes;

@@ -18,6 +18,7 @@
  * apply before reading. Request numbers start at a random value, so that a reply to an
  * earlier incarnation of the server matches no pending request. */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 /* ---- on the leader ---- */
 
@@ -183,7 +184,7 @@ void raft_read_send(struct raft *raft)
 {
     if (raft->read_asked == raft->read_answered) return;
     if (raft->role != RAFT_FOLLOWER || raft->leader.v == 0 ||
-        raft->now.ns >= raft->read_since.ns + raft->settings.election_ns) {
+        raft->now.ns >= raft->read_since.ns + raft_election_ns(raft)) {
         raft_read_refuse(raft);
         return;
     }

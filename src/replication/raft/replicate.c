@@ -15,6 +15,7 @@
  * detects losses without a timer per message. In PROBE, the heartbeat repeats the
  * probe. */
 #include "replication/raft/raft_state.h"
+#include "replication/raft/timing.h"
 
 #include <string.h>
 
@@ -53,19 +54,25 @@ static bool large_is_under_way(const struct raft_progress *peer)
     return peer->large.v > peer->match.v;
 }
 
+static uint32_t window_max(const struct raft *raft, const struct raft_progress *peer)
+{
+    return raft_inflight_max(raft, rtt_of(raft->settings.rtts, peer->id));
+}
+
 static bool window_has_room(const struct raft *raft, const struct raft_progress *peer)
 {
-    return peer->inflight_count < raft->settings.inflight_max &&
+    return (peer->inflight_count < raft->settings.inflight_max ||
+            peer->inflight_count < window_max(raft, peer)) &&
            (peer->inflight_count == 0 ||
             peer->inflight_bytes < raft->settings.inflight_bytes_max);
 }
 
-/* Doubles the capacity of the inflight window, up to inflight_max. Windows start small
+/* Doubles the capacity of the inflight window, up to its limit. Windows start small
  * because most groups rarely have much to send. */
 static void window_grow(struct raft *raft, struct raft_progress *peer)
 {
     const uint32_t before = peer->inflight_cap;
-    const uint32_t most = raft->settings.inflight_max;
+    const uint32_t most = window_max(raft, peer);
     const uint32_t cap = before == 0 ? (most < 4 ? most : 4)
                                      : (2 * before < most ? 2 * before : most);
     struct raft_inflight *ring = mem_alloc(raft->mem, cap * sizeof *ring);
@@ -424,15 +431,19 @@ static uint32_t take(const struct raft *raft, const struct raft_entry *entries,
 /* Sends an AppendEntries request that tests whether the logs match at peer->next - 1.
  * This probe includes entries if they are in memory; an empty probe works equally well.
  * An entry above append_bytes_max is left out, because that entry would be sent again
- * with every rejected probe. */
+ * with every rejected probe. A repeated probe is empty too if the reply to the previous
+ * one cannot have arrived yet. */
 static void send_probe(struct raft *raft, struct raft_progress *peer)
 {
     const struct log_index prev = {peer->next.v - 1};
     uint64_t n, bytes = 0;
     const struct raft_entry *entries = sendable(raft, peer->next, &n);
     uint32_t taken = entries != NULL ? take(raft, entries, n, &bytes) : 0;
+    const bool is_early = peer->probe_sent && rtt_of(raft->settings.rtts, peer->id) >
+                                                  raft->settings.heartbeat_ns;
 
-    if (is_large(raft, bytes) || !raft_pause_allows(raft, peer, taken, bytes)) taken = 0;
+    if (is_early || is_large(raft, bytes) || !raft_pause_allows(raft, peer, taken, bytes))
+        taken = 0;
     emit_append(raft, peer, prev, entries, taken);
     peer->probe_sent = true;
 }
@@ -471,14 +482,9 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
         if (!is_large(raft, bytes)) continue;
         peer->large.v = peer->next.v - 1;
         peer->large_lost.ns = raft->now.ns +
-                              RAFT_LOST_TIMEOUTS * raft->settings.election_ns +
+                              RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
                               RAFT_LOST_NS_PER_BYTE * bytes;
     }
-}
-
-static bool is_active(const struct raft *raft, const struct raft_progress *peer)
-{
-    return raft->now.ns < peer->heard.ns + raft->settings.election_ns;
 }
 
 static uint64_t heartbeat_due(const struct raft *raft, const struct raft_progress *peer)
@@ -551,7 +557,7 @@ static void send_to(struct raft *raft, struct raft_progress *peer)
         break;
     case RAFT_FLOW_PIPELINE: send_pipelined(raft, peer); break;
     case RAFT_FLOW_SNAPSHOT:
-        if (is_active(raft, peer) && raft->now.ns >= peer->snapshot_after.ns)
+        if (raft_peer_responds(raft, peer) && raft->now.ns >= peer->snapshot_after.ns)
             want_snapshot(peer);
         break;
     }
@@ -633,7 +639,7 @@ static uint64_t contact_until(const struct raft *raft)
 {
     const uint64_t heard = raft_member_quorum(raft, RAFT_COUNT_HEARD);
 
-    return max_u64(heard, raft->led_since.ns) + raft->settings.election_ns;
+    return max_u64(heard, raft->led_since.ns) + raft_election_ns(raft);
 }
 
 bool raft_is_answered(const struct raft *raft)
@@ -690,7 +696,8 @@ static struct server_id most_up_to_date_voter(const struct raft *raft)
         bool voter = false;
         for (uint16_t v = 0; v < c->n_voters; v++)
             voter = voter || c->voters[v].v == peer->id.v;
-        if (!voter || peer->doubt != RAFT_REPAIR_NONE || !is_active(raft, peer)) continue;
+        if (!voter || peer->doubt != RAFT_REPAIR_NONE || !raft_peer_responds(raft, peer))
+            continue;
         if (best == NULL || peer->match.v > best->match.v) best = peer;
     }
     return best != NULL ? best->id : (struct server_id){0};
@@ -716,7 +723,7 @@ void raft_replicate_transfer(struct raft *raft, struct server_id id)
     raft_idle_busy(raft);
     raft_replicate_transfer_end(raft);
     raft->transfer_to = id;
-    raft->transfer_until.ns = raft->now.ns + raft->settings.election_ns;
+    raft->transfer_until.ns = raft->now.ns + raft_election_ns(raft);
 }
 
 /* Ends or abandons the leadership transfer. If TimeoutNow was already sent, the target
@@ -761,8 +768,7 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
  * follower that writes must wait for (the keyspace's ACK option) is stuck. */
 static bool may_step_down(struct raft *raft)
 {
-    if (raft->go_by.ns == 0)
-        raft->go_by.ns = raft->now.ns + raft->settings.election_ns / 2;
+    if (raft->go_by.ns == 0) raft->go_by.ns = raft->now.ns + raft_election_ns(raft) / 2;
     return raft->now.ns >= raft->go_by.ns ||
            (raft->applied.v == raft->log.last.v && raft->answered.v == raft->log.last.v &&
             raft->confirmed >= raft->read_round);

@@ -1,0 +1,98 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Pings other servers, which shows that a connection still works and measures its
+ * round-trip time (base/rtt.h).
+ *
+ * A server pings once a second on each connection that it dialed or sends on. The reply
+ * returns on the same connection, so a tunnel is measured from end to end. The handshake
+ * supplies the first sample.
+ *
+ *    FRAME_PING body: u8 kind (0 request, 1 reply), u64 the requester's monotonic time
+ *
+ * Below feature level 4, a ping and its reply are empty BATCH frames, and only the dialer
+ * pings. An idle heartbeat has the same reply, so such a sample can be too short. The
+ * timeouts then stay at their base values, which are those of the older server. */
+#include "peer/peer_state.h"
+
+enum { PING_REQUEST = 0, PING_REPLY = 1 };
+
+static bool has_timed_pings(const struct peer_conn *c)
+{
+    return c->feature >= META_FEATURE_PING && c->said >= META_FEATURE_PING;
+}
+
+static bool is_way(const struct server *s, const struct peer_conn *c)
+{
+    const struct peer *p = peer_find(s, c->id);
+
+    return p != NULL && p->way == c;
+}
+
+static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind,
+                      uint64_t sent_ns)
+{
+    const struct frame head = peer_frame_head(s, c, FRAME_PING);
+    const size_t at = frame_begin(&c->out, &head);
+
+    buf_put_u8(&c->out, kind);
+    buf_put_u64(&c->out, sent_ns);
+    frame_end(&c->out, at);
+}
+
+/* Records a round trip on `c` that began at `sent`, if messages take that connection. */
+static void add_sample(struct server *s, const struct peer_conn *c, struct instant sent)
+{
+    if (!is_way(s, c)) return;
+    const uint64_t ns = s->now.ns - sent.ns;
+    peer_find(s, c->id)->round_trip_ns = ns;
+    if (s->config.mutant != MUTANT_rtt_ignored)
+        rtt_add_sample(&s->rtts, c->id, c->tunnel.relay.v, ns);
+}
+
+void ping_on_handshake(struct server *s, struct peer_conn *c)
+{
+    /* A handshake is slow if a server is starting, so a ping follows immediately. */
+    c->ping_at.ns = s->now.ns + (has_timed_pings(c) ? 0 : PEER_PING_MS * MS_NS);
+    if (c->dialed) add_sample(s, c, c->opened);
+}
+
+void ping_if_due(struct server *s, struct peer_conn *c)
+{
+    if (c->state != PEER_UP || c->id.v == 0 || s->now.ns < c->ping_at.ns) return;
+    c->ping_at.ns = s->now.ns + PEER_PING_MS * MS_NS;
+    if (!c->dialed && !(has_timed_pings(c) && is_way(s, c))) return;
+    if (has_timed_pings(c))
+        send_ping(s, c, PING_REQUEST, s->now.ns);
+    else
+        peer_send_empty_batch(s, c);
+    if (c->ping_sent.ns == 0) c->ping_sent = s->now;
+}
+
+bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
+{
+    struct cursor in = cursor_of(body);
+    struct instant sent;
+    uint8_t kind;
+
+    if (!get_u8(&in, &kind) || !get_u64(&in, &sent.ns) || cursor_left(&in) != 0 ||
+        kind > PING_REPLY || (kind == PING_REPLY && sent.ns > s->now.ns)) {
+        peer_refuse(s, c, "malformed ping");
+        return false;
+    }
+    if (kind == PING_REQUEST) {
+        send_ping(s, c, PING_REPLY, sent.ns);
+    } else if (c->ping_sent.ns != 0 && sent.ns >= c->ping_sent.ns) {
+        /* A server that has stalled replies to many pings together. Only the first reply
+         * counts, so that one stall does not look like a slower path. */
+        c->ping_sent.ns = 0;
+        add_sample(s, c, sent);
+    }
+    return true;
+}
+
+void ping_on_empty_batch(struct server *s, struct peer_conn *c)
+{
+    if (!c->dialed) peer_send_empty_batch(s, c);
+    if (has_timed_pings(c) || c->ping_sent.ns == 0) return;
+    add_sample(s, c, c->ping_sent);
+    c->ping_sent.ns = 0;
+}

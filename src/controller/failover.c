@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs FAILOVER keyspace [TO server], a planned leadership transfer. force.c handles
+/* Runs FAILOVER keyspace [TO server | TO REGION region], a planned leadership transfer. force.c handles
  * FORCE, and keyspaces with FAILOVER manual.
  *
  * Any server accepts the command. That server sends a FORWARD_LEAD request to the leader
@@ -10,12 +10,20 @@
  *
  * After each transfer, META_COMMAND_PREFER pins the new leader, so that leader balancing
  * does not undo the transfer. If the meta shard has no majority, the pin fails and
- * balancing may move leadership back. */
+ * balancing may move leadership back.
+ *
+ * TO REGION first makes the region the keyspace's home region (META_COMMAND_HOME), and
+ * waits until the votes have moved as after a KEYSPACE ALTER. The transfers follow. They
+ * pin no leader, because leader balancing keeps leadership in the home region. */
 #include <stdio.h>
 
 #include "base/text.h"
 #include "controller/controller.h"
+#include "meta/region_option.h"
 #include "shard/keyspace_error.h"
+
+/* TO REGION waits for the votes to move for this many times the request timeout. */
+enum { WAIT_TIMEOUTS = 4 };
 
 const struct meta_server *failover_server(const struct server *s, struct bytes text)
 {
@@ -34,23 +42,47 @@ static bool is_voter(const struct meta_shard *shard, struct server_id id)
     return false;
 }
 
+struct options {
+    struct server_id to; /* The server after TO, or 0. */
+    struct bytes region; /* The region after TO REGION, or empty. */
+    bool force;
+};
+
+/* Returns whether the `n` arguments after TO start with the keyword REGION. In "TO region"
+ * and "TO region FORCE", that word is the name of a server if such a server exists. */
+static bool names_region(const struct server *s, const struct bytes *args, uint32_t n)
+{
+    if (!bytes_equal_nocase(args[0], "region")) return false;
+    return meta_server_named(&s->meta, args[0]) == NULL ||
+           (n > 1 && !bytes_equal_nocase(args[1], "force"));
+}
+
 /* Parses the options TO and FORCE. Returns an error text, or NULL on success. */
 static const char *read_options(const struct server *s, const struct bytes *args,
-                                uint32_t n_args, struct server_id *to, bool *force)
+                                uint32_t n_args, struct options *o)
 {
-    to->v = 0;
-    *force = false;
     for (uint32_t i = 2; i < n_args; i++) {
         if (bytes_equal_nocase(args[i], "force")) {
-            *force = true;
+            o->force = true;
             continue;
         }
         if (!bytes_equal_nocase(args[i], "to") || i + 1 == n_args)
             return error_row(ERROR_SYNTAX)->text;
+        if (names_region(s, args + i + 1, n_args - i - 1)) {
+            i += 2;
+            if (i == n_args || args[i].len == 0) return error_row(ERROR_SYNTAX)->text;
+            o->region = args[i];
+            continue;
+        }
         const struct meta_server *server = failover_server(s, args[++i]);
         if (server == NULL) return "ERR no server has that name or id; see CLUSTER NODES";
-        *to = server->id;
+        o->to = server->id;
     }
+    if (o->region.len == 0) return NULL;
+    if (o->to.v != 0) return error_row(ERROR_SYNTAX)->text;
+    if (s->meta.cluster.feature < META_FEATURE_REGIONS)
+        return "ERR TO REGION is not available until all servers run a version that "
+               "supports it";
     return NULL;
 }
 
@@ -91,6 +123,10 @@ struct failover {
      * leader as the preferred leader (prefer()). False if the last request was the
      * leadership transfer itself. */
     bool told;
+    /* For TO REGION: the log index of META_COMMAND_HOME in the meta shard, and whether the
+     * votes have moved since. */
+    struct log_index begun;
+    bool has_moved;
 };
 
 static void prefer(struct server *s, struct failover *f, uint32_t lead)
@@ -158,13 +194,119 @@ static bool failover_step(struct server *s, struct task *t)
 static const struct task_kind failover = {.size = sizeof(struct failover),
                                           .step = failover_step};
 
+/* ---- TO REGION ---- */
+
+/* Returns the voter in the home region that should lead `shard`: the preferred leader, or
+ * another one if that server is down. Returns 0 if no such voter is reachable. */
+static struct server_id leader_at_home(const struct server *s,
+                                       const struct meta_shard *shard)
+{
+    const struct policy *policy = reconcile_policy(s, shard);
+    struct server_id found = {0};
+
+    for (uint32_t i = 0; i < shard->n_voters && policy != NULL; i++) {
+        const struct server_id id = shard->voters[i];
+        if (regions_row(policy, meta_region_of(&s->meta, id)) != 0) continue;
+        if (id.v != s->identity.server.v && !peer_reachable(s, id)) continue;
+        if (found.v == 0 || id.v == shard->lead.v) found = id;
+    }
+    return found;
+}
+
+static bool votes_have_moved(const struct server *s, const struct failover *f)
+{
+    const struct meta_shard *shard;
+
+    if (reconcile_known(s).v < f->begun.v) return false;
+    for (uint32_t i = 0; (shard = meta_shard_of(&s->meta, f->keyspace, i)) != NULL; i++)
+        if (!shard->settled || leader_at_home(s, shard).v == 0) return false;
+    return true;
+}
+
+static void home_too_late(struct server *s, struct task *t)
+{
+    (void)s;
+    reply_error(&(struct reply){&t->answer->bytes, t->resp},
+                "UNCERTAIN the home region has changed, but not every shard has a leader "
+                "there yet; the failover continues, and SHARD LIST shows its progress");
+}
+
+static bool home_step(struct server *s, struct task *t)
+{
+    struct failover *f = (struct failover *)(void *)t;
+    int64_t lead;
+
+    if (f->has_moved) {
+        if (!reply_read_int(t->last.bytes, &lead) || lead <= 0) {
+            /* Leader balancing repeats the transfer. */
+            home_too_late(s, t);
+            return true;
+        }
+        f->at++;
+    } else if (t->deadline.ns == 0) {
+        if (t->last.bytes.len == 0 || t->last.bytes.at[0] == '-') return task_pass(t);
+        f->begun = t->last.index;
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * s->config.limits.request_timeout_ns;
+    }
+    if (!f->has_moved && !votes_have_moved(s, f)) return false;
+    f->has_moved = true;
+    t->deadline.ns = 0;
+    const struct meta_shard *shard = meta_shard_of(&s->meta, f->keyspace, f->at);
+    if (shard == NULL) {
+        reply_ok(&(struct reply){&t->answer->bytes, t->resp});
+        return true;
+    }
+    f->to = leader_at_home(s, shard);
+    if (f->to.v == 0) {
+        home_too_late(s, t);
+        return true;
+    }
+    hand_over(s, f, shard);
+    return false;
+}
+
+static void move_home(struct server *s, struct client_ctx *c,
+                      const struct meta_keyspace *keyspace, struct bytes region)
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct failover), .step = home_step, .too_late = home_too_late};
+    const struct meta_command order = {
+        .kind = META_COMMAND_HOME, .keyspace = keyspace->id, .region = region};
+    struct failover *f = task_new(s, c, &kind);
+
+    f->keyspace = keyspace->id;
+    task_call(s, &f->task, request_meta_command(s, c->resp, &order));
+    task_start(s, &f->task);
+}
+
+/* Returns whether REGIONS allows server `to` to vote, and replies with an error if not.
+ * The planner would otherwise undo the failover. */
+static bool region_may_lead(struct server *s, struct client_ctx *c,
+                            const struct meta_keyspace *keyspace, struct server_id to)
+{
+    const struct policy *p = &keyspace->policy;
+
+    if (to.v == 0 || p->n_regions == 0 ||
+        regions_row_votes(p, regions_row(p, meta_region_of(&s->meta, to))))
+        return true;
+    struct reply r = pending_reply_now(c);
+    reply_errorf(&r,
+                 "ERR server '%s' is not in the home region '%s' of the keyspace; use "
+                 "FAILOVER ... TO REGION",
+                 meta_server_name(&s->meta, to), p->regions[0].name);
+    pending_reply_now_done(s, c);
+    return false;
+}
+
+/* ---- the command ---- */
+
 void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *args,
                     uint32_t n_args)
 {
     const struct meta_keyspace *keyspace = meta_keyspace_named(&s->meta, args[1]);
-    struct server_id to;
-    bool force;
-    const char *wrong = read_options(s, args, n_args, &to, &force);
+    struct options o = {.force = false};
+    const char *wrong = read_options(s, args, n_args, &o);
+    const struct server_id to = o.to;
     char text[ERROR_FORMAT_MAX];
 
     if (keyspace == NULL) {
@@ -178,7 +320,12 @@ void failover_begin(struct server *s, struct client_ctx *c, const struct bytes *
         return;
     }
     check(keyspace != NULL);
-    if (force) {
+    if (o.region.len > 0) {
+        (o.force ? force_to_region : move_home)(s, c, keyspace, o.region);
+        return;
+    }
+    if (!region_may_lead(s, c, keyspace, to)) return;
+    if (o.force) {
         force_begin(s, c, keyspace, to);
         return;
     }

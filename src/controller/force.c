@@ -141,6 +141,12 @@ void force_report(struct server *s, struct server_id from,
 void force_evaluate(struct server *s, const struct meta_command *o,
                     struct meta_change *change, struct reply *reply)
 {
+    if (o->kind == META_COMMAND_HOME) {
+        const struct meta_judge judge = reconcile_judge(s);
+        meta_move_home(&s->meta, &judge, o->keyspace, o->region, o->force != 0, change,
+                       reply);
+        return;
+    }
     if (o->kind == META_COMMAND_FORCE
             ? meta_force(&s->meta, o->keyspace, o->server, change)
             : meta_move_voter(&s->meta, o->keyspace, o->server, change)) {
@@ -329,6 +335,17 @@ void force_begin(struct server *s, struct client_ctx *c,
         .kind = META_COMMAND_FORCE, .keyspace = keyspace->id, .server = to};
 
     if (is_member(s, c, keyspace, to)) order(s, c, &o);
+}
+
+void force_to_region(struct server *s, struct client_ctx *c,
+                     const struct meta_keyspace *keyspace, struct bytes region)
+{
+    const struct meta_command o = {.kind = META_COMMAND_HOME,
+                                   .keyspace = keyspace->id,
+                                   .force = 1,
+                                   .region = region};
+
+    order(s, c, &o);
 }
 
 void force_move(struct server *s, struct client_ctx *c,

@@ -13,6 +13,7 @@
  * reply arrives later. */
 #include "controller/controller.h"
 #include "controller/propagation.h"
+#include "meta/survival.h"
 
 enum {
     /* A KEYSPACE command waits for its change to complete for this many times the request
@@ -32,6 +33,7 @@ struct change {
      * that index, its metadata cannot show whether the change is complete. */
     struct log_index begun;
     enum { CREATE = 1, ALTER, DROP, SWAP } kind;
+    bool has_regions; /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
     struct instant propagation_end;
@@ -103,7 +105,11 @@ static bool has_ended(struct server *s, struct change *w, const struct meta_keys
          * majority. */
         return !meta_has_unborn(&s->meta, w->keyspace) ||
                s->now.ns >= w->task.deadline.ns;
-    case ALTER: return k == NULL || (all_settled(s, w->keyspace) && all_have_heard(s, w));
+    case ALTER:
+        if (k == NULL) return true;
+        /* Leaving a region can take several membership changes. */
+        if (w->has_regions && meta_region_misplaced(&s->meta, k) > 0) return false;
+        return all_settled(s, w->keyspace) && all_have_heard(s, w);
     case DROP: return k == NULL;
     case SWAP: return all_have_heard(s, w);
     }
@@ -182,6 +188,8 @@ void keyspace_change(struct server *s, struct client_ctx *c,
     w->kind = command->id == COMMAND_KEYSPACE_CREATE ? CREATE
               : command->id == COMMAND_KEYSPACE_DROP ? DROP
                                                      : ALTER;
+    for (uint32_t i = 3; i < n_args; i += 2)
+        w->has_regions |= bytes_equal_nocase(args[i], "regions");
     task_call(s, &w->task, request_to_meta(s, c->resp, args, n_args));
     task_start(s, &w->task);
 }

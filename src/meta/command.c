@@ -5,8 +5,9 @@
 
 #include "base/hash.h"
 #include "meta/meta.h"
-#include "meta/place.h"
+#include "meta/place_region.h"
 #include "meta/record.h"
+#include "meta/region_option.h"
 
 enum { KEYSPACES_MAX = 1024, GROUPS_MAX = 16384 };
 
@@ -77,10 +78,33 @@ static const char *not_yet(const struct meta *m, const struct policy *p)
     if (p->numbered && m->cluster.feature < META_FEATURE_DBS)
         return "BADPOLICY DATABASE is not available until all servers run a version that "
                "supports it";
+    if (p->n_regions > 0 && m->cluster.feature < META_FEATURE_REGIONS)
+        return "BADPOLICY REGIONS is not available until all servers run a version that "
+               "supports it";
     if (p->maxmemory_bytes > 0)
         return "BADPOLICY MAXMEMORY of a keyspace is not available in this version; use "
                "0, and limit the whole server with --memory";
     return NULL;
+}
+
+/* Returns whether each region that `p` lists has an active server, and writes an error
+ * reply if not. A region that `old` lists too may have lost its servers, unless it becomes
+ * the home region. `old` is NULL for a new keyspace. */
+static bool regions_exist(const struct meta *m, const struct policy *old,
+                          const struct policy *p, struct reply *reply)
+{
+    for (uint32_t i = 0; i < p->n_regions; i++) {
+        const struct bytes name = bytes_of_str(p->regions[i].name);
+        const uint32_t row = old == NULL ? 0 : regions_row(old, name);
+        if (old != NULL && row < old->n_regions && (i > 0 || row == 0)) continue;
+        if (place_region_servers(m, name) > 0) continue;
+        reply_errorf(reply,
+                     "BADPOLICY REGIONS lists the unknown region '%s': no active server "
+                     "has this --region; see SERVER LIST",
+                     p->regions[i].name);
+        return false;
+    }
+    return true;
 }
 
 /* Applies the options in `args` to `p`. On failure, writes an error reply and returns
@@ -95,7 +119,7 @@ static bool take_options(const struct meta *m, struct policy *p, bool create,
     const char *missing = ok ? not_yet(m, &next) : NULL;
     if (!ok) reply_why(reply, &why);
     if (missing != NULL) reply_error(reply, missing);
-    ok = ok && missing == NULL;
+    ok = ok && missing == NULL && regions_exist(m, create ? NULL : p, &next, reply);
     buf_free(&why);
     if (ok) *p = next;
     return ok;
@@ -214,7 +238,7 @@ static bool targets_differ(const struct policy *a, const struct policy *b)
 {
     return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
            a->failover != b->failover || a->replicas != b->replicas ||
-           a->learners != b->learners;
+           a->learners != b->learners || !regions_equal(a, b);
 }
 
 /* Updates the shard records of a keyspace whose options changed from `old` to `now`, if
@@ -226,6 +250,10 @@ static void alter_shards(const struct meta *m, const struct meta_judge *judge,
                          struct meta_change *out)
 {
     const struct place_options options = place_options_of(&now->policy);
+    const bool moves_home = now->policy.n_regions > 0 &&
+                            (old->policy.n_regions == 0 ||
+                             strcmp(old->policy.regions[0].name,
+                                    now->policy.regions[0].name) != 0);
     const struct meta_shard *s;
 
     if (!targets_differ(&old->policy, &now->policy)) return;
@@ -236,9 +264,22 @@ static void alter_shards(const struct meta *m, const struct meta_judge *judge,
             next.version++;
             next.settled = false;
         }
+        /* A new home region overrides the leader that an operator chose earlier. */
+        if (moves_home && !meta_has_sites(m, s)) {
+            next.pinned = false;
+            (void)place_lead(&place, &options, &next);
+        }
         record_put_shard(out->effects, &next, false);
     }
     place_free(&place);
+}
+
+void meta_alter(const struct meta *m, const struct meta_judge *judge,
+                const struct meta_keyspace *old, const struct meta_keyspace *now,
+                struct meta_change *out)
+{
+    record_put_keyspace(out->effects, now, false);
+    alter_shards(m, judge, old, now, out);
 }
 
 static void on_alter(const struct meta *m, const struct meta_judge *judge,
@@ -264,8 +305,7 @@ static void on_alter(const struct meta *m, const struct meta_judge *judge,
             shown(args[2]), (const char *)args[2].at);
         return;
     }
-    record_put_keyspace(out->effects, &k, false);
-    alter_shards(m, judge, old, &k, out);
+    meta_alter(m, judge, old, &k, out);
     reply_int(reply, k.id);
 }
 
@@ -358,6 +398,17 @@ static void put_multi(struct reply *reply, const struct policy *p)
     reply_bulk(reply, p->script);
 }
 
+static void put_regions(const struct meta *m, struct reply *reply, const struct policy *p)
+{
+    struct buf text = buf_new(m->mem);
+
+    regions_print(&text, p);
+    reply_bulk_str(reply, "regions");
+    reply_bulk(reply, buf_bytes(&text));
+    reply_pair_str(reply, "survive", regions_survive_name(p));
+    buf_free(&text);
+}
+
 static uint64_t info_pairs(const struct policy *p)
 {
     if (p->mode == MODE_MULTI) return p->script.len > 0 ? 11 : 10;
@@ -380,7 +431,7 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     const uint8_t database = meta_database_of(m, k);
     const bool tells_database = p->numbered ||
                                 (k->id == KEYSPACE_DEFAULT && database != 0);
-    reply_map(reply, info_pairs(p) + tells_database);
+    reply_map(reply, info_pairs(p) + tells_database + (p->n_regions > 0 ? 2 : 0));
     reply_bulk_str(reply, "name");
     reply_bulk(reply, meta_text_bytes(&k->name));
     reply_pair_str(reply, "mode", policy_mode_name(p->mode));
@@ -388,6 +439,7 @@ static void on_info(const struct meta *m, const struct meta_judge *judge,
     if (tells_database) reply_pair_uint(reply, "database", database);
     reply_pair_uint(reply, "replicas", p->replicas);
     if (ordered) reply_pair_uint(reply, "learners", p->learners);
+    if (p->n_regions > 0) put_regions(m, reply, p);
     reply_pair_uint(reply, "shards", p->shards);
     reply_pair_uint(reply, "unsettled", unsettled(m, k));
     if (p->mode == MODE_PRIMARY) put_primary(reply, p);
@@ -455,6 +507,13 @@ void meta_database_make(const struct meta *m, const struct meta_judge *judge,
         return;
     }
     struct meta_keyspace k = {.policy = meta_keyspace(m, KEYSPACE_DEFAULT)->policy};
+    if (!place_has_home(m, &k.policy)) {
+        reply_errorf(reply,
+                     "ERR database %u can't be created: it gets the REGIONS of keyspace "
+                     "'default', whose home region '%s' has no active server",
+                     database, k.policy.regions[0].name);
+        return;
+    }
     k.policy.numbered = true;
     k.policy.database = (uint8_t)database;
     snprintf(name, sizeof name, "db%u", database);

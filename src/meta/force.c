@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Metadata changes that choose a shard's leader without an election: FAILOVER ... FORCE,
- * and moving the single voter of a keyspace with FAILOVER manual. */
+ * FAILOVER ... TO REGION, and moving the single voter of a keyspace with FAILOVER manual. */
 #include "meta/meta.h"
 #include "meta/record.h"
+#include "meta/region_option.h"
 
 static bool holds(const struct server_id *ids, uint8_t n, struct server_id id)
 {
@@ -45,6 +46,16 @@ static bool all_have(const struct meta *m, uint32_t keyspace, struct server_id i
 
 /* ---- FORCE ---- */
 
+/* Starts the next epoch of shard `s`. Returns false if the epoch numbers are exhausted. */
+static bool fence(struct meta_shard *s)
+{
+    if (s->epoch + 1 >= 1u << (64 - TERM_EPOCH_SHIFT)) return false;
+    s->epoch++;
+    s->decree = DECREE_FENCED;
+    s->heard = 0;
+    return true;
+}
+
 bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
                 struct meta_change *out)
 {
@@ -54,10 +65,7 @@ bool meta_force(const struct meta *m, uint32_t keyspace, struct server_id lead,
     if (lead.v != 0 && !all_have(m, keyspace, lead)) return false;
     for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
         struct meta_shard next = *s;
-        if (next.epoch + 1 >= 1u << (64 - TERM_EPOCH_SHIFT)) continue;
-        next.epoch++;
-        next.decree = DECREE_FENCED;
-        next.heard = 0;
+        if (!fence(&next)) continue;
         if (lead.v != 0) {
             next.lead = lead;
             next.pinned = true;
@@ -104,6 +112,18 @@ uint32_t meta_force_needs(const struct policy *policy, const struct meta_shard *
     return copies < members ? members - copies + 1 : 1;
 }
 
+/* Ranks the replicas with equal logs: the leader that an operator chose comes first, then
+ * the home region, then the preferred leader. */
+static uint32_t preference(const struct meta *m, const struct meta_shard *s,
+                           struct server_id id)
+{
+    const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
+    const bool at_home = k != NULL && k->policy.n_regions > 0 &&
+                         regions_row(&k->policy, meta_region_of(m, id)) == 0;
+
+    return (at_home ? 2u : 0u) + (id.v != s->lead.v ? 0u : s->pinned ? 4u : 1u);
+}
+
 bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
                  const struct meta_fenced *reports, uint32_t n, struct meta_change *out)
 {
@@ -118,7 +138,9 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
         sound += !reports[i].needs_repair;
         const bool longer = best == NULL || is_longer(&reports[i], best);
         const bool equal = best != NULL && !is_longer(best, &reports[i]);
-        if (longer || (equal && reports[i].id.v == s->lead.v)) best = &reports[i];
+        if (longer ||
+            (equal && preference(m, s, reports[i].id) > preference(m, s, best->id)))
+            best = &reports[i];
     }
     if (best == NULL) return false;
 
@@ -132,6 +154,126 @@ bool meta_decree(const struct meta *m, struct group_id group, uint32_t epoch,
         next.heard |= META_HEARD_ENOUGH;
     record_put_shard(out->effects, &next, false);
     return true;
+}
+
+/* ---- TO REGION ---- */
+
+/* Returns how many of the `n` servers `ids` are reachable. If `region` is not NULL, only
+ * the servers in that region count. */
+static uint32_t count_alive(const struct meta *m, const struct meta_judge *judge,
+                            const struct server_id *ids, uint32_t n,
+                            const struct bytes *region)
+{
+    uint32_t alive = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        alive += (region == NULL || bytes_equal(meta_region_of(m, ids[i]), *region)) &&
+                 (judge == NULL || judge->health(judge->ctx, ids[i]) == HEALTH_ALIVE);
+    return alive;
+}
+
+/* Returns whether every shard of `k` can get a leader in `region`. If not, writes the
+ * error to `why`. */
+static bool shards_can_move(const struct meta *m, const struct meta_judge *judge,
+                            const struct meta_keyspace *k, struct bytes region,
+                            bool force, struct buf *why)
+{
+    const struct meta_shard *s;
+
+    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++) {
+        if (count_alive(m, judge, s->voters, s->n_voters, &region) +
+                count_alive(m, judge, s->learners, s->n_learners, &region) ==
+            0)
+            buf_putf(why,
+                     "ERR region '%.*s' has no reachable replica of shard %u; SHARD LIST "
+                     "shows the replicas",
+                     (int)region.len, (const char *)region.at, s->group.v);
+        else if (!force && meta_unborn(s))
+            buf_putf(why, "ERR a shard of the keyspace has not started yet; try again");
+        else if (!force &&
+                 count_alive(m, judge, s->voters, s->n_voters, NULL) <= s->n_voters / 2u)
+            buf_putf(
+                why,
+                "ERR no majority of the voters of shard %u is reachable; start them, "
+                "or add FORCE, which may lose recent writes",
+                s->group.v);
+        else
+            continue;
+        return false;
+    }
+    return true;
+}
+
+/* Makes `region` the home region in the record `k`. Returns false and writes the error to
+ * `why` if that is not possible. */
+static bool set_home(struct meta_keyspace *k, struct bytes region, struct buf *why)
+{
+    const uint32_t row = regions_row(&k->policy, region);
+
+    if (k->policy.n_regions == 0) {
+        buf_putf(
+            why,
+            "ERR keyspace '%s' has no REGIONS option; set it with KEYSPACE ALTER, or "
+            "use FAILOVER ... TO server",
+            k->name.at);
+        return false;
+    }
+    if (row == k->policy.n_regions) {
+        buf_putf(
+            why, "ERR keyspace '%s' has no replicas in region '%.*s'; its REGIONS are ",
+            k->name.at, (int)(region.len < META_NAME_MAX ? region.len : META_NAME_MAX),
+            (const char *)region.at);
+        regions_print(why, &k->policy);
+        return false;
+    }
+    regions_move_home(&k->policy, row);
+    return policy_is_consistent(&k->policy, why);
+}
+
+/* Releases the leaders that an operator chose for the shards of a keyspace. With `force`,
+ * also starts a forced failover. */
+static void release_leaders(const struct meta *m, uint32_t keyspace, bool force,
+                            struct meta_change *out)
+{
+    const struct meta_shard *s;
+
+    for (uint32_t i = 0; (s = meta_shard_of(m, keyspace, i)) != NULL; i++) {
+        struct meta_shard next = *s;
+        next.pinned = false;
+        if ((force && fence(&next)) || s->pinned)
+            record_put_shard(out->effects, &next, false);
+    }
+}
+
+void meta_move_home(const struct meta *m, const struct meta_judge *judge,
+                    uint32_t keyspace, struct bytes region, bool force,
+                    struct meta_change *out, struct reply *reply)
+{
+    const struct meta_keyspace *old = meta_keyspace(m, keyspace);
+
+    if (old == NULL || old->state != KEYSPACE_ACTIVE ||
+        (old->policy.mode != MODE_RAFT && old->policy.mode != MODE_PRIMARY)) {
+        reply_error(reply,
+                    "ERR the keyspace is being created or dropped; nothing was changed");
+        return;
+    }
+    struct meta_keyspace k = *old;
+    struct buf why = buf_new(m->mem);
+    if (!set_home(&k, region, &why) ||
+        !shards_can_move(m, judge, old, region, force, &why)) {
+        reply_errorf(reply, "%.*s", (int)why.len, (const char *)why.at);
+        buf_free(&why);
+        return;
+    }
+    if (judge != NULL && judge->bugs.home_kept) k = *old;
+    if (!force && !regions_equal(&old->policy, &k.policy)) {
+        meta_alter(m, judge, old, &k, out);
+    } else {
+        /* After a forced failover, meta_plan() moves the votes to the home region. */
+        record_put_keyspace(out->effects, &k, false);
+        release_leaders(m, keyspace, force, out);
+    }
+    reply_ok(reply);
 }
 
 /* ---- FAILOVER manual ---- */

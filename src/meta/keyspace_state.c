@@ -22,7 +22,7 @@
  * so it becomes ACTIVE immediately. */
 #include "base/hash.h"
 #include "meta/meta.h"
-#include "meta/place.h"
+#include "meta/place_region.h"
 #include "meta/record.h"
 
 /* Creates the shards of keyspace `k`, and divides the hash slots among them as evenly as
@@ -129,8 +129,10 @@ bool meta_settle(const struct meta *m, const struct meta_judge *judge,
             clear(m, k, out);
         else if (keys > 0)
             refuse(k, keys, out);
-        else
+        else if (place_has_home(m, &k->policy))
             meta_activate(m, judge, k, out);
+        else /* The home region lost its last server after KEYSPACE CREATE. */
+            continue;
         return true;
     }
     return false;

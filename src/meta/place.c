@@ -4,6 +4,7 @@
 #include "meta/place.h"
 
 #include "base/check.h"
+#include "meta/place_region.h"
 #include "meta/record.h"
 
 enum place_role { ROLE_NONE = 0, ROLE_LEARNER, ROLE_VOTER };
@@ -21,6 +22,7 @@ enum tier {
     /* A server that is being drained or removed, which stays a voter only until a
      * replacement is available. */
     TIER_LEAVING,
+    TIER_MISPLACED, /* A voter that REGIONS does not allow (place_region.h). */
     TIER_OUT,
 };
 
@@ -46,7 +48,9 @@ static uint32_t zone_of(const struct place *p, uint32_t server)
     const struct bytes zone = meta_text_bytes(&p->servers[server].server->zone);
 
     for (uint32_t i = 0; i < server && zone.len > 0; i++)
-        if (bytes_equal(meta_text_bytes(&p->servers[i].server->zone), zone)) return i;
+        if (p->servers[i].region == p->servers[server].region &&
+            bytes_equal(meta_text_bytes(&p->servers[i].server->zone), zone))
+            return i;
     return server;
 }
 
@@ -64,6 +68,11 @@ struct place place_new(const struct meta *m, const struct meta_judge *judge)
 
     p.servers = mem_zero(p.mem, p.n_servers * sizeof *p.servers);
     p.zones = mem_zero(p.mem, p.n_servers * sizeof *p.zones);
+    p.regions = mem_zero(p.mem, p.n_servers * sizeof *p.regions);
+    p.replicas_max = m->cluster.feature >= META_FEATURE_REGIONS
+                         ? META_REPLICAS_MAX
+                         : META_REPLICAS_LEVEL_3_MAX;
+    if (judge != NULL) p.bugs = judge->bugs;
     for (uint32_t i = 0; i < p.n_servers; i++) {
         const struct meta_server *s = m->servers[i];
         const enum meta_health health = judge == NULL ? HEALTH_ALIVE
@@ -74,8 +83,10 @@ struct place place_new(const struct meta *m, const struct meta_judge *judge)
         p.servers[i].lost = health == HEALTH_LOST;
         p.servers[i].unfit = judge != NULL && judge->unfit != NULL &&
                              judge->unfit(judge->ctx, s->id);
-        p.servers[i].zone = zone_of(&p, i);
     }
+    place_regions_find(&p, m);
+    for (uint32_t i = 0; i < p.n_servers; i++)
+        p.servers[i].zone = zone_of(&p, i);
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct meta_shard *s = m->shards[i];
         if (s->group.v == META_GROUP) continue;
@@ -91,12 +102,14 @@ void place_free(struct place *p)
 {
     mem_free(p->mem, p->servers, p->n_servers * sizeof *p->servers);
     mem_free(p->mem, p->zones, p->n_servers * sizeof *p->zones);
+    mem_free(p->mem, p->regions, p->n_servers * sizeof *p->regions);
     *p = (struct place){.mem = p->mem};
 }
 
 /* ---- candidates ---- */
 
-static enum tier voter_tier(const struct place *p, const struct place_server *s)
+/* Returns the tier of a server as a voter, without regard to the quota of its region. */
+static enum tier candidate_tier(const struct place *p, const struct place_server *s)
 {
     if (!s->active) {
         if (s->was != ROLE_VOTER || s->server->shrink) return TIER_OUT;
@@ -111,9 +124,18 @@ static enum tier voter_tier(const struct place *p, const struct place_server *s)
     return s->was == ROLE_LEARNER ? TIER_LEARNER : TIER_NEW;
 }
 
+static enum tier voter_tier(const struct place *p, const struct place_server *s)
+{
+    const enum tier tier = candidate_tier(p, s);
+
+    if (tier == TIER_OUT || place_region_takes(p, s, true)) return tier;
+    if (s->was != ROLE_VOTER) return TIER_OUT;
+    return s->region->name.len == 0 ? TIER_LEAVING : TIER_MISPLACED;
+}
+
 static enum tier learner_tier(const struct place *p, const struct place_server *s)
 {
-    if (!s->active) return TIER_OUT;
+    if (!s->active || !place_region_takes(p, s, false)) return TIER_OUT;
     if (s->was != ROLE_NONE) return s->lost && !p->keep_lost ? TIER_LOST : TIER_LEARNER;
     return s->alive ? TIER_NEW : TIER_OUT;
 }
@@ -131,6 +153,10 @@ static void role_set(struct place *p, struct place_server *s, enum place_role ro
 
     if (s->is == ROLE_VOTER && --zone->is == 0) p->zones_are--;
     if (role == ROLE_VOTER && zone->is++ == 0) p->zones_are++;
+    s->region->members += role != ROLE_NONE;
+    s->region->members -= s->is != ROLE_NONE;
+    s->region->voters += role == ROLE_VOTER;
+    s->region->voters -= s->is == ROLE_VOTER;
     s->is = (uint8_t)role;
 }
 
@@ -141,12 +167,14 @@ static bool goes_before(const struct place *p, const struct place_server *a,
                         const struct place_server *b)
 {
     const bool crowded_a = zone_has_voter(p, a), crowded_b = zone_has_voter(p, b);
+    const uint32_t cost_a = place_region_cost(p, a), cost_b = place_region_cost(p, b);
 
     /* Prefer a reachable server even over a server in a zone without voters, because
      * unreachable voters cannot help to form a majority. */
     if (a->alive != b->alive) return a->alive;
     if (a->leader != b->leader) return a->leader;
     if (a->named != b->named) return a->named;
+    if (cost_a != cost_b) return cost_a < cost_b;
     if (crowded_a != crowded_b) return crowded_b;
     return a->replicas < b->replicas;
 }
@@ -186,6 +214,7 @@ struct place_options place_options_of(const struct policy *policy)
     return (struct place_options){
         .replicas = policy->replicas,
         .learners = policy->learners,
+        .regions = policy->n_regions > 0 ? policy : NULL,
         .one_voter = policy->mode == MODE_PRIMARY && policy->failover == FAILOVER_MANUAL,
         .sites = policy->mode == MODE_MULTI,
         .accepts = policy->mode == MODE_PAXOS,
@@ -199,19 +228,24 @@ static bool has_given_seat(const struct place *p, const struct place_server *s)
 {
     const struct place_server *next = s->active ? NULL : find(p, s->server->successor);
 
-    return next != NULL && next->active && next->alive;
+    return next != NULL && next->active && next->alive &&
+           (!p->has_quotas || next->region == s->region);
 }
 
-static uint32_t voters_wanted(const struct place *p, const struct place_options *options)
+static uint32_t voters_wanted(struct place *p, const struct place_options *options)
 {
-    uint32_t n = 0, alive = 0;
+    uint32_t alive;
 
+    for (uint32_t i = 0; i < p->n_regions; i++)
+        p->regions[i].candidates = (struct place_candidates){0};
     for (uint32_t i = 0; i < p->n_servers; i++) {
-        if (voter_tier(p, &p->servers[i]) == TIER_OUT) continue;
-        if (has_given_seat(p, &p->servers[i])) continue;
-        n++;
-        alive += p->servers[i].alive;
+        const struct place_server *s = &p->servers[i];
+        if (candidate_tier(p, s) == TIER_OUT || has_given_seat(p, s)) continue;
+        s->region->candidates.all++;
+        s->region->candidates.alive += s->alive;
+        s->region->candidates.voters += s->was == ROLE_VOTER;
     }
+    uint32_t n = place_regions_seats(p, &alive);
     /* Start a new MODE multi shard on reachable servers only. An unreachable replica of
      * such a shard would never be replaced automatically, and its server can still get a
      * replica later. */
@@ -235,6 +269,7 @@ static bool role_put(struct place *p, struct server_id id, enum place_role role)
     /* The shard's record lists a server that is no longer in the cluster. */
     if (at == NULL) return false;
     at->was = (uint8_t)role;
+    at->region->voters_were += role == ROLE_VOTER;
     if (role == ROLE_VOTER && p->zones[at->zone].was++ == 0) p->zones_were++;
     struct place_server *next = at->active ? NULL : find(p, at->server->successor);
     if (next != NULL) next->named = true;
@@ -250,11 +285,14 @@ static struct server_id leader_of(const struct place *p, const struct meta_shard
 
 /* Records in `p` which servers are currently voters and learners of shard `s`. Returns
  * false if a member has left the cluster. */
-static bool roles_of(struct place *p, const struct meta_shard *s)
+static bool roles_of(struct place *p, const struct place_options *options,
+                     const struct meta_shard *s)
 {
     const struct server_id leader = leader_of(p, s);
     bool all_known = true;
 
+    place_regions_begin(p, options);
+    p->majority = s->n_voters / 2u + 1;
     p->keep_lost = false;
     p->zones_were = p->zones_are = 0;
     for (uint32_t i = 0; i < p->n_servers; i++) {
@@ -276,11 +314,14 @@ static void choose(struct place *p, const struct place_options *options)
     uint32_t learners = options->sites ? 0
                                        : options->replicas - voters + options->learners;
 
+    /* The quotas limit the learners. A stand-in does not use up a learner's place. */
+    if (p->has_quotas && !options->sites) learners = p->replicas_max;
+    p->majority = voters / 2 + 1;
     for (uint32_t i = 0; i < p->n_servers; i++)
         role_set(p, &p->servers[i], ROLE_NONE);
     for (uint32_t i = 0; i < voters; i++)
         role_set(p, best(p, voter_tier), ROLE_VOTER);
-    if (learners > META_REPLICAS_MAX - voters) learners = META_REPLICAS_MAX - voters;
+    if (learners > p->replicas_max - voters) learners = p->replicas_max - voters;
     for (uint32_t i = 0; i < learners; i++) {
         struct place_server *s = best(p, learner_tier);
         if (s == NULL) break;
@@ -289,25 +330,30 @@ static void choose(struct place *p, const struct place_options *options)
 }
 
 /* Returns whether the planned replacement of voters on lost (long unreachable) servers
- * should be postponed. That is the case if fewer zones would have voters, or if so many
+ * should be postponed. That is the case if fewer zones would have voters, if the voters would be spread worse over the regions, or if so many
  * voters are lost that no majority could commit the membership change. */
 static bool replacing_harms(const struct place *p)
 {
-    uint32_t voters = 0, lost = 0;
+    uint32_t voters = 0, planned = 0, lost = 0;
     bool replaced = false;
 
     for (uint32_t i = 0; i < p->n_servers; i++) {
         const struct place_server *s = &p->servers[i];
+        planned += s->is == ROLE_VOTER;
         if (s->was != ROLE_VOTER) continue;
         voters++;
         lost += s->lost;
         replaced |= s->lost && s->active && s->is != ROLE_VOTER;
     }
-    return replaced && (p->zones_are < p->zones_were || lost > (voters - 1) / 2);
+    if (!replaced) return false;
+    if (planned == voters && place_regions_skew(p, false) > place_regions_skew(p, true))
+        return true;
+    return p->zones_are < p->zones_were || lost > (voters - 1) / 2;
 }
 
 static bool leads_before(const struct place_server *a, const struct place_server *b)
 {
+    if (a->region->rank != b->region->rank) return a->region->rank < b->region->rank;
     return a->unfit == b->unfit ? a->leads < b->leads : b->unfit;
 }
 
@@ -338,7 +384,7 @@ static void note_old(const struct place *p, const struct meta_shard *before, boo
     /* The meta shard lists no former members, because every server keeps a replica of
      * that shard. */
     if (next->group.v == META_GROUP) return;
-    for (uint32_t i = 0; i < p->n_servers && next->n_old < META_REPLICAS_MAX; i++) {
+    for (uint32_t i = 0; i < p->n_servers && next->n_old < p->replicas_max; i++) {
         const struct server_id id = p->servers[i].server->id;
         if (meta_server_may_have(before, id) && (all || !meta_server_has(next, id)))
             next->old[next->n_old++] = id;
@@ -383,8 +429,26 @@ static bool site_stays(const struct place *p, const struct place_server *but)
     return false;
 }
 
-static void keep_sites(struct place *p)
+/* Adds the present sites of a MODE multi shard to the planned ones. If the record cannot
+ * list them all, a settled shard keeps only one reachable site, which is enough to fill
+ * the new ones. */
+static void keep_sites(struct place *p, bool settled)
 {
+    struct place_server *kept = NULL, *added = NULL;
+    uint32_t planned = 0, all = 0;
+
+    for (uint32_t i = 0; i < p->n_servers; i++) {
+        struct place_server *s = &p->servers[i];
+        planned += s->is == ROLE_VOTER;
+        all += s->is == ROLE_VOTER || s->was == ROLE_VOTER;
+        if (s->was == ROLE_VOTER && s->alive) kept = s;
+        if (s->was != ROLE_VOTER && s->is == ROLE_VOTER) added = s;
+    }
+    if (all > p->replicas_max && settled && kept != NULL && added != NULL) {
+        if (planned == p->replicas_max) role_set(p, added, ROLE_NONE);
+        role_set(p, kept, ROLE_VOTER);
+        return;
+    }
     for (uint32_t i = 0; i < p->n_servers; i++)
         if (p->servers[i].was == ROLE_VOTER) role_set(p, &p->servers[i], ROLE_VOTER);
 }
@@ -394,7 +458,7 @@ bool place_shard(struct place *p, const struct place_options *options,
 {
     if (options->accepts && s->founder.v != 0 && !s->settled) return false;
 
-    bool changed = !roles_of(p, s);
+    bool changed = !roles_of(p, options, s);
     uint32_t voters = 0;
 
     p->begins = s->founder.v == 0;
@@ -404,7 +468,7 @@ bool place_shard(struct place *p, const struct place_options *options,
         p->keep_lost = true;
         choose(p, options);
     }
-    if (options->sites && !(s->settled && site_stays(p, NULL))) keep_sites(p);
+    if (options->sites && !(s->settled && site_stays(p, NULL))) keep_sites(p, s->settled);
     for (uint32_t i = 0; i < p->n_servers; i++) {
         changed |= p->servers[i].was != p->servers[i].is;
         voters += p->servers[i].is == ROLE_VOTER;
@@ -412,7 +476,7 @@ bool place_shard(struct place *p, const struct place_options *options,
 
     /* Leave the shard's record unchanged if the planned members equal the current
      * members, or if the plan has no voters or too many. */
-    if (!changed || voters == 0 || voters > META_REPLICAS_MAX) return false;
+    if (!changed || voters == 0 || voters > p->replicas_max) return false;
     put_members(p, options, s);
     if (options->sites || options->accepts) s->lead.v = 0;
     return true;
@@ -426,6 +490,7 @@ struct move {
     struct place_server *from, *to;
     /* Number of zones that would have a voter of the shard after the move. */
     uint32_t zones;
+    int32_t gain; /* How much the move would improve the spread over regions. */
 };
 
 static void swap_roles(struct place *p, struct place_server *a, struct place_server *b)
@@ -438,11 +503,32 @@ static void swap_roles(struct place *p, struct place_server *a, struct place_ser
 
 static bool is_better(const struct move *a, const struct move *b)
 {
-    if (b->to == NULL || a->zones != b->zones)
-        return b->to == NULL || a->zones > b->zones;
+    if (b->to == NULL) return true;
+    if (a->gain != b->gain) return a->gain > b->gain;
+    if (a->zones != b->zones) return a->zones > b->zones;
     if (a->from->replicas != b->from->replicas)
         return a->from->replicas > b->from->replicas;
     return a->to->replicas < b->to->replicas;
+}
+
+/* Fills in the effects of `move`, and returns whether the move is allowed and improves
+ * the placement of shard `s`. */
+static bool is_useful(struct place *p, const struct meta_shard *s, struct move *move)
+{
+    struct place_server *from = move->from, *to = move->to;
+    const bool votes = from->is == ROLE_VOTER;
+    const uint32_t zones = p->zones_are;
+
+    if (!to->active || !to->alive || to->is >= from->is) return false;
+    if (!place_region_allows_move(p, from, to, votes, to->is != ROLE_NONE)) return false;
+    move->gain = votes ? place_region_gain(p, from, to) : 0;
+    swap_roles(p, from, to);
+    move->zones = p->zones_are;
+    swap_roles(p, from, to);
+    if (move->gain != 0) return move->gain > 0;
+    if (move->zones != zones) return move->zones > zones;
+    return to->is == ROLE_NONE && s->group.v != META_GROUP &&
+           from->replicas >= to->replicas + 2;
 }
 
 bool place_improve(struct place *p, const struct place_options *options,
@@ -450,10 +536,9 @@ bool place_improve(struct place *p, const struct place_options *options,
 {
     struct move found = {.to = NULL};
 
-    (void)roles_of(p, s);
+    (void)roles_of(p, options, s);
     for (uint32_t i = 0; i < p->n_servers; i++)
         role_set(p, &p->servers[i], p->servers[i].was);
-    const uint32_t zones = p->zones_are;
 
     for (uint32_t i = 0; i < p->n_servers; i++) {
         struct place_server *from = &p->servers[i];
@@ -461,15 +546,8 @@ bool place_improve(struct place *p, const struct place_options *options,
             continue;
         if (options->sites && !(from->alive && site_stays(p, from))) continue;
         for (uint32_t k = 0; k < p->n_servers; k++) {
-            struct place_server *to = &p->servers[k];
-            if (!to->active || !to->alive || to->is >= from->is) continue;
-            const bool evens = to->is == ROLE_NONE && s->group.v != META_GROUP &&
-                               from->replicas >= to->replicas + 2;
-            swap_roles(p, from, to);
-            const struct move move = {from, to, p->zones_are};
-            swap_roles(p, from, to);
-            if (move.zones < zones || (move.zones == zones && !evens)) continue;
-            if (is_better(&move, &found)) found = move;
+            struct move move = {.from = from, .to = &p->servers[k]};
+            if (is_useful(p, s, &move) && is_better(&move, &found)) found = move;
         }
     }
     if (found.to == NULL) return false;
@@ -478,11 +556,13 @@ bool place_improve(struct place *p, const struct place_options *options,
     return true;
 }
 
-bool place_lead(struct place *p, struct meta_shard *s)
+bool place_lead(struct place *p, const struct place_options *options,
+                struct meta_shard *s)
 {
     const struct place_server *now = NULL;
     struct place_server *least = NULL;
 
+    place_regions_begin(p, options);
     for (uint8_t i = 0; i < s->n_voters; i++) {
         struct place_server *at = find(p, s->voters[i]);
         if (at == NULL || !at->active) continue;
@@ -490,7 +570,10 @@ bool place_lead(struct place *p, struct meta_shard *s)
         if (least == NULL || leads_before(at, least)) least = at;
     }
     if (least == NULL || now == least) return false;
-    if (now != NULL && (s->pinned || now->leads < least->leads + 2)) return false;
+    if (now != NULL && s->pinned) return false;
+    if (now != NULL && now->region->rank == least->region->rank &&
+        now->leads < least->leads + 2)
+        return false;
     struct place_server *before = find(p, s->lead);
     if (before != NULL) before->leads--;
     least->leads++;

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Replica placement: decides which servers should hold the replicas of a shard, and which
  * server should be the leader. Only src/meta uses this header. The "current shard" is the
- * shard that is being placed.
+ * shard that is being placed. place_region.h adds the rules for regions, which come
+ * before those for zones. Zones of the same name in different regions are different
+ * zones.
  *
  * Replicas stay where they are if possible. A voter is removed only if fewer voters are
  * wanted, or if its server is draining or lost and another server can take over. A lost
@@ -14,8 +16,8 @@
  *
  * There are two optional moves. One moves a voter so that more zones have voters. The
  * other moves a replica to a server that holds at least two replicas fewer, without
- * reducing the number of zones. Each move strictly improves the pair (zones, evenness),
- * whichever servers are alive, so the moves terminate and never undo each other.
+ * reducing the number of zones. Each move strictly improves the triple (spread over
+ * regions, zones, evenness), whichever servers are alive, so the moves terminate and never undo each other.
  *
  * The preferred leader is the voter that leads the fewest shards. A server is unfit if
  * its clock is wrong, and is chosen only if all voters are unfit. A server that becomes
@@ -36,8 +38,27 @@
 
 #include "meta/meta.h"
 
+/* The placement state of one region (place_region.h). */
+struct place_region {
+    struct bytes name;
+    /* The numbers of servers that are active, and that are not being removed. */
+    uint32_t active, staying;
+    /* The remaining fields describe the shard that is being placed. */
+    uint32_t quota; /* The most replicas that the region may have. */
+    bool votes;     /* True if the region's replicas may be voters. */
+    uint32_t rank;  /* The region with the lowest rank should have the leader. */
+    /* The planned numbers of replicas and of voters, and the previous number of voters. */
+    uint32_t members, voters, voters_were;
+    /* The servers that could be voters if there were no quota, and how many of them are
+     * reachable and are voters already. */
+    struct place_candidates {
+        uint32_t all, alive, voters;
+    } candidates;
+};
+
 struct place_server {
     const struct meta_server *server;
+    struct place_region *region;
     bool active, alive, lost;
     /* True if the server's clock is wrong. Such a server is chosen as a shard's leader
      * only if no other server can lead. */
@@ -71,6 +92,18 @@ struct place {
      * n_servers entries. */
     struct place_zone *zones;
     uint32_t n_servers;
+    /* The regions, in the order of their oldest servers. The array has space for n_servers
+     * entries. */
+    struct place_region *regions;
+    uint32_t n_regions;
+    /* The main region of a cluster with two regions, or NULL. `favored` is the same region
+     * if it should have the majority of the shard that is being placed, or else NULL. */
+    const struct place_region *main_region, *favored;
+    uint32_t majority; /* The size of that majority. */
+    bool has_quotas;   /* True if the shard that is being placed has REGIONS. */
+    /* The most servers that a list in a shard's record may have at this feature level. */
+    uint32_t replicas_max;
+    struct meta_region_bugs bugs;
     /* The previous and planned number of zones with voters of the shard that is being
      * placed. */
     uint32_t zones_were, zones_are;
@@ -83,13 +116,14 @@ struct place {
 
 struct place_options {
     uint32_t replicas, learners;
+    const struct policy *regions; /* The policy if it has REGIONS, or else NULL. */
     bool one_voter; /* True for FAILOVER manual: a single voter, without elections. */
     bool sites;
     /* True for MODE paxos. Such a shard makes one membership change at a time. During the
      * change, meta_shard.old lists all previous members, including those that stay. */
     bool accepts;
 };
-/* Returns the placement options that a keyspace's policy implies. */
+/* Returns the placement options that a keyspace's policy implies. The result may point to `policy`. */
 struct place_options place_options_of(const struct policy *policy);
 
 /* Returns the working state for placing replicas, with the health and replica count of
@@ -105,15 +139,16 @@ void place_free(struct place *p);
 bool place_shard(struct place *p, const struct place_options *options,
                  struct meta_shard *s);
 /* Moves one replica in the shard record `s` to another server, if that improves the
- * spread over zones or servers. Returns whether `s` changed. Never moves the single voter
+ * spread over regions, zones or servers. Returns whether `s` changed. Never moves the single voter
  * of a FAILOVER manual keyspace. */
 bool place_improve(struct place *p, const struct place_options *options,
                    struct meta_shard *s);
 /* Chooses a new preferred leader for shard `s` if the present one is not a voter or is
- * draining. Also does so if the present one leads at least two shards more than another
- * voter, unless an operator chose that leader. Returns whether the preferred leader
+ * draining. Also does so if another voter is in a region of lower rank, or leads at least
+ * two shards fewer, unless an operator chose that leader. Returns whether the preferred leader
  * changed. */
-bool place_lead(struct place *p, struct meta_shard *s);
+bool place_lead(struct place *p, const struct place_options *options,
+                struct meta_shard *s);
 /* Returns the number of voters that a shard with `replicas` replicas gets when `servers`
  * servers are available. `sites` is true if every replica is a voter, as in MODE
  * multi. */

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "meta/meta.h"
-#include "meta/place.h"
+#include "meta/place_region.h"
 #include "meta/record.h"
 
 enum {
@@ -25,26 +25,15 @@ enum {
     PLAN_WORK_MAX = 1 << 18,
 };
 
-/* Returns the placement options of the meta shard: 3 voters, or 5 if the cluster has at
- * least five active servers. */
-static struct place_options options_of_meta(const struct meta *m)
-{
-    uint32_t n = 0;
-
-    for (uint32_t i = 0; i < m->n_servers; i++)
-        n += m->servers[i]->state == SERVER_ACTIVE;
-    return (struct place_options){.replicas = n >= 5 ? 5 : 3};
-}
-
 /* Sets `out` to the placement options of shard `s`. Returns false if the shard's keyspace
  * no longer exists. */
-static bool options_of(const struct meta *m, const struct meta_shard *s,
-                       struct place_options *out)
+static bool options_of(const struct meta *m, const struct place *p,
+                       const struct meta_shard *s, struct place_options *out)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
 
     if (s->group.v == META_GROUP) {
-        *out = options_of_meta(m);
+        *out = (struct place_options){.replicas = place_meta_voters(p)};
         return true;
     }
     if (k == NULL) return false;
@@ -118,19 +107,22 @@ static bool step_place(const struct meta *m, struct place *p, struct meta_shard 
     struct place_options options;
 
     if (s->group.v != META_GROUP && meta_unborn(s)) return false;
-    return options_of(m, s, &options) && place_shard(p, &options, s);
+    return options_of(m, p, s, &options) && place_shard(p, &options, s);
 }
 
 static bool step_improve(const struct meta *m, struct place *p, struct meta_shard *s)
 {
     struct place_options options;
 
-    return s->settled && options_of(m, s, &options) && place_improve(p, &options, s);
+    return s->settled && options_of(m, p, s, &options) && place_improve(p, &options, s);
 }
 
 static bool step_lead(const struct meta *m, struct place *p, struct meta_shard *s)
 {
-    return s->group.v != META_GROUP && !meta_has_sites(m, s) && place_lead(p, s);
+    struct place_options options;
+
+    return s->group.v != META_GROUP && !meta_has_sites(m, s) &&
+           options_of(m, p, s, &options) && place_lead(p, &options, s);
 }
 
 /* One round of placement planning makes three passes over all shards: required membership

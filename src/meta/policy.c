@@ -4,6 +4,7 @@
 
 #include "base/text.h"
 #include "meta/place.h"
+#include "meta/region_option.h"
 #include "script/merge.h"
 
 /* Maximum number of bytes of client input that an error repeats. */
@@ -13,6 +14,8 @@ enum option {
     OPTION_MODE,
     OPTION_REPLICAS,
     OPTION_LEARNERS,
+    OPTION_REGIONS,
+    OPTION_SURVIVE,
     OPTION_SHARDS,
     OPTION_ACK,
     OPTION_DURABILITY,
@@ -36,8 +39,8 @@ static const struct policy_option options[OPTION_END] = {
         {"MODE", UINT8_MAX, "",
          "How the keyspace is replicated. KEYSPACE CREATE requires this option.\n\n"
          "KEYSPACE ALTER can change the mode only between `raft` and `primary`. "
-         "Such a change keeps REPLICAS, LEARNERS, SHARDS and DATABASE, and resets "
-         "the other options to the defaults of the new mode."},
+         "Such a change keeps REPLICAS, LEARNERS, REGIONS, SURVIVE, SHARDS and "
+         "DATABASE, and resets the other options to the defaults of the new mode."},
     [OPTION_REPLICAS] =
         {"REPLICAS", UINT8_MAX, "",
          "The number of servers that store each shard. A cluster with fewer servers "
@@ -49,6 +52,26 @@ static const struct policy_option options[OPTION_END] = {
          "The number of non-voting replicas of each shard, in addition to REPLICAS. "
          "A learner stores the data and can serve reads, but does not count toward "
          "a majority."},
+    [OPTION_REGIONS] =
+        {"REGIONS", UINT8_MAX, "",
+         "The number of replicas of each shard in each region, such as `eu:3,us:1`. "
+         "The names are those of the servers' `--region` setting. This option is used "
+         "instead of REPLICAS and LEARNERS, and `none` removes it.\n\n"
+         "The first region is the home region. Leadership goes to the first region "
+         "that has a live voter. A region that is not listed never gets a replica, "
+         "even if a listed region has too few servers.\n\n"
+         "The list has at most 16 regions. The counts add up to at most 16 in MODE raft "
+         "and primary, to 1, 3 or 5 in MODE paxos, and to at most 32 in MODE multi."},
+    [OPTION_SURVIVE] =
+        {"SURVIVE", UINT8_MAX, "",
+         "The failure after which writes continue without an operator. This option "
+         "requires REGIONS.\n\n"
+         "- `zone` (the default): in MODE raft and primary, only the replicas in the "
+         "home region vote, so a write waits for no other region. If you give this "
+         "value, there must be at least 3 voters, or 2 replicas in MODE multi. With "
+         "fewer, KEYSPACE INFO shows `none`.\n"
+         "- `region`: all replicas vote. There must be 3 or 5, and no region may have "
+         "a majority. MODE multi only needs two regions."},
     [OPTION_SHARDS] =
         {"SHARDS", UINT8_MAX, "",
          "The number of shards among which the hash slots of the keyspace are "
@@ -137,6 +160,7 @@ static const char *const read_names[] = {NULL, "linearizable", "lease", "leader"
 static const char *const durability_names[] = {NULL, "fsync", "memory"};
 static const char *const failover_names[] = {NULL, "auto", "manual"};
 static const char *const conflict_names[] = {NULL, "crdt", "lww", "siblings", "merge"};
+static const char *const survive_names[] = {NULL, "zone", "region"};
 static const char *const strict_names[] = {NULL, "no", "yes"};
 static_assert(sizeof mode_names / sizeof *mode_names == MODE_END, "a name per mode");
 static_assert(sizeof read_names / sizeof *read_names == READ_END, "a name per read");
@@ -318,6 +342,12 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
         if (!take_number(o, 0, POLICY_LEARNERS_MAX, value, &n, why)) return false;
         p->learners = (uint8_t)n;
         return true;
+    case OPTION_REGIONS: return regions_parse(p, value, why);
+    case OPTION_SURVIVE:
+        if (!take_name(o, survive_names, SURVIVE_END + 1, value, &name, why))
+            return false;
+        p->survive = (enum policy_survive)(name - 1);
+        return true;
     case OPTION_SHARDS:
         if (!take_number(o, 1, POLICY_SHARDS_MAX, value, &n, why)) return false;
         p->shards = (uint16_t)n;
@@ -393,6 +423,9 @@ static bool take_mode(struct policy *p, bool create, struct bytes value, struct 
     if (create) return true;
     p->replicas = old.replicas;
     p->learners = old.learners;
+    p->n_regions = old.n_regions;
+    memcpy(p->regions, old.regions, sizeof p->regions);
+    p->survive = old.survive;
     p->shards = old.shards;
     p->numbered = old.numbered;
     p->database = old.database;
@@ -443,7 +476,8 @@ static uint32_t followers_of(const struct policy *p)
                                 ? 1
                                 : place_voters(p->replicas, p->replicas, false);
 
-    return (voters > 1 ? voters : p->replicas) - 1u;
+    if (voters > 1) return voters - 1;
+    return p->replicas + (p->n_regions > 0 ? p->learners : 0u) - 1u;
 }
 
 static bool ack_fits(const struct policy *p, struct buf *why)
@@ -451,6 +485,13 @@ static bool ack_fits(const struct policy *p, struct buf *why)
     struct policy enough = *p;
 
     if (p->ack == ACK_ALL || p->ack <= followers_of(p)) return true;
+    if (p->n_regions > 0) {
+        buf_putf(why,
+                 "BADPOLICY ACK %u needs %u followers, but with home region '%s' only %u "
+                 "count; lower ACK or change REGIONS",
+                 p->ack, p->ack, p->regions[0].name, followers_of(p));
+        return false;
+    }
     while (followers_of(&enough) < p->ack)
         enough.replicas++;
     buf_putf(why, "BADPOLICY ACK %u needs REPLICAS %u, and REPLICAS is %u%s", p->ack,
@@ -471,9 +512,7 @@ static bool script_fits(const struct policy *p, struct buf *why)
     return false;
 }
 
-/* Returns whether the options are consistent with each other. If not, writes the error to
- * `why`. */
-static bool fit_together(const struct policy *p, struct buf *why)
+bool policy_is_consistent(const struct policy *p, struct buf *why)
 {
     if (p->mode == MODE_PRIMARY && p->read == READ_LINEARIZABLE) {
         buf_putf(why, "BADPOLICY READ linearizable requires MODE raft");
@@ -486,7 +525,33 @@ static bool fit_together(const struct policy *p, struct buf *why)
                  read_names[p->read]);
         return false;
     }
-    return ack_fits(p, why) && script_fits(p, why);
+    return regions_are_consistent(p, why) && ack_fits(p, why) && script_fits(p, why);
+}
+
+/* Returns whether the options that were `given` suit the REGIONS of the resulting policy
+ * `p`. If not, writes the error to `why`. */
+static bool given_fit_regions(const struct policy *p, uint32_t given, struct buf *why)
+{
+    const bool has_survive = (given & 1u << OPTION_SURVIVE) != 0;
+
+    if (p->n_regions == 0 && has_survive)
+        buf_putf(why, "BADPOLICY SURVIVE requires REGIONS");
+    else if (p->n_regions > 0 && given & (1u << OPTION_REPLICAS | 1u << OPTION_LEARNERS))
+        buf_putf(why,
+                 "BADPOLICY %s can't be used with REGIONS; change the counts in REGIONS, "
+                 "or use REGIONS none",
+                 given & 1u << OPTION_REPLICAS ? "REPLICAS" : "LEARNERS");
+    else if (has_survive && p->survive == SURVIVE_ZONE && !regions_survive_zone(p))
+        buf_putf(why,
+                 "BADPOLICY SURVIVE zone requires %s; change REGIONS or omit SURVIVE",
+                 p->mode == MODE_MULTI   ? "at least 2 replicas"
+                 : p->mode == MODE_PAXOS ? "at least 3 replicas"
+                 : p->mode == MODE_PRIMARY
+                     ? "FAILOVER auto and at least 3 replicas in the home region"
+                     : "at least 3 replicas in the home region");
+    else
+        return true;
+    return false;
 }
 
 /* Returns whether the CONFLICT option can be altered from `from` to `to`. If not, writes
@@ -569,7 +634,9 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args,
         if (given & 1u << o && !take_option(&next, o, values[o], why)) return false;
     if (next.conflict != CONFLICT_MERGE && !(given & 1u << OPTION_SCRIPT))
         next.script.len = 0;
-    if (!fit_together(&next, why)) return false;
+    regions_count_replicas(&next);
+    if (!given_fit_regions(&next, given, why)) return false;
+    if (!policy_is_consistent(&next, why)) return false;
     if (!create && !conflict_may_become(p->conflict, next.conflict, why)) return false;
     if (given & 1u << OPTION_SCRIPT && !script_runs(next.script, why)) return false;
 
@@ -591,12 +658,22 @@ static void print_primary(struct buf *out, const struct policy *p)
              failover_names[p->failover]);
 }
 
+static void print_regions(struct buf *out, const struct policy *p)
+{
+    buf_putf(out, " REGIONS ");
+    regions_print(out, p);
+    if (p->survive == SURVIVE_REGION || regions_survive_zone(p))
+        buf_putf(out, " SURVIVE %s", regions_survive_name(p));
+}
+
 void policy_print(struct buf *out, const struct policy *p)
 {
     const bool ordered = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
 
-    buf_putf(out, "MODE %s REPLICAS %u", policy_mode_name(p->mode), p->replicas);
-    if (ordered) buf_putf(out, " LEARNERS %u", p->learners);
+    buf_putf(out, "MODE %s", policy_mode_name(p->mode));
+    if (p->n_regions > 0) print_regions(out, p);
+    if (p->n_regions == 0) buf_putf(out, " REPLICAS %u", p->replicas);
+    if (p->n_regions == 0 && ordered) buf_putf(out, " LEARNERS %u", p->learners);
     buf_putf(out, " SHARDS %u", p->shards);
     if (p->mode == MODE_PRIMARY) print_primary(out, p);
     if (p->mode == MODE_MULTI)
@@ -627,7 +704,8 @@ static bool in_range(const struct policy *p)
            p->durability >= DURABILITY_FSYNC && p->durability < DURABILITY_END &&
            p->failover >= FAILOVER_AUTO && p->failover < FAILOVER_END &&
            (p->ack == ACK_ALL || p->ack < POLICY_REPLICAS_MAX) && p->replicas > 0 &&
-           p->replicas <= POLICY_REPLICAS_MAX && p->learners <= POLICY_LEARNERS_MAX &&
+           (p->n_regions > 0 ||
+            (p->replicas <= POLICY_REPLICAS_MAX && p->learners <= POLICY_LEARNERS_MAX)) &&
            p->shards > 0 && p->shards <= POLICY_SHARDS_MAX && conflict_in_range(p);
 }
 
@@ -640,8 +718,9 @@ void policy_encode(struct buf *out, const struct policy *p)
     buf_put_u8(out, (uint8_t)p->durability);
     buf_put_u8(out, (uint8_t)p->failover);
     buf_put_u8(out, p->ack);
-    buf_put_u8(out, p->replicas);
-    buf_put_u8(out, p->learners);
+    /* With REGIONS, regions_decode() derives these two counts. */
+    buf_put_u8(out, p->n_regions > 0 ? 1 : p->replicas);
+    buf_put_u8(out, p->n_regions > 0 ? 0 : p->learners);
     buf_put_u16(out, p->shards);
     buf_put_u64(out, p->maxlag_ms);
     buf_put_u64(out, p->maxmemory_bytes);

@@ -6,6 +6,7 @@
 #include "meta/meta.h"
 #include "meta/place.h"
 #include "meta/record.h"
+#include "meta/region_option.h"
 
 struct leaving {
     const struct meta *m;
@@ -53,6 +54,62 @@ static uint32_t count_rest(const struct leaving *l, uint32_t *alive)
     return n;
 }
 
+/* Works like count_rest(), but counts only the servers that REGIONS allows as voters. */
+static uint32_t count_rest_in_regions(const struct leaving *l, const struct policy *p,
+                                      uint32_t *alive)
+{
+    uint32_t all[POLICY_REGIONS_MAX] = {0}, up[POLICY_REGIONS_MAX] = {0}, n = 0;
+
+    *alive = 0;
+    for (uint32_t i = 0; i < l->m->n_servers; i++) {
+        const struct meta_server *s = l->m->servers[i];
+        if (s->id.v == l->server.id.v || s->state != SERVER_ACTIVE) continue;
+        const uint32_t row = regions_row(p, meta_text_bytes(&s->region));
+        if (!regions_row_votes(p, row)) continue;
+        n += all[row]++ < p->regions[row].count;
+        if (is_alive(l, s->id)) *alive += up[row]++ < p->regions[row].count;
+    }
+    return n;
+}
+
+/* Returns whether the server may leave shard `s` of keyspace `k`, which has REGIONS. If
+ * not, writes an error reply. */
+static bool regions_allow_leaving(const struct leaving *l, const struct meta_keyspace *k,
+                                  const struct meta_shard *s)
+{
+    const bool sites = k->policy.mode == MODE_MULTI;
+    const char *name = l->server.name.at;
+    bool is_voter = false;
+    uint32_t alive;
+
+    for (uint8_t i = 0; i < s->n_voters; i++)
+        is_voter |= s->voters[i].v == l->server.id.v;
+    if (!is_voter) return true;
+    const uint32_t rest = count_rest_in_regions(l, &k->policy, &alive);
+    const uint32_t voters = place_voters(rest, k->policy.replicas, sites);
+    if (rest == 0)
+        reply_errorf(
+            l->reply,
+            "ERR the REGIONS of keyspace '%s' allow no other server to take over "
+            "from '%s'; start another server in region '%s', or change REGIONS",
+            k->name.at, name, k->policy.regions[0].name);
+    else if (!sites && alive <= voters / 2)
+        reply_errorf(
+            l->reply,
+            "ERR only %u of the %u other servers that may vote for keyspace '%s' "
+            "are reachable, which is not a majority; start the others first",
+            alive, rest, k->name.at);
+    else if (voters < s->n_voters && !l->server.shrink)
+        reply_errorf(
+            l->reply,
+            "ERR without '%s' the REGIONS of keyspace '%s' allow %u voter%s instead "
+            "of %u; start another server in the same region first, or add SHRINK",
+            name, k->name.at, voters, voters == 1 ? "" : "s", s->n_voters);
+    else
+        return true;
+    return false;
+}
+
 /* Returns whether the server may leave, and writes an error reply if not. A majority of
  * each shard's future voters must be reachable. A shard may end up with fewer voters only
  * if the operator gave SHRINK, because fewer replicas would then hold each acknowledged
@@ -70,6 +127,10 @@ static bool may_leave(const struct leaving *l)
     for (uint32_t i = 0; i < l->m->n_shards; i++) {
         const struct meta_shard *s = l->m->shards[i];
         const struct meta_keyspace *k = meta_keyspace(l->m, s->keyspace);
+        if (k != NULL && k->policy.n_regions > 0) {
+            if (!regions_allow_leaving(l, k, s)) return false;
+            continue;
+        }
         const bool sites = meta_has_sites(l->m, s);
         const uint32_t voters = place_voters(rest, k != NULL ? k->policy.replicas : 3,
                                              sites);

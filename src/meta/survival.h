@@ -21,7 +21,8 @@ enum region_loss {
     /* Writes continue in other regions, without the writes that had not left the lost
      * region (MODE multi, and MODE primary with ACK async). */
     REGION_LOSS_RECENT_WRITES,
-    /* Writes stop until FAILOVER ... FORCE, which may lose recent writes. */
+    /* Writes stop until FAILOVER ... FORCE, which may lose recent writes. In MODE
+     * primary, ACK may also have to be lowered. */
     REGION_LOSS_NEEDS_FORCE,
     /* A replica remains, but FORCE is not available: the meta shard loses its majority
      * too, or the keyspace is MODE paxos. Only `sennit recover` resumes writes. */

@@ -1,0 +1,138 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The consequences of losing a region. See survival.h. */
+#include "meta/survival.h"
+
+#include "meta/record.h"
+#include "meta/region_option.h"
+
+uint32_t meta_regions(const struct meta *m, struct bytes out[META_SERVERS_MAX])
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < m->n_servers && n < META_SERVERS_MAX; i++) {
+        const struct bytes name = meta_text_bytes(&m->servers[i]->region);
+        uint32_t at = 0;
+        while (at < n && !bytes_equal(out[at], name))
+            at++;
+        if (at == n) out[n++] = name;
+    }
+    return n;
+}
+
+/* Returns how many of the `n` servers `ids` are in `region`. */
+static uint32_t count_in(const struct meta *m, const struct server_id *ids, uint32_t n,
+                         struct bytes region)
+{
+    uint32_t found = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        found += bytes_equal(meta_region_of(m, ids[i]), region);
+    return found;
+}
+
+static enum region_loss loss_of_meta_shard(const struct meta *m, struct bytes region)
+{
+    const struct meta_shard *s = meta_shard(m, (struct group_id){META_GROUP});
+    bool has_other_server = false;
+
+    for (uint32_t i = 0; i < m->n_servers; i++)
+        has_other_server |= !bytes_equal(meta_text_bytes(&m->servers[i]->region), region);
+    if (s == NULL || !has_other_server) return REGION_LOSS_ALL_DATA;
+    const uint32_t lost = count_in(m, s->voters, s->n_voters, region);
+    if (lost == 0) return REGION_LOSS_NO_EFFECT;
+    return s->n_voters - lost > s->n_voters / 2u ? REGION_LOSS_FAILOVER
+                                                 : REGION_LOSS_NEEDS_RECOVER;
+}
+
+/* Returns whether a MODE raft or primary shard can elect a leader and acknowledge writes
+ * with only this many of its voters and learners. */
+static bool can_continue(const struct policy *p, const struct meta_shard *s,
+                         uint32_t voters, uint32_t learners)
+{
+    const struct raft_rules rules = meta_rules(p, s->n_voters);
+    const uint32_t electors = rules.copies > 0 ? s->n_voters - rules.copies + 1u
+                                               : s->n_voters / 2u + 1;
+
+    if (voters < electors) return false;
+    if (p->mode != MODE_PRIMARY || p->ack == ACK_ASYNC) return true;
+    /* The learners count as followers only if the leader is the only voter. */
+    const uint32_t followers = s->n_voters > 1 ? s->n_voters - 1u : s->n_learners;
+    const uint32_t left = s->n_voters > 1 ? voters - 1 : learners;
+    return left >= (p->ack == ACK_ALL ? followers : p->ack);
+}
+
+static enum region_loss loss_of_shard(const struct meta *m, const struct policy *p,
+                                      const struct meta_shard *s, struct bytes region)
+{
+    const uint32_t voters = s->n_voters - count_in(m, s->voters, s->n_voters, region);
+    const uint32_t learners = s->n_learners -
+                              count_in(m, s->learners, s->n_learners, region);
+
+    if (voters == s->n_voters && learners == s->n_learners) return REGION_LOSS_NO_EFFECT;
+    if (voters == 0 && (learners == 0 || p->mode == MODE_PAXOS))
+        return REGION_LOSS_ALL_DATA;
+    if (p->mode == MODE_MULTI) return REGION_LOSS_RECENT_WRITES;
+    if (p->mode == MODE_PAXOS)
+        return voters > s->n_voters / 2u ? REGION_LOSS_NO_EFFECT
+                                         : REGION_LOSS_NEEDS_RECOVER;
+    if (!can_continue(p, s, voters, learners))
+        return loss_of_meta_shard(m, region) <= REGION_LOSS_FAILOVER
+                   ? REGION_LOSS_NEEDS_FORCE
+                   : REGION_LOSS_NEEDS_RECOVER;
+    if (count_in(m, &s->lead, 1, region) == 0) return REGION_LOSS_NO_EFFECT;
+    return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
+                                                          : REGION_LOSS_FAILOVER;
+}
+
+enum region_loss meta_region_loss(const struct meta *m, const struct meta_keyspace *k,
+                                  struct bytes region)
+{
+    enum region_loss worst = REGION_LOSS_NO_EFFECT;
+    const struct meta_shard *s;
+
+    if (k == NULL) return loss_of_meta_shard(m, region);
+    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++) {
+        const enum region_loss loss = loss_of_shard(m, &k->policy, s, region);
+        if (loss > worst) worst = loss;
+    }
+    return worst;
+}
+
+uint32_t meta_region_missing(const struct meta *m, const struct meta_keyspace *k,
+                             uint32_t row)
+{
+    check(row < k->policy.n_regions);
+
+    const struct bytes region = bytes_of_str(k->policy.regions[row].name);
+    const uint32_t wanted = k->policy.regions[row].count;
+    uint32_t fewest = wanted;
+    const struct meta_shard *s;
+    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++) {
+        const uint32_t n = count_in(m, s->voters, s->n_voters, region) +
+                           count_in(m, s->learners, s->n_learners, region);
+        if (n < fewest) fewest = n;
+    }
+    return wanted - fewest;
+}
+
+static bool has_unlisted(const struct meta *m, const struct policy *p,
+                         const struct server_id *ids, uint32_t n)
+{
+    for (uint32_t i = 0; i < n; i++)
+        if (regions_row(p, meta_region_of(m, ids[i])) == p->n_regions) return true;
+    return false;
+}
+
+uint32_t meta_region_misplaced(const struct meta *m, const struct meta_keyspace *k)
+{
+    const struct policy *p = &k->policy;
+    const struct meta_shard *s;
+    uint32_t n = 0;
+
+    if (p->n_regions == 0) return 0;
+    for (uint32_t i = 0; (s = meta_shard_of(m, k->id, i)) != NULL; i++)
+        n += has_unlisted(m, p, s->voters, s->n_voters) ||
+             has_unlisted(m, p, s->learners, s->n_learners) ||
+             has_unlisted(m, p, s->old, s->n_old);
+    return n;
+}

@@ -23,7 +23,7 @@ static const struct subcommand subcommands[] = {
     {"init", 0, 0, "init [--wait] [--timeout TIME] [--json]",
      "create the cluster of the servers in a --join list", CLUSTER_INIT_HELP},
     {"list", 0, 0, "list [--json]", "list the servers and their replica counts",
-     "  Prints one line per server: its state, zone, addresses and region, the number\n"
+     "  Prints one line per server: its state, region, zone and addresses, the number\n"
      "  of shards that it stores and leads, and the number of shards that must still\n"
      "  move before a drain or removal is complete.\n"
      "\n"
@@ -68,12 +68,15 @@ static const struct subcommand subcommands[] = {
      "example: replace an old machine with a new one\n"
      "  sennit server --name s4 --data DIR --client HOST:PORT --join MEMBER:PEER-PORT\n"
      "  sennit cluster replace s3 s4\n"},
-    {"failover", 1, 2, "failover KEYSPACE [SERVER] [--force [--yes]]",
-     "transfer leadership of a keyspace's shards to another server",
+    {"failover", 1, 2, "failover KEYSPACE [SERVER | --region NAME] [--force [--yes]]",
+     "transfer leadership of a keyspace's shards to another server or region",
      "  A normal failover loses no acknowledged write. --force proceeds without the\n"
      "  current leaders; use it with FAILOVER manual when the primary is permanently\n"
      "  lost. The reply says whether acknowledged writes may be lost. Read\n"
      "  docs/modes/primary.md first.\n"
+     "\n"
+     "  --region makes NAME the home region of a keyspace with REGIONS. Add --force if\n"
+     "  the present home region is lost.\n"
      "\n"
      "example: move leadership away from a machine before restarting it\n"
      "  sennit cluster failover orders s2\n"},
@@ -106,6 +109,7 @@ struct options {
     const struct subcommand *sub;
     struct words words; /* The subcommand's name and its arguments. */
     bool shrink, no_wait, awaits_servers, force, yes, json, coloured;
+    const char *region;
     struct wait_options wait;
 };
 
@@ -159,27 +163,21 @@ static void print_list(const struct value *servers, const struct value *shards,
                        bool coloured)
 {
     static const struct grid_column columns[] = {
-        {"SERVER", GRID_TEXT},     {"STATE", GRID_TEXT},   {"REACHABLE", GRID_TEXT},
-        {"ZONE", GRID_TEXT},       {"ADDRESS", GRID_TEXT}, {"PEER ADDRESS", GRID_TEXT},
-        {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER}, {"TO MOVE", GRID_NUMBER},
-        {"LEVEL", GRID_NUMBER},    {"REGION", GRID_TEXT}};
-    static const char *const keys[] = {"name",   "state", "reachable", "zone",
-                                       "client", "peer",  "replicas",  "leads",
-                                       "to-go",  "level", "region"};
-    /* The last column appears only in a cluster with regions. */
-    uint32_t n_keys = sizeof keys / sizeof *keys - 1;
-    bool has_regions = false;
-
-    for (uint32_t i = 0; i < servers->n; i++)
-        has_regions |= value_text(value_of(value_at(servers, i), "region")).len > 0;
-    n_keys += has_regions;
-    struct grid g = grid_new(columns, n_keys);
+        {"SERVER", GRID_TEXT},       {"STATE", GRID_TEXT},      {"REACHABLE", GRID_TEXT},
+        {"REGION", GRID_TEXT},       {"ZONE", GRID_TEXT},       {"ADDRESS", GRID_TEXT},
+        {"PEER ADDRESS", GRID_TEXT}, {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER},
+        {"TO MOVE", GRID_NUMBER},    {"LEVEL", GRID_NUMBER}};
+    static const char *const keys[] = {"name",  "state",  "reachable", "region",
+                                       "zone",  "client", "peer",      "replicas",
+                                       "leads", "to-go",  "level"};
+    enum { KEYS = sizeof keys / sizeof *keys };
+    struct grid g = grid_new(columns, KEYS);
 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct value *row = value_at(servers, i);
         const bool stays = bytes_equal(value_text(value_of(row, "state")),
                                        BYTES_OF("active"));
-        for (size_t k = 0; k < n_keys; k++) {
+        for (size_t k = 0; k < KEYS; k++) {
             struct bytes text = value_text(value_of(row, keys[k]));
             enum grid_tone tone = TONE_PLAIN;
             if (strcmp(keys[k], "reachable") == 0) {
@@ -439,7 +437,9 @@ static int build_command(const struct options *o, const char *args[8])
     if (is_sub(o, "failover")) {
         args[n++] = "FAILOVER";
         args[n++] = o->words.all[1];
-        if (o->words.n == 3) args[n++] = "TO";
+        if (o->words.n == 3 || o->region != NULL) args[n++] = "TO";
+        if (o->region != NULL) args[n++] = "REGION";
+        if (o->region != NULL) args[n++] = o->region;
         if (o->words.n == 3) args[n++] = o->words.all[2];
         if (o->force) args[n++] = "FORCE";
         return n;
@@ -537,6 +537,10 @@ static int check_flags(const struct options *o)
                            o->sub->name);
     if (o->force && !is_sub(o, "failover"))
         return usage_error("cluster %s: --force applies only to failover", o->sub->name);
+    if (o->region != NULL && !is_sub(o, "failover"))
+        return usage_error("cluster %s: --region applies only to failover", o->sub->name);
+    if (o->region != NULL && o->words.n == 3)
+        return usage_error("cluster failover: give either a server or --region");
     if (o->awaits_servers && !is_sub(o, "init"))
         return usage_error("cluster %s: --wait applies only to init", o->sub->name);
     const bool has_timeout = o->wait.timeout != NULL && !is_sub(o, "init");
@@ -557,6 +561,7 @@ int command_cluster(int n, const char *const *args)
         {"--no-wait", .set = &o.no_wait},
         {"--wait", .set = &o.awaits_servers},
         {"--force", .set = &o.force},
+        {"--region", .value = &o.region, .wants = "a name"},
         {"--yes", .set = &o.yes},
         {"--json", .set = &o.json},
         {"--timeout", .value = &o.wait.timeout, .wants = "a time"},

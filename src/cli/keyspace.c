@@ -26,8 +26,9 @@ static const struct subcommand subcommands[] = {
      "  MODE multi      multi-master; every server accepts writes, even when\n"
      "                  partitioned, and concurrent writes are merged\n"
      "  DATABASE N      hold all keys of database N (SELECT N) instead of a prefix\n"
+     "  REGIONS LIST    the number of replicas in each region, such as eu:3,us:1\n"
      "  other options   REPLICAS SHARDS READ ACK DURABILITY FAILOVER MAXLAG LEARNERS\n"
-     "                  CONFLICT; see docs/reference/keyspace-options.md\n"
+     "                  CONFLICT SURVIVE; see docs/reference/keyspace-options.md\n"
      "\n"
      "example: accounts, and a cache whose writes wait for no follower and no disk\n"
      "  sennit keyspace create bank MODE raft SHARDS 4\n"
@@ -203,16 +204,17 @@ static int conflicts(struct client *c, const struct options *o)
 
 /* ---- list ---- */
 
-enum { LIST_COLUMNS = 13 };
+enum { LIST_COLUMNS = 15 };
 static const struct grid_column list_columns[LIST_COLUMNS] = {
-    {"KEYSPACE", GRID_TEXT},  {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
-    {"SHARDS", GRID_NUMBER},  {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
-    {"ACK", GRID_TEXT},       {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
-    {"READ", GRID_TEXT},      {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
-    {"DATABASE", GRID_NUMBER}};
+    {"KEYSPACE", GRID_TEXT},   {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
+    {"SHARDS", GRID_NUMBER},   {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
+    {"ACK", GRID_TEXT},        {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
+    {"READ", GRID_TEXT},       {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
+    {"DATABASE", GRID_NUMBER}, {"REGIONS", GRID_TEXT},    {"SURVIVE", GRID_TEXT}};
 static const char *const list_keys[LIST_COLUMNS] = {
-    "name",       "mode",     "state", "shards", "replicas",  "learners", "ack",
-    "durability", "failover", "read",  "maxlag", "unsettled", "database"};
+    "name",     "mode",      "state",      "shards",   "replicas",
+    "learners", "ack",       "durability", "failover", "read",
+    "maxlag",   "unsettled", "database",   "regions",  "survive"};
 
 static void put_row(struct grid *g, const struct value *info)
 {

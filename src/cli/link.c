@@ -235,18 +235,29 @@ static bool odd_reply(struct link *l, const char *what)
     return false;
 }
 
+/* Returns whether a field of KEYSPACE INFO only follows from REGIONS, so that KEYSPACE
+ * CREATE would refuse the field as an option. */
+static bool follows_from_regions(const struct value *info, const char *option)
+{
+    if (value_text(value_of(info, "REGIONS")).len == 0) return false;
+    if (strcmp(option, "SURVIVE") == 0)
+        return bytes_equal(value_text(value_of(info, option)), BYTES_OF("none"));
+    return strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0;
+}
+
 /* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft
  * REPLICAS 3". A SCRIPT value is hex-encoded. Returns false if the reply is malformed. */
 static bool policy_read(const struct value *info, struct buf *out)
 {
     static const char *const options[] = {
-        "MODE", "REPLICAS", "LEARNERS", "SHARDS", "ACK",       "DURABILITY", "FAILOVER",
-        "READ", "MAXLAG",   "CONFLICT", "STRICT", "MAXMEMORY", "EVICT",      "DATABASE"};
+        "MODE",   "REPLICAS",   "LEARNERS", "REGIONS", "SURVIVE", "SHARDS",
+        "ACK",    "DURABILITY", "FAILOVER", "READ",    "MAXLAG",  "CONFLICT",
+        "STRICT", "MAXMEMORY",  "EVICT",    "DATABASE"};
 
     out->len = 0;
     for (size_t i = 0; i < sizeof options / sizeof options[0]; i++) {
         const struct bytes v = value_text(value_of(info, options[i]));
-        if (v.len == 0) continue;
+        if (v.len == 0 || follows_from_regions(info, options[i])) continue;
         if (memchr(v.at, ' ', v.len) != NULL) return false;
         buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", options[i], (int)v.len,
                  (const char *)v.at);

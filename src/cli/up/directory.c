@@ -98,8 +98,11 @@ bool up_choose_http_ports(struct up *up)
 
 bool up_ports_are_free(const struct up *up)
 {
-    for (uint32_t i = 0; i < 2 * up->n; i++) {
-        const uint16_t port = (uint16_t)(up->port + i / 2 + i % 2 * CONFIG_PEER_OFFSET);
+    for (uint32_t i = 0; i < 3 * up->n; i++) {
+        const uint16_t client = up->servers[i / 3].port;
+        const uint16_t ports[] = {client, (uint16_t)(client + CONFIG_PEER_OFFSET),
+                                  up_peer_port(up, i / 3)};
+        const uint16_t port = ports[i % 3];
         if (port_is_available(port)) continue;
         problem("up: port %u is in use; stop the program that uses it, or choose other "
                 "ports with --port (%u servers need that many consecutive client ports, "

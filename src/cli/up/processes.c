@@ -18,17 +18,24 @@ void up_path(const struct up *up, const struct up_server *s, const char *suffix,
     snprintf(out, PATH_MAX, "%.2900s/%s%s", up->dir, s->name, suffix);
 }
 
+uint16_t up_peer_port(const struct up *up, uint32_t i)
+{
+    return (uint16_t)(up->port + i + CONFIG_PEER_OFFSET +
+                      (up->rtt_ns > 0 ? UP_NODES_MAX : 0));
+}
+
 _Noreturn static void become_server(const struct up *up, const struct up_server *s,
                                     const struct up_server *join, pid_t parent)
 {
-    char data[PATH_MAX], log[PATH_MAX], client[32], peer[32], member[32];
+    char data[PATH_MAX], log[PATH_MAX], client[32], peer[32], proxy[32], member[32];
     char http[32] = "off", cert[PATH_MAX + 16], key[PATH_MAX + 16];
 
     up_path(up, s, "", data);
     up_path(up, s, ".log", log);
     snprintf(client, sizeof client, "127.0.0.1:%u", (unsigned)s->port);
-    snprintf(peer, sizeof peer, "127.0.0.1:%u", (unsigned)s->port + CONFIG_PEER_OFFSET);
-    const char *args[24] = {"sennit", "server",   "--name", s->name,  "--data",
+    snprintf(peer, sizeof peer, "127.0.0.1:%u",
+             (unsigned)up_peer_port(up, (uint32_t)(s - up->servers)));
+    const char *args[32] = {"sennit", "server",   "--name", s->name,  "--data",
                             data,     "--client", client,   "--peer", peer};
     size_t n = 10;
 
@@ -38,6 +45,16 @@ _Noreturn static void become_server(const struct up *up, const struct up_server 
             snprintf(http, sizeof http, "127.0.0.1:%u", (unsigned)s->http_port);
         args[n++] = "--http";
         args[n++] = http;
+    }
+    if (up->n_regions > 0) {
+        args[n++] = "--region";
+        args[n++] = up_region_of(up, s);
+    }
+    if (up->rtt_ns > 0) {
+        snprintf(proxy, sizeof proxy, "127.0.0.1:%u",
+                 (unsigned)s->port + CONFIG_PEER_OFFSET);
+        args[n++] = "--advertise-peer";
+        args[n++] = proxy;
     }
     if (join != NULL) {
         snprintf(member, sizeof member, "127.0.0.1:%u",

@@ -11,18 +11,32 @@
 /* The example keyspaces, which cover every replication mode. If a server refuses to
  * create a keyspace, the summary omits that keyspace. */
 const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES] = {
-    {"default", "greeting", "raft: on a majority, linearizable", {NULL}},
+    {"default", "greeting", "raft: on a majority, linearizable", {NULL}, EXAMPLE_HOME},
     {"cache",
      "cache:page",
      "primary, ACK async: on the leader's disk",
-     {"MODE", "primary", "ACK", "async"}},
+     {"MODE", "primary", "ACK", "async"},
+     EXAMPLE_HOME},
     {"orders",
      "orders:1",
      "primary, ACK 1: on two servers' disks",
-     {"MODE", "primary", "ACK", "1"}},
-    {"bank", "bank:alice", "raft: for data that must not be lost", {"MODE", "raft"}},
-    {"config", "config:flag", "paxos: on a majority, no leader", {"MODE", "paxos"}},
-    {"cart", "cart:42", "multi: write on any server, merge later", {"MODE", "multi"}},
+     {"MODE", "primary", "ACK", "1"},
+     EXAMPLE_HOME},
+    {"bank",
+     "bank:alice",
+     "raft: for data that must not be lost",
+     {"MODE", "raft"},
+     EXAMPLE_MAJORITY},
+    {"config",
+     "config:flag",
+     "paxos: on a majority, no leader",
+     {"MODE", "paxos"},
+     EXAMPLE_MAJORITY},
+    {"cart",
+     "cart:42",
+     "multi: write on any server, merge later",
+     {"MODE", "multi"},
+     EXAMPLE_EVERYWHERE},
 };
 
 /* ---- querying the servers ---- */
@@ -31,7 +45,8 @@ static bool open_server(const struct up *up, const struct up_server *s, struct c
 {
     struct endpoint to = {"127.0.0.1", s->port};
 
-    if (client_open(c, &to, UP_ASK_MS, up->credentials)) {
+    if (client_open(c, &to, UP_ASK_MS + (unsigned)(8 * up->rtt_ns / MS_NS),
+                    up->credentials)) {
         /* Fail at the timeout instead of waiting longer. The callers retry, and a long
          * wait would delay the handling of Ctrl-C. */
         c->strict_timeout = true;
@@ -176,12 +191,21 @@ bool up_create_keyspace(const struct up *up, size_t which)
     const char *args[16] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
     const struct value *reply;
     struct client c;
+    char regions[UP_REGIONS_TEXT];
     int n = 3;
 
-    if (has_keyspace(up, example_keyspaces[which].name)) return true;
-    if (example_keyspaces[which].policy[0] == NULL) return false;
+    /* `default` always exists. It is placed once, when a cluster with regions is new. */
+    const bool is_default = example_keyspaces[which].policy[0] == NULL;
+    if (is_default && (up->n_regions == 0 || up->servers[0].had_data))
+        return has_keyspace(up, example_keyspaces[which].name);
+    if (is_default)
+        args[1] = "ALTER";
+    else if (has_keyspace(up, example_keyspaces[which].name))
+        return true;
     for (size_t i = 0; i < 6 && example_keyspaces[which].policy[i] != NULL; i++)
         args[n++] = example_keyspaces[which].policy[i];
+    if (up->n_regions > 0)
+        n += up_region_options(up, &example_keyspaces[which], regions, args + n);
     for (int i = 0; i < 10; i++) {
         if (!open_server(up, up_first_member(up), &c)) return false;
         const bool answered = client_call(&c, n, args, &reply);
@@ -199,9 +223,9 @@ bool up_create_keyspace(const struct up *up, size_t which)
             raise(number);
             return false;
         }
-        if (has_keyspace(up, example_keyspaces[which].name)) return true;
+        if (!is_default && has_keyspace(up, example_keyspaces[which].name)) return true;
     }
-    return false;
+    return is_default;
 }
 
 /* ---- shards ---- */

@@ -22,10 +22,11 @@ static const char *options_text(const struct up *up, bool for_redis_cli,
 static void print_servers(const struct up *up, bool coloured)
 {
     static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
+                                                 {"REGION", GRID_TEXT},
                                                  {"ADDRESS", GRID_TEXT},
                                                  {"PID", GRID_NUMBER},
                                                  {"LOG", GRID_TEXT}};
-    struct grid g = grid_new(columns, 4);
+    struct grid g = grid_new(columns, 5);
 
     for (uint32_t i = 0; i < up->n; i++) {
         const struct up_server *s = &up->servers[i];
@@ -34,6 +35,7 @@ static void print_servers(const struct up *up, bool coloured)
         if (!up_is_member(s)) continue;
         up_path(up, s, ".log", log);
         grid_put(&g, bytes_of_str(s->name), TONE_PLAIN);
+        grid_put(&g, bytes_of_str(up_region_of(up, s)), TONE_PLAIN);
         grid_putf(&g, TONE_PLAIN, "127.0.0.1:%u", (unsigned)s->port);
         grid_putf(&g, TONE_PLAIN, "%ld", (long)s->pid);
         grid_put(&g, bytes_of_str(log), TONE_PLAIN);
@@ -42,12 +44,23 @@ static void print_servers(const struct up *up, bool coloured)
     grid_free(&g);
 }
 
+/* Returns where a write to the keyspace is stored before the client gets OK. The text is
+ * empty if the cluster has no regions. */
+static const char *commits_in(const struct up *up, const struct example_keyspace *k)
+{
+    if (up->n_regions == 0) return "";
+    if (k->placement == EXAMPLE_EVERYWHERE) return "any region";
+    return up_spreads_votes(up, k) ? "2 regions" : up->regions[0];
+}
+
 static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
                             const char *options, bool coloured)
 {
-    static const struct grid_column columns[] = {
-        {"KEYSPACE", GRID_TEXT}, {"REPLICATION", GRID_TEXT}, {"TRY", GRID_TEXT}};
-    struct grid g = grid_new(columns, 3);
+    static const struct grid_column columns[] = {{"KEYSPACE", GRID_TEXT},
+                                                 {"REPLICATION", GRID_TEXT},
+                                                 {"COMMITS IN", GRID_TEXT},
+                                                 {"TRY", GRID_TEXT}};
+    struct grid g = grid_new(columns, 4);
 
     for (size_t i = 0; i < EXAMPLE_KEYSPACES; i++) {
         if (!there[i]) continue;
@@ -56,6 +69,7 @@ static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPA
         if (!up_is_member(s)) s = up_first_member(up);
         grid_put(&g, bytes_of_str(example_keyspaces[i].name), TONE_PLAIN);
         grid_put(&g, bytes_of_str(example_keyspaces[i].what), TONE_PLAIN);
+        grid_put(&g, bytes_of_str(commits_in(up, &example_keyspaces[i])), TONE_PLAIN);
         grid_putf(&g, TONE_PLAIN, "redis-cli -p %u%s SET %s hello", (unsigned)s->port,
                   options, example_keyspaces[i].key);
     }
@@ -139,6 +153,29 @@ static void print_dashboard(const struct up *up, bool coloured)
     printf("  No dashboard: the HTTP ports are in use; choose others with --http.\n\n");
 }
 
+/* Prints the commands that measure a write to each keyspace from two regions. */
+static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
+                           const char *options)
+{
+    char word[PROGRAM_WORD];
+
+    if (up->rtt_ns == 0) return;
+    printf("  Regions are %g ms apart (round trip). Time a write in each mode, from %s "
+           "and from %s:\n",
+           (double)up->rtt_ns / (double)MS_NS, up->regions[0], up->regions[1]);
+    for (uint32_t region = 0; region < 2; region++) {
+        const char *separator = "";
+        printf("    %s bench --clients 1 --keys 1 --fill --requests 10 --keyspace ",
+               program_word(up, word));
+        for (size_t i = 1; i < EXAMPLE_KEYSPACES; i++) {
+            if (!there[i]) continue;
+            printf("%s%s", separator, example_keyspaces[i].name);
+            separator = ",";
+        }
+        printf(" --server 127.0.0.1:%u%s\n", (unsigned)up->servers[region].port, options);
+    }
+}
+
 void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
                       bool whole)
 {
@@ -158,6 +195,7 @@ void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
     print_keyspaces(up, there, options_text(up, true, &for_redis_cli), coloured);
     printf("\n  Show the cluster status:\n    %s status --server 127.0.0.1:%u%s\n",
            program_word(up, word), (unsigned)up_first_member(up)->port, options);
+    print_distance(up, there, options);
     if (whole && up_expected_voters(up->n) >= 3)
         printf("  Test a failover: kill a server, then connect to another port:\n    "
                "kill -9 %ld\n",

@@ -23,11 +23,12 @@
 
 static const char help[] =
     "usage: sennit up [--nodes N] [--dir DIR] [--port P] [--http P|off] [--tls]\n"
+    "                 [--regions LIST [--rtt TIME]]\n"
     "\n"
     "  Runs a local cluster in the foreground. Ctrl-C stops all servers cleanly.\n"
     "  Run the command again with the same directory to keep the data.\n"
     "\n"
-    "  --nodes N    number of servers (default 3)\n"
+    "  --nodes N    number of servers (default 3, or 3 for each region)\n"
     "  --dir DIR    directory for data and logs: DIR/s1, DIR/s1.log, ...\n"
     "               (default ./sennit-cluster)\n"
     "  --port P     client ports are P, P+1, ...; peer ports are 10000 higher\n"
@@ -36,6 +37,10 @@ static const char help[] =
     "               (default: 2000 above the client ports, if those are free)\n"
     "  --tls        require TLS, with an authority and certificates that are created\n"
     "               in DIR/certs\n"
+    "  --regions LIST  assign the servers to these regions in turn, such as eu,us,ap;\n"
+    "               the first region is the home region of the example keyspaces\n"
+    "  --rtt TIME   delay the traffic between regions by this round-trip time, such\n"
+    "               as 80ms (at most 600ms; not with --tls)\n"
     "\n"
     "  The following options are needed only if you have restricted the default user\n"
     "  or replaced the certificates. They also appear in the printed commands.\n"
@@ -48,11 +53,13 @@ static const char help[] =
     "\n"
     "example:\n"
     "  sennit up --nodes 3 --dir ./data\n"
-    "  redis-cli -p 6379 SET greeting hello\n";
+    "  redis-cli -p 6379 SET greeting hello\n"
+    "  sennit up --regions eu,us,ap --rtt 80ms --dir ./regions\n";
 
-static bool prepare(struct up *up)
+/* Prepares the directory and the ports. Prints a notice if the directory has the data of
+ * more than `asked` servers. */
+static bool prepare(struct up *up, uint32_t asked)
 {
-    const uint32_t asked = up->n;
     const ssize_t len = readlink("/proc/self/exe", up->program, sizeof up->program - 1);
 
     if (len <= 0) {
@@ -76,8 +83,9 @@ static bool prepare(struct up *up)
     if (up->n > asked)
         printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
     up_hide_from_git(up);
-    return up_ports_are_free(up) && up_choose_http_ports(up) &&
-           (!up->options.tls || up_prepare_certificates(up));
+    return up_ports_are_free(up) && up_choose_http_ports(up) && up_save_regions(up) &&
+           (!up->options.tls || up_prepare_certificates(up)) &&
+           (up->rtt_ns == 0 || up_start_delay_proxy(up));
 }
 
 static void catch_signals(struct up *up)
@@ -179,31 +187,66 @@ static void unset_server_variables(void)
     credentials_unset_variables();
 }
 
+/* Returns the number of servers to start without --nodes. An existing cluster with
+ * regions keeps its size, which prepare() finds. */
+static uint32_t default_nodes(const struct up *up)
+{
+    if (up->n_regions == 0) return UP_NODES_PER_REGION;
+    return up_has_data(up, &(struct up_server){.name = "s1"})
+               ? up->n_regions
+               : up->n_regions * UP_NODES_PER_REGION;
+}
+
+/* Sets up->rtt_ns from the value of --rtt. Returns 0, or the exit code after printing an
+ * error. */
+static int read_rtt(struct up *up, const char *text)
+{
+    const unsigned port_max = 65535 - CONFIG_PEER_OFFSET - 2 * UP_NODES_MAX;
+
+    if (text == NULL) return 0;
+    if (!parse_duration(bytes_of_str(text), &up->rtt_ns) ||
+        up->rtt_ns > UP_RTT_MAX_MS * MS_NS)
+        return usage_error("up: --rtt must be a time with a unit, such as 80ms, and at "
+                           "most %dms",
+                           UP_RTT_MAX_MS);
+    if (up->n_regions < 2)
+        return usage_error(
+            "up: --rtt needs at least two regions; add --regions eu,us,ap");
+    if (up->options.tls)
+        return usage_error("up: --rtt cannot be combined with TLS, because the delay "
+                           "proxy must read which server opened a connection");
+    if (up->port > port_max)
+        return usage_error("up: with --rtt, --port must be at most %u", port_max);
+    return 0;
+}
+
 int command_up(int n, const char *const *args)
 {
-    struct up up = {.n = 0};
-    const char *nodes_text = "3", *port_text = "6379", *dir = "./sennit-cluster";
-    const char *http_text = NULL;
+    static struct up up; /* The delay proxy's thread outlives this function. */
+    const char *nodes_text = NULL, *port_text = "6379", *dir = "./sennit-cluster";
+    const char *http_text = NULL, *regions = NULL, *rtt_text = NULL;
     const struct option options[] = {
         {"--nodes", .value = &nodes_text, .wants = "a value"},
         {"--dir", .value = &dir, .wants = "a value"},
         {"--http", .value = &http_text, .wants = "a port, or off"},
         {"--port", .value = &port_text, .wants = "a value"},
+        {"--regions", .value = &regions, .wants = "a list such as eu,us,ap"},
+        {"--rtt", .value = &rtt_text, .wants = "a time such as 80ms"},
         CREDENTIAL_OPTIONS(&up.options)};
     const struct grammar grammar = {"up", options, sizeof options / sizeof *options,
                                     NULL};
     struct words words;
-    int64_t nodes, port, http_port = 0;
+    int64_t nodes = 0, port, http_port = 0;
 
     if (wants_help(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_words(&grammar, n, args, &words);
+    int wrong = read_words(&grammar, n, args, &words);
     if (wrong != 0) return wrong;
     if (words.n > 0) return usage_error("up: unknown argument '%s'", words.all[0]);
     unset_server_variables();
-    if (!parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
+    if (nodes_text != NULL && !parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
         return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
     if (strlen(dir) > 2900)
         return usage_error("up: --dir is too long: at most 2900 bytes");
@@ -217,11 +260,17 @@ int command_up(int n, const char *const *args)
                            65535 - UP_NODES_MAX);
     up.http_port = (uint16_t)http_port;
     snprintf(up.dir, sizeof up.dir, "%s", dir);
-    up.n = (uint32_t)nodes;
     up.port = (uint16_t)port;
     up.options.tls = credentials_imply_tls(&up.options);
+    wrong = up_choose_regions(&up, regions);
+    if (wrong == 0) wrong = read_rtt(&up, rtt_text);
+    if (wrong != 0) return wrong;
+    up.n = nodes > 0 ? (uint32_t)nodes : default_nodes(&up);
+    if (up.n < up.n_regions)
+        return usage_error("up: --nodes must be at least the number of regions, %u",
+                           up.n_regions);
     catch_signals(&up);
-    if (!prepare(&up)) return 1;
+    if (!prepare(&up, nodes > 0 || up.n_regions == 0 ? up.n : UP_NODES_MAX)) return 1;
     up.credentials = credentials_load(&up.options, true);
     return up.credentials != NULL ? run(&up) : 2;
 }

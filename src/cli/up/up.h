@@ -10,6 +10,11 @@
 
 enum {
     UP_NODES_MAX = 32,
+    UP_REGIONS_MAX = 10,
+    UP_NODES_PER_REGION = 3,
+    /* Buffer size for the value of a keyspace's REGIONS option. */
+    UP_REGIONS_TEXT = UP_REGIONS_MAX * (CONFIG_NAME_MAX + 4),
+    UP_RTT_MAX_MS = 600,
     UP_READY_MS = 60000,
     UP_WHOLE_MS = 30000,
     UP_STOP_MS = 10000,
@@ -43,6 +48,9 @@ struct up {
     uint16_t port;
     uint16_t http_port; /* The value of --http, or 0 for the default or off. */
     bool http_off;
+    uint32_t n_regions; /* 0 without --regions. */
+    char regions[UP_REGIONS_MAX][CONFIG_NAME_MAX + 1];
+    uint64_t rtt_ns; /* The round trip between regions. 0 if there is no delay proxy. */
     char dir[UP_PATH_MAX];
     char program[PATH_MAX];
     /* How this process and the printed commands connect to the servers. */
@@ -59,6 +67,12 @@ struct up {
 struct example_keyspace {
     const char *name, *key, *what;
     const char *policy[6];
+    /* Where the replicas go if the cluster has regions. */
+    enum {
+        EXAMPLE_HOME,      /* The voters are in the first region. */
+        EXAMPLE_MAJORITY,  /* The voters are in three regions, if there are that many. */
+        EXAMPLE_EVERYWHERE /* Each region has a replica that accepts writes. */
+    } placement;
 };
 enum { EXAMPLE_KEYSPACES = 6 };
 extern const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES];
@@ -68,6 +82,9 @@ extern const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES];
 /* Writes the path of a server's data directory, followed by `suffix`. */
 void up_path(const struct up *up, const struct up_server *s, const char *suffix,
              char out[PATH_MAX]);
+/* Returns the peer port on which server number `i` listens. With --rtt, the delay proxy
+ * has the usual port. */
+uint16_t up_peer_port(const struct up *up, uint32_t i);
 /* Starts server `s`, which joins `join` unless that is NULL. Returns false after printing
  * an error. */
 bool up_start_server(struct up *up, struct up_server *s, const struct up_server *join);
@@ -139,6 +156,28 @@ int up_wait_replicated(struct up *up, bool *whole);
  * means that every shard has its voters. */
 void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
                       bool whole);
+
+/* ---- regions.c ---- */
+
+/* Sets the regions from `list`, the value of --regions, or from an earlier run if `list`
+ * is NULL. Returns 0, or the exit code after printing an error. */
+int up_choose_regions(struct up *up, const char *list);
+/* Saves the regions for later runs. Returns false after printing an error. */
+bool up_save_regions(const struct up *up);
+/* Returns the server's region, or an empty text if the cluster has no regions. */
+const char *up_region_of(const struct up *up, const struct up_server *s);
+/* Returns whether the example keyspace gets voters in several regions. */
+bool up_spreads_votes(const struct up *up, const struct example_keyspace *k);
+/* Writes the options that place an example keyspace to `args`, and returns their number,
+ * which is at most 4. The options point into `list`. The cluster must have regions. */
+int up_region_options(const struct up *up, const struct example_keyspace *k,
+                      char list[UP_REGIONS_TEXT], const char **args);
+
+/* ---- delay_proxy.c ---- */
+
+/* Starts the proxy that delays the traffic between regions by up->rtt_ns. `up` must stay
+ * valid until the process exits. Returns false after printing an error. */
+bool up_start_delay_proxy(const struct up *up);
 
 /* ---- certificates.c ---- */
 

@@ -1,0 +1,121 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Handles `sennit up --regions`. The servers are assigned to the regions in turn, so each
+ * server keeps its region when --nodes grows. The list is saved in DIR/.regions, because
+ * a restart without the regions would leave the keyspaces without eligible servers. */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "cli/up/up.h"
+#include "host/config/text_file.h"
+#include "meta/record.h"
+
+enum { LIST_MAX = UP_REGIONS_MAX * (CONFIG_NAME_MAX + 1) };
+
+/* Fills in up->regions from a comma-separated list. Returns NULL, or what is wrong. */
+static const char *parse_list(struct up *up, const char *list)
+{
+    for (const char *at = list;; at++) {
+        const size_t len = strcspn(at, ",");
+        if (up->n_regions == UP_REGIONS_MAX) return "at most 10 regions are allowed";
+        if (!meta_name_good((struct bytes){(const uint8_t *)at, len}))
+            return "each name must have 1 to 64 letters, digits, '_', '.' or '-'";
+        memcpy(up->regions[up->n_regions], at, len);
+        for (uint32_t i = 0; i < up->n_regions; i++)
+            if (strcmp(up->regions[i], up->regions[up->n_regions]) == 0)
+                return "a region is listed twice";
+        up->n_regions++;
+        at += len;
+        if (*at == 0) return NULL;
+    }
+}
+
+static const char *saved_path(const struct up *up, char path[PATH_MAX])
+{
+    snprintf(path, PATH_MAX, "%.2900s/.regions", up->dir);
+    return path;
+}
+
+/* Reads the list of an earlier run into `list`, which is empty if there is none. */
+static void read_saved(const struct up *up, char list[LIST_MAX + 1])
+{
+    char path[PATH_MAX];
+    uint8_t raw[2 * LIST_MAX], text[PLAIN_ROOM(sizeof raw)];
+    FILE *f = fopen(saved_path(up, path), "re");
+    size_t len;
+
+    list[0] = 0;
+    if (f == NULL) return;
+    const struct bytes content = {raw, fread(raw, 1, sizeof raw, f)};
+    fclose(f);
+    if (plain_decode(content, text, &len) != NULL) return;
+    const struct bytes line = plain_trim((struct bytes){text, len});
+    snprintf(list, LIST_MAX + 1, "%.*s", (int)line.len, (const char *)line.at);
+}
+
+int up_choose_regions(struct up *up, const char *list)
+{
+    char saved[LIST_MAX + 1], path[PATH_MAX];
+
+    read_saved(up, saved);
+    if (list == NULL && saved[0] == 0) return 0;
+    const char *wrong = parse_list(up, list != NULL ? list : saved);
+    if (wrong != NULL)
+        return usage_error("up: invalid %s: %s",
+                           list != NULL ? "--regions" : saved_path(up, path), wrong);
+    if (list != NULL && saved[0] != 0 && strcmp(list, saved) != 0)
+        return usage_error("up: the cluster in %s has the regions %s; leave out "
+                           "--regions, or choose another --dir",
+                           up->dir, saved);
+    return 0;
+}
+
+bool up_save_regions(const struct up *up)
+{
+    char saved[LIST_MAX + 1], path[PATH_MAX];
+
+    read_saved(up, saved);
+    if (up->n_regions == 0 || saved[0] != 0) return true;
+    FILE *f = fopen(saved_path(up, path), "we");
+    for (uint32_t i = 0; f != NULL && i < up->n_regions; i++)
+        fprintf(f, "%s%c", up->regions[i], i + 1 < up->n_regions ? ',' : '\n');
+    if (f != NULL && fclose(f) == 0) return true;
+    problem("up: cannot write %s: %s", path, strerror(errno));
+    return false;
+}
+
+const char *up_region_of(const struct up *up, const struct up_server *s)
+{
+    return up->n_regions == 0 ? ""
+                              : up->regions[(size_t)(s - up->servers) % up->n_regions];
+}
+
+bool up_spreads_votes(const struct up *up, const struct example_keyspace *k)
+{
+    return k->placement == EXAMPLE_MAJORITY && up->n_regions >= 3;
+}
+
+int up_region_options(const struct up *up, const struct example_keyspace *k,
+                      char list[UP_REGIONS_TEXT], const char **args)
+{
+    const bool is_spread = up_spreads_votes(up, k);
+    /* A majority that spans three regions tolerates the loss of any one of them. */
+    const uint32_t listed = up->n_regions < 3 ? up->n_regions : 3;
+    const uint32_t at_home = (up->n + up->n_regions - 1) / up->n_regions;
+    const bool is_at_home = !is_spread && k->placement != EXAMPLE_EVERYWHERE;
+    size_t len = 0;
+    int n = 0;
+
+    for (uint32_t i = 0;
+         i < (k->placement == EXAMPLE_EVERYWHERE ? up->n_regions : listed); i++)
+        len += (size_t)snprintf(list + len, UP_REGIONS_TEXT - len, "%s%s:%u",
+                                i > 0 ? "," : "", up->regions[i],
+                                i == 0 && is_at_home ? up_expected_voters(at_home) : 1);
+    args[n++] = "REGIONS";
+    args[n++] = list;
+    if (is_spread) {
+        args[n++] = "SURVIVE";
+        args[n++] = "region";
+    }
+    return n;
+}

@@ -10,6 +10,7 @@
 
 #include "admin/admin.h"
 #include "admin/quorum.h"
+#include "admin/regions.h"
 #include "admin/status_state.h"
 #include "base/hash.h"
 #include "meta/record.h"
@@ -115,7 +116,7 @@ static void look_at_set(struct shard_view *a, const struct server_id *ids, uint3
     with.voters.n = with.unreachable.n = with.impaired.n = 0;
     with.rules = *rules;
     with.need = a->has_sites && !a->agree ? 1 : quorum_needed(rules, n);
-    for (uint32_t i = 0; i < n && i < RAFT_VOTERS_MAX; i++)
+    for (uint32_t i = 0; i < n && i < META_REPLICAS_MAX; i++)
         with.voters.all[with.voters.n++] = ids[i];
     sort_voters(&with);
     const int32_t spare = (int32_t)(with.voters.n - with.unreachable.n -
@@ -251,9 +252,27 @@ static void say_missing(const struct shard_view *a, struct health *h)
             a->voters.n, a->unreachable.n == 1 ? "is" : "are", names);
 }
 
+/* Returns the region of a reachable learner if the keyspace has REGIONS and all voters
+ * are unreachable, and otherwise NULL. */
+static const char *standby_region(const struct shard_view *a)
+{
+    if (a->keyspace == NULL || a->keyspace->policy.n_regions == 0 ||
+        a->unreachable.n < a->voters.n)
+        return NULL;
+    for (uint32_t i = 0; i < a->shard->n_learners; i++) {
+        const struct meta_server *learner = meta_server(&a->server->meta,
+                                                        a->shard->learners[i]);
+        if (learner != NULL && row_at(a, learner->id) != NULL) return learner->region.at;
+    }
+    return NULL;
+}
+
 /* Advises how to restore the unreachable servers, or how to continue without them. */
 static void say_without(const struct shard_view *a, struct health *h)
 {
+    const bool can_force = a->keyspace != NULL &&
+                           admin_leader(a->server, (struct group_id){META_GROUP}).v != 0;
+    const char *region = standby_region(a);
     char names[NAMES_TEXT];
 
     names_of(a, &a->unreachable, names);
@@ -269,8 +288,12 @@ static void say_without(const struct shard_view *a, struct health *h)
     else if (a->has_sites)
         say(h->help, "restart any of these servers; one replica is enough, and it serves "
                      "the writes that it had received");
-    else if (a->keyspace != NULL &&
-             admin_leader(a->server, (struct group_id){META_GROUP}).v != 0)
+    else if (can_force && region != NULL)
+        say(h->help,
+            "restart %s; if the home region is permanently lost, continue in another "
+            "region: sennit cluster failover %s --region %s --force",
+            names, a->keyspace->name.at, region);
+    else if (can_force)
         say(h->help,
             "restart %s; if that data is permanently lost, continue with the remaining "
             "replicas: sennit cluster failover %s --force",
@@ -350,6 +373,12 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
             "no action is required; to tolerate a server failure, lower ACK: sennit "
             "keyspace alter %s ACK 1",
             k->name.at);
+    } else if (k != NULL && k->policy.n_regions > 0) {
+        say(h->why, "only %s can accept writes", first);
+        say(h->help,
+            "to tolerate a server failure, region %s needs three servers, and three "
+            "replicas in the keyspace's REGIONS option",
+            k->policy.regions[0].name);
     } else if (k != NULL && k->policy.replicas < 3) {
         h->remedy.kind = REMEDY_ADD_REPLICAS;
         say(h->why, "only %s can accept writes", first);
@@ -489,7 +518,7 @@ static struct remedy remedy_for(const struct shard_view *a, const struct health_
         r.kind = REMEDY_EXPLAIN_RECOVER;
     } else if (cause == SHARD_NO_MEMORY && (refuses || a->unreachable.n == 0)) {
         r.kind = REMEDY_RAISE_MEMORY;
-        for (uint32_t i = 0; i < a->voters.n && r.servers.n < RAFT_VOTERS_MAX; i++)
+        for (uint32_t i = 0; i < a->voters.n && r.servers.n < META_REPLICAS_MAX; i++)
             if (a->voters.all[i].v != r.servers.all[0].v &&
                 has_answered(a, a->voters.all[i]))
                 r.servers.all[r.servers.n++] = a->voters.all[i];
@@ -694,7 +723,7 @@ static void health_reply(struct server *s, const struct gather *g, struct reply 
         health_history_date(s, &h->row, s->wall);
         text.len = 0;
         health_sentence(h, s->wall, &text);
-        reply_map(r, 11);
+        reply_map(r, 13);
         reply_pair_str(r, "name", h->row.name);
         reply_pair_int(r, "level", h->row.level);
         reply_pair_int(r, "readable", h->row.readable);
@@ -710,6 +739,7 @@ static void health_reply(struct server *s, const struct gather *g, struct reply 
         reply_bulk_str(r, "command");
         reply_bulk(r, buf_bytes(&text));
         reply_pair_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
+        regions_reply(&s->meta, h->keyspace, r);
     }
     buf_free(&text);
     health_free(s, &l);

@@ -16,6 +16,7 @@ core_sources += files(
     'presentation.c',
     'prometheus.c',
     'quorum.c',
+    'regions.c',
     'remedy.c',
     'report.c',
     'sentinel.c',

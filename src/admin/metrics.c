@@ -14,6 +14,7 @@
 #include "admin/availability.h"
 #include "admin/info.h"
 #include "admin/prometheus.h"
+#include "admin/regions.h"
 #include "base/counters.h"
 
 /* One step ends when it has visited this many shards or written this many bytes. A step
@@ -26,6 +27,13 @@ struct multi_lag {
     uint64_t ns;
 };
 
+/* The worst values of a series' keyspaces for one region. */
+struct region_sample {
+    char name[META_ADDRESS_MAX + 1];
+    uint32_t missing;
+    bool is_survived;
+};
+
 /* The values for one keyspace label: a keyspace, "(other)", "(meta)" or "(none)". */
 struct series {
     char label[META_NAME_MAX + 1];
@@ -36,6 +44,7 @@ struct series {
     uint64_t replica_lag_ns;
     uint32_t shards_leaderless;
     struct buf multi_lags; /* One struct multi_lag for each server that shares a shard. */
+    struct buf regions;    /* One struct region_sample for each region. */
 };
 
 /* A keyspace whose shards must be visited, and the index of its series. */
@@ -136,6 +145,32 @@ static void collect_shards(const struct scrape *m, struct series *series,
     }
 }
 
+static struct region_sample *region_sample_of(struct buf *samples, struct bytes name)
+{
+    struct region_sample *all = (struct region_sample *)(void *)samples->at;
+
+    for (size_t i = 0; i < samples->len / sizeof *all; i++)
+        if (bytes_equal(bytes_of_str(all[i].name), name)) return &all[i];
+    struct region_sample *added = (void *)buf_extend(samples, sizeof *added);
+    *added = (struct region_sample){.is_survived = true};
+    snprintf(added->name, sizeof added->name, "%.*s", (int)name.len,
+             (const char *)name.at);
+    return added;
+}
+
+static void collect_regions(const struct meta *meta, struct series *series,
+                            const struct meta_keyspace *k)
+{
+    struct region_row rows[REGION_ROWS_MAX];
+    const uint32_t n = region_rows(meta, k, rows);
+
+    for (uint32_t i = 0; i < n; i++) {
+        struct region_sample *sample = region_sample_of(&series->regions, rows[i].name);
+        if (rows[i].missing > sample->missing) sample->missing = rows[i].missing;
+        if (!region_loss_is_survived(rows[i].loss)) sample->is_survived = false;
+    }
+}
+
 /* Adds the health of keyspace `k`, or of the meta shard if `k` is NULL, to a series. */
 static void collect_health(struct server *s, struct series *series,
                            const struct meta_keyspace *k)
@@ -148,6 +183,7 @@ static void collect_health(struct server *s, struct series *series,
     series->shards_leaderless += a.shards_leaderless;
     if (a.replica_lag_ms * MS_NS > series->replica_lag_ns)
         series->replica_lag_ns = a.replica_lag_ms * MS_NS;
+    collect_regions(&s->meta, series, k);
 }
 
 static void series_add(struct scrape *m, const char *label,
@@ -156,8 +192,10 @@ static void series_add(struct scrape *m, const char *label,
     check(m->n_series < m->series_cap);
     struct series *series = &m->series[m->n_series++];
 
-    *series = (struct series){
-        .stats = *stats, .failures_tolerated = -1, .multi_lags = buf_new(m->s->mem)};
+    *series = (struct series){.stats = *stats,
+                              .failures_tolerated = -1,
+                              .multi_lags = buf_new(m->s->mem),
+                              .regions = buf_new(m->s->mem)};
     snprintf(series->label, sizeof series->label, "%.*s", META_NAME_MAX, label);
 }
 
@@ -250,6 +288,24 @@ static void put_multi_lag(const struct scrape *m, const struct series *k)
         prometheus_seconds(m->p, lags[i].ns);
         prometheus_labels_cut(m->p, mark);
     }
+}
+
+/* Writes, for each region, the number of missing replicas or whether its loss is survived. */
+static void put_regions(struct prometheus *p, const struct series *k, bool missing)
+{
+    const struct region_sample *all = (const void *)k->regions.at;
+
+    for (size_t i = 0; i < k->regions.len / sizeof *all; i++)
+        labelled_integer(p, "region", all[i].name,
+                         missing ? all[i].missing : all[i].is_survived);
+}
+
+static void put_location(const struct scrape *m)
+{
+    prometheus_label(m->p, "region", m->s->config.region);
+    prometheus_label(m->p, "zone", m->s->config.zone);
+    prometheus_integer(m->p, 1);
+    prometheus_labels_cut(m->p, 0);
 }
 
 static void put_commands(const struct scrape *m)
@@ -419,8 +475,10 @@ void metrics_close(struct scrape *m)
 {
     struct mem *mem = m->s->mem;
 
-    for (uint32_t i = 0; i < m->n_series; i++)
+    for (uint32_t i = 0; i < m->n_series; i++) {
         buf_free(&m->series[i].multi_lags);
+        buf_free(&m->series[i].regions);
+    }
     mem_free(mem, m->series, m->series_cap * sizeof *m->series);
     mem_free(mem, m->visits, (m->n_visits + 1) * sizeof *m->visits);
     prometheus_free(m->p);

@@ -24,7 +24,7 @@ enum remedy_kind {
 };
 
 struct server_set {
-    struct server_id all[RAFT_VOTERS_MAX];
+    struct server_id all[META_REPLICAS_MAX];
     uint32_t n;
 };
 

@@ -83,6 +83,7 @@ static void put_server(struct server *s, const struct meta_server *server,
 
     json_open(out, NULL, '{');
     json_pair_text(out, "name", meta_text_bytes(&server->name));
+    json_pair_text(out, "region", meta_text_bytes(&server->region));
     json_pair_text(out, "zone", meta_text_bytes(&server->zone));
     json_pair_str(out, "state", admin_server_state(server, held));
     json_pair_bool(out, "reachable", reachable);
@@ -295,6 +296,7 @@ void status_document_put_alone(struct server *s, struct buf *out)
 
     meta_text_set(&self.name, s->identity.name[0] != 0 ? bytes_of_str(s->identity.name)
                                                        : s->config.name);
+    meta_text_set(&self.region, s->config.region);
     meta_text_set(&self.zone, s->config.zone);
     meta_text_set(&self.client, s->config.advertise_client);
     explain_alone(s, self.name.at, &health);

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/regions.h"
 #include "admin/status_state.h"
 #include "base/json.h"
 #include "meta/record.h"
@@ -385,6 +386,7 @@ void status_keyspace_put(struct server *s, const struct gather *g,
     json_pair_uint(out, "lag_entries", v.lag);
     json_pair_uint(out, "conflicts", v.conflicts);
     put_placement(&v, out);
+    regions_put_json(&s->meta, health->keyspace, out);
     put_traffic(&v, row->keyspace, out);
     json_close(out, '}');
     lists->n_keyspaces++;

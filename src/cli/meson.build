@@ -33,6 +33,7 @@ cli_sources = files(
     'status/cluster_snapshot.c',
     'status/multi_status.c',
     'status/paxos_status.c',
+    'status/region_status.c',
     'status/secret_status.c',
     'status/status.c',
     'status/watch.c',

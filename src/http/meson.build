@@ -14,6 +14,7 @@ dashboard_files = files(
     'dashboard/index.html',
     'dashboard/keyspaces.js',
     'dashboard/overview.js',
+    'dashboard/regions.js',
     'dashboard/servers.js',
     'dashboard/slow_and_conflicts.js',
     'dashboard/timeline.js',

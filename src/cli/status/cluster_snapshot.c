@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "cli/status/region_status.h"
 #include "cli/status/secret_status.h"
 #include "cli/units.h"
 #include "host/tls/certificate.h"
@@ -243,9 +244,8 @@ static void take_sites(struct cluster_snapshot *snap, const struct link *link)
 
 /* ---- finding problems ---- */
 
-PRINTF_LIKE(3, 4)
-static void note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
-                 ...)
+void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
+                   ...)
 {
     struct snapshot_note n = {.tone = tone};
     va_list args;
@@ -269,28 +269,32 @@ static void note_server(struct cluster_snapshot *snap, const struct snapshot_ser
                              files = snapshot_info_number(s, "rollback_files");
 
     if (!s->connected && s->info.reply != NULL)
-        note(snap, TONE_BAD,
-             "%.*s is partitioned: it replies to clients at %.*s, but the other servers "
-             "cannot reach it",
-             (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
-             (const char *)s->address.at);
+        snapshot_note(
+            snap, TONE_BAD,
+            "%.*s is partitioned: it replies to clients at %.*s, but the other servers "
+            "cannot reach it",
+            (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
+            (const char *)s->address.at);
     else if (!s->connected)
-        note(snap, TONE_BAD, "%.*s is unreachable at %.*s", (int)s->name.len,
-             (const char *)s->name.at, (int)s->address.len, (const char *)s->address.at);
+        snapshot_note(snap, TONE_BAD, "%.*s is unreachable at %.*s", (int)s->name.len,
+                      (const char *)s->name.at, (int)s->address.len,
+                      (const char *)s->address.at);
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
         !bytes_equal(state, BYTES_OF("drained")))
-        note(snap, TONE_WARN, "%.*s is %.*s, %lld shards left to move", (int)s->name.len,
-             (const char *)s->name.at, (int)state.len, (const char *)state.at,
-             (long long)row_number(s->row, "to-go"));
+        snapshot_note(snap, TONE_WARN, "%.*s is %.*s, %lld shards left to move",
+                      (int)s->name.len, (const char *)s->name.at, (int)state.len,
+                      (const char *)state.at, (long long)row_number(s->row, "to-go"));
     if (problem.len > 0)
-        note(snap, TONE_WARN, "%.*s: %.*s", (int)s->name.len, (const char *)s->name.at,
-             (int)problem.len, (const char *)problem.at);
+        snapshot_note(snap, TONE_WARN, "%.*s: %.*s", (int)s->name.len,
+                      (const char *)s->name.at, (int)problem.len,
+                      (const char *)problem.at);
     if (files > 0)
-        note(snap, TONE_WARN,
-             "%.*s has discarded writes in %llu file%s in its rollback/ directory (%llu "
-             "log entries discarded since it started)",
-             (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
-             discarded);
+        snapshot_note(
+            snap, TONE_WARN,
+            "%.*s has discarded writes in %llu file%s in its rollback/ directory (%llu "
+            "log entries discarded since it started)",
+            (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s",
+            discarded);
 }
 
 /* Adds a problem for each INFO field FILE_reload_error, which exists only while a file is
@@ -303,10 +307,10 @@ static void note_reloads(struct cluster_snapshot *snap, const struct snapshot_se
         struct bytes line = take_until(&text, '\n');
         if (!glob_match(BYTES_OF("*_reload_error"), take_until(&line, ':'))) continue;
         const struct bytes error = take_until(&line, '\r');
-        note(snap, TONE_WARN,
-             "%.*s failed to reload a file and keeps its old content: %.*s",
-             (int)s->name.len, (const char *)s->name.at, (int)error.len,
-             (const char *)error.at);
+        snapshot_note(snap, TONE_WARN,
+                      "%.*s failed to reload a file and keeps its old content: %.*s",
+                      (int)s->name.len, (const char *)s->name.at, (int)error.len,
+                      (const char *)error.at);
     }
 }
 
@@ -318,9 +322,10 @@ static void note_expiry(struct cluster_snapshot *snap, const struct snapshot_ser
     const int64_t left_s = expiry_s - time(NULL);
 
     if (expiry_s == 0 || left_s >= (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S) return;
-    note(snap, left_s > 0 ? TONE_WARN : TONE_BAD, "%s of %.*s %s on %s; replace it", what,
-         (int)s->name.len, (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
-         certificate_time(expiry_s).at);
+    snapshot_note(snap, left_s > 0 ? TONE_WARN : TONE_BAD,
+                  "%s of %.*s %s on %s; replace it", what, (int)s->name.len,
+                  (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
+                  certificate_time(expiry_s).at);
 }
 
 static void note_audit_log(struct cluster_snapshot *snap, const struct snapshot_server *s)
@@ -329,9 +334,10 @@ static void note_audit_log(struct cluster_snapshot *snap, const struct snapshot_
     const unsigned long long lost = snapshot_info_number(s, "audit_lines_lost");
 
     if (error.len > 0)
-        note(snap, TONE_WARN, "%.*s cannot write its audit log: %.*s (%llu lines lost)",
-             (int)s->name.len, (const char *)s->name.at, (int)error.len,
-             (const char *)error.at, lost);
+        snapshot_note(snap, TONE_WARN,
+                      "%.*s cannot write its audit log: %.*s (%llu lines lost)",
+                      (int)s->name.len, (const char *)s->name.at, (int)error.len,
+                      (const char *)error.at, lost);
 }
 
 static void note_credentials(struct cluster_snapshot *snap,
@@ -339,7 +345,7 @@ static void note_credentials(struct cluster_snapshot *snap,
 {
     char text[NOTE_TEXT_MAX];
 
-    if (secrets_disagreement(snap, s, text)) note(snap, TONE_WARN, "%s", text);
+    if (secrets_disagreement(snap, s, text)) snapshot_note(snap, TONE_WARN, "%s", text);
     note_audit_log(snap, s);
     note_reloads(snap, s);
     note_expiry(snap, s, "tls_certificate_expiry_timestamp_seconds", "the certificate");
@@ -362,9 +368,9 @@ static void note_client_buffers(struct cluster_snapshot *snap,
     const bool fills_memory = memory > 0 && used > memory / 2;
 
     if (!is_at_limit && !fills_memory) return;
-    note(snap, TONE_WARN,
-         "%.*s uses %llu MB for client buffers (see maxmemory-clients): %s",
-         (int)s->name.len, (const char *)s->name.at, used >> 20, advice);
+    snapshot_note(snap, TONE_WARN,
+                  "%.*s uses %llu MB for client buffers (see maxmemory-clients): %s",
+                  (int)s->name.len, (const char *)s->name.at, used >> 20, advice);
     if (!fills_memory || strstr(snap->help, "--memory") == NULL) return;
     snprintf(snap->help, sizeof snap->help, "%s", advice);
     snap->command.len = 0;
@@ -384,12 +390,13 @@ static void note_links(struct cluster_snapshot *snap, const struct snapshot_serv
         if (to == NULL || to < s) continue;
         const struct bytes at = row_text(s->row, "peer"),
                            to_at = row_text(to->row, "peer");
-        note(snap, TONE_WARN,
-             "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
-             "through %.*s",
-             (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
-             (int)to->name.len, (const char *)to->name.at, (int)to_at.len,
-             (const char *)to_at.at, (int)relay.len, (const char *)relay.at);
+        snapshot_note(
+            snap, TONE_WARN,
+            "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
+            "through %.*s",
+            (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
+            (int)to->name.len, (const char *)to->name.at, (int)to_at.len,
+            (const char *)to_at.at, (int)relay.len, (const char *)relay.at);
     }
 }
 
@@ -419,13 +426,15 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
     if (server == NULL || !server->connected) return;
     if (is_told && bytes_equal(row_text(row, "role"), BYTES_OF("leader"))) return;
     if (problem.len > 0 && !is_told)
-        note(snap, TONE_WARN, "shard %lld of %.*s on %.*s: %.*s", (long long)shard,
-             (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
-             (const char *)name.at, (int)problem.len, (const char *)problem.at);
+        snapshot_note(snap, TONE_WARN, "shard %lld of %.*s on %.*s: %.*s",
+                      (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
+                      (int)name.len, (const char *)name.at, (int)problem.len,
+                      (const char *)problem.at);
     else if (lag >= LAG_WARN)
-        note(snap, TONE_WARN, "shard %lld of %.*s on %.*s lags by %s log entries",
-             (long long)shard, (int)keyspace.len, (const char *)keyspace.at,
-             (int)name.len, (const char *)name.at, count_text((uint64_t)lag, text));
+        snapshot_note(
+            snap, TONE_WARN, "shard %lld of %.*s on %.*s lags by %s log entries",
+            (long long)shard, (int)keyspace.len, (const char *)keyspace.at, (int)name.len,
+            (const char *)name.at, count_text((uint64_t)lag, text));
 }
 
 /* Adds a problem to the status output if a shard's ACK or DURABILITY still differs from
@@ -444,17 +453,19 @@ static void note_pending_policy(struct cluster_snapshot *snap, const struct valu
     if (info == NULL || (bytes_equal(ack, ack_asked) && bytes_equal(durability, asked)))
         return;
     if (ack.len == 0)
-        note(snap, TONE_WARN, "shard %lld of %.*s does not use its new policy yet",
-             (long long)row_number(row, "shard"), (int)keyspace.len,
-             (const char *)keyspace.at);
+        snapshot_note(snap, TONE_WARN,
+                      "shard %lld of %.*s does not use its new policy yet",
+                      (long long)row_number(row, "shard"), (int)keyspace.len,
+                      (const char *)keyspace.at);
     else
-        note(snap, TONE_WARN,
-             "shard %lld of %.*s uses ACK %.*s, DURABILITY %.*s until ACK %.*s, "
-             "DURABILITY %.*s takes effect",
-             (long long)row_number(row, "shard"), (int)keyspace.len,
-             (const char *)keyspace.at, (int)ack.len, (const char *)ack.at,
-             (int)durability.len, (const char *)durability.at, (int)ack_asked.len,
-             (const char *)ack_asked.at, (int)asked.len, (const char *)asked.at);
+        snapshot_note(snap, TONE_WARN,
+                      "shard %lld of %.*s uses ACK %.*s, DURABILITY %.*s until ACK %.*s, "
+                      "DURABILITY %.*s takes effect",
+                      (long long)row_number(row, "shard"), (int)keyspace.len,
+                      (const char *)keyspace.at, (int)ack.len, (const char *)ack.at,
+                      (int)durability.len, (const char *)durability.at,
+                      (int)ack_asked.len, (const char *)ack_asked.at, (int)asked.len,
+                      (const char *)asked.at);
 }
 
 /* Counts the shards and adds each shard's problems to the status output. The SHARD LIST
@@ -482,14 +493,15 @@ static void note_tombstones(struct cluster_snapshot *snap, struct bytes keyspace
     char keys[UNIT_TEXT_MAX], time[UNIT_TEXT_MAX];
 
     if (sums.tombstone_age_ms < TOMBSTONE_WARN_MS) return;
-    note(snap, TONE_WARN,
-         "keyspace %.*s keeps about %s tombstones, the oldest for %s, until %.*s reports "
-         "which writes it has; if a server is permanently lost, see `sennit cluster "
-         "remove --help`",
-         (int)keyspace.len, (const char *)keyspace.at,
-         count_text((uint64_t)sums.tombstones, keys),
-         time_text((uint64_t)sums.tombstone_age_ms, time), (int)who.len,
-         (const char *)who.at);
+    snapshot_note(
+        snap, TONE_WARN,
+        "keyspace %.*s keeps about %s tombstones, the oldest for %s, until %.*s reports "
+        "which writes it has; if a server is permanently lost, see `sennit cluster "
+        "remove --help`",
+        (int)keyspace.len, (const char *)keyspace.at,
+        count_text((uint64_t)sums.tombstones, keys),
+        time_text((uint64_t)sums.tombstone_age_ms, time), (int)who.len,
+        (const char *)who.at);
 }
 
 /* ---- the health summary ---- */
@@ -552,7 +564,8 @@ static void note_health(struct cluster_snapshot *snap, const struct health_row *
             first++;
         if (first < i) continue;
         health_describe(rows + i, n - i, row_text(v, "summary"), text);
-        note(snap, rows[i].level == HEALTH_REFUSES ? TONE_BAD : TONE_WARN, "%s", text);
+        snapshot_note(snap, rows[i].level == HEALTH_REFUSES ? TONE_BAD : TONE_WARN, "%s",
+                      text);
     }
 }
 
@@ -601,8 +614,8 @@ static void summarize_by_leaders(struct cluster_snapshot *snap)
         }
         if (led) continue;
         snap->code = STATUS_UNAVAILABLE;
-        note(snap, TONE_BAD, "shard %lld of %.*s has no leader", (long long)shard,
-             (int)keyspace.len, (const char *)keyspace.at);
+        snapshot_note(snap, TONE_BAD, "shard %lld of %.*s has no leader",
+                      (long long)shard, (int)keyspace.len, (const char *)keyspace.at);
     }
     snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD
                  : snap->code == STATUS_AT_RISK   ? TONE_WARN
@@ -656,6 +669,7 @@ bool snapshot_take(struct cluster_snapshot *snap, struct link *link)
     for (uint32_t i = 0; i < snap->n_servers; i++)
         note_credentials(snap, &snap->servers[i]);
     note_shards(snap);
+    regions_note(snap);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         note_tombstones(snap, row_text(snap->infos[i].reply, "name"));
     snap->took_ms = clock_ms() - snap->at_ms;

@@ -73,6 +73,10 @@ struct cluster_snapshot {
 MUST_USE bool snapshot_take(struct cluster_snapshot *snap, struct link *link);
 /* Frees the snapshot and resets it to empty. */
 void snapshot_free(struct cluster_snapshot *snap);
+/* Adds a problem with printf-style text to snap->notes. */
+PRINTF_LIKE(3, 4)
+void snapshot_note(struct cluster_snapshot *snap, enum grid_tone tone, const char *format,
+                   ...);
 /* Returns whether the queried server can reach a majority of the meta shard. If not,
  * another server may have a better view of the cluster. */
 bool snapshot_has_majority(const struct cluster_snapshot *snap);

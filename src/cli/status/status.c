@@ -17,6 +17,7 @@
 #include "cli/json.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/paxos_status.h"
+#include "cli/status/region_status.h"
 #include "cli/status/secret_status.h"
 #include "cli/status/watch.h"
 #include "cli/units.h"
@@ -118,6 +119,7 @@ static void put_server(struct grid *g, const struct cluster_snapshot *snap,
     grid_put(g, s->name, TONE_PLAIN);
     grid_put(g, s->address, TONE_PLAIN);
     grid_put(g, state_of(s), !s->connected ? TONE_BAD : stays ? TONE_PLAIN : TONE_WARN);
+    grid_put(g, row_text(s->row, "region"), TONE_PLAIN);
     grid_put(g, row_text(s->row, "zone"), TONE_PLAIN);
     grid_put(g, row_text(s->row, "replicas"), TONE_PLAIN);
     grid_putf(g, TONE_PLAIN, "%u", s->leads);
@@ -178,6 +180,7 @@ static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
     static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
                                                  {"ADDRESS", GRID_TEXT},
                                                  {"STATE", GRID_TEXT},
+                                                 {"REGION", GRID_TEXT},
                                                  {"ZONE", GRID_TEXT},
                                                  {"REPLICAS", GRID_NUMBER | GRID_EXTRA},
                                                  {"LEADS", GRID_NUMBER},
@@ -517,6 +520,7 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     secrets_print(out, snap, compact, opts->coloured);
     fputc('\n', out);
     whole = print_keyspaces(out, snap, opts, compact) && whole;
+    regions_print(out, snap, opts->coloured);
     if (compact) {
         fputs("\n  --all shows shards, replication details and all columns\n", out);
         return;
@@ -561,6 +565,7 @@ static void json_server(FILE *out, const struct snapshot_server *s)
     json_field(out, "id", s->id);
     json_field(out, "flags", s->flags);
     json_field(out, "state", row_text(s->row, "state"));
+    json_field(out, "region", row_text(s->row, "region"));
     json_field(out, "zone", row_text(s->row, "zone"));
     fprintf(out, "\"to_go\":%lld,\"rollback_files\":%llu,\"rollback_entries\":%llu,",
             (long long)row_number(s->row, "to-go"),

@@ -7,6 +7,7 @@
  * @typedef {'healthy' | 'at-risk' | 'unavailable'} Level
  * @typedef {'raft' | 'paxos' | 'primary' | 'multi'} Mode
  * @typedef {'leader' | 'follower' | 'replica' | 'learner' | 'candidate' | 'lost'} Role
+ * @typedef {'no-effect' | 'failover' | 'loses-recent-writes' | 'needs-force' | 'needs-recover' | 'loses-all-data'} RegionLoss
  *
  * @typedef {object} Health
  * @property {Level} level
@@ -31,6 +32,7 @@
  *
  * @typedef {object} Server
  * @property {string} name
+ * @property {string} region Empty if the server has none.
  * @property {string | null} zone
  * @property {string} state
  * @property {boolean} reachable
@@ -65,6 +67,8 @@
  * @property {number | null} lag_entries
  * @property {number | null} conflicts
  * @property {Record<string, Partial<Record<Role, number>>>} placement
+ * @property {{name: string, replicas_wanted: number, replicas_missing: number, if_lost: RegionLoss}[]} regions
+ * @property {number} misplaced_shards
  * @property {Record<string, Traffic>} traffic
  *
  * @typedef {object} Shard

@@ -11,6 +11,7 @@ import { credentialSections, healthSection, healthSentence, outageSection, outag
 import { History, sum } from './history.js';
 import { keyspacesSection } from './keyspaces.js';
 import { overviewSection } from './overview.js';
+import { regionsSection } from './regions.js';
 import { serversSection } from './servers.js';
 import { conflictsSection, slowSection } from './slow_and_conflicts.js';
 import { timelineSection } from './timeline.js';
@@ -25,7 +26,7 @@ import { LEVELS, icon } from './widgets.js';
  * @property {HttpError | null} refusal Null if the server did not respond.
  *
  * @typedef {object} Page
- * @property {Status} status Its servers are sorted by zone and name.
+ * @property {Status} status Its servers are sorted by region, zone and name.
  * @property {boolean} isStale Whether the last poll failed.
  * @property {History} history
  * @property {EventFeed['events']} events
@@ -111,6 +112,7 @@ function sections(page) {
     ...credentialSections(page),
     overviewSection(page),
     keyspacesSection(page),
+    regionsSection(page),
     h('div.pair', { key: 'layout', class: servers.length > NARROW_TOPOLOGY_SERVERS ? 'stacked' : 'uneven' },
       topologySection(page), timelineSection(page)),
     serversSection(page),
@@ -140,7 +142,8 @@ async function refresh() {
     const fresh = await fetchStatus();
     await feed.update();
     if (choices.isPaused) return;
-    fresh.servers.sort((a, b) => compareNames(a.zone ?? '', b.zone ?? '') || compareNames(a.name, b.name));
+    fresh.servers.sort((a, b) => compareNames(a.region, b.region)
+      || compareNames(a.zone ?? '', b.zone ?? '') || compareNames(a.name, b.name));
     history.record(fresh, performance.now());
     [status, outage, repliedAt] = [fresh, null, Date.now()];
   } catch (error) {

@@ -28,7 +28,7 @@ function nameCell(server, servesPage) {
   const href = !servesPage && dashboardUrl(server);
   const expiry = server.info?.tls_certificate_expiry_timestamp_seconds;
   const details = [
-    server.client, server.zone, server.state !== 'active' && server.state,
+    server.client, server.region, server.zone, server.state !== 'active' && server.state,
     expiry && `certificate until ${new Date(expiry * 1000).toLocaleDateString('en-CA')}`,
   ];
   return h('th', { scope: 'row' },

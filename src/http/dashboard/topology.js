@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The topology: a column for each server, grouped by zone, and a line that joins the replicas of
- * each shard. If the server lists only the unhealthy shards, each keyspace gets one line with the
- * numbers of its replicas, followed by the lines of its unhealthy shards. */
+/* The topology: a column for each server, grouped by region and zone, and a line that joins the
+ * replicas of each shard. If the server lists only the unhealthy shards, each keyspace gets one line
+ * with the numbers of its replicas, followed by the lines of its unhealthy shards. */
 
 import { ofServer } from './api.js';
 import { h } from './dom.js';
@@ -41,6 +41,21 @@ function marker(role, label = role, isLagging = false) {
 }
 
 /**
+ * Returns whether server `i` is the first of its region and zone.
+ * @param {Server[]} servers
+ * @param {number} i
+ */
+function startsGroup(servers, i) {
+  return servers[i].zone !== servers[i - 1]?.zone || servers[i].region !== servers[i - 1]?.region;
+}
+
+/** @param {Server} server */
+function groupLabel({ region, zone }) {
+  if (!region) return zone ? ['zone ', name(zone)] : 'no zone';
+  return ['region ', name(region), zone && [', zone ', name(zone)]];
+}
+
+/**
  * Returns one cell for each server. A line runs from the first to the last cell that has content.
  * @param {Server[]} servers
  * @param {(server: string) => View[]} contentOf
@@ -54,7 +69,7 @@ function cells(servers, contentOf) {
       i > first && i <= last && 'line-left',
       i >= first && i < last && 'line-right',
       !server.reachable && 'failed',
-      server.zone !== servers[i - 1]?.zone && 'zone-start',
+      startsGroup(servers, i) && 'zone-start',
     ];
     return h('td', { key: server.name, class: classes.filter(Boolean).join(' ') }, h('div.markers', {}, contents[i]));
   });
@@ -143,20 +158,20 @@ function serverHeader(server, startsZone) {
     server.reachable && broken.length > 0 && h('small.warning', {}, `no link to ${broken.join(', ')}`));
 }
 
-/** @param {Server[]} servers Sorted by zone. */
+/** @param {Server[]} servers Sorted by region and zone. */
 function header(servers) {
-  const zones = [...new Set(servers.map((server) => server.zone))];
-  const sizes = zones.map((zone) => servers.filter((server) => server.zone === zone).length);
-  const hasZones = zones.some(Boolean);
+  const starts = servers.flatMap((_, i) => (startsGroup(servers, i) ? [i] : []));
+  const sizes = starts.map((start, i) => (starts[i + 1] ?? servers.length) - start);
+  const hasGroups = servers.some((server) => server.region || server.zone);
   return [
     h('colgroup'),
     ...sizes.map((span) => h('colgroup', { span })),
     h('thead', {},
-      hasZones && h('tr.zones', {}, h('td'), zones.map((zone, i) =>
-        h('th.zone-start', { scope: 'colgroup', colspan: sizes[i] }, zone ? ['zone ', name(zone)] : 'no zone'))),
+      hasGroups && h('tr.zones', {}, h('td'), starts.map((start, i) =>
+        h('th.zone-start', { scope: 'colgroup', colspan: sizes[i] }, groupLabel(servers[start])))),
       h('tr', {},
         h('th', { scope: 'col' }, 'Keyspace'),
-        servers.map((server, i) => serverHeader(server, server.zone !== servers[i - 1]?.zone)))),
+        servers.map((server, i) => serverHeader(server, startsGroup(servers, i))))),
   ];
 }
 

@@ -22,6 +22,7 @@ from typing import Any
 
 import chart
 import parts
+import regions
 import security
 from loads import fill, percentile
 from parts import Part, Run
@@ -29,7 +30,8 @@ from report import tell
 from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-PARTS = parts.PARTS + security.PARTS
+PARTS = parts.PARTS + security.PARTS + regions.PARTS
+GROUPS = {"security": security.PARTS, "regions": regions.PARTS}
 
 
 # ---- the machine itself ----
@@ -122,8 +124,9 @@ def parse_args() -> argparse.Namespace:
         epilog="parts: " + "; ".join(f"{part.name} ({part.title})" for part in PARTS))
     p.add_argument("--quick", action="store_true", help="short rounds, fewer keys")
     p.add_argument("--only", metavar="PART", action="append",
-                   choices=[*(part.name for part in PARTS), "security"],
-                   help="this part; may be repeated; security means tls, acl and handshakes")
+                   choices=[*(part.name for part in PARTS), *GROUPS],
+                   help="this part; may be repeated; security means tls, acl and handshakes, "
+                        "and regions means the three parts regions-*")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")
     p.add_argument("--svg", metavar="DIR", help="also a chart for each strategy")
     p.add_argument("--dir", help="where the data directories are made (the system's default)")
@@ -137,7 +140,7 @@ def chosen_parts(args: argparse.Namespace) -> list[Part]:
     return [part for part in PARTS
             if part.keys[0 if args.quick else 1] > 0
             and (not args.only or part.name in args.only
-                 or (part in security.PARTS and "security" in args.only))]
+                 or any(part in GROUPS.get(name, ()) for name in args.only))]
 
 
 def needs_etcd(args: argparse.Namespace) -> bool:

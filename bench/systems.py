@@ -360,7 +360,7 @@ class Sennit(Cluster):
     """`options` are those of the keyspace default, or of new ones."""
 
     WRITES = ("leader", "site", "acceptor")  # a server's role in SHARD LIST
-    SERVES = (*WRITES, "follower")
+    SERVES: tuple[str, ...] = (*WRITES, "follower")
 
     def __init__(self, directory: str, count: int, options: str, flags: Iterable[str] = (),
                  keyspaces: tuple[str, ...] = ()):

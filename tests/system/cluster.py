@@ -145,7 +145,7 @@ class Server:
             command += ["--advertise-peer", self.advertised]
         if self.zone is not None:
             command += ["--zone", self.zone]
-        if self.region is not None and "--region" in subprocess.getoutput(self.binary + " server --help"):  # TEMPORARY
+        if self.region is not None:
             command += ["--region", self.region]
         if join is not None:
             command += ["--join", join]

@@ -8,7 +8,9 @@ The proxy ends each TCP connection, so packet loss, slow start and the TCP windo
 A throughput that is measured here is an upper limit for a real link.
 """
 import asyncio
+import json
 import socket
+import sys
 from dataclasses import dataclass
 
 from partition import Network
@@ -60,6 +62,11 @@ class DistantNetwork(Network):
         self.region_of = {}  # Maps a server's name to its region.
         self.default = Link(rtt_ms / 2000, mbit * 125_000)
         self.links = {}
+
+    def register(self, name, region, pid):
+        """Records the region and the process of a server that cluster.py does not manage."""
+        self.region_of[name] = region
+        self.pid_of[name] = pid
 
     def link(self, source, target):
         if (source, target) not in self.links:
@@ -164,3 +171,19 @@ class DistantNetwork(Network):
             pass
         finally:
             receiver.cancel()
+
+
+def serve_calls():
+    """Runs a DistantNetwork for another process, such as the benchmark.
+
+    Each input line is a JSON array of a method's name and its arguments. The output line is the
+    method's result.
+    """
+    network = DistantNetwork()
+    for line in sys.stdin:
+        method, *arguments = json.loads(line)
+        print(json.dumps(getattr(network, method)(*arguments)), flush=True)
+
+
+if __name__ == "__main__":
+    serve_calls()

@@ -239,10 +239,8 @@ static bool odd_reply(struct link *l, const char *what)
  * CREATE would refuse the field as an option. */
 static bool follows_from_regions(const struct value *info, const char *option)
 {
-    if (value_text(value_of(info, "REGIONS")).len == 0) return false;
-    if (strcmp(option, "SURVIVE") == 0)
-        return bytes_equal(value_text(value_of(info, option)), BYTES_OF("none"));
-    return strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0;
+    return value_text(value_of(info, "REGIONS")).len > 0 &&
+           (strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0);
 }
 
 /* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft

@@ -9,6 +9,7 @@
 #include "controller/controller.h"
 #include "controller/users.h"
 #include "meta/functions.h"
+#include "meta/region_option.h"
 #include "meta/users.h"
 #include "peer/clocks.h"
 #include "peer/probe.h"
@@ -904,8 +905,29 @@ static bool can_lead(const struct server *s, const struct group_state *gs,
            raft_members_has_voter(&info->config, id) && caught_up(&c, id);
 }
 
+/* Returns the voter that is ready to lead and is in the earliest region of REGIONS, if that
+ * region comes before this server's. Otherwise returns 0. This needs no meta leader. */
+static struct server_id lead_in_earlier_region(const struct server *s,
+                                               const struct group_state *gs,
+                                               const struct raft_info *info,
+                                               const struct policy *policy)
+{
+    struct server_id found = {0};
+
+    if (policy == NULL || s->config.mutant == MUTANT_region_leads_anywhere) return found;
+    uint32_t best = regions_row(policy, meta_region_of(&s->meta, s->identity.server));
+    for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
+        const struct server_id id = info->config.voters[i];
+        const uint32_t row = regions_row(policy, meta_region_of(&s->meta, id));
+        if (row >= best || !can_lead(s, gs, info, id)) continue;
+        best = row;
+        found = id;
+    }
+    return found;
+}
+
 /* Returns the server to which this leader should transfer leadership now, or 0 for none.
- * Normally that is the preferred leader. While the local clock is wrong, any voter that
+ * Normally that is the preferred leader, or else a voter in an earlier region. While the local clock is wrong, any voter that
  * is ready qualifies. */
 static struct server_id better_lead(const struct server *s, const struct group_state *gs)
 {
@@ -918,7 +940,7 @@ static struct server_id better_lead(const struct server *s, const struct group_s
     if (can_lead(s, gs, &info, target->lead)) return target->lead;
     for (uint32_t i = 0; i < info.config.n_voters && clocks_off(s, self); i++)
         if (can_lead(s, gs, &info, info.config.voters[i])) return info.config.voters[i];
-    return none;
+    return lead_in_earlier_region(s, gs, &info, reconcile_policy(s, target));
 }
 
 /* Transfers leadership of a few shards to their preferred leaders. */

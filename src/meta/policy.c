@@ -66,12 +66,13 @@ static const struct policy_option options[OPTION_END] = {
         {"SURVIVE", UINT8_MAX, "",
          "The failure after which writes continue without an operator. This option "
          "requires REGIONS.\n\n"
-         "- `zone` (the default): in MODE raft and primary, only the replicas in the "
-         "home region vote, so a write waits for no other region. If you give this "
-         "value, there must be at least 3 voters, or 2 replicas in MODE multi. With "
-         "fewer, KEYSPACE INFO shows `none`.\n"
+         "- `zone`: in MODE raft and primary, only the replicas in the home "
+         "region vote, so a write waits for no other region. There must be at least "
+         "3 voters, or 2 replicas in MODE multi.\n"
          "- `region`: all replicas vote. There must be 3 or 5, and no region may have "
-         "a majority. MODE multi only needs two regions."},
+         "a majority. MODE multi only needs two regions.\n"
+         "- `none`: like `zone`, but with any number of replicas.\n\n"
+         "The default is `zone` if there are enough replicas, and otherwise `none`."},
     [OPTION_SHARDS] =
         {"SHARDS", UINT8_MAX, "",
          "The number of shards among which the hash slots of the keyspace are "
@@ -160,7 +161,7 @@ static const char *const read_names[] = {NULL, "linearizable", "lease", "leader"
 static const char *const durability_names[] = {NULL, "fsync", "memory"};
 static const char *const failover_names[] = {NULL, "auto", "manual"};
 static const char *const conflict_names[] = {NULL, "crdt", "lww", "siblings", "merge"};
-static const char *const survive_names[] = {NULL, "zone", "region"};
+static const char *const survive_names[] = {NULL, "zone", "region", "none"};
 static const char *const strict_names[] = {NULL, "no", "yes"};
 static_assert(sizeof mode_names / sizeof *mode_names == MODE_END, "a name per mode");
 static_assert(sizeof read_names / sizeof *read_names == READ_END, "a name per read");
@@ -344,9 +345,10 @@ static bool take_option(struct policy *p, enum option o, struct bytes value,
         return true;
     case OPTION_REGIONS: return regions_parse(p, value, why);
     case OPTION_SURVIVE:
-        if (!take_name(o, survive_names, SURVIVE_END + 1, value, &name, why))
+        if (!take_name(o, survive_names, SURVIVE_END + 2, value, &name, why))
             return false;
-        p->survive = (enum policy_survive)(name - 1);
+        /* `none` assigns the same roles as `zone`, but accepts any replica counts. */
+        p->survive = name == SURVIVE_REGION + 1 ? SURVIVE_REGION : SURVIVE_ZONE;
         return true;
     case OPTION_SHARDS:
         if (!take_number(o, 1, POLICY_SHARDS_MAX, value, &n, why)) return false;
@@ -529,8 +531,9 @@ bool policy_is_consistent(const struct policy *p, struct buf *why)
 }
 
 /* Returns whether the options that were `given` suit the REGIONS of the resulting policy
- * `p`. If not, writes the error to `why`. */
-static bool given_fit_regions(const struct policy *p, uint32_t given, struct buf *why)
+ * `p`. `survive` is the given value of SURVIVE. If not, writes the error to `why`. */
+static bool given_fit_regions(const struct policy *p, uint32_t given,
+                              struct bytes survive, struct buf *why)
 {
     const bool has_survive = (given & 1u << OPTION_SURVIVE) != 0;
 
@@ -541,9 +544,9 @@ static bool given_fit_regions(const struct policy *p, uint32_t given, struct buf
                  "BADPOLICY %s can't be used with REGIONS; change the counts in REGIONS, "
                  "or use REGIONS none",
                  given & 1u << OPTION_REPLICAS ? "REPLICAS" : "LEARNERS");
-    else if (has_survive && p->survive == SURVIVE_ZONE && !regions_survive_zone(p))
+    else if (bytes_equal_nocase(survive, "zone") && !regions_survive_zone(p))
         buf_putf(why,
-                 "BADPOLICY SURVIVE zone requires %s; change REGIONS or omit SURVIVE",
+                 "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
                  p->mode == MODE_MULTI   ? "at least 2 replicas"
                  : p->mode == MODE_PAXOS ? "at least 3 replicas"
                  : p->mode == MODE_PRIMARY
@@ -635,7 +638,7 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args,
     if (next.conflict != CONFLICT_MERGE && !(given & 1u << OPTION_SCRIPT))
         next.script.len = 0;
     regions_count_replicas(&next);
-    if (!given_fit_regions(&next, given, why)) return false;
+    if (!given_fit_regions(&next, given, values[OPTION_SURVIVE], why)) return false;
     if (!policy_is_consistent(&next, why)) return false;
     if (!create && !conflict_may_become(p->conflict, next.conflict, why)) return false;
     if (given & 1u << OPTION_SCRIPT && !script_runs(next.script, why)) return false;
@@ -662,8 +665,7 @@ static void print_regions(struct buf *out, const struct policy *p)
 {
     buf_putf(out, " REGIONS ");
     regions_print(out, p);
-    if (p->survive == SURVIVE_REGION || regions_survive_zone(p))
-        buf_putf(out, " SURVIVE %s", regions_survive_name(p));
+    buf_putf(out, " SURVIVE %s", regions_survive_name(p));
 }
 
 void policy_print(struct buf *out, const struct policy *p)

@@ -18,6 +18,7 @@
  * An interrupted recovery can be run again. */
 #include "base/file_error.h"
 #include "context/out_of_space.h"
+#include "meta/region_option.h"
 #include "server/lifecycle.h"
 
 struct recover {
@@ -83,12 +84,31 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
     buf_free(&others);
 }
 
+/* Warns if the recovery puts keyspace `k` outside its REGIONS, which is unavoidable
+ * because every shard needs a voter. */
+static void warn_of_unlisted_region(struct server *s, const struct meta_keyspace *k)
+{
+    const struct policy *p = &k->policy;
+
+    if (p->n_regions == 0 ||
+        regions_row(p, meta_region_of(&s->meta, s->identity.server)) < p->n_regions)
+        return;
+    server_log(
+        s, LOG_WARNING,
+        "keyspace %s: this server is OUTSIDE the keyspace's REGIONS, but stores its "
+        "new writes until a server of region '%s' joins; to prevent that, add such "
+        "a server before clients connect",
+        k->name.at, p->regions[0].name);
+}
+
 static void tell(struct server *s)
 {
     server_log(s, LOG_INFO, "server '%s' (id %u) of a cluster of %u", s->identity.name,
                s->identity.server.v, s->meta.n_servers);
     for (uint32_t i = 0; i < s->meta.n_shards; i++)
         tell_shard(s, s->meta.shards[i]);
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
+        warn_of_unlisted_region(s, s->meta.keyspaces[i]);
 }
 
 /* Returns the epoch in which the shard continues after the recovery, or 0 if this server

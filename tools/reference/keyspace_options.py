@@ -37,6 +37,8 @@ def values(option: str, error: str) -> str:
     """Returns the accepted values, which the parser lists in its error for an invalid value."""
     if option == "SCRIPT":
         return "Lua source of at most " + size("script/merge.h", "MERGE_TEXT_MAX")
+    if option == "REGIONS":
+        return "`region:count,...` or none"
     if option == "MAXMEMORY":  # The parser accepts any size, but meta/command.c refuses it.
         return "0"
     found = re.search(r"is not (?:known; use )?(.*)", error)

@@ -76,8 +76,13 @@ CLUSTER = "## Cluster\n\n" + limits(
     ("Replicas of one shard, in any mode (REPLICAS)", count(POLICY, "POLICY_REPLICAS_MAX")),
     ("Additional non-voting replicas of one shard (LEARNERS)",
      count(POLICY, "POLICY_LEARNERS_MAX")),
+    ("Regions of one keyspace (REGIONS)", count(POLICY, "POLICY_REGIONS_MAX")),
+    ("Replicas of one shard with REGIONS in MODE raft and primary",
+     count(POLICY, "POLICY_MEMBERS_MAX")),
+    ("Replicas of one shard with REGIONS in MODE multi", count(POLICY, "POLICY_SITES_MAX")),
     ("Numbered databases", count("data/item.h", "DATABASES")),
-    ("Length of the name of a keyspace, server or zone", size("meta/meta.h", "META_NAME_MAX")),
+    ("Length of the name of a keyspace, server, region or zone",
+     size("meta/meta.h", "META_NAME_MAX")),
 ) + """
 
 Except in MODE multi, a shard has 1, 3 or 5 voters. If REPLICAS is even, the last replica is a

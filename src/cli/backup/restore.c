@@ -35,8 +35,8 @@ static const char help[] =
     "\n"
     "  An existing keyspace keeps its policy, including its number of shards. The\n"
     "  exception is `default`, which gets the backup's policy apart from SHARDS and\n"
-    "  DATABASE. Existing keyspaces must be empty, unless you pass --continue or\n"
-    "  --overwrite.\n"
+    "  DATABASE, and keeps its REGIONS if the backup has none. Existing keyspaces\n"
+    "  must be empty, unless you pass --continue or --overwrite.\n"
     "\n"
     "  --continue               resume an interrupted restore; an existing key that\n"
     "                           differs from the backup is reported and left unchanged\n"
@@ -45,6 +45,8 @@ static const char help[] =
     "  --keyspace NAME          restore only this keyspace, and no functions or\n"
     "                           users; may be repeated\n"
     "  --no-users               do not restore the users\n"
+    "  --no-regions             ignore REGIONS and SURVIVE in the backup, so that a\n"
+    "                           cluster without those regions can store the keys\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "example: restore Monday's accounts into a new cluster\n"
     "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
@@ -53,7 +55,7 @@ struct options {
     struct target target;
     const char *dir;
     struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
-    bool resume, overwrite, yes, json, without_users;
+    bool resume, overwrite, yes, json, without_users, without_regions;
 };
 
 struct run {
@@ -222,6 +224,40 @@ static bool takes_writes(struct run *r, const struct manifest_keyspace_entry *k)
     }
 }
 
+static bool has_region(const struct value *servers, struct bytes region)
+{
+    for (uint32_t i = 0; i < servers->n; i++) {
+        const struct value *row = value_at(servers, i);
+        if (bytes_equal(value_text(value_of(row, "region")), region) &&
+            bytes_equal(value_text(value_of(row, "state")), BYTES_OF("active")))
+            return true;
+    }
+    return false;
+}
+
+/* Returns whether `servers`, a reply to SERVER LIST, has every region that keyspace `k`
+ * will get from the backup. Otherwise prints the first missing region. */
+static bool gets_its_regions(const struct run *r, const struct manifest_keyspace_entry *k,
+                             const struct value *servers)
+{
+    static const char option[] = " REGIONS ";
+    const char *at = strstr(k->policy, option);
+
+    if (at == NULL || r->opts->without_regions || policy_in_force(r, k) != k->policy)
+        return true;
+    for (at += sizeof option - 1;; at++) {
+        const int len = (int)strcspn(at, ":, ");
+        if (!has_region(servers, (struct bytes){(const uint8_t *)at, (size_t)len})) {
+            problem("keyspace %s has replicas in region '%.*s', but this cluster has no "
+                    "server there; add one, or pass --no-regions",
+                    k->name, len, at);
+            return false;
+        }
+        at += strcspn(at, ", ");
+        if (*at != ',') return true;
+    }
+}
+
 static bool can_be_finished(struct run *r)
 {
     static const char *const list[] = {"SERVER", "LIST"};
@@ -229,6 +265,10 @@ static bool can_be_finished(struct run *r)
     if (servers == NULL || servers->kind != VALUE_ARRAY) return fail(r, r->link.error);
     const uint32_t n = servers->n;
 
+    /* The next request invalidates `servers`, so this check comes first. */
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
+        if (is_wanted(r, i) && !gets_its_regions(r, &r->manifest.keyspaces[i], servers))
+            return false;
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
         const unsigned acks = number_of(policy_in_force(r, k), " ACK ");
@@ -317,25 +357,39 @@ static void plain_text(struct mem *mem, char *digits)
     buf_free(&text);
 }
 
-/* Builds the arguments of KEYSPACE CREATE or ALTER, and returns their number. Splits
- * `policy` in place. ALTER omits SHARDS and DATABASE. */
-static int keyspace_words(struct mem *mem, const char *verb, const char *name,
-                          char *policy, const char *args[LINK_WORDS_MAX])
+/* Returns whether the restore leaves out `option` from the backup's policy of `k`. */
+static bool is_omitted(const struct run *r, const struct manifest_keyspace_entry *k,
+                       const char *option)
 {
-    const bool alters = strcmp(verb, "ALTER") == 0;
+    const uint32_t at = place_in(&r->before, k);
+
+    if (strcmp(option, "REGIONS") == 0 || strcmp(option, "SURVIVE") == 0)
+        return r->opts->without_regions;
+    if (at == r->before.n_keyspaces) return false;
+    /* A restore must not lift the limit on where an existing keyspace stores its keys. */
+    if (strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0)
+        return strstr(r->before.keyspaces[at].policy, " REGIONS ") != NULL;
+    return strcmp(option, "SHARDS") == 0 || strcmp(option, "DATABASE") == 0;
+}
+
+/* Builds the arguments of KEYSPACE CREATE or ALTER, and returns their number. Splits
+ * `policy`, a copy of k->policy, in place. */
+static int keyspace_words(struct run *r, const char *verb,
+                          const struct manifest_keyspace_entry *k, char *policy,
+                          const char *args[LINK_WORDS_MAX])
+{
     char *rest = NULL;
     int n = 3;
 
     args[0] = "KEYSPACE";
     args[1] = verb;
-    args[2] = name;
+    args[2] = k->name;
     for (const char *option = strtok_r(policy, " ", &rest); option != NULL;
          option = strtok_r(NULL, " ", &rest)) {
         char *value = strtok_r(NULL, " ", &rest);
         if (value == NULL || n + 2 > LINK_WORDS_MAX) break;
-        if (alters && (strcmp(option, "SHARDS") == 0 || strcmp(option, "DATABASE") == 0))
-            continue;
-        if (strcmp(option, "SCRIPT") == 0) plain_text(mem, value);
+        if (is_omitted(r, k, option)) continue;
+        if (strcmp(option, "SCRIPT") == 0) plain_text(&r->mem, value);
         args[n++] = option;
         args[n++] = value;
     }
@@ -365,7 +419,7 @@ static bool keyspace_command(struct run *r, const char *verb,
     bool unknown = false;
 
     memcpy(policy, k->policy, strlen(k->policy) + 1);
-    const int n = keyspace_words(&r->mem, verb, k->name, policy, args);
+    const int n = keyspace_words(r, verb, k, policy, args);
     for (;;) {
         const struct value *reply = r->link.open || link_reconnect(&r->link)
                                         ? link_call(&r->link, n, args)
@@ -619,8 +673,10 @@ static int read_options(struct options *w, int n, const char *const *args)
         {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
         {"--yes", .set = &w->yes},
         {"--no-users", .set = &w->without_users},
+        {"--no-regions", .set = &w->without_regions},
         {"--json", .set = &w->json}};
-    const struct grammar grammar = {"restore", options, 6, &w->target};
+    const struct grammar grammar = {"restore", options, sizeof options / sizeof *options,
+                                    &w->target};
     struct words words;
 
     const int wrong = read_words(&grammar, n, args, &words);

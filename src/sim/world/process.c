@@ -95,6 +95,7 @@ void world_start(struct world *w, uint32_t index)
                                  : bytes_of_str(w->machines[founder].peer_address),
         .version = "0.1.0",
         .feature = m->feature,
+        .region = bytes_of_str(m->region != NULL ? m->region : ""),
         .without_relay = !relays(w),
         .without_timeline = !keeps_timeline(w),
         .process_id = (uint32_t)(1000 + l->number),

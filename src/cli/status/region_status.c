@@ -109,7 +109,7 @@ static void put_keyspace(struct grid *g, struct bytes keyspace, struct bytes opt
     buf_free(&list);
 }
 
-void regions_print(FILE *out, const struct cluster_snapshot *snap, bool coloured)
+void region_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured)
 {
     static const struct grid_column columns[] = {
         {"KEYSPACE", GRID_TEXT},      {"REGIONS", GRID_TEXT},

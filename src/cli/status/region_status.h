@@ -10,4 +10,4 @@
  * an unlisted region yet, and a region whose loss would prevent a forced failover. */
 void regions_note(struct cluster_snapshot *snap);
 /* Prints an empty line and the table of region failures, if the cluster has regions. */
-void regions_print(FILE *out, const struct cluster_snapshot *snap, bool coloured);
+void region_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured);

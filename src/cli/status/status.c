@@ -520,7 +520,7 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
     secrets_print(out, snap, compact, opts->coloured);
     fputc('\n', out);
     whole = print_keyspaces(out, snap, opts, compact) && whole;
-    regions_print(out, snap, opts->coloured);
+    region_table_print(out, snap, opts->coloured);
     if (compact) {
         fputs("\n  --all shows shards, replication details and all columns\n", out);
         return;

@@ -8,9 +8,11 @@
 
 #include "cli/up/up.h"
 #include "host/config/text_file.h"
-#include "meta/record.h"
 
 enum { LIST_MAX = UP_REGIONS_MAX * (CONFIG_NAME_MAX + 1) };
+
+static const char name_characters[] =
+    "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-";
 
 /* Fills in up->regions from a comma-separated list. Returns NULL, or what is wrong. */
 static const char *parse_list(struct up *up, const char *list)
@@ -18,7 +20,7 @@ static const char *parse_list(struct up *up, const char *list)
     for (const char *at = list;; at++) {
         const size_t len = strcspn(at, ",");
         if (up->n_regions == UP_REGIONS_MAX) return "at most 10 regions are allowed";
-        if (!meta_name_good((struct bytes){(const uint8_t *)at, len}))
+        if (len == 0 || len > CONFIG_NAME_MAX || strspn(at, name_characters) < len)
             return "each name must have 1 to 64 letters, digits, '_', '.' or '-'";
         memcpy(up->regions[up->n_regions], at, len);
         for (uint32_t i = 0; i < up->n_regions; i++)
@@ -99,15 +101,16 @@ int up_region_options(const struct up *up, const struct example_keyspace *k,
                       char list[UP_REGIONS_TEXT], const char **args)
 {
     const bool is_spread = up_spreads_votes(up, k);
-    /* A majority that spans three regions tolerates the loss of any one of them. */
-    const uint32_t listed = up->n_regions < 3 ? up->n_regions : 3;
+    const uint32_t listed = k->placement == EXAMPLE_EVERYWHERE ? up->n_regions
+                            : is_spread                        ? 3
+                            : k->placement == EXAMPLE_MAJORITY ? 1
+                                                               : up->n_regions;
     const uint32_t at_home = (up->n + up->n_regions - 1) / up->n_regions;
     const bool is_at_home = !is_spread && k->placement != EXAMPLE_EVERYWHERE;
     size_t len = 0;
     int n = 0;
 
-    for (uint32_t i = 0;
-         i < (k->placement == EXAMPLE_EVERYWHERE ? up->n_regions : listed); i++)
+    for (uint32_t i = 0; i < listed; i++)
         len += (size_t)snprintf(list + len, UP_REGIONS_TEXT - len, "%s%s:%u",
                                 i > 0 ? "," : "", up->regions[i],
                                 i == 0 && is_at_home ? up_expected_voters(at_home) : 1);

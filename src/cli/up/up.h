@@ -69,8 +69,8 @@ struct example_keyspace {
     const char *policy[6];
     /* Where the replicas go if the cluster has regions. */
     enum {
-        EXAMPLE_HOME,      /* The voters are in the first region. */
-        EXAMPLE_MAJORITY,  /* The voters are in three regions, if there are that many. */
+        EXAMPLE_HOME,     /* The voters are in the first region. */
+        EXAMPLE_MAJORITY, /* The voters are in three regions, or else all in the first. */
         EXAMPLE_EVERYWHERE /* Each region has a replica that accepts writes. */
     } placement;
 };

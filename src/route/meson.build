@@ -7,6 +7,7 @@ core_sources += files(
     'fanout.c',
     'leader_transfer.c',
     'outage.c',
+    'paxos_wait.c',
     'pending_reply.c',
     'prefetch.c',
     'publish.c',

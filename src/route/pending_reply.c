@@ -7,6 +7,7 @@
  * Commands of a later iteration get a new pending reply, because otherwise a client that
  * keeps sending would postpone its oldest reply forever. */
 #include "route/audit_results.h"
+#include "route/paxos_wait.h"
 #include "route/route.h"
 
 enum {
@@ -426,6 +427,7 @@ static void condition_begin(struct server *s, struct pending_reply *a,
     a->gs = gs;
     a->awaiting_at = s->now;
     a->deadline = server_deadline(s, condition->ahead_bytes);
+    if (condition->agreed) a->deadline.ns += paxos_wait_turns_ns(s);
     a->condition_next = NULL;
     group_state_watch(s, gs);
     if (gs->route->awaiting == NULL) gs->route->awaiting_end = &gs->route->awaiting;
@@ -543,6 +545,10 @@ void pending_replies_check(struct server *s, struct group_state *gs)
         struct pending_reply *a = condition_take(gs, at);
         if (state == CONDITION_LOST) {
             lost(s, a);
+            continue;
+        }
+        if (state == CONDITION_DISCARDED) {
+            pending_reply_error(s, a, ERROR_PREEMPTED);
             continue;
         }
         note(a, gs, &a->condition);

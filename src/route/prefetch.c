@@ -2,7 +2,11 @@
 /* Acquires hash slots ahead of time for queued MODE paxos requests. See prefetch.h. */
 #include "route/prefetch.h"
 
+#include "route/request_queue.h"
 #include "route/request_run.h"
+
+/* prefetch_again() waits at least this long, and looks at at most this many requests. */
+enum { AGAIN_MS = 10, AGAIN_MAX = 8192 };
 
 struct access {
     struct bytes key; /* The first key of the request; `at` is NULL if there is none. */
@@ -29,8 +33,8 @@ static struct access access_of(struct server *s, const struct request *r)
     return access;
 }
 
-/* Starts to acquire the Paxos ownership of a key's hash slot. Returns false if other
- * servers compete for the slot. */
+/* Starts to acquire the Paxos ownership of a key's hash slot. Returns false if this
+ * replica cannot write now. */
 static bool acquire(struct server *s, struct group_state *gs, struct bytes key)
 {
     if (s->config.mutant == MUTANT_paxos_no_prefetch) return true;
@@ -66,4 +70,21 @@ void prefetch_queued(struct server *s, struct group_state *gs, struct request *r
     if (!access.writes) return;
     log_earlier(s, gs, r);
     (void)acquire(s, gs, access.key);
+}
+
+void prefetch_again(struct server *s, struct group_state *gs, struct request_queue *queue)
+{
+    const struct request *r = queue->next;
+    const struct instant last = queue->prefetched_at.ns > r->born.ns ? queue->prefetched_at
+                                                                     : r->born;
+
+    if (s->now.ns < last.ns + server_timeout_ns(s, AGAIN_MS, 1) ||
+        s->config.mutant == MUTANT_paxos_prefetch_once)
+        return;
+    queue->prefetched_at = s->now;
+    for (uint32_t n = 0; n < AGAIN_MAX && (r = r->after) != NULL; n++) {
+        if (r->state != REQUEST_WAITING || (r->reads_only && !r->logged)) continue;
+        const struct access access = access_of(s, r);
+        if (access.key.at != NULL) (void)acquire(s, gs, access.key);
+    }
 }

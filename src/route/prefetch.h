@@ -12,9 +12,10 @@
  * Second, a read is evaluated again if a majority does not confirm it, so the next write
  * must wait for that confirmation. So a queued read that has a write queued after it is
  * "logged": the server executes the read as a write that changes nothing. A logged
- * request is never evaluated again, and the next write can follow immediately. A read of
- * a slot that other servers compete for is not logged, because acquiring the slot would
- * cost more than waiting. */
+ * request is never evaluated again, and the next write can follow immediately.
+ *
+ * Another server may take a slot before the queued request uses it. While a queue waits,
+ * the server therefore requests the queue's slots again about once per round trip. */
 #pragma once
 
 #include "route/request.h"
@@ -23,3 +24,7 @@
  * will need, so that `r` waits less when it is executed. `r` has just been queued for a
  * MODE paxos replica on this server. */
 void prefetch_queued(struct server *s, struct group_state *gs, struct request *r);
+/* Acquires the hash slots again that the waiting requests of `queue` need and this server
+ * has lost. Does nothing if the slots were requested recently. */
+void prefetch_again(struct server *s, struct group_state *gs,
+                    struct request_queue *queue);

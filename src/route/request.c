@@ -260,8 +260,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     if (a->request == NULL) {
         a->pending = NULL;
         request_free(s, r);
-    } else if (condition.agreed && !r->logged &&
-               (!condition.wrote || s->config.mutant == MUTANT_paxos_again)) {
+    } else if (condition.agreed && !r->logged && !condition.wrote) {
         r->target = s->identity.server;
         r->term = shard_term(gs->shard);
         r->way.v = WAY_ASKS;

@@ -184,7 +184,11 @@ bool request_command(struct server *s, struct client_ctx *c,
     struct pending_reply *a = NULL;
     uint64_t withheld_bytes = 0;
     const bool asks = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
-    if (!asks && may_run_here(s, c, gs)) {
+    /* A MODE paxos write that is not pipelined or large becomes a request, so that it can
+     * be executed again (paxos_wait.h). */
+    const bool repeatable = keyspace->policy.mode == MODE_PAXOS && !asks &&
+                            c->n_open == 0 && s->route->lent == NULL;
+    if (!asks && !repeatable && may_run_here(s, c, gs)) {
         const struct call_here call = {c,    gs,     &keyspace->policy, command,
                                        args, n_args, &withheld_bytes};
         a = pending_reply_for_condition(c, gs);
@@ -199,6 +203,7 @@ bool request_command(struct server *s, struct client_ctx *c,
     }
     struct request *r = request_of_command(s, c, gs->group, command, args, n_args);
     r->reply_bytes = withheld_bytes;
+    r->logged = repeatable;
     r->read = keyspace->policy.read;
     r->maxlag_ms = keyspace->policy.maxlag_ms;
     r->answer = a == NULL ? pending_reply_open(c) : a;

@@ -4,6 +4,7 @@
 #include "route/request_queue.h"
 
 #include "base/hash.h"
+#include "route/prefetch.h"
 #include "route/request_wait.h"
 #include "route/route.h"
 
@@ -330,6 +331,8 @@ void request_queues_try(struct server *s, struct group_state *gs)
         queue->tried = true;
         while (queue->next != NULL && try_next(s, gs, queue))
             ;
+        if (queue->next != NULL && group_state_leads(gs) && shard_is_acceptor(gs->shard))
+            prefetch_again(s, gs, queue);
         queue->tried = false;
         if (queue->first == NULL) request_queue_free(s, queue);
         queue = gs->route->upcoming;

@@ -4,6 +4,7 @@
 #include "route/request_wait.h"
 
 #include "route/outage.h"
+#include "route/paxos_wait.h"
 #include "route/prefetch.h"
 #include "route/route.h"
 #include "shard/txn/txn.h"
@@ -224,7 +225,10 @@ void request_enter(struct server *s, struct request *r, enum request_state state
         if (group_state_leads(gs) && shard_is_acceptor(gs->shard))
             prefetch_queued(s, gs, r);
         return;
-    case REQUEST_AWAITING: heap_remove(&s->route->timers, &r->timer); /* fall through */
+    case REQUEST_AWAITING:
+        if (r->queue != NULL) r->queue->advanced_at = s->now;
+        heap_remove(&s->route->timers, &r->timer);
+        /* fall through */
     case REQUEST_REFUSED: request_queue_leave(s, r); return;
     case REQUEST_SENT:
         /* During an outage, the time for trying a replica is part of the short wait. */
@@ -342,6 +346,12 @@ void request_finish(struct server *s, struct request *r,
 {
     if (r->state == REQUEST_SENT && o == ERROR_NONE) request_queue_answered(r);
     if (r->state != 0) request_leave(s, r);
+    if (paxos_wait_repeats(s, r, reply, o)) {
+        request_enter(s, r, REQUEST_WAITING);
+        group_state_retry(s, server_group_state(s, r->group));
+        return;
+    }
+    if (r->queue != NULL && o == ERROR_NONE) r->queue->advanced_at = s->now;
     request_queue_leave(s, r);
     reply_flow_unreserve(s, r);
     if (delay_noquorum(s, r, reply, o)) return;
@@ -444,17 +454,17 @@ void request_condition_result(struct server *s, struct request *r,
         .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .far = a->far};
 
     if (r->state == REQUEST_ASKS) {
-        if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns) o = ERROR_NOQUORUM;
+        if (o == ERROR_PREEMPTED) o = ERROR_NOLEADER;
+        if (o == ERROR_NOLEADER && s->now.ns >= r->deadline.ns &&
+            !paxos_wait_extends(s, r))
+            o = ERROR_NOQUORUM;
         /* Discard the result of this read if an earlier read of the same client may still
          * be evaluated after it. Otherwise the client would see a newer state before an
          * older one. */
         const bool too_early = o == ERROR_NONE &&
                                (r->early || !request_queue_is_first(r));
-        const bool again = o == ERROR_NOLEADER ||
-                           (o == ERROR_UNCERTAIN &&
-                            s->config.mutant == MUTANT_paxos_again);
         request_leave(s, r);
-        if ((again || too_early) && gs->shard != NULL) {
+        if ((o == ERROR_NOLEADER || too_early) && gs->shard != NULL) {
             for (struct request *later = r->after; later != NULL; later = later->after)
                 later->early = later->early || later->state == REQUEST_ASKS;
             r->early = too_early;
@@ -656,7 +666,7 @@ void request_timeout(struct server *s, struct request *r)
     }
     if (extend_parked_deadline(s, r)) return;
     if (is_asked_again(s, gs, r) || restore_deadline(s, gs, r)) return;
-    if (throttle_extends(s, gs, r)) {
+    if (throttle_extends(s, gs, r) || paxos_wait_extends(s, r)) {
         set_timer(s, r);
         return;
     }

@@ -208,7 +208,7 @@ static enum error_code trouble_of(const struct forward_reply *reply, enum error_
 {
     static const enum error_code all[] = {
         ERROR_NOLEADER, ERROR_NOQUORUM,  ERROR_CLOSED,        ERROR_CLAIMED,
-        ERROR_STALE,    ERROR_UNCERTAIN, ERROR_UNCERTAIN_LATE};
+        ERROR_STALE,    ERROR_UNCERTAIN, ERROR_UNCERTAIN_LATE, ERROR_PREEMPTED};
 
     if (o == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))
         return ERROR_NONE;

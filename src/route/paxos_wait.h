@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps contention for a hash slot in MODE paxos from turning into errors.
+ *
+ * Servers own a contended slot in turn (replication/paxos/turns.c), so a request can wait
+ * for one turn of every other replica, and each request of a pipeline can wait that long
+ * again. While a majority is reachable, a request's timeout therefore starts only when the
+ * previous request of its connection has been executed.
+ *
+ * A write is discarded if its server stalls and another server takes the slot meanwhile
+ * (replication/paxos/in_doubt.c). The write is then executed again, unless its client has
+ * sent further commands, which must not take effect before the write. */
+#pragma once
+
+#include "route/request.h"
+
+/* Returns the time to add to a timeout for the turns of the other replicas. */
+static inline uint64_t paxos_wait_turns_ns(const struct server *s)
+{
+    enum { ROUND_TRIPS = 16 }; /* Four other replicas with up to four round trips each. */
+
+    return ROUND_TRIPS * s->rtts.max_ns;
+}
+
+/* Postpones r->deadline and returns true if `r` has reached that deadline, but may just be
+ * waiting for a turn in a MODE paxos shard. */
+bool paxos_wait_extends(struct server *s, struct request *r);
+/* Returns true if `r` must be executed again instead of finishing with this result. */
+bool paxos_wait_repeats(struct server *s, struct request *r,
+                        const struct forward_reply *reply, enum error_code o);

@@ -75,8 +75,9 @@ void prefetch_queued(struct server *s, struct group_state *gs, struct request *r
 void prefetch_again(struct server *s, struct group_state *gs, struct request_queue *queue)
 {
     const struct request *r = queue->next;
-    const struct instant last = queue->prefetched_at.ns > r->born.ns ? queue->prefetched_at
-                                                                     : r->born;
+    const struct instant last = queue->prefetched_at.ns > r->born.ns
+                                    ? queue->prefetched_at
+                                    : r->born;
 
     if (s->now.ns < last.ns + server_timeout_ns(s, AGAIN_MS, 1) ||
         s->config.mutant == MUTANT_paxos_prefetch_once)

@@ -207,7 +207,7 @@ static void on_placed(struct leg *leg, const struct placed *p)
 static enum error_code trouble_of(const struct forward_reply *reply, enum error_code o)
 {
     static const enum error_code all[] = {
-        ERROR_NOLEADER, ERROR_NOQUORUM,  ERROR_CLOSED,        ERROR_CLAIMED,
+        ERROR_NOLEADER, ERROR_NOQUORUM,  ERROR_CLOSED,         ERROR_CLAIMED,
         ERROR_STALE,    ERROR_UNCERTAIN, ERROR_UNCERTAIN_LATE, ERROR_PREEMPTED};
 
     if (o == ERROR_NONE && (reply->bytes.len == 0 || reply->bytes.at[0] != '-'))

@@ -8,6 +8,7 @@
 #include "admin/admin.h"
 #include "admin/quorum.h"
 #include "meta/place.h"
+#include "meta/region_option.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
 #include "replication/raft/raft_health.h"
@@ -369,8 +370,13 @@ static bool policy_tolerates_failure(const struct assessment *a)
 
     if (p != NULL && p->mode == MODE_PRIMARY && p->failover == FAILOVER_MANUAL)
         return false;
-    for (uint32_t i = 0; i < m->n_servers; i++)
-        servers += m->servers[i]->state == SERVER_ACTIVE;
+    for (uint32_t i = 0; i < m->n_servers; i++) {
+        const struct meta_server *server = m->servers[i];
+        const bool may_vote = p == NULL || p->n_regions == 0 ||
+                              regions_row_votes(
+                                  p, regions_row(p, meta_region_of(m, server->id)));
+        servers += server->state == SERVER_ACTIVE && may_vote;
+    }
     const uint32_t n = place_voters(servers, p != NULL ? p->replicas : 3, a->multi);
     const struct raft_rules rules = meta_rules(p, n);
     return n > (a->multi ? 1 : quorum_needed(&rules, n));

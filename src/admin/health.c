@@ -252,17 +252,18 @@ static void say_missing(const struct shard_view *a, struct health *h)
             a->voters.n, a->unreachable.n == 1 ? "is" : "are", names);
 }
 
-/* Returns the region of a reachable learner if the keyspace has REGIONS and all voters
- * are unreachable, and otherwise NULL. */
+/* Returns the first region in the keyspace's REGIONS option that has a reachable learner.
+ * Returns NULL if there is none, or if a voter is reachable. */
 static const char *standby_region(const struct shard_view *a)
 {
-    if (a->keyspace == NULL || a->keyspace->policy.n_regions == 0 ||
-        a->unreachable.n < a->voters.n)
-        return NULL;
-    for (uint32_t i = 0; i < a->shard->n_learners; i++) {
-        const struct meta_server *learner = meta_server(&a->server->meta,
-                                                        a->shard->learners[i]);
-        if (learner != NULL && row_at(a, learner->id) != NULL) return learner->region.at;
+    if (a->keyspace == NULL || a->unreachable.n < a->voters.n) return NULL;
+    for (uint32_t row = 0; row < a->keyspace->policy.n_regions; row++) {
+        const char *region = a->keyspace->policy.regions[row].name;
+        for (uint32_t i = 0; i < a->shard->n_learners; i++)
+            if (row_at(a, a->shard->learners[i]) != NULL &&
+                bytes_equal(meta_region_of(&a->server->meta, a->shard->learners[i]),
+                            bytes_of_str(region)))
+                return region;
     }
     return NULL;
 }

@@ -13,6 +13,7 @@
 #include "base/hash.h"
 #include "base/json.h"
 #include "meta/record.h"
+#include "meta/region_option.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
 
@@ -98,6 +99,7 @@ static void follow_keyspace(struct server *s, const struct meta_keyspace *k,
     if (is_new && k->state != KEYSPACE_ACTIVE) return;
     scratch->len = 0;
     policy_encode(scratch, &k->policy);
+    regions_encode(scratch, &k->policy);
     const uint64_t hash = hash64(buf_bytes(scratch));
     if (is_new) {
         known = mem_zero(s->mem, sizeof *known);

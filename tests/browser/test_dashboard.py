@@ -368,6 +368,19 @@ def test_rates_ignore_restarts_resets_and_missing_servers(browser, make_cluster)
     assert p99 == pytest.approx(199)  # The third bucket spans 100 to 200 microseconds.
 
 
+def test_regions_show_what_their_loss_means(browser, make_cluster, look):
+    cluster = make_cluster(3, http=True, regions=["eu", "us", "ap"])
+    assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft", "REGIONS", "eu:1,us:2") == "OK"
+    browser.open(cluster[0].http_url)
+    browser.wait_text("#regions", "2 replicas, 1 missing")
+    browser.wait_text("#regions", "Needs a forced failover")
+    assert browser.texts("#regions thead th") == ["Keyspace", "ap", "eu", "us"]
+    assert browser.texts("#topology .zones th") == ["region ap", "region eu", "region us"]
+    cluster[2].kill9()
+    browser.wait_text("#regions", "0 of 1 reachable")
+    look("regions")
+
+
 @pytest.mark.long
 def test_nine_servers_in_three_zones_with_many_keyspaces_and_long_names(browser, make_cluster,
                                                                         look):

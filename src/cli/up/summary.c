@@ -165,7 +165,7 @@ static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPAC
            (double)up->rtt_ns / (double)MS_NS, up->regions[0], up->regions[1]);
     for (uint32_t region = 0; region < 2; region++) {
         const char *separator = "";
-        printf("    %s bench --clients 1 --keys 1 --fill --requests 10 --keyspace ",
+        printf("    %s bench --clients 1 --keys 1 --requests 10 --keyspace ",
                program_word(up, word));
         for (size_t i = 1; i < EXAMPLE_KEYSPACES; i++) {
             if (!there[i]) continue;

@@ -42,6 +42,8 @@ struct server_limits server_limits_default(void)
         .replace_after_ns = 600 * SEC_NS,
         .transfer_bytes_per_s = 64 << 20,
         .multi_work_max = 4096,
+        .snapshot_range_bytes = 512,
+        .snapshot_small_bytes = 32 << 10,
         .max_clock_skew_ms = 500,
         .slow_ns = 10 * MS_NS,
         .slow_calls_max = 128,

@@ -90,6 +90,9 @@ struct server_limits {
     /* Units of MODE multi replication work per event loop iteration
      * (shard/multi/site_budget.h). */
     uint32_t multi_work_max;
+    /* The size of a range in a differential snapshot, and the size up to which a snapshot
+     * is sent in full (shard/catch_up/ranges.h). */
+    uint32_t snapshot_range_bytes, snapshot_small_bytes;
     uint64_t max_clock_skew_ms;
     /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
     uint64_t slow_ns;

@@ -240,18 +240,19 @@ static struct raft_event event_of(struct shard *s, enum raft_event_kind kind)
     return (struct raft_event){.kind = kind, .now = s->now};
 }
 
-void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now)
+bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now)
 {
     s->now = now;
     /* A replica of a new group ignores snapshots until its first checkpoint is durable.
      * Until then the replica can neither reply nor install a snapshot. */
-    if (s->founding && m->kind == RAFT_SNAPSHOT) return;
+    if (s->founding && m->kind == RAFT_SNAPSHOT) return true;
     struct raft_event ev = event_of(s, RAFT_RECV);
     ev.msg = m;
     raft_step(s->raft, &ev);
     if (m->kind == RAFT_SNAPSHOT && raft_snapshot_welcome(s->raft, m))
         transfer_receive(s, m);
     if (m->kind == RAFT_SNAPSHOT_REPLY) transfer_reply(s, m);
+    return true;
 }
 
 static bool on_peer_event(struct shard *s, enum raft_event_kind kind,

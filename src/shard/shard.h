@@ -165,6 +165,10 @@ struct shard_counts {
     /* Snapshots that this server began to send, sent again from the start because the
      * receiver had restarted, and installed. */
     uint64_t snapshots_sent, snapshots_restarted, snapshots_installed;
+    /* Bytes of snapshots and range summaries that were sent and received, and bytes of
+     * snapshots that were copied from the replica's old data (catch_up/ranges.h). */
+    uint64_t snapshot_bytes_sent, snapshot_bytes_received, snapshot_bytes_reused;
+    uint64_t snapshot_fallbacks; /* Differential snapshots that failed verification. */
     uint64_t conflicts[CONFLICT_END]; /* MODE multi conflicts, by conflict policy. */
     struct paxos_counts paxos;
     /* Elections that these replicas started, and new terms with a leader that they saw.
@@ -177,6 +181,8 @@ struct shard_work {
     /* The budget for applying committed entries in one event loop iteration, and what is
      * left of it. The server refills `apply_left` in each iteration. */
     uint64_t apply_max, apply_left;
+    /* What is left of a second budget of that size, for scanning snapshots. */
+    uint64_t scan_left;
     /* The totals that commands have produced, and that replicas have applied. */
     uint64_t emitted, applied;
 };
@@ -318,6 +324,13 @@ struct shard_config {
     uint64_t snapshot_piece_bytes;
     /* Maximum unacknowledged snapshot pieces per follower. */
     uint32_t snapshot_pieces_max;
+    /* The size of a range in a differential snapshot; 0 disables such snapshots. */
+    uint32_t snapshot_range_bytes;
+    /* A snapshot up to this size is sent in full, which saves a round trip. */
+    uint32_t snapshot_small_bytes;
+    /* Bug: the sender of a snapshot treats a range that differs as unchanged. */
+    bool bug_range_same;
+    bool bug_range_resent; /* Bug: the sender of a snapshot sends unchanged ranges. */
     uint32_t dedup_max;          /* Maximum number of remembered request ids. */
     uint64_t dedup_keep_ns;      /* Minimum time that a request id is remembered. */
     struct causal_config causal; /* Timeouts and limits for MODE multi. */
@@ -806,8 +819,9 @@ bool shard_busy(const struct shard *s);
 /* Returns whether this shard is waiting for a WAL write or sync. */
 bool shard_syncing(const struct shard *s);
 
-/* Processes a Raft message from another replica. */
-void shard_receive(struct shard *s, const struct raft_msg *m, struct instant now);
+/* Processes a Raft message from another replica. Returns false if the message is
+ * malformed. */
+bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now);
 /* shard_unsent(), shard_peer_lost(), shard_peer_up(), shard_peer_silent() and
  * shard_wake() report a change in the connection to a peer. Idle groups send no
  * heartbeats and rely on these events (raft.h). Each function returns true if the event
@@ -870,6 +884,13 @@ bool shard_digest(const struct shard *s, struct digest *out);
  * many readers are open. */
 struct store_export *shard_export(struct shard *s);
 
+/* The outcome of a snapshot that this replica has received, for the log. */
+struct shard_catch_up {
+    struct server_id from; /* 0 if there is nothing to report. */
+    bool failed;           /* Verification failed, and a full snapshot will follow. */
+    uint64_t received, reused, summaries; /* Sizes in bytes. */
+};
+
 /* The output of one event loop iteration, on which the caller must act. */
 struct shard_out {
     /* Raft messages to send now. The log records that they depend on are durable. */
@@ -910,6 +931,7 @@ struct shard_out {
     uint32_t n_discarded;
     /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
     struct server_id accused;
+    struct shard_catch_up catch_up;
     /* Replies that wait on this shard may now be ready, or have failed. */
     bool progressed;
     /* The WAL may drop this shard's entries up to this index; 0 if that index has not

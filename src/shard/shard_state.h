@@ -61,6 +61,9 @@ struct shard_sender {
     /* Times of the last reply, of the last progress of `acked` (or the start), and of the
      * next retransmission. */
     struct instant heard, moved, resend;
+    /* From feature level 4, the state of the transfer (catch_up/snapshot_sender.c). The
+     * send buffer and its offsets are then unused. */
+    struct snapshot_sender *session;
 };
 
 /* The state of receiving a snapshot. */
@@ -328,6 +331,11 @@ struct shard {
     struct shard_sender *senders;
     uint32_t n_senders;
     struct shard_install install;
+    /* An incoming snapshot at feature level 4 (catch_up/snapshot_receiver.c), or NULL. */
+    struct snapshot_receiver *receiver;
+    struct shard_catch_up catch_up; /* To be reported in shard_out. */
+    /* A differential snapshot has failed verification, so the next snapshot is full. */
+    bool wants_full_snapshot;
     /* Moving average of the entry size. Converts `log_keep_bytes` to a number of
      * entries. */
     uint64_t entry_bytes_mean;

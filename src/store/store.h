@@ -331,6 +331,19 @@ struct store_base store_snapshot_base(const struct store_snapshot *snap);
  * checksums. */
 void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t bytes_max,
                          struct buf *out, bool *end);
+/* Like store_snapshot_open(), but the snapshot omits corrupt records instead of failing.
+ * The receiver of a differential snapshot reads its old data in this way. */
+struct store_snapshot *store_snapshot_open_old(struct store *s);
+/* Sets *record to the next record of the snapshot stream and *place to its sort position.
+ * The record is valid until the next call, and is empty if a corrupt record was omitted.
+ * Only the last record includes its checksum, so equal items give equal records. Returns
+ * false at the end, or if the snapshot has failed. Do not mix this function with
+ * store_snapshot_read(). */
+bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place,
+                         struct bytes *record);
+/* Appends a record from store_snapshot_next() to `stream`, in the form that
+ * store_install_take() accepts. *chain is the checksum of the previous record, or 0. */
+void store_snapshot_frame(struct buf *stream, struct bytes record, uint64_t *chain);
 /* Closes the snapshot and ends its read transaction on the storage engine. */
 void store_snapshot_close(struct store_snapshot *snap);
 

@@ -199,6 +199,11 @@ enum raft_msg_flag {
     /* In an append reply with RAFT_NEEDS_REPAIR: the sender lost entries, but not its
      * term and vote. */
     RAFT_REMEMBERS = 8,
+    /* In RAFT_SNAPSHOT: the message offers a differential snapshot, and its data is only
+     * the configuration. */
+    RAFT_OFFER = 8,
+    /* In RAFT_SNAPSHOT: the data is a message of an accepted differential snapshot. */
+    RAFT_DIFFERENTIAL = 4,
     RAFT_DONE = 16, /* In RAFT_SNAPSHOT: this is the last chunk. */
     /* In an append: the leader serves lease reads, so the receiver must not vote for
      * another server for an election timeout. The reply echoes the flag. */

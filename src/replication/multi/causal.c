@@ -16,7 +16,7 @@ static struct causal *new_core(const struct causal_config *config)
     c->config = *config;
     c->mem = mem;
     c->vector = c->on_disk = c->before = c->grew = c->read = c->read_too = c->untold =
-        c->aside_last = c->mark.vector = vector_new(mem);
+        c->aside_last = c->summary = c->mark.vector = vector_new(mem);
     c->aside = hmap_new(mem);
     c->window = config->flight_bytes_max;
     c->writers = writers_new(mem);
@@ -61,15 +61,18 @@ static void free_peers(struct causal *c, struct causal_peer *peers, uint32_t n)
     for (uint32_t i = 0; i < n; i++) {
         vector_free(&peers[i].vector);
         vector_free(&peers[i].more);
+        vector_free(&peers[i].offers);
+        vector_free(&peers[i].wants);
+        vector_free(&peers[i].untold);
     }
     mem_free(c->mem, peers, n * sizeof *peers);
 }
 
 void causal_free(struct causal *c)
 {
-    struct vector *vectors[] = {&c->vector, &c->on_disk,     &c->before,
-                                &c->grew,   &c->read,        &c->read_too,
-                                &c->untold, &c->mark.vector, &c->aside_last};
+    struct vector *vectors[] = {&c->vector,     &c->on_disk,  &c->before, &c->grew,
+                                &c->read,       &c->read_too, &c->untold, &c->mark.vector,
+                                &c->aside_last, &c->summary};
 
     causal_discard(c, (struct server_id){0});
     hmap_free(&c->aside);
@@ -102,11 +105,16 @@ static struct causal_peer take_over(struct causal *c, struct server_id id)
 {
     const struct vector none = vector_new(c->mem);
     struct causal_peer *old = causal_peer_find(c, id);
-    struct causal_peer p = {.id = id, .vector = none, .more = none};
+    const struct causal_peer empty = {.id = id,
+                                      .vector = none,
+                                      .more = none,
+                                      .offers = none,
+                                      .wants = none,
+                                      .untold = none};
 
-    if (old == NULL) return p;
-    p = *old;
-    old->vector = old->more = none;
+    if (old == NULL) return empty;
+    const struct causal_peer p = *old;
+    *old = empty;
     return p;
 }
 
@@ -183,6 +191,11 @@ void causal_window(struct causal *c, uint64_t bytes, bool announces)
 {
     c->window = bytes;
     c->announces = announces;
+}
+
+void causal_round_trip(struct causal *c, uint64_t rtt_ns)
+{
+    c->rtt_ns = rtt_ns;
 }
 
 /* ---- local writes ---- */
@@ -278,12 +291,14 @@ void causal_durable(struct causal *c, struct log_index upto)
         const struct dot dot = c->fresh[n].dot;
         vector_raise(&c->on_disk, dot);
         causal_reach_grows(c, c->fresh[n].index, dot);
+        if (c->uses_relays) vector_raise(&c->summary, dot);
         if (dot.writer != c->writer)
             vector_raise(&c->untold, dot);
         else
             c->own_durable = c->fresh[n].index;
     }
     if (n == 0) return;
+    c->unsynced_since.ns = 0;
     c->n_fresh -= n;
     memmove(c->fresh, c->fresh + n, c->n_fresh * sizeof *c->fresh);
 }
@@ -388,6 +403,7 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall wall
     }
     out->joined = causal_has_joined(c);
     out->settled = causal_settle(c, wall, forgets);
+    causal_relay_choose(c);
     causal_send(c);
     causal_tell(c, wall, &out->cut);
     give(c, out);

@@ -32,6 +32,9 @@
  * describes the messages. Once every site has every entry and knows that the others do,
  * there are no messages and no timers.
  *
+ * If the sites are in several regions, each region receives a write once, and one site
+ * of the region relays the write to the others (relay.c).
+ *
  * Timestamps come from a hybrid logical clock, in microseconds. A timestamp is the wall
  * clock time, raised if necessary above every timestamp in the local log and every clock
  * value that this site has announced. A wall clock that jumps backward therefore does not
@@ -39,7 +42,7 @@
  *
  * Duplicate and outdated messages, and messages from removed sites, have no effect.
  * Arguments are borrowed for the duration of a call. causal_state.h lists the invariants
- * N1 to N9. The rule ids M1 to M14 refer to the model in tests/model/multi; see
+ * N1 to N9. The rule ids M1 to M15 refer to the model in tests/model/multi; see
  * tests/model/README.md. */
 #pragma once
 
@@ -106,8 +109,8 @@ struct causal_config {
     /* The interval at which a request for a status message (BEAT) is repeated to a peer,
      * as long as the peer's status is needed. 1 s in production. */
     uint64_t beat_ns;
-    /* If a peer has an entry that is missing here for this long, the entry is requested
-     * with an ASK message. 100 ms in production. */
+    /* If a peer has an entry that is missing here for this long and for two round trips, the
+     * entry is requested with an ASK message. 100 ms in production. */
     uint64_t ask_ns;
     /* Acknowledgements (SEEN messages) are batched over this interval. 5 ms in
      * production. */
@@ -147,7 +150,8 @@ struct causal_config {
      * to detect the bug. All are false in production. */
     bool bug_new_writer, bug_no_holes, bug_causal_order, bug_later_time,
         bug_settled_there, bug_settled_here, bug_settled_clocks, bug_same_members,
-        bug_same_start, bug_removed, bug_before_durable, bug_window, bug_asks_buffered;
+        bug_same_start, bug_removed, bug_before_durable, bug_window, bug_asks_buffered,
+        bug_relay_nothing, bug_relay_unused, bug_relay_dead, bug_relay_stalled;
 };
 
 struct causal;
@@ -221,9 +225,14 @@ void causal_deliver(struct causal *c);
 void causal_discard(struct causal *c, struct server_id from);
 /* Sets the window: the bytes of unacknowledged entries that each peer may send to this
  * replica. The window limits the buffer for undelivered entries, and is initially
- * flight_bytes_max. If `announces` is true, the core sends the window to the peers, which
- * must then support feature level 4. */
+ * flight_bytes_max. If `announces` is true, the core sends the window to the peers and
+ * uses relays, so the peers must then support feature level 4. */
 void causal_window(struct causal *c, uint64_t bytes, bool announces);
+/* Sets the largest round-trip time to a peer, by which the timers are extended. */
+void causal_round_trip(struct causal *c, uint64_t rtt_ns);
+/* Sets whether the replica on server `peer` is in another region. Call this after
+ * causal_members(). */
+void causal_peer_distant(struct causal *c, struct server_id peer, bool is_distant);
 /* Reports that the replica on server `peer` is connected. Entries are sent to that
  * replica once the two have exchanged version vectors (BEAT messages). */
 void causal_peer_up(struct causal *c, struct server_id peer, struct instant now);
@@ -316,6 +325,9 @@ struct causal_site {
     /* True if the other replica uses the same member list as this server, and its clock
      * is not too far ahead of this server's. */
     bool follows;
+    /* The nearby replica through which this replica receives the other replica's writes,
+     * or 0 if they come directly. */
+    struct server_id relay;
     /* Number of changes that are durable on this server and that the other replica is not
      * known to have. */
     uint64_t to_send;

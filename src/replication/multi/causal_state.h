@@ -28,6 +28,7 @@
 #pragma once
 
 #include "base/hmap.h"
+#include "base/rtt.h"
 #include "crdt/rows.h"
 #include "replication/multi/causal.h"
 
@@ -147,6 +148,23 @@ struct causal_peer {
     /* The earliest time to request another status message (BEAT) from the peer. */
     struct instant beat_at;
     uint64_t bytes_sent;
+    struct instant asked_at; /* When the peer was last asked for missing entries. */
+
+    /* The next fields belong to relay.c. */
+    bool is_distant; /* The peer is in another region. */
+    bool is_offered; /* This site offers the peer's writes to the nearby sites. */
+    /* The nearby peer from which this site receives the peer's writes, or 0. */
+    struct server_id relay;
+    /* From the peer's last BEAT: whether the peer receives our writes through a relay, the
+     * servers whose writes it offers, and the servers whose writes it wants from us. */
+    bool has_relay;
+    struct vector offers, wants;
+
+    /* The next fields belong to acknowledge.c, and are used only for a distant peer. */
+    struct vector untold; /* Durable entries whose acknowledgement the peer waits for. */
+    struct instant seen_at; /* The earliest time to send that acknowledgement. */
+    /* Until this time, the peer counts as sending us other sites' entries too. */
+    struct instant relays_until;
 };
 
 /* A logged entry that is not durable yet: its log index and the id of its last change. */
@@ -251,6 +269,7 @@ struct causal {
     /* The arguments of the last causal_window(). */
     uint64_t window;
     bool announces;
+    uint64_t rtt_ns;            /* The argument of the last causal_round_trip(). */
     uint64_t dropped, repeated; /* See struct causal_out. */
     /* Scratch vectors for decoding and encoding messages. */
     struct vector read, read_too;
@@ -263,6 +282,14 @@ struct causal {
     uint64_t ask_wait_ns;
     bool progressed;
     struct server_id early;
+
+    /* The next fields belong to relay.c. */
+    bool uses_relays;  /* A peer is distant, and all peers support relaying. */
+    bool can_relay;    /* This site has caught up with its region, and is not stalled. */
+    bool has_declined; /* The last call of the take() callback returned false. */
+    /* Since when entries have waited for the disk or for take(), without any progress. 0
+     * after progress. */
+    struct instant unsynced_since, declined_since;
 
     struct causal_mark mark;
     /* The earliest time to start the next attempt to advance `settled`, the point up to
@@ -277,6 +304,10 @@ struct causal {
     /* The earliest time to send the peers the next acknowledgement of received entries
      * (SEEN). */
     struct instant seen_at;
+    /* The changes that became durable since the last summary to the distant peers, and the
+     * earliest time for the next summary (acknowledge.c). */
+    struct vector summary;
+    struct instant summary_at;
     struct log_index load; /* The first log index to read back from disk, or 0. */
     /* True while the caller is reading log entries from disk, starting at index
      * `load`. */
@@ -289,13 +320,10 @@ struct causal {
     uint32_t n_msgs, msgs_cap;
 };
 
-/* Returns true if entries with the writer id `writer` should be sent to peer `p`. A
- * replica normally sends only the entries that its own server wrote, but sends all
- * entries to a peer that has recently requested missing entries (ASK). */
-static inline bool causal_is_for(const struct causal *c, const struct causal_peer *p,
-                                 uint64_t writer)
+/* Returns the server that writes under the writer id `writer`. */
+static inline struct server_id causal_server_of(uint64_t writer)
 {
-    return writer >> 32 == c->config.self.v || c->now.ns < p->asked_until.ns;
+    return (struct server_id){(uint32_t)(writer >> 32)};
 }
 
 /* Returns how many bytes of a window the entry `payload` takes. */
@@ -371,6 +399,29 @@ MUST_USE bool causal_take(struct causal *c, struct causal_peer *p, struct cursor
  * the delay: the writer's next entry is buffered, or its last entry is not durable and
  * therefore not acknowledged yet. */
 void causal_arrived(const struct causal *c, struct vector *out);
+
+/* ---- relay.c ---- */
+/* Decides which writes this site offers, and from which peer it receives the writes of
+ * each distant peer. Schedules a BEAT to the peers that a change concerns. */
+void causal_relay_choose(struct causal *c);
+/* Returns the server from which this site expects the writes of the peer `writer`. */
+struct server_id causal_source(const struct causal_peer *writer);
+/* Appends this site's offers and choices to a BEAT for the peer `to`, if there are any.
+ * Overwrites c->read and c->read_too. */
+void causal_relay_put(struct causal *c, const struct causal_peer *to);
+/* Reads and applies the rest of a BEAT from peer `p`. Returns false and changes nothing if
+ * that rest is malformed. */
+MUST_USE bool causal_relay_get(struct causal *c, struct causal_peer *p,
+                               struct cursor *in);
+/* Returns true if entries with the writer id `writer` should be sent to peer `p`. A peer
+ * gets this server's entries unless it has a relay for them, and the entries for which it
+ * has chosen this site as the relay. A peer that has recently requested missing entries
+ * (ASK) gets all entries. */
+bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t writer);
+
+/* ---- acknowledge.c ---- */
+/* Queues the acknowledgements (SEEN) that are due. */
+void causal_acknowledge(struct causal *c);
 
 /* ---- message.c ---- */
 /* Returns the sum of the random process ids (causal_config.start) of all replicas, as far

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The messages between the sites (replicas) of a MODE multi shard. This file dispatches
- * all messages and implements all but ENTRIES. The first byte of a message is its kind,
+ * all messages and implements all but ENTRIES and the sending of SEEN. The first byte of a message is its kind,
  * and the rest is as follows:
  *
  *    ENTRIES  Log entries: one blob per entry.
@@ -12,6 +12,10 @@
  *               i64     the sender's clock
  *               vector  the durable entries
  *               vector  the entries that are logged but not yet durable
+ *             Only if the sender uses or offers a relay (relay.c), from feature level 4:
+ *               u8      1 if the sender gets the receiver's writes through a relay
+ *               vector  the servers whose writes the sender offers to relay
+ *               vector  the servers whose writes the receiver must relay to the sender
  *    SEEN     An acknowledgement: the changed part of the durable version vector.
  *    ASK      A request for missing entries of any writer: the durable version vector.
  *    CUT      No fields. The sender's log no longer has entries that the receiver needs.
@@ -26,6 +30,8 @@
 /* While requests for missing entries (ASK) bring no entries, the interval between them
  * doubles, up to this multiple of resend_ns. */
 enum { ASK_WAIT_MAX = 8 };
+/* The multiples of beat_ns in patience_ns(). */
+enum { SOURCE_BEATS = 10, RELAY_TRANSFER_BEATS = 30 };
 
 static uint64_t later(uint64_t a, uint64_t b)
 {
@@ -92,6 +98,7 @@ static void say_beat(struct causal *c, struct causal_peer *p, struct wall wall, 
     buf_put_u64(&c->text, (uint64_t)causal_clock(c, wall));
     vector_encode(&c->text, &c->on_disk);
     vector_encode(&c->text, &c->read);
+    causal_relay_put(c, p);
     causal_post(c, p, at, c->text.len - at, NULL);
 }
 
@@ -130,8 +137,7 @@ static bool get_beat(struct causal *c, struct cursor *in, struct beat *out)
     return get_u8(in, &out->asks) && out->asks <= 1 && get_u64(in, &out->start) &&
            out->start != 0 && get_u64(in, &out->starts) &&
            get_varint(in, &out->members) && get_u64(in, &out->clock) &&
-           vector_decode(in, &c->read) && vector_decode(in, &c->read_too) &&
-           cursor_left(in) == 0;
+           vector_decode(in, &c->read) && vector_decode(in, &c->read_too);
 }
 
 /* Handles a restart of peer `p`, whose new process has the id `start`. The peer may have
@@ -185,7 +191,7 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
 {
     struct beat b;
 
-    if (!get_beat(c, in, &b)) return false;
+    if (!get_beat(c, in, &b) || !causal_relay_get(c, p, in)) return false;
     if (b.start != p->start) on_peer_restart(c, p, b.start);
     if (p->cursor == CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
     p->starts = b.starts;
@@ -195,46 +201,68 @@ static bool on_beat(struct causal *c, struct causal_peer *p, struct cursor *in,
     return on_vector(c, p);
 }
 
-/* ---- SEEN ---- */
-
-/* Sends an acknowledgement (SEEN) to all connected peers if remote entries have become
- * durable here. The first acknowledgement after a pause is sent immediately; later ones
- * are batched for seen_ns. */
-static void say_seen(struct causal *c)
-{
-    const size_t at = c->text.len;
-
-    if (c->untold.n == 0 || !causal_due(c, c->seen_at.ns)) return;
-    buf_put_u8(&c->text, CAUSAL_SEEN);
-    vector_encode(&c->text, &c->untold);
-    const size_t len = c->text.len - at;
-    for (uint32_t i = 0; i < c->n_peers; i++)
-        if (c->peers[i].up) causal_post(c, &c->peers[i], at, len, NULL);
-    c->untold.n = 0;
-    c->seen_at.ns = c->now.ns + c->config.seen_ns;
-}
-
 /* ---- ASK and CUT ---- */
 
-/* Returns the peer to ask for missing entries (ASK), or NULL if no request is due. A peer
- * qualifies if it has had an entry for ask_ns that is still missing here. The peer that
- * is already relaying entries is preferred; otherwise peers are tried round-robin. If a
- * qualifying peer has replied that its log no longer has the entries (CUT), that peer is
- * stored in *cut instead, so that its checkpoint can be fetched. */
+/* Returns how long an entry that peer `p` has must be missing here before `p` is asked for
+ * the entry. Asking a distant peer sends entries across the link a second time if they are
+ * merely waiting for that link. So a distant peer is asked late if the entry's usual source
+ * is working. A relay gets even more time for a state transfer, because the rest of the
+ * region can then fetch the state from that relay. */
+static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
+{
+    const uint64_t usual = rtt_timeout_ns(c->config.ask_ns, 2, c->rtt_ns);
+
+    if (!p->is_distant) return usual;
+    const struct dot dot = p->brings.dot;
+    const struct causal_peer *writer = causal_peer_find(c, causal_server_of(dot.writer));
+    if (writer == NULL) return usual;
+    if (writer->relay.v != 0)
+        return c->config.beat_ns * (p->cut ? RELAY_TRANSFER_BEATS : SOURCE_BEATS);
+    if (!writer->up || writer->cut) return usual;
+    return usual + c->config.beat_ns * (writer == p ? 1 : SOURCE_BEATS);
+}
+
+/* Returns true if peer `p` has had an entry that is missing here for so long that a
+ * request is due. */
+static bool may_ask(struct causal *c, const struct causal_peer *p)
+{
+    return p->up && p->brings.dot.n > 0 &&
+           causal_due(c, later(p->brings.since.ns + patience_ns(c, p), c->ask_at.ns));
+}
+
+/* Returns a nearby peer that is due to be asked and has not been asked for its missing
+ * entry yet, or NULL. */
+static struct causal_peer *find_nearby_helper(struct causal *c)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        struct causal_peer *p = &c->peers[i];
+        if (!p->is_distant && !p->cut && p->asked_at.ns <= p->brings.since.ns &&
+            may_ask(c, p))
+            return p;
+    }
+    return NULL;
+}
+
+/* Returns the peer to ask for missing entries (ASK), or NULL if no request is due. The
+ * peer that is already sending such entries is preferred, and then a nearby peer. Otherwise
+ * peers are tried round-robin. If a peer that is due has replied that its log no longer has
+ * the entries (CUT), that peer is stored in *cut instead, so that its checkpoint can be
+ * fetched. */
 static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
 {
-    bool lacks = false;
+    bool lacks = false, is_cut_nearby = false;
 
     if (c->helps && c->now.ns >= c->ask_at.ns && c->peers[c->asked].up)
         return &c->peers[c->asked];
+    struct causal_peer *nearby = c->uses_relays ? find_nearby_helper(c) : NULL;
+    if (nearby != NULL) return nearby;
     for (uint32_t i = 1; i <= c->n_peers; i++) {
         struct causal_peer *p = &c->peers[(c->asked + i) % c->n_peers];
-        if (!p->up || p->brings.dot.n == 0) continue;
-        lacks = true;
-        const uint64_t due = p->brings.since.ns + c->config.ask_ns;
-        if (!causal_due(c, later(due, c->ask_at.ns))) continue;
+        lacks = lacks || (p->up && p->brings.dot.n > 0);
+        if (!may_ask(c, p)) continue;
         if (!p->cut) return p;
-        *cut = p->id;
+        if (!p->is_distant || !is_cut_nearby) *cut = p->id;
+        is_cut_nearby = is_cut_nearby || !p->is_distant;
     }
     if (!lacks) c->ask_wait_ns = c->config.resend_ns;
     return NULL;
@@ -259,6 +287,7 @@ static void say_ask(struct causal *c, struct server_id *cut)
     if (p == NULL) return;
     cut->v = 0;
     c->asked = (uint32_t)(p - c->peers);
+    p->asked_at = c->now;
     buf_put_u8(&c->text, CAUSAL_ASK);
     vector_encode(&c->text, &c->on_disk);
     causal_post(c, p, at, c->text.len - at, NULL);
@@ -268,7 +297,7 @@ static void say_ask(struct causal *c, struct server_id *cut)
 
 void causal_tell(struct causal *c, struct wall wall, struct server_id *cut)
 {
-    say_seen(c);
+    causal_acknowledge(c);
     say_ask(c, cut);
     say_beats(c, wall);
 }

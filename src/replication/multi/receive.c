@@ -25,7 +25,10 @@ static bool may_come(const struct causal *c, const struct stamp *s)
 
 static bool take(struct causal *c, const struct causal_entry *e)
 {
-    if (!may_come(c, &e->stamp) || !c->config.take(c->config.ctx, e)) return false;
+    if (!may_come(c, &e->stamp)) return false;
+    c->has_declined = !c->config.take(c->config.ctx, e);
+    if (c->has_declined) return false;
+    c->declined_since.ns = 0;
     /* The take() callback must have reported the entry with causal_logged(), which adds
      * the entry to this replica's version vector. */
     check(vector_sees(&c->vector, e->stamp.dot));
@@ -162,25 +165,34 @@ void causal_arrived(const struct causal *c, struct vector *out)
 
 /* Records that the peer that we asked for missing entries (ASK) is relaying other
  * replicas' entries to us. The peer relays for only a few seconds per request, so this
- * function schedules the next request before that period ends. `writer` is the server that
- * wrote the relayed entry. */
-static void on_help(struct causal *c, struct server_id writer)
+ * function schedules the next request before that period ends. `p` is the peer that was
+ * asked, and `server` wrote the entry. */
+static void on_help(struct causal *c, const struct causal_peer *p,
+                    struct server_id server)
 {
     const uint64_t again = c->now.ns + c->config.resend_ns;
-    const struct causal_peer *direct = causal_peer_find(c, writer);
+    const struct causal_peer *writer = causal_peer_find(c, server);
 
-    if (direct != NULL && c->now.ns < direct->delivers_until.ns) return;
+    if (writer != NULL) {
+        /* A distant peer is faster than a relay, so its help would never end. */
+        const bool overtakes = writer->relay.v != 0 && p->is_distant;
+        if (overtakes || causal_source(writer).v == p->id.v ||
+            c->now.ns < writer->delivers_until.ns)
+            return;
+    }
     c->helps = true;
     if (c->ask_at.ns > again) c->ask_at.ns = again;
 }
 
-/* Handles an entry that was received before. If peer `p` wrote the entry, then the direct
- * link works, and relaying only doubles the traffic. */
+/* Handles an entry that was received before. If peer `p` is the usual source of the
+ * entry, then that source works, and another peer's help only doubles the traffic. */
 static void on_repeat(struct causal *c, struct causal_peer *p, struct dot dot)
 {
+    struct causal_peer *writer = causal_peer_find(c, causal_server_of(dot.writer));
+
     c->repeated++;
-    if (p != NULL && dot.writer >> 32 == p->id.v)
-        p->delivers_until.ns = c->now.ns + c->config.resend_ns;
+    if (p != NULL && writer != NULL && causal_source(writer).v == p->id.v)
+        writer->delivers_until.ns = c->now.ns + c->config.resend_ns;
 }
 
 static void on_entry(struct causal *c, struct causal_peer *p,
@@ -192,6 +204,8 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     /* The sender has this entry, and therefore all earlier entries with the same writer
      * id. */
     if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
+    if (p != NULL && server != p->id.v)
+        p->relays_until.ns = c->now.ns + c->config.resend_ns;
     if (vector_sees(&c->vector, dot)) {
         /* The entry is a duplicate. Acknowledge the entry again, because the sender may
          * have missed the first acknowledgement. */
@@ -215,7 +229,7 @@ static void on_entry(struct causal *c, struct causal_peer *p,
     const bool taken = take(c, e);
     if (p == NULL) return;
     if (p == &c->peers[c->asked] && server != p->id.v)
-        on_help(c, (struct server_id){server});
+        on_help(c, p, (struct server_id){server});
     if (taken) return;
     put_aside(c, p, e);
     /* The sender also has the entry's dependencies, and can be asked for them. */

@@ -36,7 +36,7 @@ struct parcel {
     uint64_t bytes, cost;
     /* True if other peers can be sent the same encoded message. Such a peer must meet
      * three conditions: its next entry to send is at index `from`, it is missing the
-     * entry `first`, and it has not asked us to relay other replicas' entries (ASK). */
+     * entry `first`, and it gets exactly this replica's own entries (gets_own_only()). */
     bool is_plain;
 };
 
@@ -68,7 +68,8 @@ static uint64_t window_left(const struct causal *c, const struct causal_peer *p)
 
 static void wait_for_it(const struct causal *c, struct causal_peer *p)
 {
-    p->lost_at.ns = c->now.ns + in_flight(p) * LOST_NS_PER_BYTE;
+    p->lost_at.ns = c->now.ns +
+                    rtt_timeout_ns(in_flight(p) * LOST_NS_PER_BYTE, 2, c->rtt_ns);
 }
 
 /* Counts `parcel` as in flight. The oldest batch never grows, because its acknowledgement
@@ -140,8 +141,7 @@ static bool find_place(struct causal *c, struct causal_peer *p)
 /* ---- building an ENTRIES message ---- */
 
 /* Adds the log entry `e` to `parcel`, the message being built for peer `p`. Skips the
- * entry if the peer already has it, or if another replica wrote it and the peer has not
- * asked for such entries. Returns false if the message is full. */
+ * entry if the peer already has it, or receives it from another replica. Returns false if the message is full. */
 static bool add(struct causal *c, const struct causal_peer *p, struct parcel *parcel,
                 const struct causal_entry *e)
 {
@@ -215,11 +215,21 @@ static bool fill(struct causal *c, const struct causal_peer *p, struct parcel *p
     return false;
 }
 
+static bool gets_own_only(const struct causal *c, const struct causal_peer *p)
+{
+    return c->now.ns >= p->asked_until.ns && !p->has_relay && p->wants.n == 0;
+}
+
+static bool gets_nothing(const struct causal *c, const struct causal_peer *p)
+{
+    return c->now.ns >= p->asked_until.ns && p->has_relay && p->wants.n == 0;
+}
+
 static bool suits(const struct causal *c, const struct causal_peer *p,
                   const struct parcel *parcel)
 {
-    return parcel->is_plain && parcel->from.v == p->next.v &&
-           c->now.ns >= p->asked_until.ns && parcel->cost <= window_left(c, p) &&
+    return parcel->is_plain && parcel->from.v == p->next.v && gets_own_only(c, p) &&
+           parcel->cost <= window_left(c, p) &&
            (parcel->first.n == 0 || !vector_sees(&p->vector, parcel->first));
 }
 
@@ -230,7 +240,7 @@ static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parc
             .from = p->next,
             .next = p->next,
             .at = c->text.len,
-            .is_plain = c->now.ns >= p->asked_until.ns,
+            .is_plain = gets_own_only(c, p),
         };
         buf_put_u8(&c->text, CAUSAL_ENTRIES);
         if (fill(c, p, parcel)) c->wake = c->now.ns;
@@ -262,6 +272,10 @@ void causal_send(struct causal *c)
     for (uint32_t i = 0; i < c->n_peers; i++) {
         struct causal_peer *p = &c->peers[i];
         if (!p->up || p->cursor == CAUSAL_WAITS) continue;
+        if (gets_nothing(c, p)) {
+            p->cursor = CAUSAL_LOST;
+            continue;
+        }
         if (p->cursor != CAUSAL_SET && !find_place(c, p)) continue;
         if (window_left(c, p) > 0 && !is_congested(c, p)) send_to(c, p, &parcel);
     }

@@ -5,6 +5,8 @@
 #include "shard/multi/site.h"
 
 #include "base/hash.h"
+#include "meta/meta.h"
+#include "shard/rtt.h"
 
 enum {
     SAVED_FORMAT = 1,
@@ -249,6 +251,9 @@ void shard_sites(struct shard *s, uint64_t version, const struct server_id *ids,
     s->config.budget->n_links += count_peers(s);
     /* Add 1, because causal_members() reserves version 0 for "no list yet". */
     causal_members(site->causal, version + 1, ids, n, site->ready);
+    for (uint32_t i = 0; i < n && s->config.meta != NULL; i++)
+        causal_peer_distant(site->causal, ids[i],
+                            !meta_same_region(s->config.meta, s->config.self, ids[i]));
 }
 
 static bool site_of(const struct shard *s, struct server_id id, struct causal_site *out)
@@ -642,6 +647,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     site_state_on_iteration(s, out);
     if (site_state_can_work(s)) site_budget_queue(s);
     causal_window(site->causal, s->config.budget->window, s->config.budget->announces);
+    causal_round_trip(site->causal, shard_rtt_ns(s));
     const bool forgets = store_next_deadline(s->store, &due) && due.ms <= s->wall.ms;
     causal_end_iteration(site->causal, s->now, s->wall, forgets, &c);
     give_letters(s, &c, out);

@@ -1,0 +1,195 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Relaying in MODE multi: each write crosses the link between two regions once (M15 in
+ * tests/model/README.md). tests/model/multi/relay.py models these rules.
+ *
+ * A peer in another region is distant, and any other peer is nearby. For each distant
+ * peer, this site chooses one source of that peer's writes: the peer itself, or a nearby
+ * peer, which is then called the relay. The receiver chooses, so two sites cannot disagree
+ * about who sends a write.
+ *
+ *    1. A site offers the writes of each distant peer to which it is connected. A site
+ *       offers nothing until it has caught up with its region, or while it is stalled.
+ *    2. A site takes a distant peer's writes from the connected nearby site with the
+ *       lowest id that offers them. A site that offers those writes itself considers only
+ *       lower ids, so the choices form no cycle. Without such a site, the writes come
+ *       directly.
+ *
+ * Offers and choices travel at the end of each status message (BEAT), and a change causes
+ * a BEAT. A BEAT without them means that the sender offers nothing and receives directly,
+ * which is what a site below feature level 4 does.
+ *
+ * Relaying affects only where entries come from. Acknowledgements and status messages
+ * still go to every peer directly, so WAIT and causal stability do not depend on a relay.
+ * If a relay fails unnoticed, a request for missing entries (ASK) recovers them. */
+#include "replication/multi/causal_state.h"
+
+/* ---- sets of servers ---- */
+
+/* A set of servers is stored as a version vector, with the server id as the writer. */
+static bool has_server(const struct vector *set, struct server_id id)
+{
+    return vector_of(set, id.v) > 0;
+}
+
+static void add_server(struct vector *set, struct server_id id)
+{
+    vector_raise(set, (struct dot){id.v, 1});
+}
+
+/* ---- choosing ---- */
+
+void causal_peer_distant(struct causal *c, struct server_id peer, bool is_distant)
+{
+    struct causal_peer *p = causal_peer_find(c, peer);
+
+    if (p != NULL) p->is_distant = is_distant;
+}
+
+/* Returns true if `is_waiting` has been true, and *since has not been cleared, for
+ * beat_ns. */
+static bool has_waited(struct causal *c, bool is_waiting, struct instant *since)
+{
+    if (!is_waiting)
+        since->ns = 0;
+    else if (since->ns == 0)
+        *since = c->now;
+    return is_waiting && causal_due(c, since->ns + c->config.beat_ns);
+}
+
+/* Returns true if this site has been unable to sync or to apply any entry for beat_ns. A
+ * site that is merely slow is not stalled, because its neighbours have the same load. */
+static bool is_stalled(struct causal *c)
+{
+    const bool by_disk = has_waited(c, c->n_fresh > 0, &c->unsynced_since);
+    const bool by_caller = has_waited(c, c->has_declined && c->aside.count > 0,
+                                      &c->declined_since);
+
+    return (by_disk || by_caller) && !c->config.bug_relay_stalled;
+}
+
+/* Returns true if this site has every entry that a connected nearby site has reported. */
+static bool has_caught_up(const struct causal *c)
+{
+    bool has_any_report = false;
+
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        const struct causal_peer *p = &c->peers[i];
+        if (p->is_distant || p->cursor == CAUSAL_WAITS) continue;
+        if (!vector_covers(&c->vector, &p->vector)) return false;
+        has_any_report = true;
+    }
+    return has_any_report;
+}
+
+/* Returns the relay for the writes of `writer`, or 0 if they should come directly. */
+static struct server_id choose_relay(const struct causal *c,
+                                     const struct causal_peer *writer)
+{
+    struct server_id best = {0};
+
+    for (uint32_t i = 0; i < c->n_peers && !c->config.bug_relay_unused; i++) {
+        const struct causal_peer *p = &c->peers[i];
+        if (p->is_distant || !has_server(&p->offers, writer->id)) continue;
+        if (p->cursor == CAUSAL_WAITS && !c->config.bug_relay_dead) continue;
+        if (writer->is_offered && p->id.v > c->config.self.v) continue;
+        if (best.v == 0 || p->id.v < best.v) best = p->id;
+    }
+    return best;
+}
+
+void causal_relay_choose(struct causal *c)
+{
+    bool is_on = false, has_changed = false;
+
+    for (uint32_t i = 0; i < c->n_peers && c->announces; i++)
+        is_on = is_on || c->peers[i].is_distant;
+    if (!is_on && !c->uses_relays) return;
+    c->uses_relays = is_on;
+    c->can_relay = is_on && !is_stalled(c) && c->ready &&
+                   (c->can_relay || has_caught_up(c));
+    for (uint32_t i = 0; i < c->n_peers; i++) {
+        struct causal_peer *p = &c->peers[i];
+        const bool was_offered = p->is_offered;
+        const struct server_id old = p->relay;
+        /* `members` is 0 if the peer's clock is so far ahead that its entries are
+         * rejected here. */
+        p->is_offered = c->can_relay && p->is_distant && p->cursor != CAUSAL_WAITS &&
+                        p->members != 0;
+        p->relay = is_on && p->is_distant ? choose_relay(c, p) : (struct server_id){0};
+        p->answer = p->answer || (p->relay.v == 0) != (old.v == 0);
+        has_changed = has_changed || p->is_offered != was_offered || p->relay.v != old.v;
+    }
+    for (uint32_t i = 0; i < c->n_peers && has_changed; i++)
+        c->peers[i].answer = c->peers[i].answer || !c->peers[i].is_distant;
+}
+
+struct server_id causal_source(const struct causal_peer *writer)
+{
+    return writer->relay.v != 0 ? writer->relay : writer->id;
+}
+
+/* ---- the end of a BEAT ---- */
+
+void causal_relay_put(struct causal *c, const struct causal_peer *to)
+{
+    struct vector *offers = &c->read, *wants = &c->read_too;
+
+    offers->n = wants->n = 0;
+    for (uint32_t i = 0; i < c->n_peers && c->uses_relays && !to->is_distant; i++) {
+        const struct causal_peer *p = &c->peers[i];
+        if (p->is_offered) add_server(offers, p->id);
+        if (p->relay.v == to->id.v) add_server(wants, p->id);
+    }
+    if (to->relay.v == 0 && offers->n + wants->n == 0) return;
+    buf_put_u8(&c->text, to->relay.v != 0);
+    vector_encode(&c->text, offers);
+    vector_encode(&c->text, wants);
+}
+
+static bool get_servers(struct cursor *in, struct vector *out)
+{
+    return vector_decode(in, out) && out->n <= CAUSAL_SITES_MAX;
+}
+
+static void swap(struct vector *a, struct vector *b)
+{
+    const struct vector old = *a;
+
+    *a = *b;
+    *b = old;
+}
+
+bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in)
+{
+    struct vector offers = vector_new(c->mem), wants = vector_new(c->mem);
+    uint8_t has_relay = 0;
+    const bool is_valid = cursor_left(in) == 0 ||
+                          (get_u8(in, &has_relay) && has_relay <= 1 &&
+                           get_servers(in, &offers) && get_servers(in, &wants) &&
+                           cursor_left(in) == 0);
+
+    if (is_valid) {
+        /* The cursor has passed entries that the peer did not want until now. */
+        const bool wants_more = (p->has_relay && !has_relay) ||
+                                !vector_covers(&p->wants, &wants);
+        if (wants_more && p->cursor != CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
+        p->has_relay = has_relay;
+        swap(&p->offers, &offers);
+        swap(&p->wants, &wants);
+    }
+    vector_free(&offers);
+    vector_free(&wants);
+    return is_valid;
+}
+
+/* ---- sending ---- */
+
+bool causal_is_for(const struct causal *c, const struct causal_peer *p, uint64_t writer)
+{
+    const struct server_id server = causal_server_of(writer);
+
+    if (c->now.ns < p->asked_until.ns) return true;
+    if (server.v == c->config.self.v) return !p->has_relay;
+    return p->wants.n > 0 && has_server(&p->wants, server) &&
+           !c->config.bug_relay_nothing;
+}

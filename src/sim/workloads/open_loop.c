@@ -4,12 +4,13 @@
  * share one connection.
  *
  * Each client increments and reads its own counters in the keyspace "own". The seed
- * chooses the mix of commands for each client. The checker has two rules:
+ * chooses the mix of commands for each client. The checker has three rules:
  *
  *    O1  In a run without faults, every request succeeds within ROUND_TRIPS_MAX network
- *        round trips.
+ *        round trips. A round trip includes the longest one between two regions.
  *    O2  A reply includes every earlier increment that was acknowledged to the client,
- *        and no increment that the client sent later. */
+ *        and no increment that the client sent later.
+ *    O3  In a run without faults, no shard elects a leader while the clients run. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -60,6 +61,7 @@ struct sender {
     uint32_t sent[KEYS], acknowledged[KEYS];
     struct expected queue[OUTSTANDING_MAX];
     uint32_t first, n;
+    uint64_t elections; /* The number of elections before the client started. */
 };
 
 /* ---- sending ---- */
@@ -79,6 +81,7 @@ static void choose_tags(struct workload_run *run)
 
     for (uint32_t id = 0; id < WORKLOAD_CLIENTS; id++) {
         struct sender *s = (struct sender *)run->state + id;
+        s->elections = run->world->report.marks[MARK_elections];
         for (uint32_t tag = 0, n = 0; n < KEYS; tag++) {
             char text[16];
             snprintf(text, sizeof text, "%u", tag);
@@ -168,12 +171,14 @@ static void check_latency(struct workload_client *m, const struct expected *e,
 {
     struct world *w = m->run->world;
     const uint64_t round_trip_us = 2 * (uint64_t)w->plan->net_us_high +
-                                   w->plan->sync_us_high;
+                                   w->plan->sync_us_high + distance_rtt_ns(w) / 1000;
     const uint64_t took_us = (w->time.now_ns - e->sent_ns) / 1000;
 
     if (fate != FATE_DONE)
         world_fail(w, "a request of open-loop client %u failed without any fault (O1)",
                    m->number);
+    if (w->report.marks[MARK_elections] > sender_of(m)->elections)
+        world_fail(w, "a leader was elected without any fault (O3)");
     if (took_us > ROUND_TRIPS_MAX * round_trip_us)
         world_fail(w,
                    "open-loop client %u waited %u ms for a reply, more than %u round "

@@ -104,6 +104,8 @@ extern const struct workload workload_open_loop;
 extern const struct workload workload_counters;
 /* Tests the budget and flow control of MODE multi replication. See multi_backlog.c. */
 extern const struct workload workload_multi_backlog;
+/* Tests relaying between the regions of a MODE multi keyspace. See multi_relay.c. */
+extern const struct workload workload_multi_relay;
 /* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See key_lister.c. */
 extern const struct workload workload_key_lists;
 /* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */

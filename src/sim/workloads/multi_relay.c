@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for relaying between the regions of a MODE multi keyspace
+ * (replication/multi/relay.c). Every machine must have a site of the keyspace "own", and
+ * the plan must name the regions. Faults may hit machines, but not links.
+ *
+ *    RL1  The links carry at most 1.1 copies of each write for each other region, or 1.5
+ *         copies in a run with faults. All traffic between the regions counts.
+ *    RL2  A write reaches every site within one round trip and 100 ms. In a run with
+ *         faults, the limit is 6 s from the time since which both sites have worked. That
+ *         is less than a site waits before it requests entries past its relay.
+ *    RL3  In a run without faults, WAIT counts all other sites within two round trips. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "resp/reply.h"
+#include "shard/multi/site.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    VALUE_BYTES = 4000,
+    KEYS = 20,
+    SLACK_MS = 100,
+    FAULTS_LIMIT_MS = 6000,
+    FAULTS_PAUSE_MS = 100, /* Runs with faults are longer, so their clients write less. */
+};
+
+struct writer {
+    /* The write whose way to the other sites is being timed; dot.n is 0 if there is none. */
+    struct dot dot;
+    uint64_t written_ns;
+    uint64_t faulty_ns; /* When the machine was last seen not working. */
+};
+
+struct relay_run {
+    struct writer writers[PLAN_MACHINES_MAX];
+    bool awaits_replicas[WORKLOAD_CLIENTS];
+    uint64_t link_bytes_before, value_bytes;
+    uint64_t checked_ns;
+};
+
+static uint64_t link_bytes(const struct world *w)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t from = 0; from < NET_REGIONS_MAX; from++)
+        for (uint32_t to = 0; to < NET_REGIONS_MAX; to++)
+            bytes += w->net.links[from][to].bytes;
+    return bytes;
+}
+
+static void begin(struct workload_run *run)
+{
+    struct relay_run *r = run->state;
+
+    check(run->world->plan->regions != NULL);
+    r->link_bytes_before = link_bytes(run->world);
+}
+
+/* ---- checking ---- */
+
+static void check_copies(struct world *w, const struct relay_run *r)
+{
+    uint64_t other_regions = 0;
+
+    for (char letter = 'b'; letter < 'a' + NET_REGIONS_MAX; letter++)
+        other_regions += strchr(w->plan->regions, letter) != NULL;
+    const uint64_t percent = (link_bytes(w) - r->link_bytes_before) * 100 /
+                             (r->value_bytes * other_regions);
+    world_log(w, "the links carried %" PRIu64 " %% of the written bytes", percent);
+    if (percent > (w->schedule.n == 0 ? 110u : 150u))
+        world_fail(w, "the links carried %" PRIu64 " %% of the written bytes (RL1)",
+                   percent);
+}
+
+/* Returns the replication core of the machine's site, or NULL if the machine is not
+ * working. */
+static const struct causal *core_of(const struct machine *m, struct group_id group)
+{
+    const struct shard *s = world_replica(m, group);
+
+    if (s == NULL || s->site == NULL || !s->site->begun || m->paused > 0 ||
+        m->disk_stalled_until_ns > m->world->time.now_ns)
+        return NULL;
+    return s->site->causal;
+}
+
+static uint64_t later(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+/* Returns true if the timed write of machine `from` has reached all working sites. */
+static bool has_arrived(struct world *w, const struct relay_run *r,
+                        const struct causal *const *cores, uint32_t from)
+{
+    const struct writer *writer = &r->writers[from];
+    const uint64_t limit_ns = w->schedule.n > 0 ? FAULTS_LIMIT_MS * MS_NS
+                                                : distance_rtt_ns(w) + SLACK_MS * MS_NS;
+    bool is_everywhere = true;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (cores[i] == NULL || vector_sees(causal_vector(cores[i]), writer->dot))
+            continue;
+        const uint64_t since_ns = later(
+            writer->written_ns, later(writer->faulty_ns, r->writers[i].faulty_ns));
+        if (w->time.now_ns > since_ns + limit_ns)
+            world_fail(w, "a write of %s has not reached %s after %" PRIu64 " ms (RL2)",
+                       w->machines[from].name, w->machines[i].name, limit_ns / MS_NS);
+        is_everywhere = false;
+    }
+    return is_everywhere;
+}
+
+/* Times one write of each site at a time. Returns true if no write is on its way. */
+static bool check_delays(struct world *w, struct relay_run *r)
+{
+    const struct group_id group = world_first_group(w);
+    const struct causal *cores[PLAN_MACHINES_MAX] = {0};
+    bool is_idle = true;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        cores[i] = core_of(&w->machines[i], group);
+        if (cores[i] == NULL) r->writers[i].faulty_ns = w->time.now_ns;
+    }
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        struct writer *writer = &r->writers[i];
+        if (cores[i] == NULL) continue;
+        if (has_arrived(w, r, cores, i)) {
+            const uint64_t id = causal_last(cores[i]).writer;
+            writer->dot = (struct dot){id,
+                                       vector_of(causal_durable_vector(cores[i]), id)};
+            writer->written_ns = w->time.now_ns;
+        }
+        is_idle = has_arrived(w, r, cores, i) && is_idle;
+    }
+    return is_idle;
+}
+
+/* ---- the clients ---- */
+
+/* Sends a SET whose value is random, so that compression cannot hide a second copy. */
+static void send_write(struct workload_client *m)
+{
+    char line[VALUE_BYTES + 64];
+    const size_t at = (size_t)snprintf(line, sizeof line,
+                                       "SET own:%" PRIu32 ":%" PRIu64 " ", m->number,
+                                       prng_below(&m->prng, KEYS));
+
+    for (size_t i = 0; i < VALUE_BYTES; i++)
+        line[at + i] = (char)('a' + prng_below(&m->prng, 26));
+    memcpy(line + at + VALUE_BYTES, "\r\n", sizeof "\r\n");
+    caller_ask(&m->caller, line);
+    m->waits = true;
+}
+
+static void ask(struct workload_client *m)
+{
+    struct relay_run *r = m->run->state;
+    struct world *w = m->run->world;
+
+    if (w->time.now_ns >= r->checked_ns + 10 * MS_NS) {
+        r->checked_ns = w->time.now_ns;
+        m->run->done = check_delays(w, r) && m->run->ends && !workload_waits(m->run);
+        if (m->run->done) check_copies(w, r);
+    }
+    if (m->run->ends) return;
+    r->awaits_replicas[m->number] = w->schedule.n == 0 && prng_chance(&m->prng, 10);
+    if (r->awaits_replicas[m->number])
+        workload_send(m, "WAIT %" PRIu32 " %" PRIu64, w->plan->machines - 1,
+                      2 * distance_rtt_ns(w) / MS_NS + SLACK_MS);
+    else
+        send_write(m);
+}
+
+static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+{
+    struct relay_run *r = m->run->state;
+    struct world *w = m->run->world;
+    int64_t n;
+
+    if (w->schedule.n > 0) m->next_ns += FAULTS_PAUSE_MS * MS_NS;
+    if (!r->awaits_replicas[m->number]) {
+        r->value_bytes += fate != FATE_REFUSED ? VALUE_BYTES : 0;
+        return;
+    }
+    if (!reply_read_int(reply, &n) || n < w->plan->machines - 1)
+        world_fail(w, "WAIT did not count all other sites: %.*s (RL3)", (int)reply.len,
+                   (const char *)reply.at);
+    w->report.marks[MARK_held]++;
+}
+
+const struct workload workload_multi_relay = {
+    .state_bytes = sizeof(struct relay_run),
+    .begin = begin,
+    .ask = ask,
+    .told = told,
+    .pause_ms = 20,
+    .owns_keyspace = true,
+    .stuck = "a write has not reached every site although all faults have ended (RL2)",
+};

@@ -164,7 +164,8 @@ static void ask(struct workload_client *m)
         if (m->run->done) check_copies(w, r);
     }
     if (m->run->ends) return;
-    r->awaits_replicas[m->number] = w->schedule.n == 0 && prng_chance(&m->prng, 10);
+    r->awaits_replicas[m->number] = w->schedule.n == 0 && w->faults_began_ns != 0 &&
+                                    prng_chance(&m->prng, 10);
     if (r->awaits_replicas[m->number])
         workload_send(m, "WAIT %" PRIu32 " %" PRIu64, w->plan->machines - 1,
                       2 * distance_rtt_ns(w) / MS_NS + SLACK_MS);

@@ -294,6 +294,24 @@ static void put_slaves(const struct info *i, struct buf *out)
     }
 }
 
+static void put_peer_traffic(const struct server *s, struct buf *out)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct peer *p = peer_find(s, s->meta.servers[i]->id);
+        if (p == NULL) continue;
+        buf_putf(out,
+                 "peer%u:name=%s,sent=%llu,sent_uncompressed=%llu,received=%llu,"
+                 "received_uncompressed=%llu\r\n",
+                 n++, s->meta.servers[i]->name.at,
+                 (unsigned long long)p->traffic[PEER_SENT],
+                 (unsigned long long)p->traffic[PEER_SENT_UNCOMPRESSED],
+                 (unsigned long long)p->traffic[PEER_RECEIVED],
+                 (unsigned long long)p->traffic[PEER_RECEIVED_UNCOMPRESSED]);
+    }
+}
+
 static void put_multi_replicas(const struct info *i, struct buf *out, const char *prefix)
 {
     uint32_t n = 0;

@@ -344,6 +344,18 @@ static void put_peers(const struct scrape *m, bool round_trips)
     }
 }
 
+static void put_traffic(const struct scrape *m, enum peer_traffic counter)
+{
+    for (uint32_t i = 0; i < m->s->meta.n_servers; i++) {
+        const struct meta_server *server = m->s->meta.servers[i];
+        const struct peer *peer = peer_find(m->s, server->id);
+        if (peer == NULL) continue;
+        prometheus_label(m->p, "peer", name_of(&server->name));
+        prometheus_integer(m->p, peer->traffic[counter]);
+        prometheus_labels_cut(m->p, 0);
+    }
+}
+
 static void put_host_value(const struct scrape *m, const char *name)
 {
     struct buf value = buf_new(m->s->mem);

@@ -37,6 +37,9 @@ enum audit_class {
     AUDIT_READ = 1 << 3,
 };
 
+/* Which connections a server compresses its messages on (--compress). */
+enum server_compress { COMPRESS_AUTO = 0, COMPRESS_YES, COMPRESS_NO };
+
 struct server_limits {
     uint32_t clients_max; /* Maximum number of client connections. */
     /* The server disconnects a client whose unsent replies exceed this many bytes. */
@@ -114,6 +117,7 @@ struct server_limits {
     uint32_t hang_up;
     /* If 1, a server without data replaces the unreachable member of the same name. */
     uint32_t replace_lost;
+    uint32_t compress;          /* An enum server_compress. */
     uint32_t removed_exit_code; /* Exit code after a removal from the cluster. */
     uint32_t audit_events;      /* The bits of enum audit_class that are recorded. */
     /* The server closes a client connection that has not authenticated within this time.

@@ -189,6 +189,9 @@ struct server {
     const char *waits_for;
     /* Like group_state.patient_until, for work that may depend on any server. */
     struct instant patient_until;
+    /* Until this time, some group's data is known to be crossing a slow link
+     * (peer/backlog.c). */
+    struct instant backlog_until;
     struct server_stats stats;
     struct latency latencies[LATENCY_EVENTS];
     struct notice notices[NOTICES_MAX];
@@ -339,13 +342,18 @@ enum { SERVER_NS_PER_BYTE = 64 };
 struct instant server_deadline(const struct server *s, uint64_t bytes);
 /* Returns whether a request with this deadline has timed out. A deadline is postponed
  * until `patient_until`, but by at most twice busy-timeout: once for a long command, and
- * once for replicating its result. */
+ * once for replicating its result. While data is crossing a slow link, the limit is at
+ * least BACKLOG_WAIT_MAX_S. */
 static inline bool server_is_overdue(const struct server *s, struct instant deadline,
                                      struct instant patient_until)
 {
+    enum { BACKLOG_WAIT_MAX_S = 1800 };
+    const uint64_t most_ns = s->now.ns < s->backlog_until.ns
+                                 ? BACKLOG_WAIT_MAX_S * SEC_NS
+                                 : 2 * s->config.limits.busy_timeout_ns;
+
     return s->now.ns >= deadline.ns &&
-           (s->now.ns >= patient_until.ns ||
-            s->now.ns - deadline.ns >= 2 * s->config.limits.busy_timeout_ns);
+           (s->now.ns >= patient_until.ns || s->now.ns - deadline.ns >= most_ns);
 }
 
 /* ---- lifecycle ---- */

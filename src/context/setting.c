@@ -25,6 +25,8 @@ static const struct setting_word presents[] = {
     {"sentinel", PRESENT_SENTINEL},
     {NULL, 0},
 };
+static const struct setting_word compress_modes[] = {
+    {"auto", COMPRESS_AUTO}, {"yes", COMPRESS_YES}, {"no", COMPRESS_NO}, {NULL, 0}};
 static const struct setting_word tls_modes[] = {
     {"off", TLS_OFF}, {"allow", TLS_ALLOW}, {"require", TLS_REQUIRE}, {NULL, 0}};
 static const struct setting_word tls_client_auths[] = {

@@ -291,6 +291,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .election_ns = l->election_ns,
                 .heartbeat_ns = l->heartbeat_ns,
                 .rtts = &s->rtts,
+                .backpressure = peers_backpressure(s, group),
                 .idle_after_ns = l->idle_after_ns,
                 .spread = group.v,
                 .drift_ns = l->drift_ns,

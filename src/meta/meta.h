@@ -102,8 +102,10 @@ enum {
     META_FEATURE_BOOTSTRAP = 4,
     /* Proofs of the cluster secret are bound to their connection (peer/proof.h). */
     META_FEATURE_BOUND_PROOF = 4,
-    META_FEATURE_PING = 4,  /* Pings carry their send time (peer/ping.c). */
+    META_FEATURE_PING = 4,     /* Pings carry their send time (peer/ping.c). */
     META_FEATURE_CATCH_UP = 4, /* Differential snapshots (shard/catch_up). */
+    /* Marks, compressed frames, concurrent streams of pieces and backlog notices. */
+    META_FEATURE_SLOW_LINK = 4,
     META_FEATURE_USERS = 4, /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */

@@ -48,8 +48,9 @@ static struct peer_conn *conn_new(struct server *s, struct conn_id id, bool dial
     c->dialed = dialed;
     c->in = buf_new(s->mem);
     c->out = buf_new(s->mem);
-    c->bulk_end = &c->bulk;
-    c->piece = buf_new(s->mem);
+    c->queues.all = hmap_new(s->mem);
+    c->partial[0].bytes = buf_new(s->mem);
+    c->partial[1].bytes = buf_new(s->mem);
     vouches_init(&c->out_vouches, s->mem);
     vouches_init(&c->in_vouches, s->mem);
     c->opened = s->now;
@@ -61,14 +62,13 @@ void peer_conn_free(struct server *s, struct peer_conn *c)
 {
     hmap_remove(&s->peer->conns, c->conn.v);
     if (peer_conn_is_tunnel(c)) s->peer->n_tunnels--;
-    while (c->bulk != NULL) {
-        struct bulk *b = c->bulk;
-        c->bulk = b->next;
-        peer_bulk_free(s, b);
-    }
+    send_queues_free(s, &c->queues);
+    transmit_free(s, &c->transmit);
+    decompressor_free(c->decompressor);
     buf_free(&c->in);
     buf_free(&c->out);
-    buf_free(&c->piece);
+    buf_free(&c->partial[0].bytes);
+    buf_free(&c->partial[1].bytes);
     vouches_free(&c->out_vouches);
     vouches_free(&c->in_vouches);
     mem_free(s->mem, c, sizeof *c);
@@ -123,7 +123,7 @@ static void peer_lost(struct server *s, struct server_id id)
     peer_notify_lost(s, id);
 }
 
-/* Informs the local replicas that large messages to server `to` were dropped and must be
+/* Informs the local replicas that queued messages to server `to` were dropped and must be
  * sent again. */
 static void unsent(struct server *s, struct server_id to)
 {
@@ -184,8 +184,8 @@ static void conn_lost(struct server *s, struct peer_conn *c)
         s->peer->join_conn = NULL;
         s->peer->join_at.ns = s->now.ns + 500 * MS_NS;
     }
-    /* A partly sent large message cannot continue on another connection. */
-    const bool lost_bulk = c->bulk != NULL;
+    /* Queued messages cannot continue on another connection. */
+    const bool lost_bulk = send_queues_wait(&c->queues);
     const bool was_way = p != NULL && p->way == c;
     if (was_way) {
         p->way = NULL;

@@ -1,7 +1,9 @@
 core_sources += files(
+    'backlog.c',
     'busy.c',
     'clock.c',
     'clocks.c',
+    'compression.c',
     'connection.c',
     'handshake.c',
     'idle_heartbeat.c',
@@ -15,4 +17,7 @@ core_sources += files(
     'receive.c',
     'relay.c',
     'send.c',
+    'send_queue.c',
+    'transmit.c',
+    'window.c',
 )

@@ -37,7 +37,10 @@ bool peer_is_moving(const struct server *s, struct server_id id)
     void *value;
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        if (c->id.v == id.v && (c->bulk != NULL || c->piece_total > 0)) return true;
+        if (c->id.v == id.v &&
+            (c->queues.large.first != NULL || c->partial[0].total > PIECE_BYTES ||
+             c->partial[1].total > PIECE_BYTES))
+            return true;
     }
     return false;
 }
@@ -112,7 +115,11 @@ void peer_forget(struct server *s, struct server_id id)
 
 void peers_end_iteration(struct server *s)
 {
+    const uint32_t was_dirty = s->n_dirty;
+
+    s->peer->wake.ns = 0;
     if (s->wal_open) {
+        backlog_on_iteration(s);
         moved_on_iteration(s);
         peers_dial_due(s);
         relay_on_iteration(s);
@@ -123,13 +130,18 @@ void peers_end_iteration(struct server *s)
     /* Tunnels go first, because their output becomes messages on direct connections. */
     if (s->peer->n_tunnels > 0) peers_flush(s, true);
     peers_flush(s, false);
+    receive_end_iteration(s);
+    /* A send queue that has become empty has scheduled its group. */
+    if (s->n_dirty > was_dirty) peers_wake_by(s, s->now);
 }
 
 struct instant peers_wake(const struct server *s)
 {
     struct instant wake = vouch_wake(s);
+    const struct instant output = s->peer->wake;
     uint64_t at = 0, key;
     void *value;
+    if (output.ns != 0 && (wake.ns == 0 || output.ns < wake.ns)) wake = output;
     while (hmap_next(&s->peer->all, &at, &key, &value)) {
         const struct peer *p = value;
         if (p->address.len == 0 || peer_is_dialed_directly(p)) continue;
@@ -145,6 +157,7 @@ void peers_begin(struct server *s, const struct peers_events *events)
     p->events = events;
     p->conns = hmap_new(s->mem);
     p->all = hmap_new(s->mem);
+    p->decompressed = buf_new(s->mem);
     p->spare = mem_alloc(s->mem, PEER_SPARE_BYTES);
     p->entries = mem_zero(s->mem, SERVER_ENTRIES_MAX * sizeof *p->entries);
     clock_begin(&p->clock, s->now, s->wall);
@@ -166,6 +179,7 @@ void peers_free(struct server *s)
     }
     clocks_free(s);
     probes_free(s);
+    buf_free(&s->peer->decompressed);
     hmap_free(&s->peer->all);
     hmap_free(&s->peer->conns);
     mem_free(s->mem, s->peer->spare, PEER_SPARE_BYTES);

@@ -14,8 +14,9 @@
  *
  * A peer's "way" is the connection on which this server currently sends to that peer.
  *
- *  P1  Messages to one server are sent in order, and arrive in order as long as the same
- *      connection stays up. Small messages may overtake a large one.
+ *  P1  The messages of one send queue (send_queue.h) arrive in order as long as the same
+ *      connection stays up, and so do the urgent messages. Small messages may overtake a
+ *      large one. An urgent message may overtake any other, and is never overtaken.
  *  P2  A message arrives at most once, and a loss is not reported. A sender that expects
  *      a reply needs a timeout.
  *  P3  Messages are accepted only from members of this cluster, as established by HELLO
@@ -25,6 +26,15 @@
 #include "context/context.h"
 #include "peer/clock.h"
 #include "wire/frame.h"
+
+/* Counters of the bytes in BATCH and PIECE frames. */
+enum peer_traffic {
+    PEER_SENT,
+    PEER_SENT_UNCOMPRESSED,
+    PEER_RECEIVED,
+    PEER_RECEIVED_UNCOMPRESSED,
+    PEER_TRAFFIC_END,
+};
 
 struct peer { /* Another server of the cluster. */
     struct server_id id;
@@ -39,6 +49,7 @@ struct peer { /* Another server of the cluster. */
     /* Small messages for the peer that were queued in this event loop iteration and will
      * share one frame. */
     struct buf batch;
+    uint64_t traffic[PEER_TRAFFIC_END];
     struct instant heard; /* When the last frame from the peer arrived. */
     /* When the last frame arrived that proves that the link works in both directions. A
      * HELLO on a connection that the other server opened does not prove that. */
@@ -93,9 +104,11 @@ struct buf *peer_say(struct server *s, struct server_id to, struct group_id grou
                      enum message_kind kind, size_t *start);
 /* Finishes the message that peer_say() started. */
 void peer_said(struct server *s, struct server_id to, size_t start);
-/* Returns whether the connection to server `to` is congested with unsent data. The caller
- * should then postpone messages that are not urgent. */
-bool peer_is_congested(const struct server *s, struct server_id to);
+/* Finishes a small message that must not wait for the group's bulk data, such as a
+ * heartbeat. */
+void peer_said_urgent(struct server *s, struct server_id to, size_t start);
+/* Returns the backpressure on the replication messages of a group. */
+struct backpressure peers_backpressure(const struct server *s, struct group_id group);
 /* Finishes the message that peer_say() started, and includes the large value `far` by
  * reference instead of copying it. far->at is the offset, in the buffer that peer_say()
  * returned, at which the value belongs. */
@@ -104,10 +117,8 @@ void peer_said_around(struct server *s, struct server_id to, size_t start,
 struct peer_unsent {
     uint64_t small_bytes, large_bytes; /* Large messages are sent in pieces. */
 };
-/* Returns the size of the messages that wait to be sent to server `id`. Stops counting
- * large messages above `most` bytes. */
-struct peer_unsent peer_unsent(const struct server *s, struct server_id id,
-                               uint64_t most);
+/* Returns the size of the messages that wait to be sent to server `id`. */
+struct peer_unsent peer_unsent(const struct server *s, struct server_id id);
 /* Returns whether a large message to or from server `id` is in transit. */
 bool peer_is_moving(const struct server *s, struct server_id id);
 
@@ -196,11 +207,12 @@ struct instant peers_join_wake(const struct server *s);
 /* ---- setup and the event loop ---- */
 /* Allocates the module's state. */
 void peers_begin(struct server *s, const struct peers_events *events);
+/* Handles the received frames that the last event loop iteration had no time for. */
+void peers_receive_deferred(struct server *s);
 /* Opens connections that are due, closes timed-out ones, and sends the queued
  * messages. */
 void peers_end_iteration(struct server *s);
-/* Returns the time of the next idle heartbeat event or connection attempt, or 0 if there
- * is none. */
+/* Returns when the module next has work to do, or 0 if it has none. */
 struct instant peers_wake(const struct server *s);
 /* Frees all peers and connections. */
 void peers_free(struct server *s);

@@ -18,6 +18,8 @@
 #include "peer/probe.h"
 #include "peer/proof.h"
 #include "peer/relay.h"
+#include "peer/send_queue.h"
+#include "peer/transmit.h"
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_GREETING, PEER_UP };
 
@@ -27,6 +29,11 @@ struct vouches {
     /* Maps the id of an idle Raft group to the term in which it became idle. */
     struct hmap terms;
     uint64_t sum;
+};
+
+struct partial_message {
+    struct buf bytes; /* The pieces received so far. */
+    uint64_t stream, total;
 };
 
 /* A connection to another server. This server sends on a connection that it opened
@@ -58,11 +65,14 @@ struct peer_conn {
     struct buf in;
     struct buf out; /* Encoded frames waiting to be sent. */
     bool send_busy;
-    /* Queue of large messages that are still to be sent in pieces. Flow control in the
-     * sending modules and the memory limit keep the queue short. */
-    struct bulk *bulk, **bulk_end;
-    struct buf piece; /* The pieces received so far of a large incoming message. */
-    uint64_t piece_stream, piece_total;
+    struct send_queues queues;
+    struct transmit transmit;
+    /* The incoming messages that arrive in pieces, for even and odd stream numbers. */
+    struct partial_message partial[2];
+    struct decompressor *decompressor; /* NULL until a compressed frame arrives. */
+    /* `in` has compressed frames that wait for the next event loop iteration. */
+    bool is_deferred;
+    bool is_paused; /* The host does not read from the socket. */
     struct instant opened, heard, ping_at;
     struct instant ping_sent; /* When the oldest ping without a reply was sent, or 0. */
     /* One shared heartbeat per connection replaces the Raft heartbeats of idle groups
@@ -81,18 +91,7 @@ struct peer_conn {
     char address[META_ADDRESS_MAX + 1];
 };
 
-struct bulk { /* A large message that is being sent in pieces. */
-    struct buf bytes;
-    uint64_t skip; /* Offset in `bytes` at which the message starts. */
-    /* A large value inside the message. The value is sent from its own buffer instead of
-     * being copied into `bytes`. */
-    struct far far;
-    uint64_t stream, sent;
-    struct bulk *next;
-};
-
 enum {
-    PEER_OUT_PAUSE_BYTES = 4 << 20,
     PEER_SPARE_BYTES = 64 * 1024,
     PEER_PING_MS = 1000,
 };
@@ -122,6 +121,12 @@ struct peers {
     /* Scratch array for the entries of the Raft message that is being decoded. */
     struct raft_entry *entries;
     uint64_t next_conn, next_stream;
+    struct instant wake; /* When a connection next has output to write, or 0. */
+    struct instant compressed_until; /* See takes_compression() in transmit.c. */
+    struct buf decompressed;         /* The body of the frame that is being handled. */
+    uint64_t decompressed_bytes;     /* The total in this event loop iteration. */
+    bool any_deferred;               /* Some connection has `is_deferred` set. */
+    struct instant backlog_at;       /* Time of the next check in backlog.c. */
 
     /* The next fields belong to relay.c, which connects servers through a third server.
      * They are the number of such connections (tunnels), the bytes relayed for other
@@ -186,8 +191,8 @@ void peers_dial_due(struct server *s);
 void peers_close_timed_out(struct server *s);
 
 /* ---- send.c ---- */
-/* Frees a large message. */
-void peer_bulk_free(struct server *s, struct bulk *b);
+/* Asks for another event loop iteration by time `at`, unless that is 0. */
+void peers_wake_by(struct server *s, struct instant at);
 /* Returns the header for a frame of this kind on connection `c`. */
 struct frame peer_frame_head(const struct server *s, const struct peer_conn *c,
                              enum frame_kind kind);
@@ -199,6 +204,16 @@ void peer_flush_batch(struct server *s, struct peer *p);
 /* Sends the output of this event loop iteration: on all connections through a relay if
  * `tunnels` is set, and otherwise on all direct connections. */
 void peers_flush(struct server *s, bool tunnels);
+
+/* ---- receive.c ---- */
+/* Renews the limit on decompression, and asks for an iteration if frames were deferred. */
+void receive_end_iteration(struct server *s);
+
+/* ---- backlog.c ---- */
+/* Periodically finds and reports the groups whose data waits for a slow link. */
+void backlog_on_iteration(struct server *s);
+/* Handles a BACKLOG message. Returns false if the message is malformed. */
+MUST_USE bool backlog_message(struct server *s, struct bytes body);
 
 /* ---- ping.c ---- */
 /* Records the duration of the handshake that `c` has just completed, and schedules the

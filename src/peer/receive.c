@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses incoming frames, reassembles large messages from PIECE frames, and dispatches
- * each message to the handler for its kind. */
+/* Parses and decompresses incoming frames, reassembles messages from PIECE frames, and
+ * dispatches each message to the handler for its kind. */
 #include "peer/events.h"
 #include "peer/peer_state.h"
 #include "wire/tls_hello.h"
@@ -11,6 +11,10 @@
 #define BULK_BYTES_MAX (2 * VALUE_MAX + (UINT64_C(32) << 20))
 static_assert(BULK_BYTES_MAX > REPLY_BYTES_MAX + (UINT64_C(128) << 20),
               "the largest reply plus one error per command of an EXEC must fit");
+
+/* A few bytes can decompress to megabytes. So an event loop iteration defers the further
+ * compressed frames once it has decompressed this much. */
+enum { DECOMPRESS_BYTES_MAX = 4 << 20 };
 
 /* ---- incoming messages ---- */
 
@@ -43,6 +47,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_MOVED: return moved_message(s, c->id, m->body);
     case MESSAGE_CLOCK: return clocks_message(s, c->id, m->body);
     case MESSAGE_RELAY: return relay_message(s, c, m->body);
+    case MESSAGE_BACKLOG: return backlog_message(s, m->body);
     case MESSAGE_LINKS: return links_message(s, &heard);
     case MESSAGE_FORWARD:
     case MESSAGE_FORWARD_REPLY:
@@ -92,24 +97,61 @@ static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
         peer_refuse(s, c, "malformed piece");
         return false;
     }
+    struct partial_message *m = &c->partial[p.stream % 2];
     if (p.offset == 0) {
-        c->piece.len = 0;
-        c->piece_stream = p.stream;
-        c->piece_total = p.total;
-        buf_reserve(&c->piece, p.total);
+        m->bytes.len = 0;
+        m->stream = p.stream;
+        m->total = p.total;
+        buf_reserve(&m->bytes, p.total);
     }
-    if (p.stream != c->piece_stream || p.offset != c->piece.len ||
-        p.total != c->piece_total)
-        /* An earlier piece of this large message was missed. Drop this piece too, which
-         * is safe because senders must tolerate the loss of any message. */
+    if (p.stream != m->stream || p.offset != m->bytes.len || p.total != m->total)
+        /* An earlier piece of this message was missed. Drop this piece too, which is safe
+         * because senders must tolerate the loss of any message. */
         return true;
-    buf_put(&c->piece, p.bytes.at, p.bytes.len);
-    if (c->piece.len < p.total) return true;
-    struct block *whole = block_take(&c->piece);
-    c->piece_stream = c->piece_total = 0;
+    buf_put(&m->bytes, p.bytes.at, p.bytes.len);
+    if (m->bytes.len < p.total) return true;
+    struct block *whole = block_take(&m->bytes);
+    m->stream = m->total = 0;
     const bool alive = on_batch(s, c, buf_bytes(&whole->bytes), whole);
     block_unref(whole);
     return alive;
+}
+
+/* Replaces the FRAME_COMPRESSED `f` with the original frame. Returns NULL, or else the
+ * reason to close the connection. */
+static const char *decompress(struct server *s, struct peer_conn *c, struct frame *f)
+{
+    if (c->id.v == 0 || peer_conn_is_tunnel(c)) return "unexpected compressed frame";
+    if (c->decompressor == NULL) c->decompressor = decompressor_new(s->mem);
+    const char *error = decompressor_take(c->decompressor, f, &s->peer->decompressed);
+    s->peer->decompressed_bytes += f->body.len;
+    return error;
+}
+
+/* Handles a BATCH, PIECE or COMPRESSED frame. Returns false if the connection was
+ * closed. */
+static bool on_data(struct server *s, struct peer_conn *c, const struct frame *received)
+{
+    struct frame f = *received;
+    struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
+    const char *error = f.kind == FRAME_COMPRESSED ? decompress(s, c, &f) : NULL;
+
+    if (error != NULL) {
+        peer_refuse(s, c, error);
+        return false;
+    }
+    if (p != NULL) p->traffic[PEER_RECEIVED] += FRAME_HEAD + received->body.len;
+    if (p != NULL) p->traffic[PEER_RECEIVED_UNCOMPRESSED] += FRAME_HEAD + f.body.len;
+    if (c->id.v == 0 || !s->wal_open) return true;
+    return f.kind == FRAME_BATCH ? on_batch(s, c, f.body, NULL) : on_piece(s, c, f.body);
+}
+
+static bool on_mark_or_receipt(struct server *s, struct peer_conn *c,
+                               const struct frame *f)
+{
+    if (transmit_on_frame(s, c, f)) return true;
+    peer_refuse(s, c, "malformed mark or receipt");
+    return false;
 }
 
 static bool on_notice(struct server *s, struct peer_conn *c, struct bytes body)
@@ -152,6 +194,9 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_BUSY:
     case FRAME_PROBE:
     case FRAME_PING:
+    case FRAME_MARK:
+    case FRAME_RECEIPT:
+    case FRAME_COMPRESSED:
     case FRAME_PIECE: break;
     case FRAME_REFUSED:
     case FRAME_KIND_END: check(false);
@@ -162,6 +207,8 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     }
     if (is_notice) return on_notice(s, c, f->body);
     if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);
+    if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT)
+        return on_mark_or_receipt(s, c, f);
     if (f->kind == FRAME_JOIN) return peer_on_join(s, c, f);
     if (f->kind == FRAME_PROBE) return probe_on_request(s, c, f);
     if (f->kind == FRAME_JOINED) return peer_on_joined(s, c, f);
@@ -169,9 +216,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         ping_on_empty_batch(s, c);
         return true;
     }
-    if (c->id.v == 0 || !s->wal_open) return true;
-    return f->kind == FRAME_BATCH ? on_batch(s, c, f->body, NULL)
-                                  : on_piece(s, c, f->body);
+    return on_data(s, c, f);
 }
 
 uint8_t *server_peer_space(struct server *s, struct conn_id conn, size_t *room)
@@ -192,7 +237,7 @@ void server_peer_data(struct server *s, struct conn_id conn, size_t len)
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
     buf_extend(&c->in, len);
-    peer_conn_parse(s, c);
+    if (!c->is_deferred) peer_conn_parse(s, c);
 }
 
 void peer_conn_parse(struct server *s, struct peer_conn *c)
@@ -211,8 +256,57 @@ void peer_conn_parse(struct server *s, struct peer_conn *c)
                             : frame_result_text(got));
             return;
         }
+        if (f.kind == FRAME_COMPRESSED && !peer_conn_is_tunnel(c) &&
+            s->peer->decompressed_bytes >= DECOMPRESS_BYTES_MAX) {
+            c->is_deferred = s->peer->any_deferred = true;
+            break;
+        }
         if (!on_frame(s, c, &f)) return; /* The connection was closed and freed. */
         at += used;
     }
     buf_cut_front(&c->in, at);
+}
+
+/* ---- deferred frames ---- */
+
+/* Returns the connection with deferred frames that has waited longest, or NULL. */
+static struct peer_conn *next_deferred(const struct server *s)
+{
+    struct peer_conn *next = NULL;
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        if (c->is_deferred && (next == NULL || c->heard.ns < next->heard.ns)) next = c;
+    }
+    return next;
+}
+
+void peers_receive_deferred(struct server *s)
+{
+    while (s->peer->any_deferred && s->peer->decompressed_bytes < DECOMPRESS_BYTES_MAX) {
+        struct peer_conn *c = next_deferred(s);
+        if (c == NULL) return;
+        c->is_deferred = false;
+        peer_conn_parse(s, c);
+    }
+}
+
+void receive_end_iteration(struct server *s)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    s->peer->decompressed_bytes = 0;
+    if (!s->peer->any_deferred) return;
+    s->peer->any_deferred = false;
+    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+        struct peer_conn *c = value;
+        s->peer->any_deferred |= c->is_deferred;
+        if (c->is_paused == c->is_deferred) continue;
+        c->is_paused = c->is_deferred;
+        server_act(s, c->is_paused ? SERVER_PAUSE : SERVER_RESUME)->conn = c->conn;
+    }
+    if (s->peer->any_deferred) peers_wake_by(s, s->now);
 }

@@ -100,7 +100,7 @@ static enum raft_pause pause_of(void *ctx, struct server_id id)
 {
     const struct server *s = ctx;
     const uint64_t most = unsent_bytes_max(s);
-    const struct peer_unsent unsent = peer_unsent(s, id, most);
+    const struct peer_unsent unsent = peer_unsent(s, id);
 
     if (unsent.small_bytes > most || (signal_of(s, id) & SIGNAL_OVER))
         return RAFT_PAUSE_ALL;
@@ -116,7 +116,7 @@ void throttle_pause_followers(struct server *s, struct group_state *gs)
 bool throttle_is_clogged(const struct server *s, struct server_id id)
 {
     const uint64_t most = 2 * unsent_bytes_max(s);
-    const struct peer_unsent unsent = peer_unsent(s, id, most);
+    const struct peer_unsent unsent = peer_unsent(s, id);
 
     return unsent.small_bytes + unsent.large_bytes > most &&
            s->now.ns > peer_heard(s, id).ns + SILENT_MS * MS_NS;

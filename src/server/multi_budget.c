@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects the budget of MODE multi replication (shard/multi/site_budget.h) to the
- * server's settings, write-ahead log, connections and event loop iteration.
+ * server's settings, write-ahead log and event loop iteration.
  *
  * Local writers wait at 3/4 of the memory limit (route/throttle.h), but received entries
  * are applied up to the limit. Replication therefore has priority, and the replicas do not
@@ -9,15 +9,9 @@
  * until checkpoints have made space for them. */
 #include "server/multi_budget.h"
 
-#include "peer/peer.h"
 #include "route/route.h"
 
 enum { WRITERS_WAIT_MS = 250 };
-
-static bool may_send(void *ctx, struct server_id peer)
-{
-    return !peer_is_congested(ctx, peer);
-}
 
 static void worked(void *ctx, struct shard *shard)
 {
@@ -32,7 +26,6 @@ void multi_budget_begin(struct server *s)
 {
     s->site_budget = (struct site_budget){
         .work_max = s->config.limits.multi_work_max,
-        .may_send = may_send,
         .worked = worked,
         .ctx = s,
     };

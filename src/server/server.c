@@ -367,6 +367,13 @@ static void timers_on_iteration(struct server *s)
     }
 }
 
+/* Returns whether the message may overtake its group's bulk data. */
+static bool is_urgent(const struct server *s, const struct raft_msg *m)
+{
+    return m->n_entries == 0 && m->data.len == 0 && m->kind != RAFT_SNAPSHOT &&
+           m->kind != RAFT_SNAPSHOT_REPLY && s->config.mutant != MUTANT_heartbeat_queued;
+}
+
 static void send_messages(struct server *s, const struct shard_out *out,
                           struct group_state *gs)
 {
@@ -378,7 +385,9 @@ static void send_messages(struct server *s, const struct shard_out *out,
         if (body == NULL) continue;
         size_t at;
         const struct raft_entry *e = raft_msg_encode_around(body, &out->msgs[i], &at);
-        if (e == NULL)
+        if (is_urgent(s, &out->msgs[i]))
+            peer_said_urgent(s, out->msgs[i].to, start);
+        else if (e == NULL)
             peer_said(s, out->msgs[i].to, start);
         else
             peer_said_around(s, out->msgs[i].to, start,
@@ -773,6 +782,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     s->stats.turns++;
     s->work.apply_left = s->work.apply_max;
     scripts_resume(s);
+    if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
     bool more = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
         syncing_on_iteration(s);

@@ -43,3 +43,8 @@ bool shard_may_resume(const struct shard *s, raft_pause_fn *pause_of, void *ctx)
 {
     return raft_may_resume(s->raft, pause_of, ctx);
 }
+
+uint64_t shard_send_space(const struct shard *s, struct server_id to)
+{
+    return backpressure_space(&s->config.raft.backpressure, to);
+}

@@ -330,9 +330,9 @@ struct shard_config {
     uint32_t snapshot_small_bytes;
     /* Bug: the sender of a snapshot treats a range that differs as unchanged. */
     bool bug_range_same;
-    bool bug_range_resent; /* Bug: the sender of a snapshot sends unchanged ranges. */
-    uint32_t dedup_max;          /* Maximum number of remembered request ids. */
-    uint64_t dedup_keep_ns;      /* Minimum time that a request id is remembered. */
+    bool bug_range_resent;  /* Bug: the sender of a snapshot sends unchanged ranges. */
+    uint32_t dedup_max;     /* Maximum number of remembered request ids. */
+    uint64_t dedup_keep_ns; /* Minimum time that a request id is remembered. */
     struct causal_config causal; /* Timeouts and limits for MODE multi. */
     struct paxos_config paxos;   /* Timeouts for MODE paxos. */
     int64_t clock_skew_ms; /* Assumed maximum difference between two servers' clocks. */
@@ -956,6 +956,9 @@ struct raft_info shard_status(const struct shard *s);
  * error_format() does. */
 void shard_reply_error(struct shard *s, struct reply *reply, enum error_code o,
                        const char *command);
+/* Returns how many bytes of bulk data the replica may send to server `to` now. See
+ * base/backpressure.h. */
+uint64_t shard_send_space(const struct shard *s, struct server_id to);
 /* Returns the shard's Raft core. */
 const struct raft *shard_raft(const struct shard *s);
 /* Returns the shard's store. */

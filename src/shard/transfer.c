@@ -233,6 +233,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
 {
     const struct store_base base = store_snapshot_base(x->snap);
     const uint64_t held = x->acked + x->window.len;
+    uint64_t space = shard_send_space(s, x->to);
     ask_again = ask_again && x->end_read && x->acked == held;
     while (x->sent < held || ask_again) {
         ask_again = false;
@@ -241,7 +242,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
                                  ? left
                                  : s->config.snapshot_piece_bytes;
         const bool last = x->end_read && x->sent + len == held;
-        x->paced = !rate_take(s, len);
+        x->paced = space == 0 || !rate_take(s, len);
         if (x->paced) return;
         const struct raft_msg m = {
             .kind = RAFT_SNAPSHOT,
@@ -256,6 +257,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
         };
         shard_queue_message(s, &m);
         x->sent += len;
+        space -= len < space ? len : space;
     }
 }
 
@@ -271,6 +273,13 @@ void transfer_on_iteration(struct shard *s)
             continue;
         }
         if (x->snap == NULL) continue;
+        /* Pieces that wait for a slow link are not lost. */
+        if (shard_send_space(s, x->to) == 0) {
+            x->heard = s->now;
+            x->resend.ns = s->now.ns + RESEND_MS * MS_NS;
+            x->paced = false;
+            continue;
+        }
         const bool again = s->now.ns >= x->resend.ns;
         if (again) {
             x->sent = x->acked;

@@ -137,15 +137,19 @@ bool probe_decode(struct bytes in, struct probe_body *out)
     return true;
 }
 
-void piece_encode(struct buf *out, const struct piece *p)
+void piece_encode_head(uint8_t out[PIECE_HEAD], const struct piece *p)
 {
     check(p->bytes.len > 0 && p->bytes.len <= PIECE_BYTES);
     check(p->bytes.len <= p->total && p->offset <= p->total - p->bytes.len);
 
-    buf_reserve(out, PIECE_HEAD + p->bytes.len);
-    buf_put_u64(out, p->stream);
-    buf_put_u64(out, p->offset);
-    buf_put_u64(out, p->total);
+    store_u64le(out, p->stream);
+    store_u64le(out + 8, p->offset);
+    store_u64le(out + 16, p->total);
+}
+
+void piece_encode(struct buf *out, const struct piece *p)
+{
+    piece_encode_head(buf_extend(out, PIECE_HEAD), p);
     buf_put(out, p->bytes.at, p->bytes.len);
 }
 

@@ -140,6 +140,14 @@ void message_end(struct buf *out, size_t start)
     message_end_with(out, start, 0);
 }
 
+struct message message_head(const struct buf *out, size_t start)
+{
+    const uint8_t *p = out->at + start;
+
+    return (struct message){.group = {load_u32le(p + 4)},
+                            .kind = (enum message_kind)p[8]};
+}
+
 enum message_result message_decode(struct cursor *in, struct message *out)
 {
     struct cursor ahead = *in;

@@ -23,7 +23,9 @@
  * A message of more than PIECE_BYTES is sent as a stream of PIECE frames instead. A PIECE
  * body is u64 stream number, u64 offset, u64 total size, and bytes. The pieces of a
  * stream arrive in order. BATCH frames may arrive between them, so a large value does not
- * delay heartbeats. The reassembled stream has the format of a BATCH body.
+ * delay heartbeats. The reassembled stream has the format of a BATCH body. From feature
+ * level 4 on, smaller messages may be sent in pieces too, and one stream with an even
+ * number and one with an odd number may be in progress together.
  *
  *      const size_t at = frame_begin(&out, &head);
  *      hello_encode(&out, &hello);
@@ -64,6 +66,12 @@ enum frame_kind {
     FRAME_PROBE,
     /* Measures the round-trip time (src/peer/ping.c). Since feature level 4. */
     FRAME_PING,
+    /* A mark, or the receipt for a mark (src/peer/window.h). Since feature level 4. */
+    FRAME_MARK,
+    FRAME_RECEIPT,
+    /* A BATCH or PIECE frame, compressed with zstd (src/peer/compression.h). Since feature
+     * level 4. */
+    FRAME_COMPRESSED,
     FRAME_KIND_END,
 };
 
@@ -139,6 +147,9 @@ enum message_kind {
     MESSAGE_COPIES,
     /* The sender is short of memory (src/route/throttle.h). Since feature level 4. */
     MESSAGE_THROTTLE,
+    /* The groups whose data waits for a slow link (src/peer/backlog.c). Since feature
+     * level 4. */
+    MESSAGE_BACKLOG,
     MESSAGE_KIND_END,
 };
 
@@ -156,6 +167,8 @@ void message_end(struct buf *out, size_t start);
 /* Like message_end(), but the length also includes `more` body bytes that are not in
  * `out`. The caller sends those bytes separately. */
 void message_end_with(struct buf *out, size_t start, size_t more);
+/* Returns the group and kind of the message that begins at offset `start`. */
+struct message message_head(const struct buf *out, size_t start);
 enum message_result { MESSAGE_OK, MESSAGE_END, MESSAGE_MALFORMED };
 /* Decodes the next message of a BATCH body and advances the cursor. Returns MESSAGE_END
  * if no input is left. */
@@ -241,6 +254,8 @@ struct piece {
      * length is at most `total`. */
     struct bytes bytes;
 };
+/* Writes the part of a FRAME_PIECE body that precedes p->bytes. */
+void piece_encode_head(uint8_t out[PIECE_HEAD], const struct piece *p);
 /* Appends the body of a FRAME_PIECE to `out`. */
 void piece_encode(struct buf *out, const struct piece *p);
 /* Decodes the body of a FRAME_PIECE. Returns false if the body is malformed. */

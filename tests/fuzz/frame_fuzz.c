@@ -139,6 +139,7 @@ static void walk_messages(struct bytes in, struct mem *mem)
         case MESSAGE_LINKS:          /* Decoded in src/peer/links.c. */
         case MESSAGE_ABSENCE:        /* Decoded in src/controller/absence.c. */
         case MESSAGE_COPIES:         /* Decoded in src/route/replica_count.c. */
+        case MESSAGE_BACKLOG:        /* The body contains only numbers. */
         case MESSAGE_THROTTLE:       /* The body is one byte. */
         case MESSAGE_WAITER:         /* Decoded in src/route/blocking/waiters.c. */
         case MESSAGE_CHANNEL: break; /* Decoded in src/pubsub/peer_messages.c. */
@@ -185,6 +186,9 @@ static void walk_body(const struct frame *f, struct mem *mem)
     case FRAME_PROOF:
     case FRAME_BUSY:
     case FRAME_PING:
+    case FRAME_MARK:
+    case FRAME_RECEIPT:
+    case FRAME_COMPRESSED: /* Covered by compression_fuzz.c. */
     case FRAME_REFUSED: break;
     case FRAME_KIND_END: check(false);
     }

@@ -87,6 +87,7 @@ struct config {
     uint64_t log_bytes_checkpoint;
     enum server_log_level log_level;
     enum server_present present;
+    enum server_compress compress;
     char tls_cert_file[CONFIG_PATH_MAX + 1];
     char tls_key_file[CONFIG_PATH_MAX + 1];
     char tls_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];

@@ -76,6 +76,7 @@
  * CheckQuorum follows etcd. */
 #pragma once
 
+#include "base/backpressure.h"
 #include "base/block.h"
 #include "base/ids.h"
 #include "base/rtt.h"
@@ -315,6 +316,7 @@ struct raft_settings {
     /* Maximum unacknowledged appends to a nearby follower; see raft_inflight_max(). */
     uint32_t inflight_max;
     uint64_t inflight_bytes_max;
+    struct backpressure backpressure;
     uint64_t uncommitted_bytes_max;
     uint64_t log_bytes_max; /* Limit on the bytes of log entries kept in memory. */
     uint64_t seed;

@@ -49,6 +49,13 @@ static bool is_large(const struct raft *raft, uint64_t bytes)
     return bytes > raft->settings.append_bytes_max;
 }
 
+/* Returns how many bytes of entries the connection to the peer takes now. 0 means that
+ * earlier appends are still queued, and that an empty append would overtake them. */
+static uint64_t send_space(const struct raft *raft, const struct raft_progress *peer)
+{
+    return backpressure_space(&raft->settings.backpressure, peer->id);
+}
+
 static bool large_is_under_way(const struct raft_progress *peer)
 {
     return peer->large.v > peer->match.v;
@@ -442,7 +449,8 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     const bool is_early = peer->probe_sent && rtt_of(raft->settings.rtts, peer->id) >
                                                   raft->settings.heartbeat_ns;
 
-    if (is_early || is_large(raft, bytes) || !raft_pause_allows(raft, peer, taken, bytes))
+    if (is_early || is_large(raft, bytes) || send_space(raft, peer) == 0 ||
+        !raft_pause_allows(raft, peer, taken, bytes))
         taken = 0;
     emit_append(raft, peer, prev, entries, taken);
     peer->probe_sent = true;
@@ -457,8 +465,20 @@ static bool may_follow(const struct raft *raft, const struct raft_progress *peer
     return !large_is_under_way(peer) || is_large(raft, bytes);
 }
 
+/* Sets the time at which a large append of this size counts as lost. */
+static void await_large(const struct raft *raft, struct raft_progress *peer,
+                        uint64_t bytes)
+{
+    peer->large_lost.ns = raft->now.ns +
+                          RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
+                          RAFT_LOST_NS_PER_BYTE * bytes;
+}
+
 static void send_pipelined(struct raft *raft, struct raft_progress *peer)
 {
+    uint64_t space = peer->next.v <= raft->log.last.v ? send_space(raft, peer) : 0;
+
+    if (space == 0) return;
     while (peer->next.v <= raft->log.last.v && window_has_room(raft, peer)) {
         uint64_t n, bytes;
         const struct raft_entry *entries = sendable(raft, peer->next, &n);
@@ -466,7 +486,7 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
             if (peer->pause == RAFT_PAUSE_NONE) ask_load(raft, peer);
             return;
         }
-        if (raft->iteration_bytes > RAFT_ITERATION_BYTES) {
+        if (raft->iteration_bytes > RAFT_ITERATION_BYTES || space == 0) {
             raft->held_back = true;
             return;
         }
@@ -478,12 +498,11 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
         if (entries[0].block == NULL) raft->iteration_bytes += bytes;
         emit_append(raft, peer, prev, entries, taken);
         peer->next.v += taken;
+        space -= min_u64(space, bytes);
         window_add(raft, peer, (struct log_index){peer->next.v - 1}, bytes);
         if (!is_large(raft, bytes)) continue;
         peer->large.v = peer->next.v - 1;
-        peer->large_lost.ns = raft->now.ns +
-                              RAFT_LOST_TIMEOUTS * raft_peer_timeout_ns(raft, peer) +
-                              RAFT_LOST_NS_PER_BYTE * bytes;
+        await_large(raft, peer, bytes);
     }
 }
 
@@ -524,14 +543,16 @@ void raft_hurry(struct raft *raft)
 }
 
 /* Sends an append without entries (a heartbeat). Its prevLogIndex is normally the last
- * entry sent, so the follower rejects the heartbeat if an append was lost. While a large
- * entry or a snapshot is in flight, the heartbeat would overtake that transfer and be
+ * entry sent, so the follower rejects the heartbeat if an append was lost. While entries
+ * are queued, or a large entry or a snapshot is in flight, the heartbeat would overtake that transfer and be
  * rejected although nothing was lost, so the match index is used instead. */
 static void send_empty(struct raft *raft, struct raft_progress *peer)
 {
     struct log_index prev = {peer->next.v - 1};
 
-    if (peer->flow == RAFT_FLOW_PIPELINE && large_is_under_way(peer))
+    if (peer->flow == RAFT_FLOW_PIPELINE &&
+        (large_is_under_way(peer) ||
+         (peer->inflight_count > 0 && send_space(raft, peer) == 0)))
         prev.v = max_u64(peer->match.v, raft->log.base.v);
     if (peer->flow == RAFT_FLOW_SNAPSHOT)
         prev.v = max_u64(peer->match.v, raft->log.base.v);
@@ -548,6 +569,8 @@ static void send_to(struct raft *raft, struct raft_progress *peer)
         set_flow(peer, RAFT_FLOW_SNAPSHOT);
     raft_trust_clear(raft, peer);
 
+    if (large_is_under_way(peer) && send_space(raft, peer) == 0)
+        await_large(raft, peer, peer->inflight_bytes);
     if (large_is_under_way(peer) && raft->now.ns >= peer->large_lost.ns)
         raft_replicate_probe(peer, peer->match.v + 1);
 

@@ -30,10 +30,7 @@ static enum causal_at entry_at(void *ctx, struct log_index index,
 
 static bool may_send(void *ctx, struct server_id peer)
 {
-    const struct shard *s = ctx;
-    const struct site_budget *b = s->config.budget;
-
-    return b->may_send == NULL || b->may_send(b->ctx, peer);
+    return shard_send_space(ctx, peer) > 0;
 }
 
 struct causal *site_core(struct shard *s, struct bytes saved, struct log_index base)

@@ -28,8 +28,6 @@ struct site_budget {
     uint32_t work_max;
     bool log_has_room; /* The write-ahead log and the memory can take more entries. */
     bool announces;    /* All servers understand WINDOW messages. */
-    /* Returns whether the connection to `peer` can take more entries. May be NULL. */
-    bool (*may_send)(void *ctx, struct server_id peer);
     /* Reports that the shard has worked, and needs shard_end_iteration(). */
     void (*worked)(void *ctx, struct shard *s);
     void *ctx;

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps requests from timing out while their data is crossing a slow link.
+ *
+ * A group has a backlog while its messages wait in a send queue (send_queue.h) of a
+ * connection that makes progress. A request may wait for such a message on any server: for
+ * its own transfer, for its commit, or for its reply. So a server reports its backlogs to
+ * all other servers, and each of them postpones the timeouts of those groups' requests.
+ * The clients are then slowed down instead of getting UNCERTAIN.
+ *
+ * Replication to a server that no reply waits for, such as a learner, is not a backlog.
+ *
+ *    BACKLOG body: u32 group, repeated */
+#include "peer/peer_state.h"
+
+enum {
+    CHECK_MS = 250,
+    /* A backlog counts for this long after it was last seen, so that its last bytes can
+     * arrive and be acknowledged. The same time without progress ends it. */
+    LASTS_MS = 2000,
+    LASTS_ROUND_TRIPS = 6,
+    GROUPS_MAX = 4096,
+};
+
+static uint64_t lasts_ns(const struct server *s)
+{
+    return server_timeout_ns(s, LASTS_MS, LASTS_ROUND_TRIPS);
+}
+
+static void postpone_timeouts(struct server *s, struct bytes groups)
+{
+    const struct instant until = {s->now.ns + lasts_ns(s)};
+
+    if (s->config.mutant == MUTANT_backlog_ignored) return;
+    s->backlog_until = until;
+    for (size_t at = 0; at < groups.len; at += sizeof(uint32_t)) {
+        const struct group_id group = {load_u32le(groups.at + at)};
+        struct group_state *gs = server_group_state_find(s, group);
+        if (gs != NULL && gs->patient_until.ns < until.ns) gs->patient_until = until;
+    }
+}
+
+bool backlog_message(struct server *s, struct bytes body)
+{
+    if (body.len % sizeof(uint32_t) != 0 || body.len / sizeof(uint32_t) > GROUPS_MAX)
+        return false;
+    postpone_timeouts(s, body);
+    return true;
+}
+
+/* Returns whether a request may wait for the messages in queue `q` to server `to`. */
+static bool delays_requests(const struct server *s, const struct send_queue *q,
+                            struct server_id to)
+{
+    const struct shard *shard = group_state_replica(server_group_state_find(s, q->group));
+    struct raft_peer follower;
+
+    if (q->kind != MESSAGE_RAFT) return q->kind == MESSAGE_FORWARD;
+    if (shard == NULL || shard_is_site(shard)) return false;
+    if (shard_is_acceptor(shard)) return true;
+    const struct raft *raft = shard_raft(shard);
+    return raft_peer_of(raft, to, &follower) &&
+           (follower.voter || (raft_answers_early(raft) && !raft_answers_at_once(raft)));
+}
+
+static void add_backlogs(const struct server *s, const struct peer_conn *c,
+                         struct buf *groups)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    if (s->now.ns >= c->queues.moved_at.ns + lasts_ns(s)) return;
+    while (groups->len / sizeof(uint32_t) < GROUPS_MAX &&
+           hmap_next(&c->queues.all, &at, &key, &value)) {
+        const struct send_queue *q = value;
+        if (delays_requests(s, q, c->id)) buf_put_u32(groups, q->group.v);
+    }
+}
+
+static void report(struct server *s, struct bytes groups)
+{
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id to = s->meta.servers[i]->id;
+        size_t start;
+        if (peer_feature(s, to) < META_FEATURE_SLOW_LINK) continue;
+        struct buf *body = peer_say(s, to, (struct group_id){0}, MESSAGE_BACKLOG, &start);
+        if (body == NULL) continue;
+        buf_put(body, groups.at, groups.len);
+        peer_said(s, to, start);
+    }
+}
+
+void backlog_on_iteration(struct server *s)
+{
+    struct buf groups = buf_new(s->mem);
+    uint64_t at = 0, key;
+    void *value;
+
+    if (s->now.ns < s->peer->backlog_at.ns) return;
+    s->peer->backlog_at.ns = s->now.ns + CHECK_MS * MS_NS;
+    while (hmap_next(&s->peer->conns, &at, &key, &value))
+        add_backlogs(s, value, &groups);
+    if (groups.len > 0) {
+        postpone_timeouts(s, buf_bytes(&groups));
+        if (s->config.feature >= META_FEATURE_SLOW_LINK) report(s, buf_bytes(&groups));
+    }
+    buf_free(&groups);
+}

@@ -1,0 +1,73 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Holds the messages that a connection cannot take yet, and lets their senders take turns.
+ *
+ * A connection takes only as much as its link carries in a short time (transmit.h). The
+ * other messages wait in send queues, where later messages can still overtake them. Each
+ * group has one queue for replication and one for forwarded requests and their replies.
+ * Pub/sub and reports have one each. A queue exists only while it is needed.
+ *
+ *  - An urgent message, such as a heartbeat, bypasses the queues.
+ *  - A small message bypasses them too, unless its own queue is waiting for a turn.
+ *  - In its turn, a queue sends one slice (window_slice()). A longer message is split into
+ *    PIECE frames. Only one queue at a time can have such a message in progress.
+ *  - A large message, of more than PIECE_BYTES, leaves its queue when it reaches the
+ *    front, and joins the connection's list of large messages. That list gets every
+ *    second turn. Later small messages of the same queue thus do not wait for it.
+ *
+ * Replicas produce bulk data only while their queue is empty (base/backpressure.h), so the
+ * data waits in the log instead of being copied. */
+#pragma once
+
+#include "peer/peer.h"
+
+struct peer_conn;
+struct queued;
+
+struct queued_list {
+    struct queued *first, *last;
+};
+
+struct send_queue {
+    uint64_t key;
+    struct group_id group;
+    /* The kind of the queue's messages. MESSAGE_RAFT stands for all replication, and
+     * MESSAGE_FORWARD for all requests and replies. */
+    enum message_kind kind;
+    struct queued_list messages;
+    uint32_t n_large; /* Messages of this queue in the list of large messages. */
+    /* The queue waits for a turn. It also does so after its last message, so that a busy
+     * sender cannot pass for an occasional one. */
+    bool is_scheduled;
+    struct send_queue *next;
+};
+
+struct send_queues {
+    struct hmap all;                 /* Maps a key to its struct send_queue. */
+    struct send_queue *first, *last; /* The queues in the order of their turns. */
+    struct queued_list large;
+    const struct queued *split; /* The message of a queue that is partly sent, or NULL. */
+    bool is_large_next;
+    struct peer_unsent unsent;
+    struct instant moved_at; /* When the last turn was taken. */
+};
+
+/* Frees the queues of a connection and their messages. */
+void send_queues_free(struct server *s, struct send_queues *all);
+/* Returns whether any message waits on the connection. */
+static inline bool send_queues_wait(const struct send_queues *all)
+{
+    return all->unsent.small_bytes > 0 || all->large.first != NULL;
+}
+/* Returns whether earlier messages wait in the queue for this group and kind. */
+bool send_queue_waits(const struct send_queues *all, struct group_id group,
+                      enum message_kind kind);
+
+/* Decides about the last message in p->batch, which begins at offset `start`. The message
+ * stays there if it may be sent now, and otherwise moves to its queue. `far` is a value
+ * that belongs to the message, or NULL. */
+void send_queues_admit(struct server *s, struct peer *p, size_t start,
+                       const struct far *far);
+/* Gives turns to the queues while the connection has space. Schedules each group whose
+ * replication queue has become empty. Returns true if more can be sent as soon as the host
+ * has written the output. */
+bool send_queues_serve(struct server *s, struct peer_conn *c);

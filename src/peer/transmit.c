@@ -1,0 +1,225 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes and limits the data frames of a connection. See transmit.h. */
+#include "meta/record.h"
+#include "peer/peer_state.h"
+
+enum {
+    CLASSIFY_MS = 100,
+    LONG_RTT_MS = 5,
+    /* The most bulk data that a connection takes in one event loop iteration, or holds
+     * while its socket is full. The second limit is for a long link to an older server,
+     * which sends no receipts. Small messages may exceed the limits by an eighth. */
+    AHEAD_BYTES = 1 << 20,
+    AHEAD_WITHOUT_WINDOW_BYTES = 128 << 10,
+    /* A link with a round trip of at least COMBINE_RTT_MS gets at most one small batch per
+     * COMBINE_MS. Each batch costs a system call and a flush of the compressor. */
+    COMBINE_RTT_MS = 40,
+    COMBINE_MS = 1,
+    COMBINE_BYTES = 32 << 10,
+    COMPRESS_MIN_BYTES = 48,
+    /* With --compress auto, a server compresses at most this much for links that could
+     * carry the data uncompressed. That is about 5 % of the event loop's time. */
+    COMPRESS_BYTES_PER_S = 16 << 20,
+};
+
+void transmit_free(struct server *s, struct transmit *t)
+{
+    if (t->window != NULL) mem_free(s->mem, t->window, sizeof *t->window);
+    compressor_free(t->compressor);
+}
+
+static void classify(struct server *s, struct peer_conn *c)
+{
+    struct transmit *t = &c->transmit;
+    const struct peer *p = peer_find(s, c->id);
+    const uint64_t rtt_ns = peer_rtt_ns(s, c->id);
+    const uint32_t mode = s->config.limits.compress;
+    const bool is_remote = !meta_same_region(&s->meta, s->identity.server, c->id);
+    const bool is_direct = !peer_conn_is_tunnel(c);
+    const bool is_supported = c->feature >= META_FEATURE_SLOW_LINK &&
+                              c->said >= META_FEATURE_SLOW_LINK;
+
+    t->classify_at.ns = s->now.ns + CLASSIFY_MS * MS_NS;
+    if (p == NULL || p->way != c) return;
+    t->is_long = is_remote || !is_direct || rtt_ns >= LONG_RTT_MS * MS_NS;
+    t->combines = is_direct && rtt_ns >= COMBINE_RTT_MS * MS_NS;
+    t->compresses = is_supported && is_direct &&
+                    (mode == COMPRESS_YES || (mode == COMPRESS_AUTO && is_remote));
+    /* A message that is partly sent may go on in pieces of any size. */
+    t->has_window = is_supported && t->is_long;
+    if (!t->has_window || t->window != NULL) return;
+    t->window = mem_alloc(s->mem, sizeof *t->window);
+    window_begin(t->window, rtt_ns);
+}
+
+void transmit_begin_flush(struct server *s, struct peer_conn *c)
+{
+    struct transmit *t = &c->transmit;
+
+    if (c->state != PEER_UP || c->id.v == 0) return;
+    if (s->now.ns >= t->classify_at.ns) classify(s, c);
+    if (t->has_window) window_tick(t->window, s->now, s->wall);
+}
+
+/* ---- space ---- */
+
+static uint64_t ahead_max(const struct transmit *t)
+{
+    return t->is_long && !t->has_window ? AHEAD_WITHOUT_WINDOW_BYTES : AHEAD_BYTES;
+}
+
+/* Returns the lower of `space` and what is left of the output's limit `most`. */
+static uint64_t limit_space(const struct server *s, const struct peer_conn *c,
+                            uint64_t space, uint64_t most)
+{
+    const uint64_t written = c->transmit.iteration_bytes;
+    const uint64_t used = c->out.len > written ? c->out.len : written;
+
+    if (s->config.mutant == MUTANT_no_backpressure) return UINT64_MAX;
+    if (used >= most) return 0;
+    return space < most - used ? space : most - used;
+}
+
+uint64_t transmit_space(const struct server *s, const struct peer_conn *c)
+{
+    const struct transmit *t = &c->transmit;
+
+    return limit_space(s, c, t->has_window ? window_space(t->window, s->now) : UINT64_MAX,
+                       ahead_max(t));
+}
+
+uint64_t transmit_small_space(const struct server *s, const struct peer_conn *c)
+{
+    const struct transmit *t = &c->transmit;
+
+    return limit_space(s, c, t->has_window ? window_small_space(t->window) : UINT64_MAX,
+                       ahead_max(t) + ahead_max(t) / 8);
+}
+
+bool transmit_window_is_open(const struct server *s, const struct peer_conn *c)
+{
+    return !c->transmit.has_window || window_space(c->transmit.window, s->now) > 0;
+}
+
+bool transmit_is_starved(const struct server *s, const struct peer_conn *c,
+                         struct instant moved_at)
+{
+    const struct transmit *t = &c->transmit;
+
+    return t->has_window && c->out.len < AHEAD_BYTES &&
+           t->receipt_at.ns > moved_at.ns + 2 * t->window->rtt_ns &&
+           s->now.ns > moved_at.ns + 4 * WINDOW_QUEUE_MS * MS_NS;
+}
+
+uint64_t transmit_slice(const struct peer_conn *c)
+{
+    return c->transmit.has_window ? window_slice(c->transmit.window) : PIECE_BYTES;
+}
+
+bool transmit_delays_batch(const struct server *s, const struct peer_conn *c,
+                           size_t bytes)
+{
+    return s->now.ns < c->transmit.batch_at.ns && bytes < COMBINE_BYTES &&
+           !send_queues_wait(&c->queues) && s->phase == PHASE_RUNNING;
+}
+
+/* ---- marks and receipts ---- */
+
+static void mark_if_due(struct server *s, struct peer_conn *c)
+{
+    struct transmit *t = &c->transmit;
+
+    if (!t->has_window || !window_mark_is_due(t->window, s->now)) return;
+    const struct frame head = peer_frame_head(s, c, FRAME_MARK);
+    const size_t at = frame_begin(&c->out, &head);
+    buf_put_u64(&c->out, window_mark(t->window, s->now, send_queues_wait(&c->queues)));
+    frame_end(&c->out, at);
+}
+
+void transmit_end_flush(struct server *s, struct peer_conn *c)
+{
+    struct transmit *t = &c->transmit;
+
+    t->iteration_bytes = 0;
+    mark_if_due(s, c);
+    if (t->receipt_owed == 0) return;
+    const struct frame head = peer_frame_head(s, c, FRAME_RECEIPT);
+    const size_t at = frame_begin(&c->out, &head);
+    buf_put_u64(&c->out, t->receipt_owed);
+    buf_put_u64(&c->out, s->now.ns);
+    frame_end(&c->out, at);
+    t->receipt_owed = 0;
+}
+
+bool transmit_on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
+{
+    struct transmit *t = &c->transmit;
+    struct cursor in = cursor_of(f->body);
+    uint64_t number, their_ns;
+
+    if (!get_u64(&in, &number) || number == 0) return false;
+    if (f->kind == FRAME_MARK) {
+        t->receipt_owed = number;
+        return cursor_left(&in) == 0;
+    }
+    t->receipt_at = s->now;
+    return get_u64(&in, &their_ns) && cursor_left(&in) == 0 && t->window != NULL &&
+           window_receipt(t->window, number, their_ns, s->now);
+}
+
+/* ---- data frames ---- */
+
+/* Returns whether to compress a frame, and charges the frame to the server's allowance.
+ * s->peer->compressed_until is the time at which the allowance has paid for all frames so
+ * far, and may be up to a second ahead. */
+static bool takes_compression(struct server *s, const struct transmit *t, size_t bytes)
+{
+    struct instant *until = &s->peer->compressed_until;
+
+    if (!t->compresses || bytes < COMPRESS_MIN_BYTES) return false;
+    if (s->config.limits.compress == COMPRESS_YES) return true;
+    if (t->has_window && window_sees_queue(t->window)) return true;
+    if (until->ns > s->now.ns + SEC_NS) return false;
+    if (until->ns < s->now.ns) *until = s->now;
+    until->ns += bytes * SEC_NS / COMPRESS_BYTES_PER_S;
+    return true;
+}
+
+static void put_frame(struct server *s, struct peer_conn *c, enum frame_kind kind,
+                      struct bytes first, struct bytes rest)
+{
+    struct transmit *t = &c->transmit;
+    struct peer *p = peer_find(s, c->id);
+    const size_t len = first.len + rest.len;
+    const bool compresses = takes_compression(s, t, len);
+    const struct frame head = peer_frame_head(s, c, compresses ? FRAME_COMPRESSED : kind);
+    const size_t at = frame_begin(&c->out, &head);
+
+    if (compresses) {
+        if (t->compressor == NULL) t->compressor = compressor_new(s->mem);
+        compressor_put(t->compressor, kind, first, rest, &c->out);
+    } else {
+        buf_put(&c->out, first.at, first.len);
+        buf_put(&c->out, rest.at, rest.len);
+    }
+    frame_end(&c->out, at);
+    t->iteration_bytes += FRAME_HEAD + len;
+    if (p != NULL) p->traffic[PEER_SENT] += c->out.len - at;
+    if (p != NULL) p->traffic[PEER_SENT_UNCOMPRESSED] += FRAME_HEAD + len;
+    if (t->has_window) window_sent(t->window, c->out.len - at);
+    if (t->combines) t->batch_at.ns = s->now.ns + COMBINE_MS * MS_NS;
+    mark_if_due(s, c);
+}
+
+void transmit_batch(struct server *s, struct peer_conn *c, struct bytes messages)
+{
+    put_frame(s, c, FRAME_BATCH, BYTES_OF(""), messages);
+}
+
+void transmit_piece(struct server *s, struct peer_conn *c, const struct piece *piece)
+{
+    uint8_t head[PIECE_HEAD];
+
+    piece_encode_head(head, piece);
+    put_frame(s, c, FRAME_PIECE, (struct bytes){head, sizeof head}, piece->bytes);
+}

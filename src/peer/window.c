@@ -1,0 +1,179 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the send window that window.h describes. */
+#include "peer/window.h"
+
+#include "wire/frame.h"
+
+#define QUEUE_NS (WINDOW_QUEUE_MS * MS_NS)
+
+enum {
+    SIZE_MIN_BYTES = 2 * WINDOW_SLICE_MIN_BYTES,
+    SIZE_FIRST_BYTES = 64 << 10,
+    SIZE_MAX_BYTES = 64 << 20,
+    /* Every window aims this much too high. That favors the smaller windows, so that
+     * connections on one link end up with equal shares. */
+    FAIRNESS_BYTES = 4 << 10,
+    SLICES = 8, /* Number of slices, and so of marks, in a window. */
+    /* Small messages may exceed the window by RESERVE_BYTES. A link without a queue is also
+     * trusted with RESERVE_BYTES_PER_MS, so that a steady stream of small writes does not
+     * wait for the window to grow. */
+    RESERVE_BYTES = 32 << 10,
+    RESERVE_BYTES_PER_MS = 2 << 10,
+    PERIOD_MS = 5000,
+    PAUSE_MS = 2 * WINDOW_QUEUE_MS,
+    /* Intervals between marks during a pause, and on an idle connection. */
+    PAUSE_MARK_MS = WINDOW_QUEUE_MS / 4,
+    IDLE_MARK_MS = 1000,
+    GROWTH_MAX = 4,
+    UNUSED_MS = 1000,
+};
+
+static uint64_t min_u64(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t max_u64(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+static uint64_t in_flight(const struct send_window *w)
+{
+    return w->sent - w->confirmed;
+}
+
+static bool is_paused(const struct send_window *w, struct instant now)
+{
+    return now.ns < w->paused_until.ns;
+}
+
+void window_begin(struct send_window *w, uint64_t rtt_ns)
+{
+    *w = (struct send_window){
+        .size = SIZE_FIRST_BYTES, .rtt_ns = rtt_ns, .rtt_min_ns = UINT64_MAX};
+}
+
+static void begin_period(struct send_window *w, struct instant now, struct wall wall)
+{
+    const int64_t elapsed_ms = wall.ms % PERIOD_MS;
+
+    w->period = wall.ms / PERIOD_MS;
+    if (w->has_base[0]) {
+        w->base_ns[1] = w->base_ns[0];
+        w->has_base[1] = true;
+        w->has_base[0] = false;
+    }
+    if (!window_sees_queue(w) || elapsed_ms < 0 || elapsed_ms >= PAUSE_MS) return;
+    w->paused_until.ns = now.ns + (uint64_t)(PAUSE_MS - elapsed_ms) * MS_NS;
+    w->mark_at.ns = now.ns + PAUSE_MARK_MS * MS_NS;
+}
+
+void window_tick(struct send_window *w, struct instant now, struct wall wall)
+{
+    if (wall.ms / PERIOD_MS != w->period) begin_period(w, now, wall);
+    if (now.ns < w->peak_since.ns + UNUSED_MS * MS_NS + w->rtt_ns) return;
+    w->size = min_u64(w->size, max_u64(SIZE_FIRST_BYTES, GROWTH_MAX * w->peak));
+    if (!window_sees_queue(w)) w->size = max_u64(w->size, SIZE_FIRST_BYTES);
+    w->peak = in_flight(w);
+    w->peak_since = now;
+}
+
+struct instant window_wake(const struct send_window *w, struct instant now)
+{
+    if (!is_paused(w, now)) return (struct instant){0};
+    return (struct instant){min_u64(w->paused_until.ns, now.ns + PAUSE_MARK_MS * MS_NS)};
+}
+
+uint64_t window_space(const struct send_window *w, struct instant now)
+{
+    return is_paused(w, now) ? 0 : w->size - min_u64(w->size, in_flight(w));
+}
+
+uint64_t window_small_space(const struct send_window *w)
+{
+    const uint64_t rtt_ms = min_u64(w->rtt_ns, w->rtt_min_ns) / MS_NS;
+    const uint64_t most = w->size + RESERVE_BYTES +
+                          (window_sees_queue(w) ? 0 : rtt_ms * RESERVE_BYTES_PER_MS);
+
+    return most - min_u64(most, in_flight(w));
+}
+
+uint64_t window_slice(const struct send_window *w)
+{
+    return min_u64(max_u64(w->size / SLICES, WINDOW_SLICE_MIN_BYTES), PIECE_BYTES);
+}
+
+bool window_sees_queue(const struct send_window *w)
+{
+    return w->queue_ns >= QUEUE_NS / 2;
+}
+
+void window_sent(struct send_window *w, uint64_t bytes)
+{
+    w->sent += bytes;
+    w->peak = max_u64(w->peak, in_flight(w));
+}
+
+bool window_mark_is_due(const struct send_window *w, struct instant now)
+{
+    const uint64_t interval = max_u64(max_u64(w->size, in_flight(w)) / SLICES,
+                                      WINDOW_SLICE_MIN_BYTES);
+
+    return w->n_marked - w->n_confirmed < WINDOW_MARKS_MAX &&
+           (w->sent - w->marked >= interval || now.ns >= w->mark_at.ns);
+}
+
+uint64_t window_mark(struct send_window *w, struct instant now, bool is_full)
+{
+    w->marked = w->sent;
+    w->mark_at.ns = now.ns + (is_paused(w, now) ? PAUSE_MARK_MS : IDLE_MARK_MS) * MS_NS;
+    w->marks[++w->n_marked % WINDOW_MARKS_MAX] = (struct window_mark){
+        .offset = w->sent, .flight = in_flight(w), .sent_at = now, .was_full = is_full};
+    return w->n_marked;
+}
+
+/* Compares two delays that are only known modulo 2^64. */
+static bool is_lower(uint64_t a_ns, uint64_t b_ns)
+{
+    return a_ns - b_ns > INT64_MAX;
+}
+
+/* Updates the base with a one-way delay, and returns the excess over the base. */
+static uint64_t excess_ns(struct send_window *w, uint64_t delay_ns)
+{
+    if (!w->has_base[0] || is_lower(delay_ns, w->base_ns[0])) w->base_ns[0] = delay_ns;
+    w->has_base[0] = true;
+    return delay_ns -
+           w->base_ns[w->has_base[1] && is_lower(w->base_ns[1], w->base_ns[0])];
+}
+
+static uint64_t next_size(const struct send_window *w, const struct window_mark *m)
+{
+    /* A full window is sent in bursts, so even a small one shows a slow link early. */
+    if (m->was_full && w->queue_ns < QUEUE_NS / 8)
+        return max_u64(w->size, GROWTH_MAX * m->flight);
+    if (!window_sees_queue(w)) return max_u64(w->size, 2 * m->flight);
+
+    /* The link has delivered m->flight bytes in one round trip. */
+    const uint64_t goal_ms = (w->rtt_ns - w->queue_ns + QUEUE_NS) / MS_NS;
+    const uint64_t ideal = m->flight * goal_ms / (w->rtt_ns / MS_NS) + FAIRNESS_BYTES;
+    return max_u64(ideal, w->queue_ns > QUEUE_NS ? w->size - w->size / SLICES : w->size);
+}
+
+bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns,
+                    struct instant now)
+{
+    if (number <= w->n_confirmed || number > w->n_marked) return false;
+    const struct window_mark *m = &w->marks[number % WINDOW_MARKS_MAX];
+
+    w->n_confirmed = number;
+    w->confirmed = m->offset;
+    w->rtt_ns = now.ns - m->sent_at.ns;
+    w->rtt_min_ns = min_u64(w->rtt_min_ns, w->rtt_ns);
+    /* The second limit holds even if the receiver's clock runs at another speed. */
+    w->queue_ns = min_u64(excess_ns(w, their_ns - m->sent_at.ns),
+                          w->rtt_ns - w->rtt_min_ns);
+    w->size = min_u64(max_u64(next_size(w, m), SIZE_MIN_BYTES), SIZE_MAX_BYTES);
+    return true;
+}

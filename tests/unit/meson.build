@@ -154,6 +154,7 @@ unit_tests = [
     ['meta/plan', ['meta/meta_world.c', 'meta/plan_test.c']],
     ['meta/policy', ['meta/policy_test.c']],
     ['meta/record', ['meta/record_test.c']],
+    ['meta/regions', ['meta/meta_world.c', 'meta/regions_test.c']],
     ['meta/keyspace_state', ['meta/meta_world.c', 'meta/keyspace_state_test.c']],
     ['meta/sites', ['meta/meta_world.c', 'meta/sites_test.c']],
 ]

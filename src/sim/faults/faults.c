@@ -5,6 +5,7 @@
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/lost_disk.h"
+#include "sim/faults/region_outage.h"
 #include "sim/faults/restored_disk.h"
 #include "sim/workloads/client.h"
 #include "sim/world/world.h"
@@ -494,6 +495,7 @@ static bool begin_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_ALTER: clients_alter(w, (uint32_t)f->n); return false;
     case FAULT_DISASTER: disaster_begins(w, number); return true;
     case FAULT_FORCE: begin_trouble(w, number, m->index); return true;
+    case FAULT_REGION: region_outage_begin(w, number, m); return true;
     case FAULT_LOST: lost_disk_begin(w, number); return false;
     case FAULT_COPY: restored_disk_save(m); return true;
     case FAULT_OUTCAST: cast_out(w, m, false); return true;
@@ -564,6 +566,7 @@ static void end_fault(struct world *w, uint64_t number, struct machine *m)
     case FAULT_DEAF_AT_FAILOVER: deafen(w, m->index, true); break;
     case FAULT_DISASTER: disaster_recovers(w); break;
     case FAULT_FORCE: end_trouble(w, number); break;
+    case FAULT_REGION: region_outage_end(w, f); break;
     case FAULT_KIND_END: check(false); break;
     }
 }

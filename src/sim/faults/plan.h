@@ -114,7 +114,18 @@ enum fault_kind {
     FAULT_OUTCAST,
     /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk. */
     FAULT_EMPTY_DISK,
+    FAULT_REGION, /* Hits the machine's whole region. See region_outage.h. */
     FAULT_KIND_END,
+};
+
+/* The variants of FAULT_REGION. With _FORCE, the operator forces a failover to another
+ * region during the outage. */
+enum region_outage {
+    REGION_FAILOVER = 1, /* No outage, but a planned failover to the region. */
+    REGION_LOST,         /* The region's machines lose power. */
+    REGION_CUT,          /* The region is partitioned from the other regions. */
+    REGION_LOST_FORCE,
+    REGION_CUT_FORCE,
 };
 
 /* The variants of FAULT_EMPTY_DISK. See bootstrap.h. */

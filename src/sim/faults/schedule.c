@@ -105,6 +105,7 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
     case FAULT_LOST:
     case FAULT_OUTCAST:
     case FAULT_EMPTY_DISK:
+    case FAULT_REGION:
     case FAULT_KIND_END: break;
     case FAULT_COPY: f.a = plan->machines - 1; break;
     }
@@ -216,6 +217,7 @@ static const char *fault_name(enum fault_kind kind)
     case FAULT_COPY: return "disk restored from an older image";
     case FAULT_OUTCAST: return "partitioned and removed";
     case FAULT_EMPTY_DISK: return "empty disk";
+    case FAULT_REGION: return "outage of or failover to the region";
     case FAULT_KIND_END: break;
     }
     check(false);

@@ -48,6 +48,10 @@ void clients_make_keyspaces(struct world *w);
 void clients_failover(struct world *w, uint32_t machine);
 /* Queues a FAILOVER FORCE of the keyspace under test ("own"), to be sent to `machine`. */
 void clients_force(struct world *w, uint32_t machine);
+/* Queues FAILOVER own TO REGION, to be sent to `machine`. With `force`, the operator
+ * repeats the command until it succeeds. */
+void clients_failover_to_region(struct world *w, uint32_t machine, const char *region,
+                                bool force);
 /* Queues the SERVER subcommand `order` (such as DRAIN or REMOVE) for the server on
  * `machine`. For META_COMMAND_REPLACE, `other` is the machine that replaces `machine`. */
 void clients_server(struct world *w, enum server_meta_command order, uint32_t machine,

@@ -215,6 +215,16 @@ void clients_force(struct world *w, uint32_t machine)
     order_put(w->clients, (int)machine, true, "FAILOVER own FORCE");
 }
 
+void clients_failover_to_region(struct world *w, uint32_t machine, const char *region,
+                                bool force)
+{
+    char text[META_COMMAND_BYTES_MAX];
+
+    snprintf(text, sizeof text, "FAILOVER own TO REGION %s%s", region,
+             force ? " FORCE" : "");
+    order_put(w->clients, (int)machine, !force, text);
+}
+
 void clients_replicas(struct world *w, uint32_t replicas)
 {
     char after[32];

@@ -92,6 +92,8 @@ extern const struct workload workload_functions;
 extern const struct workload workload_users;
 /* Tests partial and complete partitions. See broken_links.c. */
 extern const struct workload workload_links;
+/* Checks the placement of a keyspace with REGIONS. See checkers/regions.c. */
+extern const struct workload workload_regions;
 /* Tests the event log and /api/status. See event_logs.c. */
 extern const struct workload workload_event_logs;
 /* Tests numbered databases. See databases.c. */

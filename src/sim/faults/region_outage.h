@@ -1,0 +1,13 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* FAULT_REGION: the outage of a whole region, and failovers to a region. The fault hits the
+ * region of machine `a`. The parameter n is an enum region_outage. */
+#pragma once
+
+#include "sim/world/world.h"
+
+/* Begins the fault with index `number`, which hits the region of `m`. */
+void region_outage_begin(struct world *w, uint64_t number, const struct machine *m);
+/* Ends the outage, and starts the region's machines again. */
+void region_outage_end(struct world *w, const struct fault *f);
+/* Returns the region to which the operator forces a failover if `lost` is lost. */
+const char *region_outage_successor(const char *lost);

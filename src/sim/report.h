@@ -57,7 +57,6 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(frames_dropped, "frames dropped")                                               \
     MARK(frames_doubled, "frames duplicated")                                            \
     MARK(bulk_writes, "large writes acknowledged over a slow link")                      \
-    MARK(frames_compressed, "runs in which servers compressed frames")                   \
     MARK(frames_late, "frames reordered")                                                \
     MARK(pauses, "processes paused")                                                     \
     MARK(stalls, "disk stalls")                                                          \

@@ -127,3 +127,5 @@ extern const struct workload workload_slow_readers;
 extern const struct workload workload_ttl_extension;
 /* Tests the rotation of the cluster secret. See secret_rotation.h. */
 extern const struct workload workload_secret_rotation;
+/* Tests a burst of writes over a slow link. See slow_link.c. */
+extern const struct workload workload_slow_link;

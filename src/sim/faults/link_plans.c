@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans for backpressure on the links between regions. See workloads/slow_link.c. */
+#include "sim/workloads/workload.h"
+
+#define BURST                                                                            \
+    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100,                   \
+    .sync_us_low = 100, .sync_us_high = 2000, .workload = &workload_slow_link,           \
+    .marks = {MARK_bulk_writes}, .n_marks = 1
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "slow-link",
+        .about = "a burst at 10 Mbit/s causes no election, error or slow write elsewhere",
+        BURST, .faults_ms = 20000, .regions = "abc", .link = {80, 10},
+        .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
+        .policies = {"MODE raft", "MODE raft SHARDS 4", "MODE primary ACK all"},
+    },
+    {
+        .name = "slow-link-shared",
+        .about = "several connections share a link of 10 Mbit/s during a burst",
+        BURST, .faults_ms = 25000, .regions = "abb", .link = {80, 10},
+        .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
+        .policies = {"MODE raft SHARDS 4", "MODE primary ACK all SHARDS 3"},
+    },
+    {
+        .name = "slow-link-multi",
+        .about = "a burst at 10 Mbit/s in MODE multi",
+        BURST, .faults_ms = 15000, .regions = "abc", .link = {80, 10},
+        .traits = PLAN_LONG_LOGS, .policies = {"MODE multi SHARDS 4"},
+    },
+    {
+        .name = "slow-link-paxos",
+        .about = "a burst at 10 Mbit/s in MODE paxos",
+        BURST, .faults_ms = 15000, .regions = "abc", .link = {80, 10},
+        .traits = PLAN_LONG_LOGS, .policies = {"MODE paxos"},
+    },
+    {
+        .name = "long-fast-link",
+        .about = "backpressure does not hold back a burst on a fast link of 250 ms",
+        BURST, .faults_ms = 10000, .regions = "abc", .link = {250, 0},
+        .traits = PLAN_LONG_LOGS | PLAN_LARGE, .policies = {"MODE raft"},
+    },
+};
+/* clang-format on */
+
+const struct plan_table link_plans = PLAN_TABLE(plans);

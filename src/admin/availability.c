@@ -222,7 +222,10 @@ static const char *write_failure(struct assessment *a, const struct meta_shard *
                                  const struct raft_health *local, const struct tally *t,
                                  struct server_id writer)
 {
-    const uint64_t failover_ns = FAILOVER_TIMEOUTS * a->server->config.limits.election_ns;
+    const uint64_t failover_ns = FAILOVER_TIMEOUTS *
+                                 rtt_timeout_ns(a->server->config.limits.election_ns,
+                                                RAFT_ELECTION_ROUND_TRIPS,
+                                                peers_rtt_max_ns(a->server));
     const char *refusal = writer.v == 0 ? NULL : refusal_by(a, view_of(a, writer));
 
     if (refusal != NULL) return refusal;

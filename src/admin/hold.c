@@ -4,7 +4,7 @@
  * See backup.h for the protocol.
  *
  * Cross-shard transactions wait from HOLD until the shards are frozen, which is one or
- * two event loop iterations after FIX. They wait at most HOLD_MS. Other commands are not
+ * two event loop iterations after FIX. They wait at most HOLD_MS or 16 round trips. Other commands are not
  * delayed. */
 #include "shard/txn/backup_hold.h"
 
@@ -111,7 +111,7 @@ void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *arg
     if (b == NULL) return;
     b->parts_cap = n_args;
     b->parts = mem_zero(s->mem, n_args * sizeof *b->parts);
-    b->held_until.ns = s->now.ns + HOLD_MS * MS_NS;
+    b->held_until.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, 16);
     hold_all(s, b, args, n_args);
     task_start(s, task_new(s, c, &kind));
 }

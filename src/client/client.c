@@ -25,6 +25,7 @@
 #include "client/multi.h"
 #include "client/unauthenticated.h"
 #include "peer/clocks.h"
+#include "route/pipeline_window.h"
 #include "route/publish.h"
 #include "route/stats/report.h"
 #include "script/cache.h"
@@ -42,7 +43,6 @@ enum {
     IN_KEPT_BYTES = 64 * 1024,
     ITERATION_COMMANDS_MAX = 2000,
     ITERATION_BYTES_MAX = 4 << 20,
-    FILLING_MAX = 1024, /* The maximum number of unfinished requests of one client. */
     /* Maximum total size of one client's unfinished requests. The last request may take
      * the total above this limit. */
     ASKED_BYTES_MAX = 64 << 20,
@@ -517,7 +517,8 @@ static bool exceeds_limits(const struct server *s, const struct client *c,
                            uint32_t halves)
 {
     return has_many_unsent(s, c, halves) ||
-           c->client_ctx.n_filling >= FILLING_MAX / 2 * halves ||
+           (c->client_ctx.n_filling >= PIPELINE_BASE / 2 &&
+            pipeline_is_full(s, &c->client_ctx, halves)) ||
            c->client_ctx.asked_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves ||
            (c->client_ctx.asked_bytes > 0 && throttle_is_backed_up(s, halves) &&
             is_writer(c));

@@ -107,7 +107,7 @@ static void pause_begin(struct server *s, struct client *c, enum pause_mode mode
         other->commands_before_pause = other->client_ctx.commands_total;
 
     struct task *t = task_new(s, &c->client_ctx, &drain);
-    t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
+    t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     task_start(s, t);
 }
 

@@ -100,7 +100,7 @@ static bool after_change(struct server *s, struct user_command *u)
     if (t->last.outcome != ERROR_NONE || s->config.mutant == MUTANT_users_unconfirmed)
         return task_pass(t);
     if (t->deadline.ns == 0)
-        t->deadline.ns = s->now.ns + 2 * s->config.limits.request_timeout_ns;
+        t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
     if (reconcile_known(s).v < t->last.index.v) return false;
     if (u->propagation.index.v == 0) u->propagation.index = reconcile_known(s);
     if (s->users->enforced_index.v < u->propagation.index.v) return false;

@@ -70,7 +70,7 @@ static void count(struct server *s, struct wait *w, const struct client_ctx_seen
 {
     char wanted[I64_TEXT_MAX], piece[I64_TEXT_MAX];
     const int64_t ms = piece_ms(s, w);
-    const uint64_t end_ns = w->until.ns + GRACE_MS * MS_NS;
+    const uint64_t end_ns = w->until.ns + server_timeout_ns(s, GRACE_MS, 2);
     const struct bytes args[3] = {
         BYTES_OF("WAIT"),
         {(const uint8_t *)wanted, format_i64(wanted, w->wanted)},
@@ -136,7 +136,7 @@ static bool poll_step(struct server *s, struct wait *w, const struct client_ctx_
 {
     if (w->poll == NULL) {
         w->poll = copies_begin(s, at->group, at->wrote, w->synced);
-        w->grace_end.ns = s->now.ns + GRACE_MS * MS_NS;
+        w->grace_end.ns = s->now.ns + server_timeout_ns(s, GRACE_MS, 2);
     }
     const struct copies found = copies_count(s, w->poll);
     const int64_t others = found.n - found.at_leader;

@@ -42,7 +42,7 @@ struct users {
     /* At startup, the index of the meta shard that this server must reach. */
     enum { CATCH_UP_NEW = 0, CATCH_UP_ASKING, CATCH_UP_ANSWERED } catch_up;
     struct log_index catch_up_index;
-    struct instant catch_up_until;
+    struct instant catch_up_began;
 };
 
 /* Creates the user `default`. */

@@ -22,13 +22,15 @@ enum {
 /* Returns how long server `id` had already been unreachable when this server became the
  * meta leader, according to the previous leader's report. Returns 0 if there is no recent
  * report. */
-static uint64_t inherited_ns(const struct controller *st, struct server_id id)
+static uint64_t inherited_ns(const struct server *s, struct server_id id)
 {
+    const struct controller *st = s->controller;
     struct cursor in = cursor_of(buf_bytes(&st->absences));
     const uint64_t age_ns = st->plans_since.ns - st->absences_at.ns;
     uint32_t server, ms;
 
-    if (st->absences_at.ns > st->plans_since.ns || age_ns > REPORT_VALID_MS * MS_NS)
+    if (st->absences_at.ns > st->plans_since.ns ||
+        age_ns > server_timeout_ns(s, REPORT_VALID_MS, 16))
         return 0;
     while (get_u32(&in, &server) && get_u32(&in, &ms))
         if (server == id.v) return ms * MS_NS + age_ns;
@@ -38,8 +40,7 @@ static uint64_t inherited_ns(const struct controller *st, struct server_id id)
 uint64_t absence_ns(const struct server *s, struct server_id id)
 {
     const struct instant heard = peer_heard(s, id);
-    const uint64_t ns = s->now.ns - s->controller->plans_since.ns +
-                        inherited_ns(s->controller, id);
+    const uint64_t ns = s->now.ns - s->controller->plans_since.ns + inherited_ns(s, id);
 
     return heard.ns != 0 && s->now.ns - heard.ns < ns ? s->now.ns - heard.ns : ns;
 }

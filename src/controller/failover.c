@@ -246,7 +246,7 @@ static bool home_step(struct server *s, struct task *t)
     } else if (t->deadline.ns == 0) {
         if (t->last.bytes.len == 0 || t->last.bytes.at[0] == '-') return task_pass(t);
         f->begun = t->last.index;
-        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * s->config.limits.request_timeout_ns;
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
     if (!f->has_moved && !votes_have_moved(s, f)) return false;
     f->has_moved = true;

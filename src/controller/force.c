@@ -188,7 +188,7 @@ static bool all_have_reported(const struct server *s, const struct meta_shard *s
     if (reports->n >= members) return true;
     if (s->now.ns < reports->newest.ns + lease_ns) return false;
     return reports->n >= expected(s, shard) ||
-           s->now.ns >= reports->since.ns + REPORTS_WAIT_MS * MS_NS;
+           s->now.ns >= reports->since.ns + server_timeout_ns(s, REPORTS_WAIT_MS, 8);
 }
 
 bool force_plan(struct server *s, struct meta_change *change)
@@ -254,7 +254,7 @@ static bool force_step(struct server *s, struct task *t)
         const struct task_result *last = &t->last;
         if (last->bytes.len == 0 || last->bytes.at[0] == '-') return task_pass(t);
         w->begun = last->index;
-        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * s->config.limits.request_timeout_ns;
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
     if (reconcile_known(s).v < w->begun.v || !has_ended(s, w)) return false;
     if (w->moves)

@@ -22,8 +22,7 @@ static bool change_step(struct server *s, struct task *t)
     /* Wait for the other servers to apply the metadata even if the reply is an error. A
      * client that receives "already exists" will go on to call the library, possibly on
      * another server. */
-    if (t->deadline.ns == 0)
-        t->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
+    if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     if (s->config.mutant == MUTANT_function_unheard) return task_pass(t);
     if (reconcile_known(s).v < t->last.index.v ||
         !propagation_is_done(s, &c->propagation))

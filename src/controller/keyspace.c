@@ -90,7 +90,7 @@ static bool all_settled(const struct server *s, uint32_t keyspace)
 static bool all_have_heard(struct server *s, struct change *w)
 {
     if (w->propagation_end.ns == 0)
-        w->propagation_end.ns = s->now.ns + PROPAGATION_MS * MS_NS;
+        w->propagation_end.ns = s->now.ns + server_timeout_ns(s, PROPAGATION_MS, 4);
     return s->now.ns >= w->propagation_end.ns || propagation_is_done(s, &w->propagation);
 }
 
@@ -128,7 +128,7 @@ static bool change_step(struct server *s, struct task *t)
         if (!reply_read_int(t->last.bytes, &id) || id <= 0) return task_pass(t);
         w->keyspace = (uint32_t)id;
         w->begun = t->last.index;
-        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * s->config.limits.request_timeout_ns;
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
     }
     const struct meta_keyspace *k = meta_keyspace(&s->meta, w->keyspace);
     if (reconcile_known(s).v < w->begun.v || !has_ended(s, w, k)) return false;

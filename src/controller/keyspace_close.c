@@ -438,7 +438,8 @@ static bool is_closed(void *ctx, const struct meta_keyspace *k,
 {
     struct server *s = ctx;
     struct settling *t = settling_of(s, k);
-    const bool patient = s->now.ns <= t->since.ns + PASS_OVER_MS * MS_NS;
+    const bool patient = s->now.ns <=
+                         t->since.ns + server_timeout_ns(s, PASS_OVER_MS, 32);
 
     if (meta_has_sites(&s->meta, shard)) return all_sites_closed(s, t, shard, patient);
     const struct closing_report *r = report_of(t, shard->group, (struct server_id){0});

@@ -843,7 +843,9 @@ static bool caught_up(void *ctx, struct server_id id)
     const struct raft_info info = shard_status(c->gs->shard);
     return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
            !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
-           peer.match.v + CAUGHT_UP_ENTRIES >= info.last.v;
+           peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
+                                     peer_rtt_ns(c->server, id)) >=
+               info.last.v;
 }
 
 static bool filling(void *ctx, struct server_id id)

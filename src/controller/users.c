@@ -94,12 +94,12 @@ static bool has_caught_up(struct server *s)
     if (u->catch_up == CATCH_UP_NEW) {
         struct request *r = meta_position_request(s);
         u->catch_up = CATCH_UP_ASKING;
-        u->catch_up_until.ns = s->now.ns + CATCH_UP_MS * MS_NS;
+        u->catch_up_began = s->now;
         r->origin = FROM_SERVER;
         r->done = position_received;
         request_submit(s, r);
     }
-    return s->now.ns >= u->catch_up_until.ns ||
+    return s->now.ns >= u->catch_up_began.ns + server_timeout_ns(s, CATCH_UP_MS, 8) ||
            (u->catch_up == CATCH_UP_ANSWERED &&
             u->enforced_index.v >= u->catch_up_index.v);
 }

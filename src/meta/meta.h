@@ -102,6 +102,7 @@ enum {
     META_FEATURE_BOOTSTRAP = 4,
     /* Proofs of the cluster secret are bound to their connection (peer/proof.h). */
     META_FEATURE_BOUND_PROOF = 4,
+    META_FEATURE_NEARBY = 4,   /* Requests for a nearby replica (route/nearby.h). */
     META_FEATURE_PING = 4,     /* Pings carry their send time (peer/ping.c). */
     META_FEATURE_CATCH_UP = 4, /* Differential snapshots (shard/catch_up). */
     /* Marks, compressed frames, concurrent streams of pieces and backlog notices. */

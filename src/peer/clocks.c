@@ -130,6 +130,14 @@ void clocks_tell(struct server *s, struct server_id to)
     peer_said(s, to, start);
 }
 
+/* Returns by how much clocks may differ. A remote clock appears to be behind by half a round
+ * trip. That delay is tolerated instead of subtracted, because an estimate that is too high
+ * would make keys expire early. */
+static int64_t tolerance_ms(const struct server *s)
+{
+    return (int64_t)(server_timeout_ns(s, s->config.limits.max_clock_skew_ms, 1) / MS_NS);
+}
+
 static void agree(struct server *s)
 {
     struct clock_poll poll = {.n_walls = 0};
@@ -141,8 +149,7 @@ static void agree(struct server *s)
         if (s->now.ns < p->clock.at.ns + LATELY_MS * MS_NS)
             clock_poll_add(&poll, &p->clock);
     }
-    clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers,
-                (int64_t)s->config.limits.max_clock_skew_ms);
+    clock_agree(&s->peer->clock, s->now, &poll, s->meta.n_servers, tolerance_ms(s));
     /* No cluster time was agreed when this event loop iteration began, so s->wall came
      * from the local wall clock. Replace it with the new cluster time. */
     if (!known) s->wall.ms = clock_say(&s->peer->clock, s->now).time_ms;
@@ -250,7 +257,7 @@ static void say_state(struct server *s)
 /* Logs a jump of the cluster time that is larger than --max-clock-skew. */
 static void say_leap(struct server *s, int64_t by_ms)
 {
-    const int64_t bound_ms = (int64_t)s->config.limits.max_clock_skew_ms;
+    const int64_t bound_ms = tolerance_ms(s);
     char text[SPAN_MAX];
 
     if (by_ms >= -bound_ms && by_ms <= bound_ms) return;

@@ -329,7 +329,7 @@ static bool has_timed_out(const struct server *s, const struct peer_conn *c)
     /* With a --join list, another member can be tried if this one does not reply. */
     if (joins && s->peer->probes != NULL)
         return s->now.ns >=
-               c->opened.ns + s->config.limits.request_timeout_ns + SILENT_MS * MS_NS;
+               c->opened.ns + server_request_timeout_ns(s) + SILENT_MS * MS_NS;
     return c->id.v != 0 && c != s->peer->join_conn &&
            s->now.ns >= c->heard.ns + SILENT_MS * MS_NS;
 }

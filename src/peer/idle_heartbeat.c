@@ -119,7 +119,7 @@ void vouch_said(struct server *s, struct group_state *gs, const struct raft_msg 
      * the peer must exist. */
     check(p != NULL && p->way != NULL);
     gs->vouched = true;
-    if (is_empty(&p->way->out_vouches)) p->way->beat_at = s->now;
+    if (is_empty(&p->way->out_vouches)) p->way->beat_at = p->way->beats_began = s->now;
     put_in(&p->way->out_vouches, gs->group, msg->term);
 }
 
@@ -264,9 +264,16 @@ static uint64_t beat_ns(const struct server *s)
     return s->config.limits.election_ns / BEATS_PER_ELECTION;
 }
 
-static bool is_stale(const struct server *s, struct instant since)
+static uint64_t timeout_ns(const struct server *s, const struct peer_conn *c)
 {
-    return s->now.ns >= since.ns + s->config.limits.election_ns;
+    return rtt_timeout_ns(s->config.limits.election_ns, RAFT_ELECTION_ROUND_TRIPS,
+                          peer_rtt_ns(s, c->id));
+}
+
+static bool is_stale(const struct server *s, const struct peer_conn *c,
+                     struct instant since)
+{
+    return s->now.ns >= since.ns + timeout_ns(s, c);
 }
 
 void vouch_on_iteration(struct server *s)
@@ -276,8 +283,11 @@ void vouch_on_iteration(struct server *s)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
-        if (!is_empty(&c->out_vouches) && is_stale(s, c->heard)) wake_led(s, c, true);
-        if (is_empty(&c->in_vouches) || !is_stale(s, c->vouched_at)) continue;
+        /* Before the first BEAT, only the replies to pings arrived on the connection. */
+        if (!is_empty(&c->out_vouches) && is_stale(s, c, c->heard) &&
+            is_stale(s, c, c->beats_began))
+            wake_led(s, c, true);
+        if (is_empty(&c->in_vouches) || !is_stale(s, c, c->vouched_at)) continue;
         if (s->config.mutant == MUTANT_missed_beat_ignored) {
             c->vouched_at = s->now;
             continue;
@@ -309,7 +319,7 @@ struct instant vouch_wake(const struct server *s)
 
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         const struct peer_conn *c = value;
-        const uint64_t stale_ns = c->vouched_at.ns + s->config.limits.election_ns;
+        const uint64_t stale_ns = c->vouched_at.ns + timeout_ns(s, c);
         if (!is_empty(&c->out_vouches) && (wake.ns == 0 || c->beat_at.ns < wake.ns))
             wake = c->beat_at;
         if (!is_empty(&c->in_vouches) && (wake.ns == 0 || stale_ns < wake.ns))

@@ -82,6 +82,7 @@ struct peer_conn {
     /* When to send the next shared heartbeat for the idle Raft groups that this server
      * leads. */
     struct instant beat_at;
+    struct instant beats_began; /* When `out_vouches` last stopped being empty. */
     /* When the last shared heartbeat for idle Raft groups arrived whose checksum matched
      * this server's set of those groups (`in_vouches`). */
     struct instant vouched_at;

@@ -40,6 +40,17 @@ static bool has_passed(const struct server *s, struct instant since, uint64_t ms
     return s->now.ns >= since.ns + ms * MS_NS;
 }
 
+/* Returns how long `p` may take to reply before it counts as unreachable. A new connection
+ * takes up to three round trips, and until then the distance to `p` is unknown. */
+static uint64_t unreachable_ms(const struct server *s, const struct peer *p)
+{
+    const uint64_t rtt_ns = peer_rtt_ns(s, p->id);
+
+    return rtt_timeout_ns(UNREACHABLE_MS * MS_NS, 5,
+                          rtt_ns != 0 ? rtt_ns : peers_rtt_max_ns(s)) /
+           MS_NS;
+}
+
 static bool is_direct(const struct peer *p)
 {
     return p != NULL && p->way != NULL && !peer_conn_is_tunnel(p->way);
@@ -47,7 +58,7 @@ static bool is_direct(const struct peer *p)
 
 static bool is_direct_and_alive(const struct server *s, const struct peer *p)
 {
-    return is_direct(p) && !has_passed(s, p->responded, UNREACHABLE_MS);
+    return is_direct(p) && !has_passed(s, p->responded, unreachable_ms(s, p));
 }
 
 /* ---- sending ---- */
@@ -183,7 +194,8 @@ static void on_accept(struct server *s, struct peer_conn *c)
     const struct peer *p = peer_find(s, c->tunnel.far);
 
     if (c->state != PEER_DIALING) return;
-    if (p == NULL || (p->way != NULL && !has_passed(s, p->responded, UNREACHABLE_MS)))
+    if (p == NULL ||
+        (p->way != NULL && !has_passed(s, p->responded, unreachable_ms(s, p))))
         peer_conn_close(s, c, "the server is reachable again");
     else
         server_peer_open(s, c->conn, BYTES_OF(""), true);
@@ -279,8 +291,8 @@ static bool is_opening(const struct server *s, const struct peer *p)
 
 static void open_if_unreachable(struct server *s, struct peer *p)
 {
-    if (!has_passed(s, p->responded, UNREACHABLE_MS) ||
-        !has_passed(s, p->known_since, UNREACHABLE_MS) ||
+    if (!has_passed(s, p->responded, unreachable_ms(s, p)) ||
+        !has_passed(s, p->known_since, unreachable_ms(s, p)) ||
         !has_passed(s, p->relay_tried, RETRY_MS) || is_opening(s, p))
         return;
     p->relay_tried = s->now;
@@ -300,7 +312,8 @@ static const char *reason_to_close(const struct server *s, const struct peer_con
     const struct peer *p = peer_find(s, c->tunnel.far);
 
     if (!is_direct(peer_find(s, c->tunnel.relay))) return "the relay is unreachable";
-    if (c->state == PEER_DIALING && has_passed(s, c->opened, OPEN_TIMEOUT_MS))
+    if (c->state == PEER_DIALING &&
+        has_passed(s, c->opened, server_timeout_ns(s, OPEN_TIMEOUT_MS, 4) / MS_NS))
         return "no reply through the relay";
     if (c->state == PEER_UP && is_direct(p) && p->way->dialed &&
         has_passed(s, p->way->opened, LINGER_MS))

@@ -104,7 +104,8 @@ void feeds_sweep(struct server *s)
         const struct server_id id = s->meta.servers[i]->id;
         if (id.v == s->identity.server.v) continue;
         struct other *o = channel_other(s, id);
-        if (s->now.ns < o->fed.ns + SILENT_MS * MS_NS || peer_heard(s, id).ns < o->fed.ns)
+        if (s->now.ns < o->fed.ns + server_timeout_ns(s, SILENT_MS, 4) ||
+            peer_heard(s, id).ns < o->fed.ns)
             continue;
         o->fed = s->now;
         if (s->config.mutant != MUTANT_tracking_trusts) tracking_all_changed(s);

@@ -120,7 +120,7 @@ static void subscribe(struct server *s, struct client_ctx *c, enum channel_kind 
         t->at[i] = listener_find(s, c, kind, args[i + 1]);
         if (t->at[i] == NULL) t->at[i] = listener_new(s, c, kind, args[i + 1]);
     }
-    t->task.deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
+    t->task.deadline.ns = s->now.ns + server_timeout_ns(s, KNOWN_WITHIN_MS, 2);
     task_start(s, &t->task);
 }
 
@@ -153,7 +153,7 @@ void channel_confirm(struct server *s, struct client_ctx *c)
     struct task *t = task_new(s, c, &kind);
 
     pubsub_update_interests(s);
-    t->deadline.ns = s->now.ns + KNOWN_WITHIN_MS * MS_NS;
+    t->deadline.ns = s->now.ns + server_timeout_ns(s, KNOWN_WITHIN_MS, 2);
     task_start(s, t);
 }
 

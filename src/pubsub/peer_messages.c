@@ -241,7 +241,8 @@ void pubsub_up(struct server *s)
 static bool has_missed(const struct server *s, const struct other *o)
 {
     return o->heard < o->said &&
-           peer_heard(s, o->id).ns > o->said_at.ns + HEARD_WITHIN_MS * MS_NS;
+           peer_heard(s, o->id).ns >
+               o->said_at.ns + server_timeout_ns(s, HEARD_WITHIN_MS, 2);
 }
 
 void pubsub_sweep(struct server *s)

@@ -59,7 +59,7 @@ bool client_memory_admits(struct server *s, const struct client_ctx *c,
 
     if (own <= m->share || s->config.mutant == MUTANT_reply_ignores_limit) return true;
     const bool is_next = a == c->answers;
-    const bool is_late = s->now.ns >= since.ns + s->config.limits.request_timeout_ns;
+    const bool is_late = s->now.ns >= since.ns + server_request_timeout_ns(s);
     /* The client's later replies cannot be sent before this one. If they were to wait for
      * each other without end, their memory would never be released. */
     if (is_next && is_late && c->owed_bytes > m->share) return true;

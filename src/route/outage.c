@@ -35,7 +35,7 @@ static uint64_t awake_since_ns(const struct server *s)
 static uint64_t silent_ns(const struct server *s)
 {
     const uint64_t elections_ns = ELECTIONS * s->config.limits.election_ns;
-    const uint64_t least_ns = SILENT_MS_MIN * MS_NS;
+    const uint64_t least_ns = server_timeout_ns(s, SILENT_MS_MIN, 6);
 
     return elections_ns > least_ns ? elections_ns : least_ns;
 }
@@ -120,7 +120,7 @@ bool outage_is_cut_off(const struct server *s, struct group_id group)
 static bool is_long(const struct server *s, const struct group_state *gs)
 {
     return gs->route->leaderless.ns != 0 &&
-           s->now.ns >= gs->route->leaderless.ns + s->config.limits.request_timeout_ns;
+           s->now.ns >= gs->route->leaderless.ns + server_request_timeout_ns(s);
 }
 
 /* Time without a leader counts only while a majority of the voters is reachable and could
@@ -129,7 +129,7 @@ static bool is_long(const struct server *s, const struct group_state *gs)
  * after a period in which this server did not check. */
 void outage_look(struct server *s, struct group_state *gs)
 {
-    const uint64_t gap_ns = s->config.limits.request_timeout_ns;
+    const uint64_t gap_ns = server_request_timeout_ns(s);
     const bool knows = s->now.ns < gs->route->looked_at.ns + gap_ns &&
                        gs->route->leaderless.ns >= awake_since_ns(s);
 
@@ -163,7 +163,7 @@ void outage_ends(struct server *s, struct group_state *gs)
  * next request fails quickly instead of waiting for the difference. */
 void outage_waited(const struct server *s, struct group_state *gs)
 {
-    const uint64_t timeout_ns = s->config.limits.request_timeout_ns;
+    const uint64_t timeout_ns = server_request_timeout_ns(s);
     const uint64_t most_ns = timeout_ns - timeout_ns / 10;
 
     if (gs->route->leaderless.ns != 0 && s->now.ns >= gs->route->leaderless.ns + most_ns)

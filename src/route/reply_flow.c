@@ -2,16 +2,21 @@
 /* Makes commands wait while their replies do not fit. See reply_flow.h. */
 #include "route/reply_flow.h"
 
+#include "route/pipeline_window.h"
 #include "route/request_wait.h"
 #include "route/route.h"
 
 enum {
     /* The most space that a server reserves for all forwarded requests, and for those of
      * one client. The first limit keeps the replies well below the size at which a
-     * connection between servers drops messages. */
+     * connection between servers drops messages. The second grows with the pipeline
+     * window, up to CLIENT_RESERVED_FAR_MAX. */
     RESERVED_MAX = 32 << 20,
     CLIENT_RESERVED_MAX = 8 << 20,
+    CLIENT_RESERVED_FAR_MAX = 24 << 20,
 };
+
+static void defer(struct server *s, struct request *r, uint64_t bytes);
 
 static bool runs_commands(const struct request *r)
 {
@@ -49,8 +54,7 @@ static void await_space(struct server *s, struct request *r)
 bool reply_flow_extend_deadline(const struct server *s, struct request *r)
 {
     if (r->queue == NULL || r->queue->awaited_space_at.ns == 0) return false;
-    const uint64_t ns = r->queue->awaited_space_at.ns +
-                        s->config.limits.request_timeout_ns;
+    const uint64_t ns = r->queue->awaited_space_at.ns + server_request_timeout_ns(s);
     if (ns <= r->deadline.ns) return false;
     r->deadline.ns = ns;
     return true;
@@ -166,7 +170,14 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
                               const struct forward_reply *reply)
 {
     const uint64_t far_bytes = client_memory_far_bytes(&s->route->memory, &reply->far);
+    const uint64_t sent_bytes = reply->bytes.len + reply->far.len;
 
+    if (r->origin == FROM_PEER && sent_bytes > forward_limit_bytes(r->flow.limit)) {
+        reply_flow_end_run(s, r);
+        if (s->route->said.len > 0) return false;
+        defer(s, r, sent_bytes);
+        return true;
+    }
     reply_flow_unreserve(s, r);
     if (s->route->said.len > 0 || !must_withhold(s, r, reply->bytes.len + far_bytes))
         return false;
@@ -177,6 +188,14 @@ bool reply_flow_withhold_read(struct server *s, struct request *r,
 
 /* ---- forwarding ---- */
 
+static uint64_t client_reserved_max(const struct server *s)
+{
+    const uint64_t bytes = pipeline_window(s) * forward_limit_bytes(1);
+
+    if (bytes < CLIENT_RESERVED_MAX) return CLIENT_RESERVED_MAX;
+    return bytes < CLIENT_RESERVED_FAR_MAX ? bytes : CLIENT_RESERVED_FAR_MAX;
+}
+
 /* Returns whether `bytes` may be reserved for the reply to `r`. */
 static bool may_reserve(struct server *s, const struct request *r, uint64_t bytes)
 {
@@ -185,7 +204,7 @@ static bool may_reserve(struct server *s, const struct request *r, uint64_t byte
     const uint64_t most = m->limit / 4 < RESERVED_MAX ? m->limit / 4 : RESERVED_MAX;
 
     if (client_output_bytes(c) + bytes <= m->share) return true;
-    if (c->reserved_bytes >= CLIENT_RESERVED_MAX) return false;
+    if (c->reserved_bytes >= client_reserved_max(s)) return false;
     if (m->reserved < most) return fits(s, r, bytes);
     client_memory_await(m, m->reserved - most + 1);
     return false;
@@ -305,6 +324,13 @@ void reply_flow_arrived(struct server *s, const struct request *r)
     *run_cell(s, key) = key;
 }
 
+void reply_flow_end_run(struct server *s, const struct request *r)
+{
+    const uint64_t key = request_queue_peer_key(r);
+
+    if (*run_cell(s, key) == key) *run_cell(s, key) = 0;
+}
+
 /* Returns `r` to its sender. `bytes` is the size of the withheld reply, or 0. */
 static void defer(struct server *s, struct request *r, uint64_t bytes)
 {
@@ -344,8 +370,7 @@ enum reply_flow_verdict reply_flow_evaluated(
     const uint64_t bytes = answer_len(a);
     if (r->origin != FROM_PEER || bytes <= forward_limit_bytes(r->flow.limit))
         return REPLY_STAYS;
-    const uint64_t key = request_queue_peer_key(r);
-    if (*run_cell(s, key) == key) *run_cell(s, key) = 0;
+    reply_flow_end_run(s, r);
     if (!may_withhold) return REPLY_STAYS;
     newest_discard(s, gs, a, condition);
     defer(s, r, bytes);

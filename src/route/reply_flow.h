@@ -39,7 +39,8 @@ bool reply_flow_is_unwanted(const struct request *r);
 uint64_t reply_flow_withhold_new(struct server *s, struct group_state *gs,
                                  struct pending_reply *a,
                                  const struct shard_reply_condition *condition);
-/* Makes `r` wait and returns true if `reply`, which a follower has read, does not fit. */
+/* Returns true if `reply`, which a follower has read, does not fit. `r` then waits, or has
+ * been deferred and freed if it came from another server. */
 bool reply_flow_withhold_read(struct server *s, struct request *r,
                               const struct forward_reply *reply);
 /* Chooses the reply limit for forwarding `r`, whose queue is `queue` or NULL. Returns
@@ -69,6 +70,8 @@ void reply_flow_end_iteration(struct server *s);
 
 /* Records the arrival of a request from another server, which may begin a run. */
 void reply_flow_arrived(struct server *s, const struct request *r);
+/* Ends the run of `r`, so that the client's later requests are deferred. */
+void reply_flow_end_run(struct server *s, const struct request *r);
 /* Defers and frees `r` and returns true if the request's run has ended (RF1). */
 bool reply_flow_defer_ended_run(struct server *s, struct request *r);
 

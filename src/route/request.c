@@ -8,6 +8,7 @@
 #include "peer/clocks.h"
 #include "route/blocking/waiters.h"
 #include "route/leader_transfer.h"
+#include "route/nearby.h"
 #include "route/outage.h"
 #include "route/request_internal.h"
 #include "route/request_txn.h"
@@ -136,7 +137,7 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
  * receives the specific error before its own timeout expires. */
 static void wait_for_key_locks(struct server *s, struct request *r)
 {
-    const uint64_t half_ns = s->config.limits.request_timeout_ns / 2;
+    const uint64_t half_ns = server_request_timeout_ns(s) / 2;
 
     if (r->kind != FORWARD_PREPARE && r->deadline.ns > s->now.ns + half_ns)
         r->deadline.ns = s->now.ns + half_ns;
@@ -151,7 +152,7 @@ static void wait_for_key_locks(struct server *s, struct request *r)
  * to report UNCERTAIN. */
 static void limit_wait_at_site(struct server *s, struct request *r)
 {
-    const uint64_t end_ns = r->born.ns + s->config.limits.request_timeout_ns / 2;
+    const uint64_t end_ns = r->born.ns + server_request_timeout_ns(s) / 2;
 
     if (!request_is_stale_at_site(s, r) || r->deadline.ns <= end_ns) return;
     r->deadline.ns = end_ns;
@@ -290,9 +291,10 @@ static struct server_id next_replica_to_ask(const struct server *s,
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    for (uint32_t i = 0; shard != NULL && i < shard->n_voters; i++) {
-        const struct server_id voter =
-            shard->voters[(gs->route->tries + i) % shard->n_voters];
+    if (shard == NULL) return (struct server_id){0};
+    const uint32_t first = nearby_first_voter(s, shard) + gs->route->tries;
+    for (uint32_t i = 0; i < shard->n_voters; i++) {
+        const struct server_id voter = shard->voters[(first + i) % shard->n_voters];
         if (outage_may_ask(s, voter)) return voter;
     }
     return (struct server_id){0};
@@ -360,6 +362,16 @@ static void share_body(struct request *r)
     r->body = r->shared->bytes;
 }
 
+/* Returns the position that the target of `r` must have reached. A follower needs all that
+ * the client has seen even outside a session, or it could return older data. */
+static struct shard_position position_to_send(const struct request *r)
+{
+    const struct client_ctx *c = request_reader(r);
+
+    if (r->term.v != NEARBY_TERM || c == NULL) return position_of(r);
+    return client_ctx_position(c, r->group);
+}
+
 /* Appends the request's body to a peer message and sends the message. For a large body,
  * only the header that changes with each attempt is copied; the rest is sent by
  * reference. */
@@ -368,8 +380,9 @@ static void put_body(struct server *s, struct request *r, struct buf *out, size_
     const bool large = r->body.len >= BLOCK_BYTES_MIN;
     const size_t at = out->len;
     buf_put(out, r->body.at, large ? FORWARD_ADDRESS_BYTES : r->body.len);
-    const struct forward_position position = position_out(position_of(r));
-    forward_address(out->at + at, r->id, r->term, r->database, &position);
+    const struct forward_position position = position_out(position_to_send(r));
+    const struct term term = {r->nearby == NEARBY_SENT ? NEARBY_TERM : r->term.v};
+    forward_address(out->at + at, r->id, term, r->database, &position);
     forward_set_flow(out->at + at, r->flow);
     if (!large) {
         peer_said(s, r->target, start);
@@ -415,12 +428,14 @@ static struct server_id target_of(struct server *s, struct group_state *gs,
 
 static bool forward(struct server *s, struct group_state *gs, struct request *r)
 {
-    struct term term;
-    const struct server_id target = target_of(s, gs, r, &term);
+    const struct request_queue *queue = request_queue_of_request(r);
+    struct way way;
+    way.target = target_of(s, gs, r, &way.term);
+    way.conn = peer_way(s, way.target);
+    if (!nearby_redirect(s, gs, r, queue, &way)) return false;
+    const struct server_id target = way.target;
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!outage_may_ask(s, target)) return false;
-    const struct way way = {target, term, peer_way(s, target)};
-    const struct request_queue *queue = request_queue_of_request(r);
     if (!request_queue_may_go(queue, r, way) || !reply_flow_may_forward(s, r, queue))
         return false;
 
@@ -430,7 +445,7 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
     r->id = (c != NULL ? c->number : r->serial) << FORWARD_COUNT_BITS | count;
     if (request_client_id(c) == 0) r->id |= FORWARD_NO_CLIENT_ID;
     r->target = target;
-    r->term = term;
+    r->term = way.term;
     r->way = way.conn;
     if (r->by_sha) script_cache_tell(s, r);
     size_t start;
@@ -439,6 +454,7 @@ static bool forward(struct server *s, struct group_state *gs, struct request *r)
     put_body(s, r, body, start);
     s->stats.forwarded++;
     request_enter(s, r, REQUEST_SENT);
+    nearby_forwarded(s, r);
     return true;
 }
 
@@ -498,7 +514,7 @@ bool request_read_local(struct server *s, struct group_state *gs, struct request
     struct far far = {0};
     if (decode(s, f, &d)) {
         struct shard_request q = shard_request_of(s, &d, r);
-        if (r->origin == FROM_CLIENT) q.far = &far;
+        if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.far = &far;
         open = shard_read_here(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
          * pending work at the end of this event loop iteration. */
@@ -558,6 +574,14 @@ static bool has_regained(const struct server *s, const struct group_state *gs)
            (meta == NULL || meta->shard == NULL || shard_regained(meta->shard));
 }
 
+bool request_replica_lags(const struct server *s, const struct group_state *gs,
+                          const struct request *r)
+{
+    return !has_regained(s, gs) ||
+           (r->maxlag_ms > 0 &&
+            !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
+}
+
 /* Serves a read from the local follower replica if the keyspace's READ option allows
  * that. Returns true if the request was finished, or now waits for the leader to confirm
  * that the replica is up to date (Raft ReadIndex). */
@@ -587,9 +611,7 @@ static bool read_at_replica(struct server *s, struct group_state *gs, struct req
         case POSITION_AHEAD: return false;
         case POSITION_LOST: return true;
         }
-        r->stale = !has_regained(s, gs) ||
-                   (r->maxlag_ms > 0 &&
-                    !shard_is_fresh(gs->shard, lag_now(s), r->maxlag_ms * MS_NS));
+        r->stale = request_replica_lags(s, gs, r);
         if (r->stale) return false;
         if (request_read_local(s, gs, r)) return true;
         r->at_leader = true;

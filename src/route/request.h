@@ -97,6 +97,8 @@ struct request {
     bool logged;
     /* This read must go to the leader, not to the local follower replica. */
     bool at_leader;
+    /* Whether the request was sent to a nearby replica (nearby.h), and the result. */
+    enum { NEARBY_UNUSED = 0, NEARBY_SENT, NEARBY_REFUSED } nearby;
     /* In state REQUEST_WAITING: the shard currently refuses one of the request's keys,
      * because a keyspace change may be moving the key to another shard. */
     bool closed;

@@ -63,8 +63,10 @@ static struct request *request_of_command(struct server *s, struct client_ctx *c
     r->waits = patience_ms > 0;
     r->deadline.ns += patience_ms * MS_NS;
     r->by_sha = command_is_script(command);
+    /* This server cannot know whether another follower has the current function. */
     if (command->id == COMMAND_FCALL_RO)
-        r->at_leader = !script_cache_has_function(s, args[1]);
+        r->at_leader = !script_cache_has_function(s, args[1]) ||
+                       !request_has_local_replica(s, server_group_state(s, group));
     return r;
 }
 

@@ -65,6 +65,9 @@ enum shard_position_state request_check_position(struct server *s,
  * leader's clock decides expiry. */
 bool request_reads_expired_key(struct server *s, struct group_state *gs,
                                const struct request *r);
+/* Returns whether the local replica is too stale for the READ any request `r`. */
+bool request_replica_lags(const struct server *s, const struct group_state *gs,
+                          const struct request *r);
 /* Executes a read at the local replica and finishes the request. Returns false if the
  * replica currently refuses one of the keys; the leader may still be able to serve the
  * read. */

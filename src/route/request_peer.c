@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Handles requests that other servers forward to this server, and the replies to requests
  * that this server has forwarded. See request.h. */
+#include "route/nearby.h"
 #include "route/outage.h"
 #include "route/reply_flow.h"
 #include "route/request_internal.h"
@@ -35,6 +36,10 @@ static void take_forwarded(struct server *s, const struct heard *heard, struct f
     r->writes = true;
     r->flow = f->flow;
     reply_flow_arrived(s, r);
+    if (f->term.v == NEARBY_TERM) {
+        if (nearby_received(s, gs, r, f)) return;
+        f->term.v = 0;
+    }
     if (!group_state_leads(gs)) {
         const struct term term = request_leader_term_here(gs);
         if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
@@ -131,7 +136,7 @@ static void take_reply(struct server *s, struct server_id from,
         return;
     }
     const bool hints = reply->leader.v != 0 && reply->term.v >= gs->route->hint_term.v;
-    if (hints || reply->term.v > gs->route->hint_term.v) {
+    if (nearby_takes_hint(s, gs, reply)) {
         gs->route->hint = reply->leader;
         gs->route->hint_term = reply->term;
     }
@@ -142,6 +147,10 @@ static void take_reply(struct server *s, struct server_id from,
         }
         request_leave(s, r);
         if (request_reroute(s, r)) return;
+        if (r->nearby == NEARBY_SENT) {
+            nearby_refused(s, gs, r);
+            return;
+        }
         if (!hints && gs->route->hint.v == from.v) gs->route->hint.v = 0;
         if (!hints || !peer_reachable(s, reply->leader))
             request_try_next_replica(s, gs, from);
@@ -149,9 +158,12 @@ static void take_reply(struct server *s, struct server_id from,
         if (!request_target_still_leads(s, gs, r)) group_state_retry(s, gs);
         return;
     }
-    gs->route->tries = 0;
-    gs->route->ask_at.ns = 0;
-    outage_ends(s, gs);
+    /* A follower's reply does not show that the group has a leader. */
+    if (r->term.v != NEARBY_TERM) {
+        gs->route->tries = 0;
+        gs->route->ask_at.ns = 0;
+        outage_ends(s, gs);
+    }
     if (r->kind == FORWARD_META && gs->shard != NULL &&
         shard_applied(gs->shard).v < reply->position.index.v) {
         /* The leader has changed the cluster metadata. Delay the reply until this

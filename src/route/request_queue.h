@@ -80,6 +80,8 @@ struct request_queue {
      * whether the leader has deferred a request of the current run. */
     struct instant awaited_space_at;
     bool deferred;
+    /* Since when the requests could have gone to a closer replica (N3 in nearby.h). */
+    struct instant usual_since;
     /* MODE paxos: when a request of the queue last succeeded or was executed
      * (paxos_wait.h), and when the queue's hash slots were last requested (prefetch.h). */
     struct instant advanced_at, prefetched_at;

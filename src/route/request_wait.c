@@ -48,6 +48,8 @@ bool request_is_too_soon(struct server *s, struct client_ctx *c, struct group_id
 bool request_is_stale_at_site(const struct server *s, const struct request *r)
 {
     if (!r->stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;
+    /* The sender of a request for a nearby replica has another replica to try. */
+    if (r->nearby == NEARBY_SENT) return false;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     return shard != NULL && meta_has_sites(&s->meta, shard);
 }
@@ -90,7 +92,7 @@ struct request *request_new(struct server *s, enum forward_kind kind,
     r->body = buf_new(s->mem);
     r->routed = s->meta.version;
     r->born = s->now;
-    r->deadline.ns = s->now.ns + s->config.limits.request_timeout_ns;
+    r->deadline.ns = s->now.ns + server_request_timeout_ns(s);
     return r;
 }
 
@@ -553,14 +555,16 @@ void requests_replica_gone(struct server *s, struct group_state *gs)
  * transit. So requests sent to that leader get a short grace period. */
 void requests_term_changed(struct server *s, struct group_state *gs)
 {
-    enum { GRACE_MS = 500 };
+    enum { GRACE_MS = 500, GRACE_ROUND_TRIPS = 3 };
     const struct term term = shard_term(gs->shard);
-    const uint64_t soon = s->now.ns + GRACE_MS * MS_NS;
     uint64_t at = 0, id;
     void *value;
     while (hmap_next(&s->route->sent, &at, &id, &value)) {
         struct request *r = value;
         if (r->group.v != gs->group.v || r->term.v >= term.v || r->term.v == 0) continue;
+        const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * MS_NS,
+                                                         GRACE_ROUND_TRIPS,
+                                                         peer_rtt_ns(s, r->target));
         if (r->timer.key > soon || r->reads_only)
             heap_set(&s->route->timers, &r->timer, soon);
     }
@@ -633,7 +637,7 @@ static bool extend_parked_deadline(struct server *s, struct request *r)
         ahead = ahead->before;
     if (!in_line && ahead == NULL) return false;
     r->deadline.ns = (in_line ? s->now.ns : ahead->deadline.ns) +
-                     s->config.limits.request_timeout_ns;
+                     server_request_timeout_ns(s);
     set_timer(s, r);
     if (in_line) request_queue_unpark(s, r);
     return true;

@@ -40,6 +40,9 @@ struct route_group {
     /* After all replicas have refused requests without naming a leader, this server backs
      * off and sends the next request at this time. */
     struct instant ask_at;
+    /* MODE multi and MODE paxos: after a nearby replica has refused a request, the time
+     * from which requests try that replica again (nearby.h). */
+    struct instant nearby_at;
     /* `leaderless` is the time since which the group has had no leader, or 0 if it has
      * one. `looked_at` is the time of the last outage_look(). */
     struct instant leaderless, looked_at;

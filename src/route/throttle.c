@@ -91,7 +91,7 @@ enum error_code throttle_wait(struct server *s, struct request *r,
         return ERROR_NOQUORUM;
     /* An older server does not extend its timeout, and would report UNCERTAIN. */
     if (r->origin == FROM_PEER && s->meta.cluster.feature < META_FEATURE_THROTTLE &&
-        s->now.ns > r->born.ns + s->config.limits.request_timeout_ns / 2)
+        s->now.ns > r->born.ns + server_request_timeout_ns(s) / 2)
         return ERROR_FULL_MEMORY;
     return ERROR_NONE;
 }
@@ -118,7 +118,7 @@ bool throttle_extends(struct server *s, struct group_state *gs, struct request *
 {
     if (r->claimed || r->closed || r->stale || s->now.ns < r->deadline.ns) return false;
     const struct instant at = delayed_at(s, gs, r);
-    const uint64_t end_ns = at.ns + s->config.limits.request_timeout_ns;
+    const uint64_t end_ns = at.ns + server_request_timeout_ns(s);
 
     if (at.ns == 0 || end_ns <= s->now.ns) return false;
     r->deadline.ns = end_ns;
@@ -196,7 +196,7 @@ static void request_checkpoints(struct server *s)
  * for lack of memory (T7). */
 static void extend_commits(struct server *s, const struct group_state *gs)
 {
-    const uint64_t end_ns = s->now.ns + s->config.limits.request_timeout_ns;
+    const uint64_t end_ns = s->now.ns + server_request_timeout_ns(s);
 
     if (!gs->route->throttle.paused || !throttle_replicas_hold(s, gs)) return;
     for (struct pending_reply *a = gs->route->awaiting; a != NULL;

@@ -119,7 +119,7 @@ bool throttle_is_clogged(const struct server *s, struct server_id id)
     const struct peer_unsent unsent = peer_unsent(s, id);
 
     return unsent.small_bytes + unsent.large_bytes > most &&
-           s->now.ns > peer_heard(s, id).ns + SILENT_MS * MS_NS;
+           s->now.ns > peer_heard(s, id).ns + server_timeout_ns(s, SILENT_MS, 2);
 }
 
 /* Schedules the groups that have a paused follower, if that pause has ended. */

@@ -8,7 +8,7 @@
  *     just closed, the outcome of the request would be UNCERTAIN.
  *  3. The server writes its commit indexes to the log, syncs the log and exits.
  *
- * Steps 1 and 2 together take at most STOP_MS. */
+ * Steps 1 and 2 together take at most STOP_MS or 8 round trips. */
 #include "server/lifecycle.h"
 #include "server/server.h"
 
@@ -95,7 +95,7 @@ static bool owes_reply(const struct group_state *gs)
 static bool is_still_needed(const struct server *s)
 {
     const struct lifecycle *life = s->lifecycle;
-    const uint64_t quiet_ns = STOP_QUIET_MS * MS_NS + life->stop_led.ns -
+    const uint64_t quiet_ns = server_timeout_ns(s, STOP_QUIET_MS, 2) + life->stop_led.ns -
                               life->stop_began.ns;
     const uint64_t last_ns = s->route->forwarded_at.ns > life->stop_owed.ns
                                  ? s->route->forwarded_at.ns
@@ -106,7 +106,8 @@ static bool is_still_needed(const struct server *s)
 
 void stop_on_iteration(struct server *s)
 {
-    const uint64_t deadline_ns = s->lifecycle->stop_began.ns + STOP_MS * MS_NS;
+    const uint64_t deadline_ns = s->lifecycle->stop_began.ns +
+                                 server_timeout_ns(s, STOP_MS, 8);
     bool waits = false;
 
     for (uint32_t i = 0; i < s->n_slots; i++) {

@@ -61,14 +61,15 @@ static bool is_orphan(const struct server *s, const struct txn_id *id)
 static bool is_abandoned(const void *ctx, const struct txn_id *id, struct instant since)
 {
     const struct server *s = ctx;
-    const uint64_t late_ns = s->config.limits.request_timeout_ns + LATE_MS * MS_NS;
+    const uint64_t late_ns = server_request_timeout_ns(s) + LATE_MS * MS_NS;
 
     return s->now.ns >= since.ns + late_ns || is_orphan(s, id);
 }
 
 static bool is_due(const struct server *s, const struct txn_open *o)
 {
-    if (o->asked.ns != 0 && s->now.ns < o->asked.ns + AGAIN_MS * MS_NS) return false;
+    if (o->asked.ns != 0 && s->now.ns < o->asked.ns + server_timeout_ns(s, AGAIN_MS, 4))
+        return false;
     if (o->state == TXN_DONE) return s->now.ns >= o->since.ns + FORGET_MS * MS_NS;
     return o->left || is_abandoned(s, &o->txn.id, o->since);
 }
@@ -328,6 +329,7 @@ void doubts_add(const struct server *s, const struct group_state *gs, struct dou
     if (group_state_leads(gs)) (void)shard_n_open(gs->shard, &prepared);
     d->prepared += prepared;
     while (prepared > 0 && (o = shard_open_next(gs->shard, &at)) != NULL)
-        if (o->state == TXN_PREPARED && s->now.ns >= o->since.ns + LATE_MS * MS_NS)
+        if (o->state == TXN_PREPARED &&
+            s->now.ns >= o->since.ns + server_timeout_ns(s, LATE_MS, 4))
             note_late(d, o, gs->group);
 }

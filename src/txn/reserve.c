@@ -210,7 +210,7 @@ static void ask(struct reserver *r, struct target *t, uint64_t wait_ms, int64_t 
     request->writes = request->by_sha = true;
     request->routed = p->made;
     /* Leave time for the shard's reply after the wait. */
-    if (wait_ms > 0) request->deadline.ns += SEC_NS;
+    if (wait_ms > 0) request->deadline.ns += server_timeout_ns(s, 1000, 4);
     request->read = READ_LINEARIZABLE;
     if (part != NULL) request->database = part->database;
     t->read = hash_of(commands);

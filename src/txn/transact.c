@@ -203,7 +203,8 @@ static uint64_t claim_wait_ms(const struct server *s, const struct transaction *
                               uint32_t group)
 {
     if (!x->in_turn || x->reserver != NULL) return 0;
-    return group < x->round->first.v ? OUT_OF_ORDER_MS : ms_until(s, x->ends.ns);
+    if (group >= x->round->first.v) return ms_until(s, x->ends.ns);
+    return server_timeout_ns(s, OUT_OF_ORDER_MS, 2) / MS_NS;
 }
 
 static void put_watches(struct request *r, const struct transaction *x, uint32_t i)
@@ -815,8 +816,7 @@ static bool reserve(struct server *s, struct transaction *x)
 {
     /* A reservation may wait for the whole request timeout. Unlike a PREPARE, it leaves no
      * doubt about the outcome if its reply comes too late. */
-    const uint64_t wait_ms = ms_until(s, x->ends.ns +
-                                             s->config.limits.request_timeout_ns / 2);
+    const uint64_t wait_ms = ms_until(s, x->ends.ns + server_request_timeout_ns(s) / 2);
 
     for (;;) {
         switch (reserver_step(x->reserver, wait_ms, evaluation_limit_ms(x))) {
@@ -847,7 +847,7 @@ static bool start_attempt(struct server *s, struct transaction *x)
     /* If the client has disconnected, do not start another attempt. */
     if (t->answer->client_ctx == NULL) return task_fail(t, x->last);
     if (x->reserver != NULL) return reserve(s, x);
-    if (x->renews) x->ends.ns = s->now.ns + s->config.limits.request_timeout_ns / 2;
+    if (x->renews) x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
     x->renews = false;
     /* An outage sets `ends` to 0. Otherwise a busy server extends the time limit. */
     if (x->ends.ns == 0 || server_is_overdue(s, x->ends, s->patient_until))
@@ -928,7 +928,7 @@ void transact(struct server *s, struct client_ctx *c, struct plan *plan)
             note_conflict(x);
     x->last = ERROR_NOLEADER;
     x->wall = s->wall;
-    x->ends.ns = s->now.ns + s->config.limits.request_timeout_ns / 2;
+    x->ends.ns = s->now.ns + server_request_timeout_ns(s) / 2;
     task_start(s, &x->task);
 }
 

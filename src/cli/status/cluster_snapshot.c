@@ -146,10 +146,10 @@ static void read_node(const struct cluster_snapshot *snap, struct snapshot_serve
  * failure. Sets s->denial if the credentials caused the failure. The callers share the deadline `until_ms` among all servers, so that the
  * timeouts of unreachable servers do not add up. */
 static struct owned_reply ask_server(struct snapshot_server *s, const struct link *link,
-                                     uint64_t until_ms, int n, const char *const *args)
+                                     uint64_t *until_ms, int n, const char *const *args)
 {
     const uint64_t now_ms = clock_ms();
-    const uint64_t left_ms = now_ms < until_ms ? until_ms - now_ms : 1;
+    const uint64_t left_ms = now_ms < *until_ms ? *until_ms - now_ms : 1;
     const struct value *reply;
     struct owned_reply kept = {NULL, NULL, NULL};
     struct endpoint e;
@@ -161,6 +161,8 @@ static struct owned_reply ask_server(struct snapshot_server *s, const struct lin
                     link->target.credentials)) {
         c.strict_timeout = true;
         const bool replied = client_call(&c, n, args, &reply);
+        /* The time limit is for servers that do not reply, not for distant ones. */
+        if (replied) *until_ms += clock_ms() - now_ms;
         if (replied && reply->kind != VALUE_ERROR)
             client_take(&c, &kept);
         else if (replied && is_code(reply, "NOPERM"))
@@ -175,7 +177,7 @@ static struct owned_reply ask_server(struct snapshot_server *s, const struct lin
 static void take_servers(struct cluster_snapshot *snap, const struct link *link)
 {
     static const char *const info[] = {"INFO"};
-    const uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
+    uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
 
     snap->n_servers = n_rows(&snap->members);
     snap->servers = calloc(snap->n_servers + 1, sizeof *snap->servers);
@@ -187,7 +189,7 @@ static void take_servers(struct cluster_snapshot *snap, const struct link *link)
         s->address = row_text(s->row, "client");
         s->connected = row_number(s->row, "reachable") == 1;
         read_node(snap, s);
-        s->info = ask_server(s, link, until_ms, 1, info);
+        s->info = ask_server(s, link, &until_ms, 1, info);
     }
 }
 
@@ -230,14 +232,14 @@ static void see_shards(struct cluster_snapshot *snap)
 static void take_sites(struct cluster_snapshot *snap, const struct link *link)
 {
     static const char *const list[] = {"SHARD", "LIST"};
-    const uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
+    uint64_t until_ms = clock_ms() + INFOS_TIMEOUT_MS;
 
     sites_take(&snap->sites, snap->shards.reply, BYTES_OF(""));
     if (snap->sites.n == 0) return;
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         struct snapshot_server *s = &snap->servers[i];
         if (s->connected || s->info.reply == NULL) continue;
-        s->own = ask_server(s, link, until_ms, 2, list);
+        s->own = ask_server(s, link, &until_ms, 2, list);
         if (s->own.reply != NULL) sites_take(&snap->sites, s->own.reply, s->name);
     }
 }

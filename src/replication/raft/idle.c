@@ -119,7 +119,7 @@ static bool is_unreachable(const struct raft *raft, const struct raft_progress *
 static bool has_all(const struct raft *raft, const struct raft_progress *peer)
 {
     return peer->flow == RAFT_FLOW_PIPELINE && peer->match.v == raft->log.last.v &&
-           peer->read_number == 0 && peer->doubt == RAFT_REPAIR_NONE &&
+           peer->n_reads == 0 && peer->doubt == RAFT_REPAIR_NONE &&
            raft_peer_responds(raft, peer);
 }
 

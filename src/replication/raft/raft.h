@@ -294,6 +294,17 @@ MUST_USE bool raft_state_decode(struct bytes in, struct raft_state *out);
  * (ReadIndex), or by its lease. */
 enum raft_read_mode { RAFT_READ_ROUND = 1, RAFT_READ_LEASE };
 
+/* The factors by which timeouts and windows follow the round-trip time (timing.h). */
+enum {
+    /* A leadership transfer and a follower read each take two round trips. Campaigns that
+     * begin within half a round trip split the vote, so the random part of the election
+     * timeout must be several times longer too. */
+    RAFT_ELECTION_ROUND_TRIPS = 4,
+    /* More appends than an event loop produces. With a smaller window, a write waits for
+     * an acknowledgement before it is sent, which adds up to one round trip. */
+    RAFT_APPENDS_PER_SECOND = 50000,
+};
+
 struct raft_settings {
     struct server_id self;
     /* The base election timeout, at least 1 s in production. Each actual timeout is drawn

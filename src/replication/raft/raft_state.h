@@ -99,6 +99,14 @@ struct raft_inflight {
     uint64_t bytes;
 };
 
+enum { RAFT_READS_MAX = 6 };
+
+/* A follower's ReadIndex request. `number` is the follower's number for the request, and
+ * `round` is the round of heartbeats that a quorum must confirm before the leader replies. */
+struct raft_read_request {
+    uint64_t number, round;
+};
+
 /* What this replica knows about another member. The array of these is rebuilt on each
  * configuration change; members that remain keep their state. */
 struct raft_progress {
@@ -181,12 +189,11 @@ struct raft_progress {
     struct instant snapshot_after;
     struct log_index snapshot_index;
 
-    /* The ReadIndex requests from this follower that the leader has not replied to yet.
-     * read_number is the follower's number for a request, and read_round is the round of
-     * heartbeats that a quorum must confirm before the leader replies. The two `_next`
-     * fields stand for all requests that arrived after that round began. */
-    uint64_t read_number, read_round;
-    uint64_t read_number_next, read_round_next;
+    /* The ReadIndex requests from this follower that the leader has not replied to yet,
+     * oldest first, and when the last element was added (read.c). */
+    struct raft_read_request reads[RAFT_READS_MAX];
+    uint32_t n_reads;
+    struct instant read_added;
 
     bool gone; /* True if there is no connection to the peer. Maintained in every role. */
 };

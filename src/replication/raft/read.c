@@ -20,6 +20,11 @@
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
+#include <string.h>
+
+/* The least time over which the leader spreads a follower's pending requests. */
+enum { READS_SPREAD_MS = 25 };
+
 /* ---- on the leader ---- */
 
 /* Returns true if no peer can still start an election in response to a TimeoutNow message
@@ -90,10 +95,21 @@ uint64_t raft_read(struct raft *raft, enum raft_read_mode mode, struct instant n
                                      : read_at_follower(raft);
 }
 
-/* Handles a follower's ReadIndex request. The leader keeps at most two requests per
- * follower. The first waits for a heartbeat round that has already started. The second
- * stands for all requests that arrived since, because a reply to the highest request
- * number also answers the lower ones. */
+/* Returns whether a new ReadIndex request replaces the newest pending request of `peer`. A
+ * reply to the higher number also answers the lower one, but has to wait for a later round.
+ * The oldest request is never postponed like that. If the voters are distant, several
+ * requests are kept, spread over the round trip, so that none is postponed by much. */
+static bool replaces_newest(const struct raft *raft, const struct raft_progress *peer)
+{
+    if (peer->n_reads == 0) return false;
+    if (peer->reads[peer->n_reads - 1].round == raft->round + 1) return true;
+    if (peer->n_reads == 1) return false;
+    const uint64_t spacing_ns = raft_voters_timeout_ns(raft, READS_SPREAD_MS * MS_NS, 1) /
+                                (RAFT_READS_MAX - 1);
+    return peer->n_reads == RAFT_READS_MAX ||
+           raft->now.ns < peer->read_added.ns + spacing_ns;
+}
+
 void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
 {
     struct raft_progress *peer = raft_member_find(raft, msg->from);
@@ -110,13 +126,13 @@ void raft_read_on_request(struct raft *raft, const struct raft_msg *msg)
     }
     if (peer == NULL) return;
     raft_idle_busy(raft);
-    if (peer->read_number == 0 || peer->read_round == raft->round + 1) {
-        if (msg->round > peer->read_number) peer->read_number = msg->round;
-        peer->read_round = raft->round + 1;
-    } else {
-        if (msg->round > peer->read_number_next) peer->read_number_next = msg->round;
-        peer->read_round_next = raft->round + 1;
+    if (!replaces_newest(raft, peer)) {
+        peer->reads[peer->n_reads++].number = 0;
+        peer->read_added = raft->now;
     }
+    struct raft_read_request *newest = &peer->reads[peer->n_reads - 1];
+    if (msg->round > newest->number) newest->number = msg->round;
+    newest->round = raft->round + 1;
     raft->round_wanted = true;
 }
 
@@ -128,11 +144,10 @@ static void answer(struct raft *raft, struct raft_progress *peer)
                            .term = raft->state.term,
                            .index = raft->commit,
                            .log_term = log_term_at(&raft->log, raft->commit),
-                           .round = peer->read_number,
+                           .round = peer->reads[0].number,
                        });
-    peer->read_number = peer->read_number_next;
-    peer->read_round = peer->read_round_next;
-    peer->read_number_next = peer->read_round_next = 0;
+    peer->n_reads--;
+    memmove(peer->reads, peer->reads + 1, peer->n_reads * sizeof *peer->reads);
 }
 
 void raft_read_confirm(struct raft *raft)
@@ -143,7 +158,7 @@ void raft_read_confirm(struct raft *raft)
     if (round > raft->confirmed) raft->confirmed = round;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
-        while (peer->read_number != 0 && peer->read_round <= raft->confirmed)
+        while (peer->n_reads > 0 && peer->reads[0].round <= raft->confirmed)
             answer(raft, peer);
     }
 }

@@ -206,7 +206,9 @@ static void on_accepted(struct raft *raft, struct raft_progress *peer,
         peer->matched = raft->now;
     }
     if (peer->filling && peer->doubt == RAFT_REPAIR_NONE &&
-        peer->match.v + NEARLY_WHOLE_ENTRIES >= raft->log.last.v) {
+        peer->match.v + rtt_window(NEARLY_WHOLE_ENTRIES, RAFT_APPENDS_PER_SECOND,
+                                   rtt_of(raft->settings.rtts, peer->id)) >=
+            raft->log.last.v) {
         peer->filling = false;
         peer->whole_at = raft->log.last;
     }
@@ -256,7 +258,7 @@ void raft_replicate_on_peer_lost(struct raft *raft, struct server_id id)
     if (peer == NULL || raft->role != RAFT_LEADER) return;
     raft_trust_on_peer_lost(raft, peer);
     if (peer->flow == RAFT_FLOW_PIPELINE) raft_replicate_probe(peer, peer->match.v + 1);
-    peer->read_number = peer->read_number_next = 0;
+    peer->n_reads = 0;
     /* stamp_ns is a time on the peer's clock, which our messages echo. The peer may have
      * restarted, which resets that clock, so stop echoing the old value. */
     peer->stamp_ns = 0;

@@ -10,16 +10,6 @@
 
 #include "replication/raft/raft_state.h"
 
-enum {
-    /* A leadership transfer and a follower read each take two round trips. Campaigns that
-     * begin within half a round trip split the vote, so the random part of the election
-     * timeout must be several times longer too. */
-    RAFT_ELECTION_ROUND_TRIPS = 4,
-    /* More appends than an event loop produces. With a smaller window, a write waits for
-     * an acknowledgement before it is sent, which adds up to one round trip. */
-    RAFT_APPENDS_PER_SECOND = 50000,
-};
-
 /* Returns a timeout of at least `base_ns` that allows for `round_trips` round trips to the
  * farthest voter. */
 static inline uint64_t raft_voters_timeout_ns(const struct raft *raft, uint64_t base_ns,

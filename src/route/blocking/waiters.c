@@ -679,7 +679,7 @@ void waiters_sweep(struct server *s)
 
     while (waiters->called.first != NULL) {
         const struct waiter *w = OWNER_OF(waiters->called.first, struct waiter, called);
-        if (s->now.ns <= w->called_at.ns + CALL_MS * MS_NS) break;
+        if (s->now.ns <= w->called_at.ns + server_timeout_ns(s, CALL_MS, 4)) break;
         lease_free(s, w->lease);
     }
     for (struct chain_link *at = waiters->shards.first, *next; at != NULL; at = next) {

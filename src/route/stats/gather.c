@@ -44,7 +44,7 @@ static void gather_free(struct server *s, struct gather *g)
 static uint64_t wait_ns(const struct server *s, const struct gather *g,
                         const struct peer *p)
 {
-    const uint64_t timeout_ns = s->config.limits.request_timeout_ns;
+    const uint64_t timeout_ns = server_request_timeout_ns(s);
     uint64_t most_ns = timeout_ns;
 
     const bool missed = p->missed.ns != 0 && p->heard.ns <= p->missed.ns;
@@ -52,7 +52,7 @@ static uint64_t wait_ns(const struct server *s, const struct gather *g,
     if (missed || !outage_may_ask(s, p->id))
         most_ns = MISSED_WAIT_MS * MS_NS;
     else if (g->ask != REPORT_ASK_DIGESTS)
-        most_ns = REPLICAS_WAIT_MS * MS_NS;
+        most_ns = server_timeout_ns(s, REPLICAS_WAIT_MS, 4);
     return most_ns < timeout_ns ? most_ns : timeout_ns;
 }
 

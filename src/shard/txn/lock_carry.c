@@ -15,6 +15,7 @@
  * The shard keeps serving during a pass, which logs one batch per event loop iteration. A
  * pass that cannot log anything for half an election timeout is abandoned, so that locks
  * never prevent a transfer. */
+#include "shard/rtt.h"
 #include "shard/shard_internal.h"
 
 enum {
@@ -34,7 +35,8 @@ enum {
 
 static struct instant give_up_time(const struct shard *s)
 {
-    return (struct instant){s->now.ns + s->config.raft.election_ns / 2};
+    return (struct instant){
+        s->now.ns + rtt_timeout_ns(s->config.raft.election_ns / 2, 2, shard_rtt_ns(s))};
 }
 
 /* Returns whether this replica leads and can log entries, now or after earlier ones are

@@ -1,0 +1,51 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends a request to a nearby replica if any replica may execute it: a read in a keyspace
+ * with READ any, or a command in MODE multi or MODE paxos.
+ *
+ * A replica is "closer" than another if only the first is in this server's region, or else
+ * if its round trip is clearly shorter. On a LAN no replica is closer than another. The
+ * "usual" target is the server that the request would go to otherwise: the leader, or the
+ * MODE multi replica that last served the connection.
+ *
+ * If a replica is closer than the usual target, the request goes there first, with
+ * NEARBY_TERM as its term. That replica may lack data that the client has seen. It then
+ * refuses the request, and the request goes to the usual target.
+ *
+ *  N1  A nearby replica applies the same checks to a read as a local replica does.
+ *  N2  A replica that refuses a read ends the client's run (reply_flow.h), so the client's
+ *      later reads cannot overtake the refused one.
+ *  N3  A client's requests change their target only while none is in flight (L1 in
+ *      request_queue.h). A client that always has requests in flight would never return
+ *      from a distant target, so its requests periodically wait for the earlier ones. */
+#pragma once
+
+#include "route/request_queue.h"
+
+/* The term in a request for a nearby replica. No leader has this term. */
+#define NEARBY_TERM UINT64_MAX
+
+/* ---- at the client's server ---- */
+
+/* Returns whether server `a`, which may be this server, is closer than server `b`. */
+bool nearby_is_closer(const struct server *s, struct server_id a, struct server_id b);
+/* Returns the index of the voter to try first while no replica of `shard` has replied. */
+uint32_t nearby_first_voter(const struct server *s, const struct meta_shard *shard);
+/* Changes `way` from the usual target to a closer replica if there is one, and sets
+ * r->nearby accordingly. `queue` may be NULL. Returns false if `r` must wait (N3). */
+MUST_USE bool nearby_redirect(const struct server *s, const struct group_state *gs,
+                              struct request *r, const struct request_queue *queue,
+                              struct way *way);
+/* Records that `r` has been forwarded, to any target. */
+void nearby_forwarded(const struct server *s, const struct request *r);
+/* Makes `r` wait for the usual target, because the nearby replica has refused it. */
+void nearby_refused(struct server *s, struct group_state *gs, struct request *r);
+/* Returns whether the leader that `reply` names replaces route_group.hint. */
+bool nearby_takes_hint(const struct server *s, const struct group_state *gs,
+                       const struct forward_reply *reply);
+
+/* ---- at the replica ---- */
+
+/* Handles the request `r`, which arrived as `f` with NEARBY_TERM. Returns true if `r` was
+ * finished and freed. Otherwise the caller continues as for a request without a term. */
+MUST_USE bool nearby_received(struct server *s, struct group_state *gs, struct request *r,
+                              const struct forward *f);

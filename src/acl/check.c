@@ -79,13 +79,17 @@ uint8_t selector_grant(const struct command *c)
 
 uint32_t acl_keyspace_argument(const struct command *c, uint32_t *access)
 {
-    *access = c->id == COMMAND_KEYSPACE_DIGEST ? ACL_READ : ACL_WRITE;
+    const bool reads = c->id == COMMAND_KEYSPACE_DIGEST ||
+                       c->id == COMMAND_KEYSPACE_CHECK;
+
+    *access = reads ? ACL_READ : ACL_WRITE;
     switch ((int)c->id) {
     case COMMAND_FAILOVER: return 1;
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
     case COMMAND_KEYSPACE_DROP:
     case COMMAND_KEYSPACE_FLUSH:
+    case COMMAND_KEYSPACE_CHECK:
     case COMMAND_KEYSPACE_DIGEST: return 2;
     }
     return 0;

@@ -161,6 +161,9 @@ struct server_stats {
     /* Number of times that this server discarded writes but may not have saved all of
      * them in the rollback/ directory (controller/retire.c). */
     uint64_t discarded_unknown;
+    /* Digest comparisons that this server completed as leader, and local replicas that
+     * were found to have diverged and that were repaired (controller/integrity.h). */
+    uint64_t digest_comparisons, replicas_diverged, replicas_repaired;
 };
 
 struct action_list {

@@ -32,6 +32,8 @@ const struct cluster_event_type *cluster_event_type(enum cluster_event_kind kind
         [CLUSTER_EVENT_HEALTHY] = {"health", "info", false},
         [CLUSTER_EVENT_AT_RISK] = {"health", "warning", false},
         [CLUSTER_EVENT_UNAVAILABLE] = {"health", "error", false},
+        [CLUSTER_EVENT_CORRUPT] = {"integrity", "error", true},
+        [CLUSTER_EVENT_REPAIRED] = {"integrity", "info", true},
     };
 
     check(kind > 0 && kind < CLUSTER_EVENT_END);

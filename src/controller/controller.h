@@ -28,6 +28,7 @@
 struct force_reports;
 struct closing;
 struct settling;
+struct integrity_message;
 
 struct controller_group { /* The controller's state for one Raft group. */
     /* Progress of removing the local replica (retire.c). In any state but RETIRE_NOT, the
@@ -66,6 +67,8 @@ struct controller_group { /* The controller's state for one Raft group. */
     /* On the meta leader, during FAILOVER ... FORCE: the reports in which the replicas
      * state where their logs end. NULL if no report has arrived. */
     struct force_reports *fenced;
+    /* The state of checks and repairs (integrity.h), or NULL until it is needed. */
+    struct integrity *integrity;
 };
 
 enum { KEYSPACES_REFUSED_KEPT = 16 };
@@ -115,6 +118,9 @@ struct controller {
      * keyspace is being created or dropped. */
     uint64_t closings_seen;
     struct instant closings_at;
+    /* Receives the replies to KEYSPACE CHECK (admin/check.c). NULL before the first. */
+    void (*on_status)(struct server *s, struct server_id from,
+                      const struct integrity_message *m);
 };
 
 /* ---- reconcile.c ---- */

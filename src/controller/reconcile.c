@@ -11,6 +11,7 @@
 #include "meta/functions.h"
 #include "meta/region_option.h"
 #include "meta/users.h"
+#include "meta/withdrawal.h"
 #include "peer/clocks.h"
 #include "peer/probe.h"
 
@@ -150,6 +151,9 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_shown_forgotten] = &c->raft.bug_shown_forgotten,
         [MUTANT_learners_slow_elections] = &c->raft.bug_learners_slow_elections,
         [MUTANT_inflight_fixed] = &c->raft.bug_inflight_fixed,
+        [MUTANT_diverged_serves] = &c->bug_diverged_serves,
+        [MUTANT_verdict_unsaved] = &c->bug_verdict_unsaved,
+        [MUTANT_digest_late] = &c->bug_digest_late,
         [MUTANT_lock_unlogged] = &c->lock_bugs.unlogged,
         [MUTANT_lock_unproved] = &c->lock_bugs.unproved,
         [MUTANT_lock_shortens] = &c->lock_bugs.shortens,
@@ -814,6 +818,12 @@ void reconcile_evaluate(struct server *s, struct server_id from, const struct by
         break;
     case META_COMMAND_PREFER:
         (void)meta_prefer(&s->meta, o.group, o.server, change);
+        break;
+    case META_COMMAND_WITHDRAW:
+        (void)meta_withdraw(&s->meta, o.group, o.server, o.version, change);
+        break;
+    case META_COMMAND_READMIT:
+        (void)meta_readmit(&s->meta, o.group, o.server, o.version, change);
         break;
     case META_COMMAND_CLOSED:
         closings_report(s, from, &o);

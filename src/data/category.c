@@ -67,6 +67,7 @@ static const struct {
     [COMMAND_KEYSPACE_LIST] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_INFO] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_HEALTH] = {.added = IN(ADMIN)},
+    [COMMAND_KEYSPACE_CHECK] = {.added = IN(ADMIN)},
     [COMMAND_KEYSPACE_DIGEST] = {.added = IN(ADMIN)},
     [COMMAND_SHARD_LIST] = {.added = IN(ADMIN)},
     [COMMAND_SERVER_LIST] = {.added = IN(ADMIN)},

@@ -107,6 +107,8 @@ enum {
     META_FEATURE_CATCH_UP = 4, /* Differential snapshots (shard/catch_up). */
     /* Marks, compressed frames, concurrent streams of pieces and backlog notices. */
     META_FEATURE_SLOW_LINK = 4,
+    /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
+    META_FEATURE_REPAIR = 4,
     META_FEATURE_USERS = 4, /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
@@ -114,6 +116,7 @@ enum {
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
+    META_WITHDRAWN_MAX = 4, /* Maximum replicas of a shard that are rebuilt together. */
     META_REPLICAS_MAX = 32, /* Maximum number of replicas in a shard's record. */
     META_REPLICAS_LEVEL_3_MAX = 16,
 };
@@ -247,6 +250,10 @@ struct meta_shard {
     /* Servers that were members before the current membership change and may still hold a
      * replica. */
     struct server_id old[META_REPLICAS_MAX];
+    /* In MODE multi and MODE paxos: the servers that have left `voters` because their
+     * replica is corrupt, and that will return with a new replica (withdrawal.h). */
+    uint8_t n_withdrawn;
+    struct server_id withdrawn[META_WITHDRAWN_MAX];
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed;
 };

@@ -7,6 +7,7 @@
 #include "meta/meta.h"
 #include "meta/place_region.h"
 #include "meta/record.h"
+#include "meta/withdrawal.h"
 
 enum {
     /* Replica moves that only improve the balance wait while at least this many shards
@@ -107,6 +108,7 @@ static bool step_place(const struct meta *m, struct place *p, struct meta_shard 
     struct place_options options;
 
     if (s->group.v != META_GROUP && meta_unborn(s)) return false;
+    if (s->n_withdrawn > 0) return withdrawal_drop_lost(m, p->judge, s);
     return options_of(m, p, s, &options) && place_shard(p, &options, s);
 }
 

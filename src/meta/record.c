@@ -188,6 +188,7 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool fres
     put_ids(&v, s->voters, s->n_voters);
     put_ids(&v, s->learners, s->n_learners);
     put_ids(&v, s->old, s->n_old);
+    if (s->n_withdrawn > 0) put_ids(&v, s->withdrawn, s->n_withdrawn);
     put(effects, key_of_id(key, 'g', s->group.v), &v, fresh);
 }
 
@@ -362,6 +363,22 @@ static bool members_sound(const struct meta_shard *s)
            are_distinct(s->old, s->n_old);
 }
 
+/* Reads the optional list of withdrawn servers at the end of a shard's record. */
+static bool get_withdrawn(struct cursor *c, struct meta_shard *s)
+{
+    struct server_id ids[META_REPLICAS_MAX];
+
+    if (cursor_left(c) == 0) return true;
+    if (!get_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn == 0 ||
+        s->n_withdrawn > META_WITHDRAWN_MAX)
+        return false;
+    for (uint8_t i = 0; i < s->n_withdrawn; i++) {
+        if (meta_server_has(s, ids[i])) return false;
+        s->withdrawn[i] = ids[i];
+    }
+    return are_distinct(ids, s->n_withdrawn);
+}
+
 bool record_shard_decode(struct bytes in, struct meta_shard *out)
 {
     struct cursor c = cursor_of(in);
@@ -381,7 +398,7 @@ bool record_shard_decode(struct bytes in, struct meta_shard *out)
     v.decree = (enum meta_decree)decree;
     if (!get_ids(&c, v.voters, &v.n_voters)) return false;
     if (!get_ids(&c, v.learners, &v.n_learners)) return false;
-    if (!get_ids(&c, v.old, &v.n_old)) return false;
+    if (!get_ids(&c, v.old, &v.n_old) || !get_withdrawn(&c, &v)) return false;
     if (cursor_left(&c) != 0) return false;
 
     if (v.slot_first > v.slot_last || v.slot_last >= SLOTS) return false;

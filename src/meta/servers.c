@@ -342,7 +342,7 @@ void meta_recover(const struct meta *m, struct server_id self, struct cluster_id
         s.lead.v = s.group.v == META_GROUP || meta_has_sites(m, &s) ? 0 : self.v;
         s.n_voters = 1;
         s.voters[0] = self;
-        s.n_learners = s.n_old = 0;
+        s.n_learners = s.n_old = s.n_withdrawn = 0;
         record_put_shard(out->effects, &s, begins == 0);
     }
     cluster.id = id;

@@ -363,6 +363,9 @@ struct shard_config {
     /* Bug: a script may list keys although other shards can contain matching keys. */
     bool bug_lists_part;
     bool bug_lists_locked; /* Bug: a script's KEYS ignores transaction locks. */
+    /* Bugs in repair.c: a diverged replica serves reads, a restart forgets that it has
+     * diverged, and a digest is taken after the log index that was asked for. */
+    bool bug_diverged_serves, bug_verdict_unsaved, bug_digest_late;
     struct site_bugs bugs;
     struct lock_bugs lock_bugs;
     struct tree_bugs tree_bugs;

@@ -340,5 +340,9 @@ struct shard {
      * entries. */
     uint64_t entry_bytes_mean;
 
+    /* The state of repair.c, or NULL until the first comparison or repair. */
+    struct shard_repair *repair;
+    bool withholds; /* The replica awaits repair and serves no requests (repair.h). */
+
     struct log_index released;
 };

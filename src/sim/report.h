@@ -41,6 +41,9 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(wait_lost, "times that WAIT reported a lost write")                             \
     MARK(answers_lost, "acknowledged writes found in rollback/")                         \
     MARK(untold, "discarded replicas not fully saved in rollback/")                      \
+    MARK(divergences, "records changed without a checksum error")                        \
+    MARK(data_repairs, "corrupt or diverged replicas repaired")                          \
+    MARK(data_checks, "KEYSPACE CHECK commands that got a result")                       \
     MARK(shortened, "WAL files truncated")                                               \
     MARK(read_errors, "disk reads that failed")                                          \
     MARK(engine_errors, "storage engine commits that failed")                            \

@@ -150,6 +150,9 @@ enum message_kind {
     /* The groups whose data waits for a slow link (src/peer/backlog.c). Since feature
      * level 4. */
     MESSAGE_BACKLOG,
+    /* Checks and repairs of a replica's data (src/wire/integrity.h). Since feature level
+     * 4. */
+    MESSAGE_INTEGRITY,
     MESSAGE_KIND_END,
 };
 

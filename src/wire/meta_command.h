@@ -43,6 +43,7 @@ struct meta_command {
     uint32_t force;
     uint32_t databases[2];
     uint64_t keys;
+    uint64_t version; /* The version of the shard's record that the sender has seen. */
     uint32_t n_rows;
     struct meta_command_row rows[META_COMMAND_ROWS_MAX];
 };

@@ -295,16 +295,23 @@ void raft_state_encode(struct buf *out, const struct raft_state *s)
     buf_put_varint(out, s->vote.v);
     buf_put_u8(out, trust_bits[s->trust]);
     buf_put_u64(out, s->boot);
+    if (s->verdict != RAFT_VERDICT_NONE) buf_put_u8(out, (uint8_t)s->verdict);
 }
 
 bool raft_state_decode(struct bytes in, struct raft_state *out)
 {
     struct cursor c = cursor_of(in);
     struct raft_state s = {0};
+    uint8_t verdict;
 
     if (!get_varint(&c, &s.term.v) || !get_server(&c, &s.vote)) return false;
     if (!get_trust(&c, &s.trust)) return false;
-    if (!get_u64(&c, &s.boot) || cursor_left(&c) > 0) return false;
+    if (!get_u64(&c, &s.boot)) return false;
+    if (get_u8(&c, &verdict)) {
+        if (verdict == RAFT_VERDICT_NONE || verdict >= RAFT_VERDICT_END) return false;
+        s.verdict = (enum raft_verdict)verdict;
+    }
+    if (cursor_left(&c) > 0) return false;
 
     *out = s;
     return true;

@@ -273,6 +273,15 @@ MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out,
 
 enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
 
+/* What the last comparison of the replicas' digests found (controller/comparison.c). The
+ * core only stores this value, so that it survives a restart. */
+enum raft_verdict {
+    RAFT_VERDICT_NONE = 0,
+    RAFT_VERDICT_DISPUTED, /* The replicas differ, and no majority agrees. */
+    RAFT_VERDICT_DIVERGED, /* This replica differs from the majority. */
+    RAFT_VERDICT_END,
+};
+
 /* The persistent state of a replica, apart from its log. The state is written as one
  * record, so a crash cannot separate a vote from its term. */
 struct raft_state {
@@ -280,6 +289,7 @@ struct raft_state {
     struct server_id vote; /* The server voted for in `term`, or 0. */
     enum raft_trust trust;
     uint64_t boot; /* The machine's boot id when this record was written. */
+    enum raft_verdict verdict;
     /* A log index that is known to be committed and whose entry was on disk before this
      * struct was written. The header of the write-ahead log record stores the index, so
      * raft_state_encode() omits this field from the record's body. */
@@ -542,6 +552,11 @@ MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index,
  * shutdown. Otherwise the commit index is persisted when the log has not grown for a
  * heartbeat interval. */
 void raft_note_commit(struct raft *raft);
+
+/* Sets raft_state.verdict. The next raft_end_iteration() persists the new value. */
+void raft_set_verdict(struct raft *raft, enum raft_verdict verdict);
+/* Returns raft_state.verdict. */
+enum raft_verdict raft_verdict(const struct raft *raft);
 
 /* Processes one event. Any resulting output comes from the next raft_end_iteration(). */
 void raft_step(struct raft *raft, const struct raft_event *event);

@@ -58,6 +58,19 @@ bool raft_promises(const struct raft *raft, struct raft_state *out)
     return !raft->apart && raft_trust_recalls(raft->state.trust);
 }
 
+void raft_set_verdict(struct raft *raft, enum raft_verdict verdict)
+{
+    if (raft->state.verdict == verdict) return;
+    raft_idle_wake(raft);
+    raft->state.verdict = verdict;
+    raft->state_dirty = true;
+}
+
+enum raft_verdict raft_verdict(const struct raft *raft)
+{
+    return raft->state.verdict;
+}
+
 void raft_restore_state(struct raft *raft, const struct raft_state *state)
 {
     if (state->term.v < raft->state.term.v) return;

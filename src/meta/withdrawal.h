@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The metadata changes that rebuild a corrupt MODE multi or MODE paxos replica on the same
+ * server. The server "withdraws" from the shard, deletes its replica, and is readmitted
+ * with an empty one:
+ *
+ *    member ──WITHDRAW──► leaving ──settled──► withdrawn ──READMIT──► new member
+ *       ▲                    │
+ *       └──────READMIT───────┘
+ *
+ * Leaving and joining are the ordinary membership changes of controller/sites.c, which
+ * keep every acknowledged write and make an acceptor's old promises irrelevant. The list
+ * meta_shard.withdrawn only keeps the planner away from the shard in between. Otherwise
+ * the planner would add the server again before the server has deleted its replica.
+ *
+ * Several servers can leave together. That is needed if the replicas that would remain
+ * after one withdrawal have no healthy majority.
+ *
+ * Each request names the `version` of the shard's record on which the server based its
+ * decision, and is ignored if the record has changed. */
+#pragma once
+
+#include "meta/meta.h"
+
+/* Returns whether server `id` is leaving the shard for a rebuild or has left it. */
+bool meta_is_withdrawn(const struct meta_shard *s, struct server_id id);
+/* Starts to drain the replica on server `id`. Returns true if an update was appended to
+ * `out`. The last member cannot withdraw, and a membership change with another cause must
+ * end first. */
+bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
+                   uint64_t version, struct meta_change *out);
+/* Adds the withdrawn server `id` as a new member. If the server is still leaving, cancels
+ * the withdrawal of all leaving servers instead. Returns true if an update was appended to
+ * `out`. */
+bool meta_readmit(const struct meta *m, struct group_id group, struct server_id id,
+                  uint64_t version, struct meta_change *out);
+/* Removes from s->withdrawn the servers that are lost, drained or removed, so that the
+ * planner can replace them. Returns true if `s` changed. */
+bool withdrawal_drop_lost(const struct meta *m, const struct meta_judge *judge,
+                          struct meta_shard *s);

@@ -75,8 +75,12 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
     struct join got;
-    const struct join sent = {BYTES_OF("n2"), BYTES_OF("10.0.0.2:6379"),
-                              BYTES_OF("10.0.0.2:16379"), BYTES_OF(""), false};
+    const struct join sent = {BYTES_OF("n2"),
+                              BYTES_OF("10.0.0.2:6379"),
+                              BYTES_OF("10.0.0.2:16379"),
+                              BYTES_OF(""),
+                              false,
+                              BYTES_OF("")};
 
     join_encode(&b, &sent);
     assert_true(join_decode(buf_bytes(&b), &got));
@@ -90,6 +94,12 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     b.len = 0;
     join_encode(&b, &(struct join){.replace_lost = true});
     assert_true(join_decode(buf_bytes(&b), &got) && got.replace_lost);
+
+    b.len = 0;
+    join_encode(&b, &(struct join){.region = BYTES_OF("eu")});
+    assert_true(join_decode(buf_bytes(&b), &got) && !got.replace_lost);
+    assert_true(bytes_equal(got.region, BYTES_OF("eu")));
+    assert_false(join_decode((struct bytes){b.at, b.len - 1}, &got));
     buf_free(&b);
 }
 

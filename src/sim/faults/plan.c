@@ -1865,10 +1865,12 @@ static const struct plan_table main_plans = PLAN_TABLE(plans);
 extern const struct plan_table bootstrap_plans;
 extern const struct plan_table link_plans;
 extern const struct plan_table placement_plans;
+extern const struct plan_table far_plans;
 extern const struct plan_table region_plans;
 
 static const struct plan_table *const tables[] = {
-    &main_plans, &bootstrap_plans, &link_plans, &placement_plans, &region_plans,
+    &main_plans,      &bootstrap_plans, &link_plans,
+    &placement_plans, &region_plans,    &far_plans,
 };
 
 uint32_t plan_count(void)

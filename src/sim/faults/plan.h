@@ -312,6 +312,8 @@ struct plan {
     /* Size of WAL segments, whose files are then reused as early as possible. If 0, the
      * seed chooses the size. */
     uint32_t segment_bytes;
+    /* The plan measures speed, so the servers get no tiny limits that delay requests. */
+    bool measures_speed;
     uint32_t memory_bytes; /* The memory limit of each server, or 0 for none. */
     /* The budget of MODE multi replication (shard/multi/site_budget.h), or 0 for the
      * default. */

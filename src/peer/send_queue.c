@@ -88,7 +88,7 @@ static uint64_t key_of(struct group_id group, enum message_kind kind)
 static struct send_queue *find(const struct send_queues *all, struct group_id group,
                                enum message_kind kind)
 {
-    return all->all.count == 0 ? NULL : hmap_find(&all->all, key_of(group, kind));
+    return send_queues_wait(all) ? hmap_find(&all->all, key_of(group, kind)) : NULL;
 }
 
 static struct send_queue *queue_new(struct server *s, struct send_queues *all,
@@ -103,15 +103,10 @@ static struct send_queue *queue_new(struct server *s, struct send_queues *all,
     return q;
 }
 
-static bool waits(const struct send_queue *q)
-{
-    return q != NULL && (q->messages.first != NULL || q->n_large > 0);
-}
-
 bool send_queue_waits(const struct send_queues *all, struct group_id group,
                       enum message_kind kind)
 {
-    return waits(find(all, group, kind));
+    return find(all, group, kind) != NULL;
 }
 
 static uint64_t replication_space(const void *ctx, struct group_id group,
@@ -137,7 +132,6 @@ struct backpressure peers_backpressure(const struct server *s, struct group_id g
 
 static void schedule(struct send_queues *all, struct send_queue *q)
 {
-    q->is_scheduled = true;
     q->next = NULL;
     *(all->first == NULL ? &all->first : &all->last->next) = q;
     all->last = q;
@@ -185,12 +179,12 @@ static void add_small(struct server *s, struct peer *p, struct send_queue *q,
     const size_t len = p->batch.len - start;
     struct queued *m = q->messages.first != NULL ? q->messages.last : NULL;
 
+    if (m == NULL) schedule(&p->way->queues, q);
     if (m == NULL || is_large(m) || size_of(m) + len > WINDOW_SLICE_MIN_BYTES)
         m = append(s, q, buf_new(s->mem));
     buf_put(&m->bytes, p->batch.at + start, len);
     p->batch.len = start;
     p->way->queues.unsent.small_bytes += len;
-    if (!q->is_scheduled) schedule(&p->way->queues, q);
 }
 
 static bool may_bypass(const struct server *s, const struct peer *p,
@@ -199,7 +193,7 @@ static bool may_bypass(const struct server *s, const struct peer *p,
     const bool others_wait = send_queues_wait(&p->way->queues);
 
     if (s->config.mutant == MUTANT_no_turns && others_wait) return false;
-    if (q != NULL && q->is_scheduled) return false;
+    if (q != NULL && q->messages.first != NULL) return false;
     if (len <= SMALL_BYTES && p->batch.len <= transmit_small_space(s, p->way))
         return true;
     return !others_wait && p->batch.len <= transmit_space(s, p->way);
@@ -256,17 +250,13 @@ static uint64_t send_piece(struct server *s, struct peer_conn *c, struct queued 
     return piece.bytes.len;
 }
 
-static void resume_if_empty(struct server *s, const struct send_queue *q)
+/* Frees the queue if it is empty, and then lets its replica produce more data. */
+static void end_if_empty(struct server *s, struct send_queues *all, struct send_queue *q)
 {
-    if (waits(q) || q->kind != MESSAGE_RAFT) return;
+    if (q->messages.first != NULL || q->n_large > 0) return;
     struct group_state *gs = server_group_state_find(s, q->group);
-    if (gs != NULL) group_state_touch(s, gs);
-}
 
-static void free_if_unused(struct server *s, struct send_queues *all,
-                           struct send_queue *q)
-{
-    if (q->is_scheduled || waits(q)) return;
+    if (gs != NULL && q->kind == MESSAGE_RAFT) group_state_touch(s, gs);
     hmap_remove(&all->all, q->key);
     mem_free(s->mem, q, sizeof *q);
 }
@@ -286,8 +276,7 @@ static void serve_large(struct server *s, struct peer_conn *c)
     if (m->sent < size_of(m)) return;
     free_first(s, &all->large);
     q->n_large--;
-    resume_if_empty(s, q);
-    free_if_unused(s, all, q);
+    end_if_empty(s, all, q);
 }
 
 /* Sends up to a slice of the queue's messages. Returns false if the first message must be
@@ -311,7 +300,6 @@ static bool serve_queue(struct server *s, struct peer_conn *c, struct send_queue
         free_first(s, &q->messages);
     }
     all->unsent.small_bytes -= sent;
-    resume_if_empty(s, q);
     return sent > 0;
 }
 
@@ -322,13 +310,10 @@ static bool serve_next_queue(struct server *s, struct peer_conn *c)
 
     for (struct send_queue *q; (q = all->first) != NULL;) {
         all->first = q->next;
-        q->is_scheduled = false;
-        if (q->messages.first == NULL) {
-            free_if_unused(s, all, q);
-            continue;
-        }
-        schedule(all, q);
-        if (serve_queue(s, c, q)) return true;
+        const bool has_sent = serve_queue(s, c, q);
+        if (q->messages.first != NULL) schedule(all, q);
+        end_if_empty(s, all, q);
+        if (has_sent) return true;
     }
     return false;
 }
@@ -337,7 +322,7 @@ bool send_queues_serve(struct server *s, struct peer_conn *c)
 {
     struct send_queues *all = &c->queues;
 
-    if (all->all.count == 0) return false;
+    if (!send_queues_wait(all)) return false;
     while (transmit_space(s, c) > 0 || transmit_is_starved(s, c, all->moved_at)) {
         const bool is_large_next = all->is_large_next ||
                                    s->config.mutant == MUTANT_no_turns;

@@ -7,7 +7,7 @@
  * Pub/sub and reports have one each. A queue exists only while it is needed.
  *
  *  - An urgent message, such as a heartbeat, bypasses the queues.
- *  - A small message bypasses them too, unless its own queue is waiting for a turn.
+ *  - A small message bypasses them too, unless its own queue has messages.
  *  - In its turn, a queue sends one slice (window_slice()). A longer message is split into
  *    PIECE frames. Only one queue at a time can have such a message in progress.
  *  - A large message, of more than PIECE_BYTES, leaves its queue when it reaches the
@@ -35,15 +35,12 @@ struct send_queue {
     enum message_kind kind;
     struct queued_list messages;
     uint32_t n_large; /* Messages of this queue in the list of large messages. */
-    /* The queue waits for a turn. It also does so after its last message, so that a busy
-     * sender cannot pass for an occasional one. */
-    bool is_scheduled;
     struct send_queue *next;
 };
 
 struct send_queues {
     struct hmap all;                 /* Maps a key to its struct send_queue. */
-    struct send_queue *first, *last; /* The queues in the order of their turns. */
+    struct send_queue *first, *last; /* The queues with messages, in turn order. */
     struct queued_list large;
     const struct queued *split; /* The message of a queue that is partly sent, or NULL. */
     bool is_large_next;
@@ -56,7 +53,7 @@ void send_queues_free(struct server *s, struct send_queues *all);
 /* Returns whether any message waits on the connection. */
 static inline bool send_queues_wait(const struct send_queues *all)
 {
-    return all->unsent.small_bytes > 0 || all->large.first != NULL;
+    return all->all.count > 0;
 }
 /* Returns whether earlier messages wait in the queue for this group and kind. */
 bool send_queue_waits(const struct send_queues *all, struct group_id group,

@@ -93,7 +93,7 @@ uint64_t window_space(const struct send_window *w, struct instant now)
 uint64_t window_small_space(const struct send_window *w)
 {
     const uint64_t rtt_ms = min_u64(w->rtt_ns, w->rtt_min_ns) / MS_NS;
-    const uint64_t most = w->size + RESERVE_BYTES +
+    const uint64_t most = w->size + window_slice(w) + RESERVE_BYTES +
                           (window_sees_queue(w) ? 0 : rtt_ms * RESERVE_BYTES_PER_MS);
 
     return most - min_u64(most, in_flight(w));
@@ -129,7 +129,11 @@ uint64_t window_mark(struct send_window *w, struct instant now, bool is_full)
     w->marked = w->sent;
     w->mark_at.ns = now.ns + (is_paused(w, now) ? PAUSE_MARK_MS : IDLE_MARK_MS) * MS_NS;
     w->marks[++w->n_marked % WINDOW_MARKS_MAX] = (struct window_mark){
-        .offset = w->sent, .flight = in_flight(w), .sent_at = now, .was_full = is_full};
+        .offset = w->sent,
+        .flight = in_flight(w),
+        .sent_at = now,
+        .was_full = is_full,
+        .was_paused = is_paused(w, now)};
     return w->n_marked;
 }
 
@@ -148,16 +152,20 @@ static uint64_t excess_ns(struct send_window *w, uint64_t delay_ns)
            w->base_ns[w->has_base[1] && is_lower(w->base_ns[1], w->base_ns[0])];
 }
 
-static uint64_t next_size(const struct send_window *w, const struct window_mark *m)
+/* A link that is nearly full can still show no queue, so the window grows fast only if no
+ * recent mark has met one. */
+static uint64_t next_size(const struct send_window *w, const struct window_mark *m,
+                          struct instant now)
 {
-    /* A full window is sent in bursts, so even a small one shows a slow link early. */
-    if (m->was_full && w->queue_ns < QUEUE_NS / 8)
+    if (m->was_paused) return w->size;
+    if (m->was_full && now.ns >= w->doubles_until.ns)
         return max_u64(w->size, GROWTH_MAX * m->flight);
-    if (!window_sees_queue(w)) return max_u64(w->size, 2 * m->flight);
+    if (now.ns >= w->holds_until.ns) return max_u64(w->size, 2 * m->flight);
 
     /* The link has delivered m->flight bytes in one round trip. */
     const uint64_t goal_ms = (w->rtt_ns - w->queue_ns + QUEUE_NS) / MS_NS;
-    const uint64_t ideal = m->flight * goal_ms / (w->rtt_ns / MS_NS) + FAIRNESS_BYTES;
+    const uint64_t rtt_ms = max_u64(w->rtt_ns / MS_NS, goal_ms / 2);
+    const uint64_t ideal = m->flight * goal_ms / rtt_ms + FAIRNESS_BYTES;
     return max_u64(ideal, w->queue_ns > QUEUE_NS ? w->size - w->size / SLICES : w->size);
 }
 
@@ -174,6 +182,9 @@ bool window_receipt(struct send_window *w, uint64_t number, uint64_t their_ns,
     /* The second limit holds even if the receiver's clock runs at another speed. */
     w->queue_ns = min_u64(excess_ns(w, their_ns - m->sent_at.ns),
                           w->rtt_ns - w->rtt_min_ns);
-    w->size = min_u64(max_u64(next_size(w, m), SIZE_MIN_BYTES), SIZE_MAX_BYTES);
+    const struct instant until = {now.ns + PAUSE_MS * MS_NS + 2 * w->rtt_ns};
+    if (w->queue_ns >= QUEUE_NS / 8) w->doubles_until = until;
+    if (window_sees_queue(w)) w->holds_until = until;
+    w->size = min_u64(max_u64(next_size(w, m, now), SIZE_MIN_BYTES), SIZE_MAX_BYTES);
     return true;
 }

@@ -38,6 +38,7 @@ struct window_mark {
     uint64_t flight; /* The bytes in flight at the mark. */
     struct instant sent_at;
     bool was_full; /* Data was waiting for the window. */
+    bool was_paused;
 };
 
 struct send_window {
@@ -50,6 +51,8 @@ struct send_window {
 
     /* The last receipt's round trip and time in queues, and the fastest round trip. */
     uint64_t rtt_ns, queue_ns, rtt_min_ns;
+    /* Until these times, the last short and the last long queue limit the growth. */
+    struct instant doubles_until, holds_until;
     /* The lowest one-way delay of this period and of the previous one, modulo 2^64. */
     uint64_t base_ns[2];
     bool has_base[2];

@@ -3,6 +3,7 @@ fuzz_targets = [
     ['acl', 'acl_fuzz.c'],
     ['causal', 'causal_fuzz.c'],
     ['commands', 'commands_fuzz.c'],
+    ['compression', 'compression_fuzz.c'],
     ['config',
         ['config_fuzz.c', '../../src/host/config/config.c', '../../src/host/config/config_edit.c',
             '../../src/host/config/config_hint.c', '../../src/host/config/config_parse.c',

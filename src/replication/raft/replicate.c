@@ -458,15 +458,6 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     peer->probe_sent = true;
 }
 
-/* Returns true if an AppendEntries request of this size may be sent now. A small request
- * must wait while a large one is in flight. The transport sends the large request in
- * fragments, so the small request would overtake it and be rejected. */
-static bool may_follow(const struct raft *raft, const struct raft_progress *peer,
-                       uint64_t bytes)
-{
-    return !large_is_under_way(peer) || is_large(raft, bytes);
-}
-
 /* Sets the time at which a large append of this size counts as lost. */
 static void await_large(const struct raft *raft, struct raft_progress *peer,
                         uint64_t bytes)
@@ -476,8 +467,13 @@ static void await_large(const struct raft *raft, struct raft_progress *peer,
                           RAFT_LOST_NS_PER_BYTE * bytes;
 }
 
+/* A small append must not overtake a large one, which the transport sends in fragments. With
+ * backpressure, the send space shows when the large append has left. Without, only its
+ * acknowledgement does. */
 static void send_pipelined(struct raft *raft, struct raft_progress *peer)
 {
+    const bool has_backpressure = raft->settings.backpressure.space != NULL;
+    bool follows_large = !has_backpressure && large_is_under_way(peer);
     uint64_t space = peer->next.v <= raft->log.last.v ? send_space(raft, peer) : 0;
 
     if (space == 0) return;
@@ -494,15 +490,18 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
         }
         const struct log_index prev = {peer->next.v - 1};
         const uint32_t taken = take(raft, entries, n, &bytes);
-        if (!may_follow(raft, peer, bytes) ||
-            !raft_pause_allows(raft, peer, taken, bytes))
+        if (follows_large && !is_large(raft, bytes)) {
+            raft->held_back |= has_backpressure;
             return;
+        }
+        if (!raft_pause_allows(raft, peer, taken, bytes)) return;
         if (entries[0].block == NULL) raft->iteration_bytes += bytes;
         emit_append(raft, peer, prev, entries, taken);
         peer->next.v += taken;
         space -= min_u64(space, bytes);
         window_add(raft, peer, (struct log_index){peer->next.v - 1}, bytes);
         if (!is_large(raft, bytes)) continue;
+        follows_large = true;
         peer->large.v = peer->next.v - 1;
         await_large(raft, peer, bytes);
     }

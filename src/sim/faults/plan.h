@@ -314,6 +314,8 @@ struct plan {
     uint32_t segment_bytes;
     /* The plan measures speed, so the servers get no tiny limits that delay requests. */
     bool measures_speed;
+    /* The size of each shard's log in memory. If 0, the seed chooses the size. */
+    uint32_t log_cache_bytes;
     uint32_t memory_bytes; /* The memory limit of each server, or 0 for none. */
     /* The budget of MODE multi replication (shard/multi/site_budget.h), or 0 for the
      * default. */

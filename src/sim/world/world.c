@@ -150,6 +150,7 @@ static void draw_limits(struct world *w, struct machine *m)
         l->replace_after_ns = (4000 + prng_below(&once, 4000)) * MS_NS;
     }
     if ((w->plan->traits & PLAN_LONG_LOGS) != 0) l->wal_keep_bytes = 64 << 20;
+    if (w->plan->log_cache_bytes > 0) l->log_cache_bytes = w->plan->log_cache_bytes;
     if (w->plan->multi_work_max > 0) l->multi_work_max = w->plan->multi_work_max;
     if (w->plan->segment_bytes > 0) {
         l->wal_segment_bytes = l->log_bytes_checkpoint = w->plan->segment_bytes;

@@ -37,10 +37,10 @@ def info(server, keyspace):
     return {k: text(v) for k, v in table(server.ask("KEYSPACE", "INFO", keyspace)).items()}
 
 
-def layout(cluster, keyspace, server=None):
+def layout(cluster, keyspace):
     """Returns the sorted regions of the first shard's voters and of its learners."""
     region = {s.name: s.region for s in cluster.servers}
-    rows = cluster.shard_rows(server, keyspace)
+    rows = [r for r in cluster.shard_rows() if r["keyspace"] == keyspace]
     rows = [r for r in rows if r["shard"] == rows[0]["shard"]]
     return tuple(sorted(region[r["name"]] for r in rows if (r["role"] == "learner") == learns)
                  for learns in (False, True))

@@ -86,6 +86,13 @@ CASES = [
     Case("never again",
          "B takes the bucket, and S with it. A hears REFUSED.",
          [*OWNER, "T at B: ADD y", "A hears PREPARE 2B"]),
+    Case("ancestry",
+         "B acquires the bucket and writes without S. A learns that from B's first ACCEPT.",
+         ["S at A: ADD x", "T at B: ADD y"]),
+    Case("ancestry is chosen",
+         "Only A has S. A acquires the bucket again, but B preempts A once more and finds nothing.",
+         [*OWNER, "A hears ACCEPT 1A.1", "T at B: ADD y", "B hears PREPARE 2B",
+          "B hears ACCEPT 1A.1", "A tries again", "A hears PREPARE 3A", "B hears PREPARE 3A"]),
     Case("same round",
          "Only C has S. It takes the bucket and gives S to A in its new round, but has not yet"
          " logged that itself. Q finds S at both. B has 2B.1, which is higher than what C has.",

@@ -47,6 +47,10 @@ RULES = {
                       " on its way."),
     "never again": Rule("8, T14", "A write that was refused is in the bucket already, and is"
                         " applied twice."),
+    "ancestry": Rule("new", "A preempted write is acknowledged, although the new owner continued"
+                     " without it."),
+    "ancestry is chosen": Rule("new", "A preempted write is acknowledged because its server still"
+                               " has it, and then another owner continues without it."),
     # Reads.
     "same round": Rule("12, T8", "Two servers have the same value, one in an old round, and a"
                        " third one has a higher ballot without it."),

@@ -11,6 +11,7 @@ from rules import Rules
 from state import Ballot, Bucket, Command, Item, Message, Replies, Round, majority
 
 CENSUS = Command("SWEEP", "EMPTY")
+PROOF = "proof"  # the call of an empty write that decides the outcome of in-doubt writes
 
 
 class Request(NamedTuple):
@@ -31,7 +32,6 @@ class Write(NamedTuple):
 class Read(NamedTuple):
     request: Request
     epoch: int
-    write: Write | None = None  # the reader asks what became of it (8)
     seen: frozenset[tuple[str, Round, tuple[tuple[str, Item | Ballot], ...]]] = frozenset()
 
 
@@ -58,6 +58,7 @@ class Writer(Acceptor):
         self.own: Bucket | None = None  # the owner's: the state that it sent last
         self.waiting: tuple[Request, ...] = ()
         self.writes: tuple[Write, ...] = ()
+        self.bases: frozenset[tuple[Round, Ballot]] = frozenset()  # what each round built on
         self.reads: tuple[Read, ...] = ()
         self.surveys: tuple[Survey, ...] = ()
 
@@ -69,6 +70,12 @@ class Writer(Acceptor):
         """Owner of nothing (15)."""
         super().enters(epoch)
         self.own, self.phase = None, ""
+
+    def answers(self, message: Message) -> Message:
+        """Also records the state on which a round built, even if this server refuses the write."""
+        if message.kind == "ACCEPT" and message.ballot.number == 1 and self.writes:
+            self.bases |= {(message.ballot.round, message.base)}
+        return super().answers(message)
 
     # ---- calls ----
 
@@ -93,7 +100,8 @@ class Writer(Acceptor):
             self.prepare()
 
     def answer(self, call: str, replies: Replies, epoch: int) -> None:
-        self.done += ((call, replies, epoch),)
+        if call != PROOF:
+            self.done += ((call, replies, epoch),)
         self.drop(call)
 
     def drop(self, call: str) -> None:
@@ -105,7 +113,7 @@ class Writer(Acceptor):
     def idle(self) -> tuple[Request, ...]:
         """Requests that may be carried out again: they have changed nothing."""
         return (*self.waiting, *(one.request for one in self.writes if not one.changes),
-                *(one.request for one in self.reads if not one.write),
+                *(one.request for one in self.reads),
                 *(one.request for one in self.surveys))
 
     def tries_again(self) -> None:
@@ -209,6 +217,10 @@ class Writer(Acceptor):
         self.own = self.own.after(ballot, changes)
         self.writes += (Write(request, self.epoch, ballot, replies, bool(changes)),)
         self.send("ACCEPT", ballot, base=base, body=changes)
+        if request.call == PROOF and not number:
+            self.bases |= {(self.round, base)}
+        if request.call == PROOF and "ancestry is chosen" not in self.rules:
+            self.resolve(self.round)
 
     def on_accepted(self, message: Message) -> None:
         """A later ballot of the round contains the earlier ones (7)."""
@@ -218,6 +230,28 @@ class Writer(Acceptor):
                 self.writes = tuple(now if other is one else other for other in self.writes)
                 if self.decided(now.epoch, now.accepted):
                     self.answer(now.request.call, now.replies, now.epoch)
+                    if now.request.call == PROOF:
+                        self.resolve(now.ballot.round)
+
+    def resolve(self, chosen: Round) -> None:
+        """Decides the in-doubt writes from the ancestry of a round with a chosen write.
+
+        A write that the ancestry includes has succeeded.  Any other write is executed again.
+        """
+        bases = dict(self.bases)
+        for one in self.writes:
+            if one.ballot.round >= chosen:
+                continue
+            ancestor = bases.get(chosen)
+            while ancestor and ancestor.round > one.ballot.round:
+                ancestor = bases.get(ancestor.round)
+            if not ancestor:
+                continue  # the first write of some round has not arrived
+            if ancestor >= one.ballot or "ancestry" not in self.rules:
+                self.answer(one.request.call, one.replies, one.epoch)
+            else:
+                self.drop(one.request.call)
+                self.waiting += (one.request,)
 
     def on_refused(self, message: Message) -> None:
         """Another server has taken the bucket, or the members change."""
@@ -231,8 +265,9 @@ class Writer(Acceptor):
             if "never again" not in self.rules:
                 self.drop(one.request.call)
                 self.waiting += (one.request,)
-            elif one.changes and one.request.call not in {read.request.call for read in self.reads}:
-                self.read(Read(one.request, self.epoch, one))
+        if any(one.changes for one in self.writes):
+            self.drop(PROOF)
+            self.waiting = (Request(PROOF, (Command("NOTHING"),)), *self.waiting)
 
     # ---- reading (12, 13) ----
 
@@ -260,21 +295,16 @@ class Writer(Acceptor):
         names = frozenset(name for name, _, _ in read.seen)
         if "agreed" not in self.rules and self.decided(read.epoch, names):
             self.settled(read, max(read.seen, key=lambda one: one[1])[2])
-        elif not read.write and names >= set(self.members[read.epoch]) - {"+"}:
+        elif names >= set(self.members[read.epoch]) - {"+"}:
             self.drop(read.request.call)
             self.waiting += (read.request,)
             self.goes_on()
 
     def settled(self, read: Read, items: tuple[tuple[str, Item | Ballot], ...]) -> None:
-        call, write = read.request.call, read.write
-        if not write:
-            data = {key: (item.value or (), item.deadline) for key, item in items
-                    if isinstance(item, Item)}
-            self.answer(call, evaluate(data, call, read.request.commands)[0], read.epoch)
-        elif any(changed.round == write.ballot.round and changed >= write.ballot
-                 for changed in (item.changed if isinstance(item, Item) else item
-                                 for _, item in items)):
-            self.answer(call, write.replies, write.epoch)
+        call, commands = read.request
+        data = {key: (item.value or (), item.deadline) for key, item in items
+                if isinstance(item, Item)}
+        self.answer(call, evaluate(data, call, commands)[0], read.epoch)
 
     # ---- reading without keys ----
 

@@ -72,7 +72,8 @@ static void ask(struct member *m, uint32_t bucket, struct instant now)
     if (!paxos_owns(m->core, bucket, now)) return;
     const struct paxos_stamp s = paxos_next(m->core, bucket);
     (void)log_it(m, &s);
-    paxos_drop(m->core, paxos_wrote(m->core, &s, BYTES_OF("w"), NULL));
+    /* Keep the ticket, so that the write can become in doubt. paxos_free() frees it. */
+    (void)paxos_wrote(m->core, &s, BYTES_OF("w"), NULL);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -102,6 +103,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         now.ns += from;
         (void)paxos_receive(m.core, ids[1 + from % 2], letter, NULL, now);
         ask(&m, from % 4, now);
+        paxos_begin_iteration(m.core, &(struct paxos_network){.has_turns = from < 128},
+                              now);
         if (from % 8 != 0) paxos_durable(m.core, (struct log_index){m.last});
         paxos_end_iteration(m.core, now, &out);
         paxos_verify(m.core);

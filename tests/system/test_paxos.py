@@ -147,7 +147,7 @@ def test_a_large_value_is_at_all_servers(agreed, mb):
 def test_two_hundred_clients_work_side_by_side(agreed):
     with Load(agreed, threads=200, prefix="p:many") as load:
         load.wait_acked(5000, 60)
-    assert set(load.errors) <= {"UNCERTAIN"}  # another server took the bucket meanwhile
+    assert not load.errors
     for s in agreed:
         load.check(s)
 
@@ -165,11 +165,9 @@ def test_increments_of_all_servers_are_counted_once(agreed):
     workers = Workers(add, [(s,) for s in agreed for _ in range(4)])
     with workers:
         time.sleep(3)
-    unknown = sum(e.code == "UNCERTAIN" for e in errors)
-    print(f"{len(counted)} increments in 3 s, {unknown} of unknown outcome")
-    assert len(counted) > 100 and len(errors) == unknown
-    assert len(set(counted)) == len(counted)
-    assert len(counted) <= int(agreed[0].ask("GET", "p:all")) <= len(counted) + unknown
+    print(f"{len(counted)} increments in 3 s")
+    assert len(counted) > 100 and not errors
+    assert len(set(counted)) == len(counted) == int(agreed[0].ask("GET", "p:all"))
 
 
 # ---- servers that go ----

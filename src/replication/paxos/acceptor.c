@@ -56,8 +56,10 @@ static void on_prepare(struct paxos *p, const struct paxos_heard *m,
                                   .bucket = m->bucket,
                                   .ballot = {.round = m->round}};
 
+    b->waiting &= ~member_bit(m->from);
     if (refuses(p, m, m->round, b)) return;
     paxos_lose(p, b, m->round);
+    paxos_say_rivals(p, m, b);
     if (m->round > b->now.promised &&
         p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
         return;
@@ -143,8 +145,13 @@ static bool on_accept(struct paxos *p, const struct paxos_heard *m,
     if (!paxos_stamp_get(meta, &s) || s.kind != PAXOS_WRITE || s.bucket != m->bucket ||
         is_absurd(b, s.ballot.round))
         return false;
-    if (refuses(p, m, s.ballot.round, b)) return true;
-    paxos_lose(p, b, s.ballot.round);
+    const bool refused = refuses(p, m, s.ballot.round, b);
+    if (!refused) paxos_lose(p, b, s.ballot.round);
+    if (s.ballot.number == 1) paxos_doubt_note_base(p, b, s.ballot.round, s.base);
+    if (refused) {
+        if (ballot_compare(s.ballot, b->refused) > 0) b->refused = s.ballot;
+        return true;
+    }
     if (contains(b, s.ballot)) {
         accepted(p, m, b, s.ballot);
         return true;
@@ -188,12 +195,15 @@ static void on_read(struct paxos *p, const struct paxos_heard *m,
 
     const bool same_round = b->now.accepted.round == m->promised ||
                             !paxos_keeps(p, RULE_SAME_ROUND);
-    says.agrees = m->epoch >= p->epoch && same_round &&
+    says.agrees = m->epoch >= p->epoch && same_round && paxos_may_confirm(p, b) &&
                   p->config.log->agrees(p->config.ctx, m->bucket, m->body);
-    if (says.agrees)
+    if (says.agrees) {
         hold(p, m, b->index, &says);
-    else
-        paxos_say(p, m->from, &says);
+        return;
+    }
+    /* The reader may acquire the slot next. Its Phase 1 must exceed the promised round. */
+    if (p->has_turns && b->now.promised > m->promised) refuse(p, m, ROUND_OF_READ, b);
+    paxos_say(p, m->from, &says);
 }
 
 bool paxos_answer(struct paxos *p, const struct paxos_heard *m)
@@ -209,7 +219,7 @@ bool paxos_answer(struct paxos *p, const struct paxos_heard *m)
     }
     if (is_absurd(b, m->kind == SAY_FILL ? m->ballot.round : m->round)) return false;
     if (m->kind == SAY_ASK) {
-        paxos_asked(p, m, b);
+        paxos_on_ask(p, m, b);
         return true;
     }
     paxos_hear_epoch(p, m->epoch);

@@ -2,8 +2,10 @@
 core_sources += files(
     'acceptor.c',
     'backlog.c',
+    'in_doubt.c',
     'message.c',
     'paxos.c',
     'proposer.c',
     'survey.c',
+    'turns.c',
 )

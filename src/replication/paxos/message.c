@@ -23,8 +23,11 @@
  *    READ      asks to confirm a read: varint ticket id, varint round, blob of the keys
  *              that were read and their versions
  *    SEEN      replies to READ: varint ticket id, u8 (1 if the versions match)
- *    ASK       asks the slot's current proposer (owner) to release the slot: no fields
- *    LEFT      replies to ASK: varint id of the server that may acquire the slot next
+ *    ASK       requests a turn as the slot's owner (turns.c): no fields
+ *    LEFT      replies to ASK: varint id of the server whose turn it is
+ *    QUEUED    replies to ASK that the sender will pass the slot on later: no fields
+ *    RIVALS    replies to PREPARE before the PROMISE: varint round, accepted ballot, blob
+ *              of the varint ids of the servers that may have pending writes
  *    SURVEY    asks for the ballots of a range of slots, starting at the slot in the
  *              header: varint ticket id, varint last slot
  *    BALLOTS   replies to SURVEY: varint ticket id, varint last slot, u8 (1 if the
@@ -58,6 +61,8 @@ static const uint8_t fields[SAY_END] = {
     [SAY_LEFT] = HAS_ROUND,
     [SAY_SURVEY] = HAS_ROUND | HAS_PROMISED,
     [SAY_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_FLAG | HAS_BODY,
+    [SAY_QUEUED] = 0,
+    [SAY_RIVALS] = HAS_ROUND | HAS_BALLOT | HAS_BODY,
 };
 
 /* ---- stamps ---- */
@@ -243,7 +248,7 @@ static bool is_answer(enum paxos_kind kind)
 {
     return kind == SAY_PROMISE || kind == SAY_REFUSED || kind == SAY_FETCHED ||
            kind == SAY_ACCEPTED || kind == SAY_BEHIND || kind == SAY_SEEN ||
-           kind == SAY_LEFT;
+           kind == SAY_LEFT || kind == SAY_QUEUED || kind == SAY_RIVALS;
 }
 
 bool paxos_dispatch(struct paxos *p, const struct paxos_heard *m)
@@ -260,7 +265,10 @@ bool paxos_receive(struct paxos *p, struct server_id from, struct bytes body,
     const uint32_t place = paxos_place(p, from);
 
     p->now = now;
-    if (place < p->n_members) p->members[place].silent = false;
+    if (place < p->n_members) {
+        p->members[place].silent = false;
+        p->members[place].received_at = now;
+    }
     while (cursor_left(&in) > 0) {
         struct paxos_heard m = {.from = place, .block = block};
         if (!read_one(&in, &m)) return false;

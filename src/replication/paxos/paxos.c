@@ -2,7 +2,15 @@
 /* The parts of the Paxos core that proposer and acceptor share: creation and recovery,
  * the member list, tracking of log entries per hash slot (bucket), the handles of pending
  * reads and writes (tickets), and status. */
+#include "base/rtt.h"
 #include "replication/paxos/paxos_state.h"
+
+enum {
+    RESEND_RTTS = 3,
+    TENURE_PAUSES = 8, /* The shortest tenure, in units of paxos_config.pause_ns. */
+    WINDOW_MIN = 128,
+    WINDOW_PER_SECOND = 8000,
+};
 
 /* ---- creation, checkpoints and destruction ---- */
 
@@ -51,6 +59,7 @@ struct paxos *paxos_new(const struct paxos_config *config)
     p->tickets = hmap_new(p->mem);
     p->dues = heap_new(p->mem);
     p->scratch = buf_new(p->mem);
+    paxos_begin_iteration(p, &(struct paxos_network){0}, p->now);
     return p;
 }
 
@@ -68,6 +77,7 @@ void paxos_free(struct paxos *p)
     void *value;
 
     paxos_surveys_free(p);
+    paxos_doubts_free(p);
     paxos_backlog_free(p);
     while (hmap_next(&p->buckets, &at, &key, &value)) {
         paxos_owner_free(p, value);
@@ -108,6 +118,15 @@ uint32_t paxos_place(const struct paxos *p, struct server_id id)
     return i;
 }
 
+uint32_t paxos_members_up(const struct paxos *p)
+{
+    uint32_t up = 0;
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (p->members[i].up) up |= member_bit(i);
+    return up;
+}
+
 static bool has_more_than_half(const struct paxos *p, uint32_t set, uint32_t members)
 {
     const int half_too = paxos_keeps(p, RULE_MORE_THAN_HALF) ? 0 : 1;
@@ -132,8 +151,13 @@ static void own_nothing(struct paxos *p)
     uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&p->buckets, &at, &key, &value))
-        paxos_owner_free(p, value);
+    while (hmap_next(&p->buckets, &at, &key, &value)) {
+        struct paxos_bucket *b = value;
+        paxos_doubt_begin(p, b);
+        paxos_owner_free(p, b);
+        b->holder.v = b->waiting = b->preempted = 0;
+    }
+    paxos_doubts_forget_acks(p);
     while (p->reads != NULL)
         paxos_settle(p, p->reads, PAXOS_LOST);
     p->progressed = true;
@@ -187,7 +211,7 @@ static void look_at_reads(struct paxos *p)
 {
     for (struct paxos_ticket *t = p->reads, *later; t != NULL; t = later) {
         later = t->later;
-        paxos_look(p, t);
+        (void)paxos_look(p, t);
     }
 }
 
@@ -197,6 +221,7 @@ void paxos_peer_up(struct paxos *p, struct server_id peer)
 
     if (place == p->n_members || place == p->self || p->members[place].up) return;
     p->members[place].up = true;
+    p->members[place].up_at = p->now;
     /* Report progress, so that the caller retries the reads of many hash slots (such as
      * KEYS) that were waiting for a majority to be connected. */
     p->progressed = true;
@@ -209,7 +234,7 @@ void paxos_peer_lost(struct paxos *p, struct server_id peer)
 
     if (place == p->n_members || place == p->self) return;
     p->members[place].up = false;
-    paxos_ask_no_more(p, peer);
+    paxos_turns_peer_lost(p, place);
     look_at_reads(p);
 }
 
@@ -256,6 +281,10 @@ void paxos_logged(struct paxos *p, struct log_index index, const struct paxos_st
 
     paxos_hear_epoch(p, s->epoch);
     if (s->epoch > p->epoch_logged) p->epoch_logged = s->epoch;
+    if (s->kind == PAXOS_PROMISE)
+        b->preempted = paxos_rivals_here(p, b);
+    else
+        b->preempted = 0;
     change(p, &b->now, s, deletes);
     b->index = p->last = index;
     fresh_add(p, &(struct paxos_fresh){index, b, b->now});
@@ -351,7 +380,27 @@ void paxos_drop(struct paxos *p, uint64_t ticket)
     if (t->dropped && t->outcome != PAXOS_WAITS) ticket_free(p, t);
 }
 
-/* ---- the end of an event loop iteration, and status ---- */
+/* ---- event loop iterations, and status ---- */
+
+void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network,
+                           struct instant now)
+{
+    const uint64_t rtt_ns = paxos_keeps(p, RULE_FOLLOWS_RTT) ? network->rtt_ns : 0;
+    const uint64_t window = rtt_window(WINDOW_MIN, WINDOW_PER_SECOND, rtt_ns);
+
+    p->now = now;
+    p->has_turns = network->has_turns;
+    p->resend_ns = rtt_timeout_ns(p->config.resend_ns, RESEND_RTTS, rtt_ns);
+    p->pause_ns = rtt_timeout_ns(p->config.pause_ns, 1, rtt_ns / 2);
+    p->tenure_ns = rtt_timeout_ns(TENURE_PAUSES * p->config.pause_ns, 1, rtt_ns / 4);
+    p->window = window < PAXOS_WINDOW_MAX ? (uint32_t)window : PAXOS_WINDOW_MAX;
+}
+
+/* Moves out->wake forward to `due`. 0 stands for never. */
+static void wake_by(struct paxos_out *out, struct instant due)
+{
+    if (due.ns != 0 && (out->wake.ns == 0 || due.ns < out->wake.ns)) out->wake = due;
+}
 
 void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *out)
 {
@@ -359,17 +408,20 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
     p->now = now;
     paxos_due(p);
     paxos_backlog_resume(p);
-    const struct instant survey_due = paxos_surveys_on_iteration(p);
+    wake_by(out, paxos_doubts_on_iteration(p));
+    wake_by(out, paxos_surveys_on_iteration(p));
     paxos_give(p, out);
     out->progressed = p->progressed;
     p->progressed = false;
     const struct heap_node *next = heap_min(&p->dues);
-    if (next != NULL) out->wake.ns = next->key;
-    if (p->reads != NULL && (out->wake.ns == 0 || p->reads->until.ns < out->wake.ns))
-        out->wake = p->reads->until;
-    if (survey_due.ns != 0 && (out->wake.ns == 0 || survey_due.ns < out->wake.ns))
-        out->wake = survey_due;
+    if (next != NULL) wake_by(out, (struct instant){next->key});
+    if (p->reads != NULL) wake_by(out, p->reads->until);
     if (paxos_has_backlog(p)) out->wake = now;
+}
+
+uint32_t paxos_window(const struct paxos *p)
+{
+    return p->window;
 }
 
 bool paxos_knows(const struct paxos *p, uint32_t bucket)
@@ -383,7 +435,8 @@ bool paxos_has(const struct paxos *p, uint32_t bucket)
 {
     const struct paxos_bucket *b = hmap_find(&p->buckets, bucket);
 
-    return b != NULL && b->owner != NULL && b->owner->phase == PHASE_OWNS;
+    return b != NULL && b->owner != NULL && b->owner->phase == PHASE_OWNS &&
+           b->doubt == NULL;
 }
 
 bool paxos_is_empty(const struct paxos *p, uint32_t bucket)

@@ -44,8 +44,13 @@ enum paxos_kind {
     SAY_LEFT,
     SAY_SURVEY,
     SAY_BALLOTS,
+    SAY_QUEUED,
+    SAY_RIVALS,
     SAY_END,
 };
+
+/* The requested round of a REFUSED that precedes a negative SEEN. No server uses it. */
+enum { ROUND_OF_READ = 1 };
 
 /* The acceptor state of one hash slot, apart from its keys. */
 struct paxos_kept {
@@ -58,26 +63,34 @@ struct paxos_kept {
 };
 
 enum paxos_phase {
-    /* Waiting for the server that previously wrote to the hash slot (its owner) to finish
-     * its pending writes. */
-    PHASE_ASKS = 1,
-    PHASE_TAKES, /* Paxos Phase 1: waiting for a majority of promises. */
+    PHASE_ASKS = 1, /* Waiting for this server's turn (turns.c). */
+    PHASE_TAKES,    /* Paxos Phase 1: waiting for a majority of promises. */
     /* Waiting for the highest accepted state to arrive from an acceptor. */
     PHASE_FETCHES,
     PHASE_OWNS,
-    PHASE_RESTS, /* Backing off after another server acquired the hash slot. */
+    PHASE_RESTS, /* Backing off after an unreachable server acquired the hash slot. */
+};
+
+/* Why this server acquires a hash slot, in increasing order of urgency. */
+enum paxos_need {
+    NEED_NONE = 0, /* No request is about to write to the slot. */
+    NEED_SOON,     /* A queued request will write to the slot; see paxos_prefetch(). */
+    NEED_NOW,      /* A request waits for the slot; see paxos_owns(). */
 };
 
 /* This server's proposer state for one hash slot. */
 struct paxos_owner {
-    /* The timer for resending requests, and for ending the backoff after the hash slot
-     * was lost to another server. */
+    /* The timer for resending requests, releasing the hash slot and ending a backoff. */
     struct heap_node due;
     struct paxos_bucket *bucket;
     enum paxos_phase phase;
     /* When this server completed Paxos Phase 1 and so became the hash slot's owner. */
     struct instant since;
-    uint64_t round;
+    struct instant sent_at; /* When the last ASK was sent, or Phase 1 began. */
+    uint64_t round;         /* 0 until this server has logged its own promise. */
+    /* Bit masks of the members that may have pending writes (turns.c), and of those that
+     * are known to have stopped writing. */
+    uint32_t rivals, stopped;
     /* Bit mask of the members that have sent a promise for our proposal number,
      * `round`. */
     uint32_t promised;
@@ -90,15 +103,11 @@ struct paxos_owner {
      * the number of resends of a write since the last acknowledgement. */
     uint32_t tries;
     uint32_t slow_fetches; /* Number of FETCH requests that have timed out. */
-    /* Bit mask of the members that have asked this server to give up the hash slot. */
-    uint32_t asked;
-    bool wrote;
-    /* True if no request is about to write to the hash slot; see paxos_prefetch() and
-     * paxos_yield(). */
-    bool prefetched;
-    /* While backing off (PHASE_RESTS), the server to which this server lost or released
-     * the hash slot. In PHASE_ASKS, the server that was asked to release the slot. */
-    struct server_id heir;
+    /* In PHASE_ASKS: how often the holder has changed, and how often this server has been
+     * referred to another server since the last change. */
+    uint32_t turns, redirects;
+    bool wrote; /* This server has made a write in its current turn. */
+    enum paxos_need need;
     /* The writes that a majority has not yet accepted, oldest first (P4 at the top of
      * this file). */
     struct paxos_ticket *writes, **writes_end;
@@ -119,12 +128,19 @@ struct paxos_bucket {
     /* The number of consecutive times that this server lost the hash slot to another
      * server. The backoff time doubles with each loss. */
     uint32_t losses;
-    /* Another server has wanted the hash slot recently, so paxos_prefetch() does not
-     * acquire the slot before this time. */
-    struct instant contended_until;
-    /* The highest proposal number that another acceptor has reported as promised when
-     * rejecting our request (REFUSED). Our next Phase 1 uses a higher number. */
+    /* The server whose turn it is (turns.c). 0 stands for the proposer of the promised
+     * round. */
+    struct server_id holder;
+    uint32_t waiting; /* Bit mask of the members that wait for a turn. */
+    /* Bit mask of the members whose promise was superseded after the accepted round. */
+    uint32_t preempted;
+    /* Another server has used the hash slot recently, so the slot is not idle yet. */
+    struct instant active_until;
+    /* The highest proposal number in another server's message. Our next Phase 1 uses a
+     * higher number. */
     uint64_t heard;
+    struct ballot refused;     /* The highest write that this acceptor has refused. */
+    struct paxos_doubt *doubt; /* This server's in-doubt writes (in_doubt.c), or NULL. */
     /* The acceptor state after the hash slot's latest log entry, which may not be on disk
      * yet. */
     struct paxos_kept now;
@@ -198,10 +214,11 @@ struct paxos_held {
 struct paxos_member {
     struct server_id id;
     bool up;
-    /* True if the member did not reply to a request to give up a hash slot (ASK) and has
-     * sent nothing since. This server then acquires the member's hash slots without
-     * asking. */
+    /* True if the member did not reply to an ASK or a PREPARE and has sent nothing since.
+     * This server then acquires the member's hash slots without waiting. */
     bool silent;
+    struct instant up_at;       /* When the connection to the member came up. */
+    struct instant received_at; /* When the member's last message arrived. */
     /* The encoded messages that are queued for this member in the current event loop
      * iteration. */
     struct buf text;
@@ -225,6 +242,12 @@ struct paxos {
     struct mem *mem;
     struct instant now;
     struct prng prng;
+    /* The times of paxos_config, adapted to the round-trip time. */
+    uint64_t resend_ns, pause_ns;
+    /* How long an owner may start writes although other servers wait for the slot. */
+    uint64_t tenure_ns;
+    uint32_t window; /* See paxos_window(). */
+    bool has_turns;  /* See struct paxos_network. */
 
     uint64_t epoch; /* The highest member list version seen in a message or log entry. */
     uint64_t epoch_logged; /* The highest member list version in this server's log. */
@@ -256,6 +279,7 @@ struct paxos {
     uint64_t last_ticket;
     struct paxos_ticket *reads, *last_read; /* The list of pending reads, oldest first. */
 
+    struct paxos_doubt *doubts;
     struct paxos_survey *surveys;
     /* n_surveys is the number of range reads being confirmed, and n_surveyed is the total
      * number of hash slots in their ranges. */
@@ -285,7 +309,31 @@ static inline bool paxos_keeps(const struct paxos *p, enum paxos_rule rule)
     return LIKELY(p->config.without != rule);
 }
 
+/* Returns the set that contains only the member at this position. */
+static inline uint32_t member_bit(uint32_t member)
+{
+    return UINT32_C(1) << member;
+}
+
+/* Returns false if this acceptor has refused a write and accepted no later state since.
+ * The next owner may still adopt that write, and the writer's connection may already have
+ * made later writes to other hash slots. A read that missed the refused write could
+ * therefore see the writes of that connection out of order. */
+static inline bool paxos_may_confirm(const struct paxos *p, const struct paxos_bucket *b)
+{
+    return ballot_compare(b->now.accepted, b->refused) >= 0 ||
+           !paxos_keeps(p, RULE_REFUSED_WRITE);
+}
+
+/* Sets the timer of `o` to expire after `ns`. */
+static inline void paxos_due_in(struct paxos *p, struct paxos_owner *o, uint64_t ns)
+{
+    heap_set(&p->dues, &o->due, p->now.ns + ns);
+}
+
 /* ---- paxos.c ---- */
+/* Returns the set of the connected members, including this server. */
+uint32_t paxos_members_up(const struct paxos *p);
 /* Returns the state of hash slot `number`, and creates the state if necessary. */
 struct paxos_bucket *paxos_bucket(struct paxos *p, uint32_t number);
 /* Returns true if the set `members` is a quorum: a majority of the member list, and
@@ -337,13 +385,17 @@ bool paxos_answer(struct paxos *p, const struct paxos_heard *m);
 /* ---- proposer.c ---- */
 /* Handles a reply to one of this server's requests. Always returns true. */
 bool paxos_hear(struct paxos *p, const struct paxos_heard *m);
-/* Handles another server's request to give up a hash slot (ASK). Gives up the slot once
- * the pending writes are done, or refers the sender to the server that probably owns the
- * slot. */
-void paxos_asked(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
-/* Stops waiting for a disconnected peer to release its hash slots. */
-void paxos_ask_no_more(struct paxos *p, struct server_id peer);
-/* Stops proposing for the hash slot and backs off, if another server's proposal number
+/* Starts to acquire the hash slot, unless this server owns it or is acquiring it. Returns
+ * false if this server is not a member or lacks the latest member list. */
+bool paxos_acquire(struct paxos *p, struct paxos_bucket *b, enum paxos_need need);
+/* Starts Phase 1 with a proposal number (round) above every one that this server knows
+ * for the hash slot. If this server cannot log its own promise, the resend timer tries
+ * again. */
+void paxos_start_phase1(struct paxos *p, struct paxos_bucket *b);
+/* Counts the loss of a hash slot as a ballot conflict, unless this server has owned the
+ * slot for a long time. Returns true if the loss was counted. */
+bool paxos_count_conflict(struct paxos *p, const struct paxos_owner *o);
+/* Stops proposing for the hash slot, if another server's proposal number
  * `round` is higher than this server's. */
 void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
 /* Called when a log entry of the hash slot `b` has become durable. If this server is the
@@ -351,8 +403,9 @@ void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round);
 void paxos_own_durable(struct paxos *p, struct paxos_bucket *b);
 /* Runs the expired proposer timers and fails the reads that have timed out. */
 void paxos_due(struct paxos *p);
-/* Decides the outcome of a pending read, if enough replies have arrived. */
-void paxos_look(struct paxos *p, struct paxos_ticket *t);
+/* Decides the outcome of a pending read, if enough replies have arrived, and returns the
+ * outcome. May free `t`. */
+enum paxos_outcome paxos_look(struct paxos *p, struct paxos_ticket *t);
 /* Drops the proposer state of a hash slot. Its pending writes end as PAXOS_LOST. */
 void paxos_owner_free(struct paxos *p, struct paxos_bucket *b);
 /* Called when `member` has reconnected and may have missed messages. Makes the proposer
@@ -363,6 +416,61 @@ void paxos_tell_again(struct paxos *p, uint32_t member);
  * majority accepts the write, that majority has this server's state of the slot. Returns
  * the write's handle (ticket), or 0 if the log is full. */
 uint64_t paxos_write_nothing(struct paxos *p, uint32_t bucket);
+
+/* ---- turns.c ---- */
+/* Returns true if no other server has used the hash slot recently or waits for it. */
+bool paxos_is_idle(const struct paxos *p, const struct paxos_bucket *b);
+/* Returns true if the hash slot's holder is another server, and is reachable. */
+bool paxos_may_ask(const struct paxos *p, const struct paxos_bucket *b);
+/* Sends ASK to the holder, or to `everyone`, and waits for this server's turn. Starts
+ * Phase 1 instead unless paxos_may_ask(). */
+void paxos_ask(struct paxos *p, struct paxos_bucket *b, bool everyone);
+/* Handles the timer in PHASE_ASKS: asks again, or preempts the holder. */
+void paxos_ask_due(struct paxos *p, struct paxos_owner *o);
+/* Makes the proposer of `round` the holder and returns true, unless this server already
+ * knows that round or a higher one. */
+bool paxos_raise_round(struct paxos_bucket *b, uint64_t round);
+/* Records that another server proposes in `round`. Call this before logging the round. */
+void paxos_note_round(struct paxos *p, struct paxos_bucket *b, uint64_t round);
+/* Returns true if the owner must start no more writes, because other servers wait. */
+bool paxos_turn_is_over(const struct paxos *p, const struct paxos_owner *o);
+/* Sets the timer for paxos_release(), if other servers wait and no write is pending. */
+void paxos_schedule_release(struct paxos *p, struct paxos_owner *o);
+/* Passes the hash slot to the next waiting member, if it is time for that. Returns true
+ * if so; `o` has then been freed. */
+bool paxos_release(struct paxos *p, struct paxos_owner *o);
+/* These functions handle the messages ASK and LEFT. */
+void paxos_on_ask(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
+void paxos_on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b);
+/* Stops waiting for a disconnected member, and removes its requests for turns. */
+void paxos_turns_peer_lost(struct paxos *p, uint32_t member);
+/* Returns the members that may have pending writes, as far as this acceptor knows. */
+uint32_t paxos_rivals_here(const struct paxos *p, const struct paxos_bucket *b);
+/* Replies RIVALS to the PREPARE `m`, unless the PROMISE will say the same. Call this
+ * before logging the promise. */
+void paxos_say_rivals(struct paxos *p, const struct paxos_heard *m,
+                      const struct paxos_bucket *b);
+/* Records the rivals that a PROMISE or RIVALS names, and that its sender has stopped. */
+void paxos_note_rivals(const struct paxos *p, struct paxos_owner *o,
+                       const struct paxos_heard *m);
+/* Returns true if Phase 1 must still wait for a rival. */
+bool paxos_awaits_rivals(struct paxos *p, const struct paxos_owner *o);
+
+/* ---- in_doubt.c ---- */
+/* Takes over the pending writes of an owner that is losing the hash slot. */
+void paxos_doubt_begin(struct paxos *p, struct paxos_bucket *b);
+/* Counts a member's acknowledgement of `ballot` for the slot's in-doubt writes. */
+void paxos_doubt_acked(struct paxos *p, const struct paxos_bucket *b, uint32_t member,
+                       struct ballot ballot);
+/* Records that the first write of `round` builds on the state `base`. */
+void paxos_doubt_note_base(struct paxos *p, const struct paxos_bucket *b, uint64_t round,
+                           struct ballot base);
+/* Stops counting acknowledgements, because the member list changes. */
+void paxos_doubts_forget_acks(struct paxos *p);
+/* Advances the search for all outcomes. Returns when to call again, or 0. */
+struct instant paxos_doubts_on_iteration(struct paxos *p);
+/* Ends all in-doubt writes as PAXOS_LOST. */
+void paxos_doubts_free(struct paxos *p);
 
 /* ---- survey.c ---- */
 /* Handles a SURVEY request, which asks for this server's ballots in a range of hash

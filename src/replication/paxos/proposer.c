@@ -2,7 +2,7 @@
 /* The proposer role of MODE paxos: acquiring a hash slot (bucket), writing, and
  * confirming reads. A write goes through these steps; an owner repeats only the last one.
  *
- *   1. ASK the previous owner to finish its pending writes. This step is optional.
+ *   1. Wait for a turn, if other servers use the slot (turns.c).
  *   2. Send PREPARE to all members and wait for a majority of promises (Phase 1).
  *   3. FETCH the state with the highest accepted ballot, unless this server has it.
  *   4. Send ACCEPT to all members and wait for a majority to accept (Phase 2).
@@ -18,18 +18,10 @@ enum {
      * the backoff, unless this server had owned the slot for longer than this multiple of
      * the initial backoff time (pause_ns). */
     STABLE_PAUSES = 64,
-    /* When another server asks for a hash slot, the owner may still start writes until it
-     * has owned the slot for this multiple of the initial backoff time (pause_ns). */
-    TENURE_PAUSES = 8,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
     NS_PER_BYTE = 50,
 };
-
-static uint32_t bit(uint32_t member)
-{
-    return UINT32_C(1) << member;
-}
 
 static struct paxos_owner *owner_of(struct heap_node *due)
 {
@@ -41,11 +33,6 @@ static void say_to_others(struct paxos *p, const struct paxos_heard *m)
 {
     for (uint32_t i = 0; i < p->n_members; i++)
         if (i != p->self) paxos_say(p, i, m);
-}
-
-static void due_in(struct paxos *p, struct paxos_owner *o, uint64_t ns)
-{
-    heap_set(&p->dues, &o->due, p->now.ns + ns);
 }
 
 /* Returns true if this server is a member and has the latest member list that it has
@@ -96,45 +83,51 @@ void paxos_owner_free(struct paxos *p, struct paxos_bucket *b)
     b->owner = NULL;
 }
 
-static void say_left(struct paxos *p, uint32_t members, uint32_t bucket,
-                     struct server_id to)
+bool paxos_count_conflict(struct paxos *p, const struct paxos_owner *o)
 {
-    const struct paxos_heard m = {.kind = SAY_LEFT, .bucket = bucket, .round = to.v};
-
-    for (uint32_t i = 0; i < p->n_members; i++)
-        if (members & bit(i)) paxos_say(p, i, &m);
+    if (o->phase == PHASE_OWNS && p->now.ns > o->since.ns + STABLE_PAUSES * p->pause_ns)
+        return false;
+    p->info.counts.ballot_conflicts++;
+    minute_count(&p->ballot_conflicts, (int64_t)(p->now.ns / MS_NS));
+    return true;
 }
 
-/* Gives up the hash slot in favor of server `heir`, and backs off for a random time. The
- * backoff doubles with each consecutive loss, so that competing proposers do not keep
- * preempting each other. */
-static void back_off(struct paxos *p, struct paxos_bucket *b, struct server_id heir)
+/* Stops proposing, because another server has a higher round. If that server is
+ * reachable, this server waits for its turn. Otherwise it backs off for a random time
+ * that doubles with each loss, so that the two do not keep preempting each other. */
+static void give_way(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
-    const uint64_t pause_ns = p->config.pause_ns;
-    const bool owned = o->phase == PHASE_OWNS;
+    const bool owned = o->phase == PHASE_OWNS, may_ask = paxos_may_ask(p, b);
 
-    if (owned && p->now.ns > o->since.ns + STABLE_PAUSES * pause_ns) {
-        b->losses = 0;
+    if (!paxos_count_conflict(p, o) || may_ask) b->losses = 0;
+    paxos_doubt_begin(p, b);
+    give_up_writes(p, o);
+    o->tries = o->redirects = 0;
+    if (may_ask && owned) {
+        paxos_owner_free(p, b);
+        p->progressed = true;
+    } else if (may_ask) {
+        paxos_ask(p, b, true);
     } else {
-        p->info.counts.ballot_conflicts++;
-        minute_count(&p->ballot_conflicts, (int64_t)(p->now.ns / MS_NS));
+        if (b->losses < DOUBLED_MAX) b->losses++;
+        p->info.owned -= owned;
+        o->phase = PHASE_RESTS;
+        /* The backoff is limited, because requests wait for it. */
+        const uint64_t most_ns = p->pause_ns << b->losses;
+        paxos_due_in(p, o,
+                     prng_range(&p->prng, p->pause_ns,
+                                most_ns < 2 * p->resend_ns ? most_ns : 2 * p->resend_ns));
     }
-    if (b->losses < DOUBLED_MAX) b->losses++;
-    b->contended_until.ns = p->now.ns + p->config.resend_ns;
-    p->info.owned -= owned;
-    o->phase = PHASE_RESTS;
-    o->heir = heir;
-    say_left(p, o->asked, b->number, heir);
-    due_in(p, o, prng_range(&p->prng, pause_ns, pause_ns << b->losses));
 }
 
 void paxos_lose(struct paxos *p, struct paxos_bucket *b, uint64_t round)
 {
     const struct paxos_owner *o = b->owner;
 
+    paxos_note_round(p, b, round);
     if (o == NULL || o->phase == PHASE_ASKS || o->phase == PHASE_RESTS) return;
-    if (round > o->round) back_off(p, b, round_server(round));
+    if (round > o->round) give_way(p, b);
 }
 
 static void prepare(struct paxos *p, const struct paxos_owner *o)
@@ -143,13 +136,10 @@ static void prepare(struct paxos *p, const struct paxos_owner *o)
         .kind = SAY_PREPARE, .bucket = o->bucket->number, .round = o->round};
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && !(o->promised & bit(i))) paxos_say(p, i, &m);
+        if (i != p->self && !(o->promised & member_bit(i))) paxos_say(p, i, &m);
 }
 
-/* Starts Phase 1 with a proposal number (round) above every one that this server knows
- * for the hash slot. If this server cannot log its own promise, the resend timer tries
- * again. */
-static void start_phase1(struct paxos *p, struct paxos_bucket *b)
+void paxos_start_phase1(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
     const uint64_t promised = paxos_keeps(p, RULE_ROUND_ONCE) ? b->now.promised
@@ -161,9 +151,14 @@ static void start_phase1(struct paxos *p, struct paxos_bucket *b)
         .bucket = b->number,
         .ballot = {.round = round_after(above, p->config.self)}};
 
+    if (o->phase == PHASE_ASKS) o->tries = 0;
     o->phase = PHASE_TAKES;
-    o->promised = 0;
-    due_in(p, o, p->config.resend_ns);
+    o->round = 0;
+    o->promised = o->stopped = 0;
+    o->rivals = paxos_rivals_here(p, b);
+    o->sent_at = p->now;
+    b->holder = p->config.self;
+    paxos_due_in(p, o, p->resend_ns);
     if (s.ballot.round == 0 || p->config.log->promise(p->config.ctx, &s) != PAXOS_TOOK)
         return;
     o->round = s.ballot.round;
@@ -173,120 +168,33 @@ static void start_phase1(struct paxos *p, struct paxos_bucket *b)
     prepare(p, o);
 }
 
-/* ---- transferring ownership ---- */
-
-/* Asks `server`, the presumed owner, to release the hash slot. Starts Phase 1 directly if
- * that server is unknown or unreachable.
- *
- * Preempting an owner leaves its pending writes with an unknown outcome, which its
- * clients see as errors. After an ASK, the owner first finishes those writes and then
- * replies with LEFT, naming the server that may go next. The exchange only avoids errors
- * and is not needed for safety. */
-static void ask(struct paxos *p, struct paxos_bucket *b, struct server_id server)
+bool paxos_acquire(struct paxos *p, struct paxos_bucket *b, enum paxos_need need)
 {
-    const struct paxos_heard m = {.kind = SAY_ASK, .bucket = b->number};
-    const uint32_t to = paxos_place(p, server);
-
-    if (to == p->n_members || to == p->self || !p->members[to].up ||
-        p->members[to].silent || p->config.asks_nobody) {
-        start_phase1(p, b);
-        return;
+    if (!may_act(p)) return false;
+    if (b->owner == NULL) {
+        (void)owner_new(p, b);
+        if (p->has_turns && paxos_is_idle(p, b))
+            paxos_start_phase1(p, b);
+        else
+            paxos_ask(p, b, true);
     }
-    if (b->owner->phase != PHASE_ASKS) due_in(p, b->owner, p->config.resend_ns);
-    b->owner->phase = PHASE_ASKS;
-    b->owner->heir = server;
-    paxos_say(p, to, &m);
-}
-
-/* Releases the hash slot if other members have asked for the slot and no write is
- * pending. The next owner is chosen round-robin among those members. */
-static void leave(struct paxos *p, struct paxos_owner *o)
-{
-    uint32_t next = p->self;
-
-    if (o->phase != PHASE_OWNS || o->writes != NULL || o->asked == 0) return;
-    /* Do not release the hash slot before the client request for which we acquired the
-     * slot has made its write. A slot that was only acquired in advance may be
-     * released. */
-    if (!o->wrote && !o->prefetched) return;
-    do
-        next = (next + 1) % p->n_members;
-    while (!(o->asked & bit(next)));
-    o->bucket->losses = 0;
-    back_off(p, o->bucket, p->members[next].id);
-}
-
-void paxos_asked(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
-{
-    struct paxos_owner *o = b->owner;
-
-    if (o != NULL && o->phase != PHASE_RESTS) {
-        o->asked |= bit(m->from);
-        leave(p, o);
-        return;
-    }
-    const struct server_id last = o != NULL ? o->heir : round_server(b->now.promised);
-    say_left(p, bit(m->from), b->number,
-             last.v == p->config.self.v ? p->members[m->from].id : last);
-}
-
-static void on_left(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
-{
-    struct paxos_owner *o = b->owner;
-
-    if (o->phase != PHASE_ASKS) return;
-    if (o->tries++ < p->n_members) ask(p, b, (struct server_id){(uint32_t)m->round});
-    /* Each server that we asked for the hash slot has named another server as the owner,
-     * in a cycle. Stop asking, and start Phase 1 after a short pause. */
-    else
-        due_in(p, o, p->config.pause_ns);
-}
-
-void paxos_ask_no_more(struct paxos *p, struct server_id peer)
-{
-    uint64_t at = 0, key;
-    void *value;
-
-    while (hmap_next(&p->buckets, &at, &key, &value)) {
-        struct paxos_owner *o = ((struct paxos_bucket *)value)->owner;
-        if (o != NULL && o->phase == PHASE_ASKS && o->heir.v == peer.v) due_in(p, o, 0);
-    }
-}
-
-static bool is_to_leave(const struct paxos *p, const struct paxos_owner *o)
-{
-    return o->asked != 0 && o->wrote &&
-           p->now.ns > o->since.ns + TENURE_PAUSES * p->config.pause_ns;
-}
-
-static void acquire(struct paxos *p, struct paxos_bucket *b)
-{
-    (void)owner_new(p, b);
-    ask(p, b, round_server(b->now.promised));
+    if (need > b->owner->need) b->owner->need = need;
+    return true;
 }
 
 bool paxos_prefetch(struct paxos *p, uint32_t bucket, struct instant now)
 {
     p->now = now;
-    if (!may_act(p)) return false;
-    struct paxos_bucket *b = paxos_bucket(p, bucket);
-    /* Another server has wanted this hash slot recently, and would probably take the slot
-     * back before our request uses it. Do not acquire the slot in advance. */
-    if (now.ns < b->contended_until.ns) return false;
-    if (b->owner != NULL) return true;
-    acquire(p, b);
-    b->owner->prefetched = true;
-    return true;
+    return paxos_acquire(p, paxos_bucket(p, bucket), NEED_SOON);
 }
 
 bool paxos_owns(struct paxos *p, uint32_t bucket, struct instant now)
 {
-    p->now = now;
-    if (!may_act(p)) return false;
     struct paxos_bucket *b = paxos_bucket(p, bucket);
-    if (b->owner == NULL) acquire(p, b);
-    b->owner->prefetched = false;
-    return b->owner->phase == PHASE_OWNS && !is_to_leave(p, b->owner);
+
+    p->now = now;
+    return paxos_acquire(p, b, NEED_NOW) && b->owner->phase == PHASE_OWNS &&
+           b->doubt == NULL && !paxos_turn_is_over(p, b->owner);
 }
 
 void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)
@@ -295,8 +203,8 @@ void paxos_yield(struct paxos *p, uint32_t bucket, struct instant now)
 
     p->now = now;
     if (b == NULL || b->owner == NULL) return;
-    b->owner->prefetched = true;
-    leave(p, b->owner);
+    b->owner->need = NEED_NONE;
+    paxos_schedule_release(p, b->owner);
 }
 
 static void owns(struct paxos *p, struct paxos_owner *o)
@@ -309,7 +217,8 @@ static void owns(struct paxos *p, struct paxos_owner *o)
     p->info.owned++;
     p->info.counts.taken++;
     p->progressed = true;
-    leave(p, o);
+    paxos_doubt_note_base(p, o->bucket, o->round, o->best);
+    paxos_schedule_release(p, o);
 }
 
 static void fetch(struct paxos *p, struct paxos_owner *o)
@@ -324,7 +233,7 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
     o->phase = PHASE_FETCHES;
     p->info.counts.trips++;
     paxos_say(p, o->best_from, &m);
-    due_in(p, o, p->config.resend_ns << o->slow_fetches);
+    paxos_due_in(p, o, p->resend_ns << o->slow_fetches);
 }
 
 /* Completes Phase 1 once a majority has promised. The majority must include this server's
@@ -333,18 +242,24 @@ static void fetch(struct paxos *p, struct paxos_owner *o)
  * state with the highest accepted ballot, and fetches that state if necessary. */
 static void look_at_promises(struct paxos *p, struct paxos_owner *o)
 {
-    if (!(o->promised & bit(p->self)) || !paxos_majority(p, o->promised)) return;
+    if (!(o->promised & member_bit(p->self)) || !paxos_majority(p, o->promised) ||
+        paxos_awaits_rivals(p, o))
+        return;
     if (ballot_is(o->best, o->bucket->now.accepted) || !paxos_keeps(p, RULE_HIGHEST))
         owns(p, o);
     else
         fetch(p, o);
 }
 
+/* Handles PROMISE and RIVALS. The ballot in RIVALS may not be durable. Continuing from it
+ * is still safe, because its proposer continued from every chosen write of a lower
+ * round. */
 static void on_promise(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_owner *o)
 {
-    if (o->phase != PHASE_TAKES || m->round != o->round) return;
-    o->promised |= bit(m->from);
+    if (o->phase != PHASE_TAKES || o->round == 0 || m->round != o->round) return;
+    if (m->kind == SAY_PROMISE) o->promised |= member_bit(m->from);
+    paxos_note_rivals(p, o, m);
     if (ballot_compare(m->ballot, o->best) > 0) {
         o->best = m->ballot;
         o->best_from = m->from;
@@ -437,14 +352,14 @@ uint64_t paxos_wrote(struct paxos *p, const struct paxos_stamp *s, struct bytes 
     struct paxos_owner *o = b->owner;
     struct paxos_ticket *t = paxos_ticket(p);
 
-    o->wrote = true;
     t->number = s->ballot.number;
     *o->writes_end = t;
     o->writes_end = &t->next;
     for (uint32_t i = 0; i < p->n_members; i++)
         if (i != p->self) paxos_say_payload(p, i, s->bucket, payload, block);
-    if (o->due.place == 0 || block != NULL)
-        due_in(p, o, p->config.resend_ns + payload.len * NS_PER_BYTE);
+    if (o->due.place == 0 || block != NULL || !o->wrote)
+        paxos_due_in(p, o, p->resend_ns + payload.len * NS_PER_BYTE);
+    o->wrote = true;
     return t->id;
 }
 
@@ -464,7 +379,7 @@ static void settle_writes(struct paxos *p, struct paxos_owner *o)
         struct paxos_ticket *t = o->writes;
         uint32_t have = 0;
         for (uint32_t i = 0; i < p->n_members; i++)
-            if (o->at[i].acked >= t->number) have |= bit(i);
+            if (o->at[i].acked >= t->number) have |= member_bit(i);
         if (!paxos_majority(p, have)) return;
         o->writes = t->next;
         if (o->writes == NULL) o->writes_end = &o->writes;
@@ -499,16 +414,25 @@ static void acked(struct paxos *p, struct paxos_owner *o, uint32_t member,
     o->tries = 0;
     if (o->phase == PHASE_OWNS && !any_lacks(p, o)) heap_remove(&p->dues, &o->due);
     settle_writes(p, o);
-    leave(p, o);
+    paxos_schedule_release(p, o);
+}
+
+static void on_accepted(struct paxos *p, const struct paxos_heard *m,
+                        struct paxos_bucket *b)
+{
+    paxos_doubt_acked(p, b, m->from, m->ballot);
+    if (b->owner != NULL && m->ballot.round == b->owner->round)
+        acked(p, b->owner, m->from, m->ballot.number);
 }
 
 void paxos_own_durable(struct paxos *p, struct paxos_bucket *b)
 {
     struct paxos_owner *o = b->owner;
 
+    paxos_doubt_acked(p, b, p->self, b->disk.accepted);
     if (o == NULL) return;
-    if (o->phase == PHASE_TAKES && b->disk.promised == o->round) {
-        o->promised |= bit(p->self);
+    if (o->phase == PHASE_TAKES && o->round != 0 && b->disk.promised == o->round) {
+        o->promised |= member_bit(p->self);
         look_at_promises(p, o);
     }
     if (b->disk.accepted.round == o->round) acked(p, o, p->self, b->disk.accepted.number);
@@ -536,19 +460,26 @@ static void on_behind(struct paxos *p, const struct paxos_heard *m, struct paxos
     if (!p->config.log->put_state(p->config.ctx, m->bucket, m->body, &p->scratch)) return;
     fill.body = buf_bytes(&p->scratch);
     told->filled = fill.ballot.number;
-    told->refill_at.ns = p->now.ns + (p->config.resend_ns << o->tries);
+    told->refill_at.ns = p->now.ns + (p->resend_ns << o->tries);
     paxos_say(p, m->from, &fill);
 }
 
 static void on_refused(struct paxos *p, const struct paxos_heard *m,
                        struct paxos_bucket *b)
 {
-    if (m->promised > b->heard) b->heard = m->promised;
+    if (m->round == ROUND_OF_READ) {
+        /* The round may be old, so the slot still counts as idle. */
+        if (b->owner == NULL) (void)paxos_raise_round(b, m->promised);
+        return;
+    }
+    paxos_note_round(p, b, m->promised);
     /* If the reply has a newer member list version, this call gives up the hash slot and
      * frees b->owner, so the next line checks b->owner for NULL. */
     paxos_hear_epoch(p, m->epoch);
-    if (b->owner != NULL && b->owner->round == m->round && b->owner->phase != PHASE_RESTS)
-        back_off(p, b, round_server(m->promised));
+    const struct paxos_owner *o = b->owner;
+    if (o != NULL && o->round == m->round && o->phase != PHASE_RESTS &&
+        o->phase != PHASE_ASKS)
+        give_way(p, b);
 }
 
 /* ---- reading ---- */
@@ -558,23 +489,25 @@ static void on_refused(struct paxos *p, const struct paxos_heard *m,
  * waits for reconnections until the timeout. */
 static bool may_agree(const struct paxos *p, const struct paxos_ticket *t)
 {
-    const uint32_t all = bit(p->n_members) - 1;
-    uint32_t up = 0;
+    const uint32_t all = member_bit(p->n_members) - 1;
+    const uint32_t up = paxos_members_up(p);
 
-    for (uint32_t i = 0; i < p->n_members; i++)
-        if (p->members[i].up) up |= bit(i);
     return paxos_majority(p, (paxos_majority(p, up) ? up : all) & ~t->differ);
 }
 
-void paxos_look(struct paxos *p, struct paxos_ticket *t)
+enum paxos_outcome paxos_look(struct paxos *p, struct paxos_ticket *t)
 {
+    enum paxos_outcome outcome = PAXOS_WAITS;
+
     if (t->saw.v <= p->durable.v || !paxos_keeps(p, RULE_DISK_FIRST))
-        t->agree |= bit(p->self);
+        t->agree |= member_bit(p->self) & ~t->differ;
     if (paxos_majority(p, t->agree) ||
         (!paxos_keeps(p, RULE_AGREED) && paxos_majority(p, t->agree | t->differ)))
-        paxos_settle(p, t, PAXOS_AGREED);
+        outcome = PAXOS_AGREED;
     else if (!may_agree(p, t))
-        paxos_settle(p, t, PAXOS_LOST);
+        outcome = PAXOS_LOST;
+    if (outcome != PAXOS_WAITS) paxos_settle(p, t, outcome);
+    return outcome;
 }
 
 uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
@@ -591,7 +524,8 @@ uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
     p->now = now;
     t->reads = true;
     t->saw = b->index;
-    t->until.ns = now.ns + p->config.resend_ns;
+    if (!paxos_may_confirm(p, b)) t->differ = member_bit(p->self);
+    t->until.ns = now.ns + p->resend_ns;
     t->earlier = p->last_read;
     *(p->last_read != NULL ? &p->last_read->later : &p->reads) = t;
     p->last_read = t;
@@ -600,17 +534,21 @@ uint64_t paxos_read(struct paxos *p, uint32_t bucket, struct bytes looks,
         return t->id;
     }
     say_to_others(p, &m);
-    paxos_look(p, t);
+    (void)paxos_look(p, t);
     return t->id;
 }
 
-static void on_seen(struct paxos *p, const struct paxos_heard *m)
+static void on_seen(struct paxos *p, const struct paxos_heard *m, struct paxos_bucket *b)
 {
     struct paxos_ticket *t = hmap_find(&p->tickets, m->round);
 
     if (t == NULL || !t->reads || t->outcome != PAXOS_WAITS) return;
-    *(m->agrees ? &t->agree : &t->differ) |= bit(m->from);
-    paxos_look(p, t);
+    *(m->agrees ? &t->agree : &t->differ) |= member_bit(m->from);
+    /* If the replicas of an idle slot differ, no write in transit will change that. So
+     * start to fetch the latest state while the caller evaluates the read again. */
+    if (paxos_look(p, t) == PAXOS_LOST && paxos_is_idle(p, b) &&
+        paxos_keeps(p, RULE_READ_REPAIRS))
+        (void)paxos_acquire(p, b, NEED_NONE);
 }
 
 /* ---- replies and timeouts ---- */
@@ -621,21 +559,21 @@ bool paxos_hear(struct paxos *p, const struct paxos_heard *m)
     struct paxos_owner *o = b->owner;
 
     if (m->kind == SAY_SEEN)
-        on_seen(p, m);
+        on_seen(p, m, b);
     else if (m->kind == SAY_REFUSED)
         on_refused(p, m, b);
-    else if (o == NULL || (m->epoch != p->epoch && paxos_keeps(p, RULE_OLDER_EPOCH)))
+    else if (m->epoch != p->epoch && paxos_keeps(p, RULE_OLDER_EPOCH))
         return true;
     else if (m->kind == SAY_LEFT)
-        on_left(p, m, b);
-    else if (m->kind == SAY_PROMISE)
+        paxos_on_left(p, m, b);
+    else if (m->kind == SAY_ACCEPTED)
+        on_accepted(p, m, b);
+    else if (o != NULL && (m->kind == SAY_PROMISE || m->kind == SAY_RIVALS))
         on_promise(p, m, o);
-    else if (m->kind == SAY_FETCHED)
+    else if (o != NULL && m->kind == SAY_FETCHED)
         on_fetched(p, m, o);
-    else if (m->kind == SAY_BEHIND)
+    else if (o != NULL && m->kind == SAY_BEHIND)
         on_behind(p, m, o);
-    else if (m->ballot.round == o->round)
-        acked(p, o, m->from, m->ballot.number);
     return true;
 }
 
@@ -652,43 +590,45 @@ static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
     return any;
 }
 
+static void phase1_due(struct paxos *p, struct paxos_owner *o)
+{
+    look_at_promises(p, o);
+    if (o->phase != PHASE_TAKES) return;
+    /* If Phase 1 has been retried DOUBLED_MAX times without a majority, give up. A request
+     * that still needs the hash slot starts over in paxos_owns(). */
+    if (o->tries++ == DOUBLED_MAX) {
+        paxos_owner_free(p, o->bucket);
+        p->progressed = true;
+    } else if (o->round != 0 && o->round == o->bucket->now.promised) {
+        prepare(p, o);
+        paxos_due_in(p, o, p->resend_ns);
+    } else {
+        paxos_start_phase1(p, o->bucket);
+    }
+}
+
 static void owner_due(struct paxos *p, struct paxos_owner *o)
 {
     heap_remove(&p->dues, &o->due);
     switch (o->phase) {
-    case PHASE_ASKS:
-        p->members[paxos_place(p, o->heir)].silent = true;
-        start_phase1(p, o->bucket);
-        return;
-    case PHASE_TAKES:
-        /* If Phase 1 has been retried DOUBLED_MAX times without a majority, give up. A
-         * request that still needs the hash slot starts over in paxos_owns(). */
-        if (o->tries++ == DOUBLED_MAX) {
-            paxos_owner_free(p, o->bucket);
-            p->progressed = true;
-            return;
-        }
-        if (o->round == o->bucket->now.promised) {
-            prepare(p, o);
-            due_in(p, o, p->config.resend_ns);
-            return;
-        }
-        start_phase1(p, o->bucket);
-        return;
+    case PHASE_ASKS: paxos_ask_due(p, o); return;
+    case PHASE_TAKES: phase1_due(p, o); return;
     case PHASE_FETCHES:
         /* The reply may be in the backlog. */
         if (paxos_has_backlog(p)) {
-            due_in(p, o, p->config.resend_ns);
+            paxos_due_in(p, o, p->resend_ns);
             return;
         }
         /* The acceptor with the highest ballot may have failed, and a new Phase 1 can
          * complete without that acceptor. Or the state is large and needs more time. */
         if (o->slow_fetches < DOUBLED_MAX) o->slow_fetches++;
-        start_phase1(p, o->bucket);
+        paxos_start_phase1(p, o->bucket);
         return;
     case PHASE_OWNS:
-        if (resend_ballot(p, o)) due_in(p, o, p->config.resend_ns << o->tries);
+        if (paxos_release(p, o)) return;
+        if (resend_ballot(p, o)) paxos_due_in(p, o, p->resend_ns << o->tries);
         if (o->tries < DOUBLED_MAX) o->tries++;
+        paxos_schedule_release(p, o);
         return;
     case PHASE_RESTS:
         paxos_owner_free(p, o->bucket);
@@ -716,6 +656,6 @@ void paxos_tell_again(struct paxos *p, uint32_t member)
         struct paxos_owner *o = ((struct paxos_bucket *)value)->owner;
         if (o == NULL || o->phase == PHASE_RESTS) continue;
         o->at[member].filled = 0;
-        due_in(p, o, 0);
+        paxos_due_in(p, o, 0);
     }
 }

@@ -28,8 +28,6 @@
 enum {
     /* Maximum total number of hash slots in all range reads that are being confirmed. */
     SURVEYED_MAX = 8 * PAXOS_BUCKETS,
-    /* Maximum number of hash slots that one range read brings up to date concurrently. */
-    REPAIRS_MAX = 256,
     RESEND_DOUBLINGS_MAX = 4,
 };
 
@@ -81,24 +79,11 @@ struct paxos_survey {
     /* The next hash slot to check while catching up. All earlier slots in the read's
      * range are up to date or are being updated (`repairs`). */
     uint32_t next_bucket;
-    uint32_t n_repairs;
-    struct repair repairs[REPAIRS_MAX];
+    /* The hash slots that are being brought up to date. Allocated when first needed. */
+    struct repair *repairs;
+    uint32_t n_repairs, repairs_cap;
     struct surveyed buckets[];
 };
-
-static uint32_t bit(uint32_t member)
-{
-    return UINT32_C(1) << member;
-}
-
-static uint32_t members_up(const struct paxos *p)
-{
-    uint32_t up = 0;
-
-    for (uint32_t i = 0; i < p->n_members; i++)
-        if (p->members[i].up) up |= bit(i);
-    return up;
-}
 
 static uint32_t length_of(const struct paxos_survey *v)
 {
@@ -113,7 +98,7 @@ static size_t survey_size(uint32_t n_buckets)
 static bool has_majority(const struct paxos *p)
 {
     return p->self < p->n_members && p->epoch_known == p->epoch &&
-           paxos_majority(p, members_up(p));
+           paxos_majority(p, paxos_members_up(p));
 }
 
 /* ---- starting ---- */
@@ -143,8 +128,8 @@ static void ask_members(struct paxos *p, struct paxos_survey *v)
                                   .promised = v->range.last};
 
     for (uint32_t i = 0; i < p->n_members; i++)
-        if (i != p->self && !(v->replied & bit(i))) paxos_say(p, i, &m);
-    v->due.ns = p->now.ns + (p->config.resend_ns << v->resends);
+        if (i != p->self && !(v->replied & member_bit(i))) paxos_say(p, i, &m);
+    v->due.ns = p->now.ns + (p->resend_ns << v->resends);
     if (v->resends < RESEND_DOUBLINGS_MAX) v->resends++;
 }
 
@@ -250,7 +235,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
     paxos_hear_epoch(p, m->epoch);
     while (v != NULL && v->ticket->id != m->round)
         v = v->next;
-    if (v == NULL || v->phase > SURVEY_AWAITS_REST || (v->replied & bit(m->from)))
+    if (v == NULL || v->phase > SURVEY_AWAITS_REST || (v->replied & member_bit(m->from)))
         return true;
     if (v->occupied != NULL && !m->agrees) return true;
     while (cursor_left(&in) > 0) {
@@ -260,11 +245,11 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_heard *m)
             return false;
         struct surveyed *b = &v->buckets[bucket - v->range.first];
         if (contains(accepted, b->read) || contains(previous, b->read))
-            b->holders |= bit(m->from);
-        if (ballot_compare(accepted, b->read) > 0) b->ahead |= bit(m->from);
+            b->holders |= member_bit(m->from);
+        if (ballot_compare(accepted, b->read) > 0) b->ahead |= member_bit(m->from);
         if (ballot_compare(accepted, b->highest) > 0) b->highest = accepted;
     }
-    v->replied |= bit(m->from);
+    v->replied |= member_bit(m->from);
     return true;
 }
 
@@ -274,7 +259,7 @@ static bool is_chosen(const struct paxos *p, const struct paxos_survey *v,
                       const struct surveyed *b)
 {
     return b->read.round == 0 || !paxos_keeps(p, RULE_SURVEY_CHOSEN) ||
-           paxos_majority(p, b->holders | (v->judged & bit(p->self)));
+           paxos_majority(p, b->holders | (v->judged & member_bit(p->self)));
 }
 
 /* Compares the ballots that the local range read saw with those in the members' replies.
@@ -285,7 +270,7 @@ static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
     const bool overdue = p->now.ns >= v->due.ns;
     bool chosen = true, recent = true;
 
-    if (v->ticket->saw.v <= p->durable.v) v->replied |= bit(p->self);
+    if (v->ticket->saw.v <= p->durable.v) v->replied |= member_bit(p->self);
     if (!paxos_majority(p, v->replied)) {
         if (overdue) ask_members(p, v);
         return false;
@@ -297,11 +282,11 @@ static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
         recent = recent && (b->ahead == 0 || paxos_majority(p, v->replied & ~b->ahead));
     }
     if (chosen && (recent || !v->must_be_recent)) return true;
-    const bool awaits_rest = !chosen && (members_up(p) & ~v->replied) != 0;
+    const bool awaits_rest = !chosen && (paxos_members_up(p) & ~v->replied) != 0;
     if (awaits_rest && v->phase == SURVEY_AWAITS_REST && !overdue) return false;
     v->phase = awaits_rest && v->phase == SURVEY_ASKS ? SURVEY_AWAITS_REST
                                                       : SURVEY_AWAITS_WRITES;
-    v->due.ns = p->now.ns + p->config.resend_ns;
+    v->due.ns = p->now.ns + p->resend_ns;
     return false;
 }
 
@@ -310,7 +295,7 @@ static bool compare_ballots(struct paxos *p, struct paxos_survey *v)
 static enum paxos_outcome census_step(struct paxos *p, struct paxos_survey *v)
 {
     if (v->ticket->saw.v <= p->durable.v && p->epoch_logged == p->epoch)
-        v->replied |= bit(p->self);
+        v->replied |= member_bit(p->self);
     if (!paxos_majority(p, v->replied)) {
         if (p->now.ns < v->due.ns) return PAXOS_WAITS;
         if (v->resends == RESEND_DOUBLINGS_MAX) return PAXOS_LOST;
@@ -362,14 +347,19 @@ static bool catch_up(struct paxos *p, struct paxos_survey *v)
         v->phase = SURVEY_REPAIRS;
         /* A hash slot is brought up to date by an empty write, which fails if the log is
          * full. Set the timer, so that such a write is tried again. */
-        v->due.ns = p->now.ns + p->config.resend_ns;
+        v->due.ns = p->now.ns + p->resend_ns;
     }
     for (uint32_t i = 0; i < v->n_repairs; i++)
         if (!repair_step(p, &v->repairs[i])) v->repairs[kept++] = v->repairs[i];
     v->n_repairs = kept;
     for (; v->next_bucket <= v->range.last; v->next_bucket++) {
         if (!needs_repair(p, v, v->next_bucket)) continue;
-        if (v->phase != SURVEY_REPAIRS || v->n_repairs == REPAIRS_MAX) return false;
+        if (v->phase != SURVEY_REPAIRS) return false;
+        if (v->repairs == NULL) {
+            v->repairs_cap = 2 * p->window;
+            v->repairs = mem_alloc(p->mem, v->repairs_cap * sizeof *v->repairs);
+        }
+        if (v->n_repairs == v->repairs_cap) return false;
         struct repair r = {.bucket = v->next_bucket};
         if (!repair_step(p, &r)) v->repairs[v->n_repairs++] = r;
     }
@@ -400,6 +390,7 @@ static void survey_end(struct paxos *p, struct paxos_survey **link,
     paxos_settle(p, v->ticket, outcome);
     p->n_surveys--;
     p->n_surveyed -= length_of(v);
+    mem_free(p->mem, v->repairs, v->repairs_cap * sizeof *v->repairs);
     mem_free(p->mem, v, survey_size(length_of(v)));
 }
 

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
+#include "shard/rtt.h"
 
 enum {
     SAVED_ACCEPTOR = 2, /* Format byte in a checkpoint. MODE multi uses 1. */
@@ -499,6 +500,11 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
 
     if (!s->ready) return;
     const struct log_index logged = raft_last(s->raft);
+    const struct meta *m = s->config.meta;
+    const struct paxos_network network = {
+        .rtt_ns = shard_rtt_ns(s),
+        .has_turns = m == NULL || m->cluster.feature >= META_FEATURE_PAXOS_TURNS};
+    paxos_begin_iteration(a->core, &network, s->now);
     paxos_durable(a->core, s->applied);
     acceptor_catch_up_on_iteration(s);
     acceptor_sweep_on_iteration(s);

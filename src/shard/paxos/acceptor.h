@@ -25,9 +25,8 @@
 #include "replication/paxos/paxos.h"
 #include "shard/shard_internal.h"
 
-/* A sweep acquires each hash slot that has data once (acceptor_sweep.c). This is the
- * maximum number of slots that it acquires concurrently. */
-enum { ACCEPTOR_SWEEPS = 128 };
+/* A sweep acquires each hash slot that has data once (acceptor_sweep.c). It acquires
+ * up to paxos_window() slots concurrently. */
 struct acceptor_sweep {
     /* Numbers that identify the last pass over the hash slots (sweep) that was started,
      * and the last one that completed. */
@@ -47,7 +46,7 @@ struct acceptor_sweep {
          * attempt must therefore be a Paxos write, even if the slot is empty and a read
          * would do. */
         bool differs;
-    } at[ACCEPTOR_SWEEPS];
+    } at[PAXOS_WINDOW_MAX];
 };
 
 /* The progress of shard_has_caught_up(). Each time stands for the writes that were

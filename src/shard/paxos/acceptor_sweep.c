@@ -107,7 +107,7 @@ void acceptor_sweep_on_iteration(struct shard *s)
         take_census(s, w);
     }
     if (w->phase != SWEEP_COPIES) return;
-    while (w->n < ACCEPTOR_SWEEPS && w->next <= w->last) {
+    while (w->n < paxos_window(a->core) && w->next <= w->last) {
         struct acceptor_swept b = {.bucket = w->next++};
         const bool occupied = (w->occupied[b.bucket / 8] >> b.bucket % 8 & 1) != 0;
         if (occupied && !go_on(s, &b)) w->at[w->n++] = b;

@@ -84,6 +84,18 @@ static void stories_end_well_with_their_rule_alone(void **state)
         {RULE_LAST_DELETION,
          "Ba B>A B>C A>B C>B B>A B>C A>B C>B Bx B/A B>C C>B Bd Bf B/A B/C "
          "Aq A>B B>A A/C Cx C/B C>A A>C C>A A>C C>A A>C"},
+        /* B preempts A and continues without A's write. */
+        {RULE_ANCESTRY, "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
+        {RULE_IN_DOUBT, "A. Aa A>B B>A A/B A/C Ba B>C C>B B>C C>B"},
+        /* B continues from A's write, which A has sent to nobody. */
+        {RULE_IN_DOUBT, "A. Ak Aa A>B B>A A/B A/C Ba B/C B>A A>B B>A A>B"},
+        /* A finds its own write when it acquires the hash slot again, and restarts before
+         * another member has the write. */
+        {RULE_ANCESTRY_CHOSEN,
+         "Aa A>B B>A Af A/B A/C Bt B/C B>A A/B A/C B! Aw Af A>C C>A "
+         "Af A/B A/C A! Ba B/A B>C C>B B>C C>B"},
+        /* B has a majority with C, but waits for A, which has a pending write. */
+        {RULE_RIVALS, "AT A. Ak Aa A>C C>A A/B A/C Ba Bf B>C C>B B>C C>B"},
     };
 
     (void)state;

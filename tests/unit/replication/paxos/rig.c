@@ -70,6 +70,10 @@ struct rig {
     uint32_t n_later, epoch;
     enum paxos_rule without;
     bool tells; /* True when running a scripted schedule (rig_tell()). */
+    bool has_turns;
+    bool must_be_definite; /* No call may end with an unknown outcome. */
+    bool must_be_kept;     /* No write may be discarded. */
+    uint32_t n_discarded;
 };
 
 static uint32_t below(struct rig *r, uint32_t n)
@@ -237,6 +241,8 @@ static void turn(struct rig *r, struct node *n)
 {
     struct paxos_out out;
 
+    paxos_begin_iteration(n->core, &(struct paxos_network){.has_turns = r->has_turns},
+                          r->time);
     paxos_end_iteration(n->core, r->time, &out);
     for (uint32_t i = 0; i < out.n_msgs && r->n_wire < RIG_WIRE_MAX; i++) {
         const struct paxos_msg *m = &out.msgs[i];
@@ -333,7 +339,10 @@ static void go_on(struct rig *r, struct call *c, uint32_t number)
     if (outcome == PAXOS_WAITS) return;
     paxos_drop(n->core, c->ticket);
     c->ended = r->step;
-    c->state = outcome == PAXOS_AGREED ? CALL_DONE : c->reads ? CALL_BEGINS : CALL_UNSURE;
+    r->n_discarded += outcome == PAXOS_DISCARDED;
+    c->state = outcome == PAXOS_AGREED                  ? CALL_DONE
+               : c->reads || outcome == PAXOS_DISCARDED ? CALL_BEGINS
+                                                        : CALL_UNSURE;
     c->tries++;
     if (c->sweeps && c->state == CALL_DONE && c->epoch == 2) r->epoch = 3;
 }
@@ -442,9 +451,12 @@ static const char *wrong_pair(const struct rig *r, uint32_t i, const struct call
 
 static const char *wrong(const struct rig *r)
 {
+    if (r->must_be_kept && r->n_discarded > 0) return "a write was discarded";
     for (uint32_t i = 0; i < r->n_calls; i++) {
         const struct call *a = &r->calls[i];
         const char *problem = NULL;
+        if (a->state == CALL_UNSURE && r->must_be_definite)
+            return "the outcome of a write is unknown";
         if (a->state != CALL_DONE) continue;
         for (uint32_t j = 0; j < r->n_calls && problem == NULL; j++)
             problem = wrong_pair(r, i, &r->calls[j]);
@@ -534,6 +546,7 @@ static struct rig *rig_new(uint64_t seed, enum paxos_rule without, bool tells)
     r->prng = prng_seed(seed);
     r->without = without;
     r->tells = tells;
+    r->has_turns = !tells && seed % 2 == 0;
     r->time.ns = SEC_NS;
     r->epoch = r->step = 1;
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
@@ -624,6 +637,10 @@ static void tell_one(struct rig *r, uint32_t who, char what, uint32_t whom)
     case 'q': call(r, who, 0, true); break;
     case 's': sweep(r, who); break;
     case 't': check(!paxos_owns(n->core, 0, r->time)); break;
+    case 'w': r->time.ns += 20 * MS_NS; break;
+    case 'T': r->has_turns = true; break;
+    case 'k': r->must_be_kept = true; break;
+    case '.': r->must_be_definite = true; break;
     case 'f': flush(r, n); break;
     case '!': restart(r, n); break;
     case '2':

@@ -38,6 +38,9 @@ const char *rig_play(uint64_t seed, enum paxos_rule without);
  *      A!         A restarts.
  *      A2 A3      A learns of epoch 2 or 3.
  *      At         A acquires the hash slot.
+ *      Aw         Enough time passes to end a backoff.
+ *      AT         All members use the messages RIVALS and QUEUED from now on.
+ *      A. Ak      The run fails if an outcome stays unknown, or if a write is discarded.
  *      Af         A syncs its log.
  *      As         A starts the sweep that allows epoch 3. */
 const char *rig_tell(const char *story, enum paxos_rule without);

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/check.h"
 #include "admin/quorum.h"
 #include "admin/regions.h"
 #include "admin/status_state.h"
@@ -49,7 +50,18 @@ struct shard_view {
     uint32_t need; /* Number of working voters that writes require. */
     /* The reason why the leader refuses writes, or empty if writes are accepted. */
     struct bytes refusal;
+    bool is_flawed; /* A replica is corrupt, has diverged, or is being rebuilt. */
 };
+
+/* Returns the problem that keeps a replica from taking part in writes, or an empty text. A
+ * replica with some corrupt records still takes part. */
+static struct bytes obstacle_of(const struct report_row *row)
+{
+    const enum integrity_state state = integrity_of_problem(row->problem);
+
+    return state == INTEGRITY_DISPUTED || state == INTEGRITY_CORRUPT ? BYTES_OF("")
+                                                                     : row->problem;
+}
 
 static const struct report_row *row_at(const struct shard_view *a, struct server_id id)
 {
@@ -83,7 +95,9 @@ static void find_leader(struct shard_view *a)
     for (uint32_t i = 0; i < a->gather->n_parts; i++) {
         const struct server_id id = a->gather->parts[i].server;
         const struct report_row *row = row_at(a, id);
-        if (row == NULL || !leads_rather(a, row)) continue;
+        if (row == NULL) continue;
+        a->is_flawed |= integrity_of_problem(row->problem) != INTEGRITY_HEALTHY;
+        if (!leads_rather(a, row)) continue;
         a->lead = row;
         a->leader = id;
     }
@@ -96,10 +110,10 @@ static void sort_voters(struct shard_view *a)
         const struct report_row *row = row_at(a, id);
         if (!has_answered(a, id)) {
             a->unreachable.all[a->unreachable.n++] = id;
-        } else if (row == NULL || row->problem.len > 0 ||
+        } else if (row == NULL || obstacle_of(row).len > 0 ||
                    (a->lead != NULL && row != a->lead && !a->has_sites &&
                     row->leader.v != a->leader.v)) {
-            if (a->impaired.n == 0 && row != NULL) a->impairment = row->problem;
+            if (a->impaired.n == 0 && row != NULL) a->impairment = obstacle_of(row);
             a->impaired.all[a->impaired.n++] = id;
         }
     }
@@ -146,6 +160,7 @@ static void look_at_members(struct server *s, const struct gather *g,
     a->keyspace = meta_keyspace(&s->meta, shard->keyspace);
     a->has_sites = meta_has_sites(&s->meta, shard);
     a->agree = meta_has_acceptors(&s->meta, shard);
+    a->is_flawed = shard->n_withdrawn > 0;
     find_leader(a);
     if (group_state_replica(gs) != NULL && !a->has_sites) info = shard_status(gs->shard);
     if (info.config.n_voters > 0) {
@@ -400,9 +415,10 @@ static void say_by_choice(const struct shard_view *a, struct health *h)
  * not report that it has too few followers, so that case is computed here. */
 static struct bytes refusal_of(const struct shard_view *a)
 {
-    if (a->lead == NULL || a->has_sites || a->lead->problem.len > 0 || a->voters.n == 1 ||
+    if (a->lead == NULL || a->has_sites || obstacle_of(a->lead).len > 0 ||
+        a->voters.n == 1 ||
         a->voters.n - a->unreachable.n >= quorum_to_acknowledge(&a->rules, a->voters.n))
-        return a->lead == NULL ? BYTES_OF("") : a->lead->problem;
+        return a->lead == NULL ? BYTES_OF("") : obstacle_of(a->lead);
     return bytes_of_str(refusal_text(SHARD_LONELY));
 }
 
@@ -499,7 +515,7 @@ static struct health_row rate_shard(struct server *s, const struct gather *g,
                              .most = (int32_t)(a->voters.n - a->need),
                              .readable = a->lead != NULL || reads_without_leader(a),
                              .writable = a->lead != NULL && a->refusal.len == 0};
-    if (row.writable && able(a) > a->need)
+    if (row.writable && able(a) > a->need && !a->is_flawed)
         row.left = tolerance_of_links(a, (int32_t)(able(a) - a->need), weakest);
     row.level = !row.writable   ? HEALTH_REFUSES
                 : row.left == 0 ? HEALTH_WEAK
@@ -550,7 +566,9 @@ struct health health_of_shard(struct server *s, const struct gather *g,
 
     h.keyspace = a.keyspace;
     h.remedy = remedy_for(&a, &h.row);
-    if (a.lead == NULL) {
+    if (a.is_flawed && (h.row.writable || a.unreachable.n == 0)) {
+        health_explain_integrity(s, g, shard, &h);
+    } else if (a.lead == NULL) {
         say_leaderless(&a, &h);
     } else if (!h.row.writable) {
         say_refused(&a, &h);

@@ -11,6 +11,7 @@
 #include "base/counters.h"
 #include "base/json.h"
 #include "base/text.h"
+#include "controller/integrity.h"
 #include "peer/clocks.h"
 #include "peer/links.h"
 #include "peer/secrets.h"

@@ -3,6 +3,8 @@ core_sources += files(
     'availability.c',
     'backup.c',
     'backup_time.c',
+    'check.c',
+    'check_health.c',
     'cluster.c',
     'config.c',
     'event_exchange.c',

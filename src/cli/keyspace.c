@@ -8,6 +8,7 @@
 #include "cli/cli.h"
 #include "cli/grid.h"
 #include "cli/json.h"
+#include "cli/keyspace_check.h"
 #include "cli/link.h"
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
@@ -69,6 +70,14 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example:\n"
      "  sennit keyspace info bank\n"},
+    {"check", 1, 1, "check NAME [--json]", "find and repair corrupt replicas",
+     "  Verifies the checksums of all replicas, compares the replicas in MODE raft and\n"
+     "  MODE primary, and waits for the repairs. The name (meta) checks the cluster\n"
+     "  metadata. Exits with 0 if every replica is healthy or was repaired, else with "
+     "1.\n"
+     "\n"
+     "example:\n"
+     "  sennit keyspace check bank\n"},
     {"conflicts", 0, 3, "conflicts [NAME] [COUNT N] [--json]",
      "list recent conflicts between concurrent writes, newest first",
      "  For each conflict in a MODE multi keyspace, shows the winning value and the\n"
@@ -345,6 +354,8 @@ static int execute(struct client *c, const struct options *o)
     if (strcmp(verb, "list") == 0) return list(c, o);
     if (strcmp(verb, "info") == 0) return info(c, o);
     if (strcmp(verb, "conflicts") == 0) return conflicts(c, o);
+    if (strcmp(verb, "check") == 0)
+        return keyspace_check(c, o->words.all[1], o->json, o->coloured);
     const bool drops = strcmp(verb, "drop") == 0;
     if ((drops || strcmp(verb, "flush") == 0) && !may_delete(c, o, drops)) return 1;
     for (int i = 0; i < o->words.n; i++)

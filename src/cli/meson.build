@@ -10,6 +10,7 @@ cli_sources = files(
     'hints.c',
     'json.c',
     'keyspace.c',
+    'keyspace_check.c',
     'link.c',
     'lock.c',
     'probe.c',

@@ -5,6 +5,7 @@
  *
  * A command whose result affects later commands (WATCH, WAIT, KEYSPACE and others) holds
  * the client: no further command is parsed until the command has finished. */
+#include "admin/check.h"
 #include <stdio.h>
 
 #include "client/acl_command.h"
@@ -167,6 +168,7 @@ static void other(struct server *s, struct client *c, const struct command *comm
         return;
     case COMMAND_KEYSPACE_LIST:
     case COMMAND_KEYSPACE_INFO: keyspace_read(s, c, args, n_args); return;
+    case COMMAND_KEYSPACE_CHECK: admin_check(s, &c->client_ctx, args[2]); return;
     case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->client_ctx, args[2]); return;
     case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
     case COMMAND_CONFIG_SET:
@@ -257,6 +259,7 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     case COMMAND_KEYSPACE_CREATE:
     case COMMAND_KEYSPACE_ALTER:
     case COMMAND_KEYSPACE_DROP:
+    case COMMAND_KEYSPACE_CHECK:
     case COMMAND_KEYSPACE_DIGEST:
     case COMMAND_KEYSPACE_HEALTH:
     case COMMAND_SERVER_DRAIN:

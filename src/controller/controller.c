@@ -3,12 +3,14 @@
 #include "controller/controller.h"
 
 #include "controller/bootstrap.h"
+#include "controller/integrity.h"
 
 void controller_begin(struct server *s)
 {
     s->controller = mem_zero(s->mem, sizeof *s->controller);
     peers_listen(s, MESSAGE_STATUS, retire_message);
     peers_listen(s, MESSAGE_ABSENCE, absence_message);
+    peers_listen(s, MESSAGE_INTEGRITY, integrity_message);
     s->controller->absences = buf_new(s->mem);
 }
 
@@ -16,6 +18,7 @@ void controller_group_free(struct server *s, struct group_state *gs)
 {
     retire_free(s, gs);
     force_group_free(s, gs);
+    integrity_free(s, gs);
 }
 
 void controller_free(struct server *s)

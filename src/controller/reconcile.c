@@ -7,6 +7,7 @@
  * Each shard's leader moves the Raft membership toward that target (meta_next_config()).
  * All of them act only on committed metadata. */
 #include "controller/controller.h"
+#include "controller/integrity.h"
 #include "controller/users.h"
 #include "meta/functions.h"
 #include "meta/region_option.h"
@@ -852,6 +853,7 @@ static bool caught_up(void *ctx, struct server_id id)
     struct raft_peer peer;
     const struct raft_info info = shard_status(c->gs->shard);
     return raft_peer_of(shard_raft(c->gs->shard), id, &peer) && peer.active &&
+           !integrity_needs_repair(integrity_of_peer(c->server, c->gs, id)) &&
            !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
            peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
                                      peer_rtt_ns(c->server, id)) >=

@@ -18,6 +18,7 @@
 #include "replication/multi/causal.h"
 #include "route/outage.h"
 #include "route/route.h"
+#include "shard/repair.h"
 
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
               "a site list must hold all servers of a shard's record");
@@ -37,7 +38,8 @@ void sites_look(struct server *s, struct group_state *gs, const struct meta_shar
 
     if (gs->shard == NULL || gs->controller->retiring != RETIRE_NOT) return;
     const bool ready = shard_sites_ready(gs->shard, &self, 1);
-    const bool withheld = !meta_server_has(record, self) || !ready;
+    const bool withheld = !meta_server_has(record, self) || !ready ||
+                          shard_service(gs->shard) == SERVICE_WITHHELD;
     if (!withheld) gs->route->site_left = (struct shard_position){0};
     if (gs->withheld == withheld) return;
     if (withheld && ready && meta_server_may_have(record, self)) note_site_left(s, gs);
@@ -53,6 +55,8 @@ void sites_follow(struct server *s, struct group_state *gs,
     struct server_id ids[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
+    /* A withdrawn server must act even if it has no replica (repair.c). */
+    if (record->n_withdrawn > 0) group_state_watch(s, gs);
     if (gs->shard == NULL) return;
     shard_policy(gs->shard, reconcile_policy(s, record));
     for (uint8_t i = 0; i < record->n_voters; i++)
@@ -131,6 +135,8 @@ bool sites_have_settled(struct server *s, struct group_state *gs,
     struct server_id there[META_REPLICAS_MAX];
     uint32_t n = 0;
 
+    if (s->config.mutant == MUTANT_withdrawal_undrained && record->n_withdrawn > 0)
+        return true;
     if (shard_is_acceptor(gs->shard)) return acceptors_have_settled(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
         if (!shard_has_all_of(gs->shard, record->old[i]) &&

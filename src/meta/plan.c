@@ -116,7 +116,8 @@ static bool step_improve(const struct meta *m, struct place *p, struct meta_shar
 {
     struct place_options options;
 
-    return s->settled && options_of(m, p, s, &options) && place_improve(p, &options, s);
+    return s->settled && s->n_withdrawn == 0 && options_of(m, p, s, &options) &&
+           place_improve(p, &options, s);
 }
 
 static bool step_lead(const struct meta *m, struct place *p, struct meta_shard *s)

@@ -13,6 +13,7 @@
 #include "client/auth.h"
 #include "context/out_of_space.h"
 #include "context/users.h"
+#include "controller/integrity.h"
 #include "peer/clock.h"
 #include "peer/clocks.h"
 #include "peer/idle_heartbeat.h"
@@ -490,6 +491,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     const bool time_known = !clock_waits(clocks_own(s), s->now);
     const struct wall wall = time_known ? s->wall : (struct wall){0};
     throttle_pause_followers(s, gs);
+    integrity_look(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     if (shard_is_applying(gs->shard)) group_state_be_patient(s, gs);
     if (out.accused.v != 0)
@@ -533,6 +535,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     if (out.released.v != 0) gs->controller->released = out.released;
     release(s, gs);
     if (out.role_changed) role_changed(s, gs);
+    integrity_look(s, gs);
     notify_shard(s, gs->shard);
     requests_freed(s, gs);
     if (out.progressed) pending_replies_check(s, gs);
@@ -626,6 +629,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
     }
     expire(s, gs);
     doubt_sweep(s, gs);
+    integrity_look(s, gs);
     reconcile_members(s, gs);
     /* Check for a role change to log. This periodic check is needed because the Raft
      * module produces no event when a learner becomes a follower or the reverse. */

@@ -3,6 +3,7 @@
  * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
  * runs one storage job at a time. */
 #include "shard/multi/site.h"
+#include "shard/repair.h"
 #include "store/disk/export.h"
 
 enum {
@@ -122,7 +123,7 @@ void shard_save(struct shard *s, const struct raft_config *config, struct buf *o
     if (s->acceptor != NULL) acceptor_save(s, out);
 }
 
-static void freeze(struct shard *s)
+void checkpoint_freeze(struct shard *s)
 {
     struct raft_config config;
     const bool known = raft_config_at(s->raft, s->applied, &config);
@@ -143,7 +144,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal,
 {
     if (!store_is_frozen(s->store)) {
         if (s->site != NULL && !site_may_freeze(s)) return;
-        freeze(s);
+        checkpoint_freeze(s);
     }
     if (store_wants_parts(s->store) && wal_durable(wal).v < s->frozen_at.v) {
         s->retry_at.ns = s->now.ns + SYNC_POLL_MS * MS_NS;
@@ -165,12 +166,12 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
      * contents of the next checkpoint. The backup keeps cross-shard transactions paused
      * until the memtable is frozen, and freezing is possible even while a storage job
      * runs. */
-    if (hold_is_due(s) && !store_is_frozen(s->store)) freeze(s);
+    if (hold_is_due(s) && !store_is_frozen(s->store)) checkpoint_freeze(s);
     if (s->job != NULL) return;
     if (s->retry_at.ns > s->now.ns) return;
     s->retry_at.ns = 0;
 
-    if (checkpoint_due(s)) start_checkpoint(s, wal, out);
+    if (checkpoint_due(s) && !repair_delays_checkpoint(s)) start_checkpoint(s, wal, out);
     if (s->job != NULL) return;
     if (s->want_digest && !s->digest_needs_checkpoint) {
         struct kv_job *job = s->site != NULL
@@ -248,7 +249,10 @@ void shard_job_done(struct shard *s, struct kv_job *job, int error, struct insta
     }
     store_job_done(s->store, job, error);
     if (kind == SHARD_JOB_CHECKPOINT) checkpoint_done(s, error);
-    if (kind == SHARD_JOB_INSTALL) transfer_install_done(s, error);
+    if (kind == SHARD_JOB_INSTALL && s->install.active) {
+        transfer_install_done(s, error);
+        if (error == 0 && !s->install.active) repair_installed(s);
+    }
     if (kind == SHARD_JOB_DIGEST) {
         s->want_digest = false;
         if (s->site != NULL) site_digest_done(s);

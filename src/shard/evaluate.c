@@ -26,7 +26,7 @@ static enum shard_refusal may_serve(const struct shard *s)
         if (s->site->switches) return SHARD_NOT_READY;
         if (site_is_applying(s) && !s->config.bugs.unwaited) return SHARD_BUSY;
     }
-    if (s->ready) return SHARD_TAKEN;
+    if (s->ready) return UNLIKELY(s->withholds) ? SHARD_BUSY : SHARD_TAKEN;
 
     struct raft_info info;
     raft_info(s->raft, &info);

@@ -6,6 +6,7 @@
 
 bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
+    if (UNLIKELY(s->withholds)) return false;
     if (shard_is_applying(s) && !s->config.bug_partial_read) return false;
     if (close_refuses(s, q) || evaluation_must_yield(s, q)) return false;
     if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;

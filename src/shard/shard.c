@@ -2,6 +2,7 @@
 /* The life cycle of a shard replica: creation, recovery and event handling.
  * shard_end_iteration() produces all of the replica's output. */
 #include "shard/multi/site.h"
+#include "shard/repair.h"
 
 /* Applying entries sends an event to the Raft core, which then needs another event loop
  * iteration. If that iteration is not urgent, it is scheduled with this delay. Under load
@@ -62,6 +63,7 @@ void shard_free(struct shard *s)
     struct mem *mem = s->config.mem;
     transfer_end_all(s);
     hold_end(s);
+    repair_free(s);
     site_free(s);
     acceptor_free(s);
     raft_free(s->raft);
@@ -223,6 +225,7 @@ void shard_begin(struct shard *s, struct instant now)
     s->now = now;
     if (shard_lacks_log(s)) shard_doubt(s);
     raft_restored(s->raft);
+    if (s->config.bug_verdict_unsaved) raft_set_verdict(s->raft, RAFT_VERDICT_NONE);
     restore_whole(s);
 }
 
@@ -249,7 +252,8 @@ bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now
     struct raft_event ev = event_of(s, RAFT_RECV);
     ev.msg = m;
     raft_step(s->raft, &ev);
-    if (m->kind == RAFT_SNAPSHOT && raft_snapshot_welcome(s->raft, m))
+    if (m->kind == RAFT_SNAPSHOT &&
+        (raft_snapshot_welcome(s->raft, m) || repair_accepts_snapshot(s, m)))
         transfer_receive(s, m);
     if (m->kind == RAFT_SNAPSHOT_REPLY) transfer_reply(s, m);
     return true;
@@ -652,7 +656,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
         shard_queue_message(s, &r.msgs[i]);
     take_rounds(s, &r);
     for (uint32_t i = 0; i < r.n_snapshots_wanted; i++)
-        transfer_wanted(s, r.snapshots_wanted[i]);
+        if (raft_verdict(s->raft) != RAFT_VERDICT_DIVERGED)
+            transfer_wanted(s, r.snapshots_wanted[i]);
     out->load_wanted = r.load_wanted;
     out->load = r.load;
     out->role_changed = r.role_changed;
@@ -667,8 +672,9 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     const bool confirmed = s->lead_term.v != 0 && r.confirmed_round > s->confirmed_round;
     if (confirmed) s->confirmed_round = r.confirmed_round;
     dedup_age(s, now);
-    transfer_overtaken(s, r.commit);
-    if (!s->install.active) apply_committed(s, r.commit);
+    const struct log_index applicable = repair_apply_limit(s, r.commit);
+    transfer_overtaken(s, applicable);
+    if (!s->install.active) apply_committed(s, applicable);
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */
     s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
@@ -676,6 +682,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     transfer_on_iteration(s);
     transfer_install_on_iteration(s, out);
     if (r.quiet) checkpoint_on_idle(s);
+    repair_on_iteration(s, out);
     checkpoint_on_iteration(s, wal, out);
     release_messages(s, out);
     const bool rests = !r.quiet || free_idle_memory(s);
@@ -697,7 +704,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->wake = sooner(r.wake, transfer_wake(s));
     out->wake = sooner(out->wake, retry_wake(s));
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
-    if (s->applied.v < r.commit.v && !s->install.active) out->wake = now;
+    if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active)
+        out->wake = now;
     if (store_fill(s->store)) out->wake = now;
     /* Applying entries sent an event to the Raft core, which needs another event loop
      * iteration to act on it. That iteration is urgent only for a leader that cannot
@@ -761,6 +769,8 @@ const char *shard_problem(const struct shard *s)
 {
     struct raft_info info;
     raft_info(s->raft, &info);
+    if (shard_integrity(s) != INTEGRITY_HEALTHY)
+        return integrity_problem(shard_integrity(s));
     if (info.rebooted)
         return "the machine lost power; the replica counts in no quorum until it has "
                "caught up";

@@ -92,8 +92,8 @@ WITHOUT_KEYS = {
             "ssubscribe subscribe",
     "none none": "acl|dryrun acl|setuser client|setinfo command|getkeys config|set publish "
                  "spublish",
-    "other": "keyspace|digest keyspace|info sentinel|get-master-addr-by-name sentinel|master "
-             "sentinel|replicas sentinel|sentinels sentinel|slaves",
+    "other": "keyspace|check keyspace|digest keyspace|info sentinel|get-master-addr-by-name "
+             "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves",
     "*": "keys config|get",
     "-1": "slowlog|get",
     "0": "select",

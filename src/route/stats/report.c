@@ -8,6 +8,7 @@
 #include "route/outage.h"
 #include "route/request_run.h"
 #include "route/route.h"
+#include "shard/repair.h"
 
 enum {
     DIGESTS_WAIT_MS = 60000,
@@ -48,6 +49,8 @@ static struct group_state *group_state_kept(const struct server *s, struct group
 {
     struct group_state *gs = server_group_state_find(s, group);
 
+    if (gs != NULL && gs->shard != NULL && shard_service(gs->shard) == SERVICE_WITHHELD)
+        return gs;
     return group_state_replica(gs) == NULL ? NULL : gs;
 }
 
@@ -114,6 +117,7 @@ static struct report_row replica_here(const struct server *s,
     const char *refusal = refusal_here(s, gs), *problem = shard_problem(gs->shard);
     const struct raft_info info = shard_status(gs->shard);
     const bool is_site = shard_is_site(gs->shard);
+    if (shard_integrity(gs->shard) >= INTEGRITY_HALTED) refusal = NULL;
     if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
         clocks_off(s, s->identity.server))
         problem = "its clock is off, but it remains leader because no other replica can "

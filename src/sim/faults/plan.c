@@ -1867,10 +1867,11 @@ extern const struct plan_table link_plans;
 extern const struct plan_table placement_plans;
 extern const struct plan_table far_plans;
 extern const struct plan_table region_plans;
+extern const struct plan_table repair_plans;
 
 static const struct plan_table *const tables[] = {
-    &main_plans,      &bootstrap_plans, &link_plans,
-    &placement_plans, &region_plans,    &far_plans,
+    &main_plans,   &bootstrap_plans, &link_plans,   &placement_plans,
+    &region_plans, &far_plans,       &repair_plans,
 };
 
 uint32_t plan_count(void)

@@ -96,6 +96,10 @@ extern const struct workload workload_links;
 extern const struct workload workload_regions;
 /* Tests the event log and /api/status. See event_logs.c. */
 extern const struct workload workload_event_logs;
+/* Test the repair of a record that is corrupt on one replica, wrong with a valid checksum,
+ * or corrupt on all replicas. See repairs.c. */
+extern const struct workload workload_corruption, workload_divergence,
+    workload_total_loss;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Explains corrupt and diverged replicas in KEYSPACE HEALTH. */
+#include <stdio.h>
+
+#include "admin/check.h"
+
+enum integrity_state integrity_of_problem(struct bytes problem)
+{
+    for (enum integrity_state state = INTEGRITY_DISPUTED;
+         problem.len > 0 && state <= INTEGRITY_DIVERGED; state++)
+        if (bytes_equal(problem, bytes_of_str(integrity_problem(state)))) return state;
+    return INTEGRITY_HEALTHY;
+}
+
+struct tally {
+    enum integrity_state worst;
+    struct server_id server, unreachable; /* One server of each kind, or 0. */
+    uint32_t healthy;
+};
+
+static struct tally count_replicas(const struct gather *g, const struct meta_shard *shard)
+{
+    struct tally t = {.worst = INTEGRITY_HEALTHY};
+
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        const struct gather_part *part = &g->parts[i];
+        const struct report_row *row = gather_row(part, shard->group);
+        if (part->state != PART_ANSWERED && meta_server_has(shard, part->server))
+            t.unreachable = part->server;
+        if (row == NULL) continue;
+        const enum integrity_state state = integrity_of_problem(row->problem);
+        t.healthy += state == INTEGRITY_HEALTHY;
+        if (state <= t.worst) continue;
+        t.worst = state;
+        t.server = part->server;
+    }
+    return t;
+}
+
+void health_explain_integrity(const struct server *s, const struct gather *g,
+                              const struct meta_shard *shard, struct health *h)
+{
+    const struct tally t = count_replicas(g, shard);
+    const bool is_rebuilt = t.worst == INTEGRITY_HEALTHY;
+    const char *name = meta_server_name(&s->meta,
+                                        is_rebuilt ? shard->withdrawn[0] : t.server);
+
+    snprintf(h->why, sizeof h->why, "shard %u on %s: %s%s", shard->group.v, name,
+             is_rebuilt ? "the replica was corrupt and is being rebuilt"
+                        : integrity_problem(t.worst),
+             t.healthy > 0 || t.worst == INTEGRITY_DISPUTED
+                 ? ""
+                 : "; no healthy replica is reachable");
+    h->remedy = (struct remedy){.kind = REMEDY_NONE};
+    if (t.unreachable.v != 0) {
+        h->remedy = (struct remedy){REMEDY_START, {{t.unreachable}, 1}};
+        snprintf(h->help, sizeof h->help,
+                 "restart %s, whose replica the repair may need; nothing is overwritten "
+                 "meanwhile",
+                 meta_server_name(&s->meta, t.unreachable));
+    } else if (t.worst == INTEGRITY_DISPUTED) {
+        snprintf(h->help, sizeof h->help,
+                 "nothing was changed; find out which replica is right, as described in "
+                 "docs/operations/integrity.md");
+    } else if (t.healthy > 0) {
+        snprintf(h->help, sizeof h->help,
+                 "the repair is automatic; check the disk and the memory of %s", name);
+    } else {
+        snprintf(h->help, sizeof h->help,
+                 "the log of %s names the corrupt keys; write or delete them, or restore "
+                 "a backup; see docs/operations/integrity.md",
+                 name);
+    }
+}

@@ -1,0 +1,9 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* `sennit keyspace check`, which sends KEYSPACE CHECK and prints one row per replica. */
+#pragma once
+
+#include "cli/client.h"
+
+/* Checks the keyspace `name`. Returns the exit code: 0 if every replica is healthy or was
+ * repaired, and 1 otherwise. */
+int keyspace_check(struct client *c, const char *name, bool json, bool coloured);

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the replicas of a shard, and repairs those whose data is wrong.
+ *
+ * A replica needs repair if a record fails its checksum (shard/corruption.h), or if its
+ * digest differs from that of the majority (comparison.c). Such a replica sends ASK to the
+ * shard's other replicas several times per second. The request announces the sender's
+ * state, and the STATUS reply returns the receiver's. A replica that has not recently
+ * announced a problem is assumed to be healthy. repair.c decides what to do:
+ *
+ *    MODE raft and primary   The replica transfers leadership, and then installs a snapshot
+ *                            from the leader. Its log and its vote are not affected.
+ *    MODE multi and paxos    The server withdraws from the shard and joins it again with an
+ *                            empty replica (meta/withdrawal.h).
+ *
+ * KEYSPACE CHECK (admin/check.c) polls the replicas with the same ASK. All requests can be
+ * repeated, so a lost message or a restart only causes a delay.
+ *
+ *  V1  A replica's data is replaced only by data whose checksums were verified after the
+ *      problem was found.
+ *  V2  A replica that differs from the majority serves no request, even after a restart.
+ *  V3  A corrupt replica serves its other keys unless a healthy replica can take over. */
+#pragma once
+
+#include "controller/controller.h"
+#include "shard/repair.h"
+
+/* Another replica's last announcement of a problem. */
+struct integrity_note {
+    struct server_id server;
+    enum integrity_state state;
+    struct instant at;
+};
+
+/* The scrub by which a server makes sure that another replica is healthy. */
+struct integrity_probe {
+    uint64_t incarnation; /* The other server's process, or 0 before its first reply. */
+    uint64_t scrubs;      /* The number of the scrub that is needed. */
+    bool has_ended;
+};
+
+struct integrity {
+    struct integrity_status status;
+    enum integrity_state logged; /* The local state that was last logged. */
+    struct instant ask_at;
+    struct integrity_note notes[META_REPLICAS_MAX];
+    bool was_scrubbing;
+
+    /* ---- comparison.c ---- */
+    bool wants_comparison;
+    struct comparison *comparison; /* The comparison that this server runs, or NULL. */
+    uint64_t compared_id;          /* The comparison that the local digest belongs to. */
+
+    /* ---- repair.c, in MODE multi and MODE paxos ---- */
+    struct server_id source; /* The healthy replica that `probe` verifies, or 0. */
+    struct integrity_probe probe;
+    struct instant had_quorum; /* When enough healthy replicas were last reachable. */
+    bool is_rebuilding;
+};
+
+/* ---- integrity.c ---- */
+heard_fn integrity_message; /* Handles MESSAGE_INTEGRITY. */
+/* Continues the checks and the repair of the group's local replica. Call this before and
+ * after the group is stepped, and periodically while the group is watched. */
+void integrity_look(struct server *s, struct group_state *gs);
+/* Frees the group's state. */
+void integrity_free(struct server *s, struct group_state *gs);
+/* Executes `ask` for the local replica, and returns the replica's status. */
+struct integrity_status integrity_serve(struct server *s, struct group_state *gs,
+                                        const struct integrity_ask *ask);
+/* Sends `m` if server `to` is connected and supports the message. */
+void integrity_send(struct server *s, struct server_id to, struct group_id group,
+                    const struct integrity_message *m);
+/* Returns the state of the local replica. */
+enum integrity_state integrity_local(const struct server *s,
+                                     const struct group_state *gs);
+/* Returns the state of the replica on another server, as far as this server knows. */
+enum integrity_state integrity_of_peer(const struct server *s,
+                                       const struct group_state *gs, struct server_id id);
+/* Returns whether a replica in this state has data that must be replaced. */
+static inline bool integrity_needs_repair(enum integrity_state state)
+{
+    return state >= INTEGRITY_CORRUPT && state <= INTEGRITY_DIVERGED;
+}
+/* Updates `probe` with a status from the server that it verifies. */
+void integrity_probe_update(struct integrity_probe *probe,
+                            const struct integrity_status *status);
+/* Returns how long to wait for the next message of a server that is being polled. */
+uint64_t integrity_patience_ns(const struct server *s);
+/* Returns the number of local replicas that need repair, are being rebuilt or are
+ * disputed. */
+uint32_t integrity_count_unhealthy(const struct server *s);
+
+/* ---- comparison.c ---- */
+/* Starts, continues or ends the comparison that this server runs as the leader. */
+void comparison_look(struct server *s, struct group_state *gs);
+/* Handles a COMPARE or DIGEST message. */
+void comparison_message(struct server *s, struct group_state *gs, struct server_id from,
+                        const struct integrity_message *m);
+/* Frees the comparison that this server runs, if any. */
+void comparison_free(struct server *s, struct integrity *in);
+
+/* ---- repair.c ---- */
+/* Takes the next step in the repair of the local replica, which is in `state`. */
+void repair_look(struct server *s, struct group_state *gs, enum integrity_state state);

@@ -1,0 +1,249 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Repairs the local replica of a shard. integrity.h gives an overview.
+ *
+ * Every step is derived from the replica's state, the Raft membership and the shard's
+ * record, all of which are on disk. After a restart the repair therefore continues by
+ * itself.
+ *
+ * A corrupt replica of a Raft group still votes, acknowledges entries and may be elected,
+ * because its log is intact. If it were excluded, a healthy replica with a shorter log
+ * could never become the leader. */
+#include "controller/integrity.h"
+#include "meta/withdrawal.h"
+#include "route/outage.h"
+
+enum {
+    /* Leadership goes only to a replica that lacks at most this many entries. */
+    CAUGHT_UP_ENTRIES = 1000,
+    /* A MODE multi replica takes over only if it has the writes that are this old. */
+    BEHIND_MAX_MS = 5000,
+};
+
+/* Returns how badly a replica in this state can serve: 0 for all keys, 1 for some keys,
+ * and 2 for none. */
+static int rank_of(enum integrity_state state)
+{
+    return state <= INTEGRITY_DISPUTED ? 0 : state == INTEGRITY_CORRUPT ? 1 : 2;
+}
+
+/* Returns the state of another replica, or INTEGRITY_ABSENT if its server cannot help. */
+static enum integrity_state state_of(const struct server *s, const struct group_state *gs,
+                                     struct server_id id)
+{
+    if (!outage_may_ask(s, id) || peer_feature(s, id) < META_FEATURE_REPAIR)
+        return INTEGRITY_ABSENT;
+    return integrity_of_peer(s, gs, id);
+}
+
+/* ---- MODE raft, MODE primary and the meta shard ---- */
+
+/* Returns the best replica among `ids` to take over from a leader in `state`, or 0. */
+static struct server_id find_successor(const struct server *s,
+                                       const struct group_state *gs,
+                                       enum integrity_state state,
+                                       const struct server_id *ids, uint32_t n)
+{
+    const struct raft *raft = shard_raft(gs->shard);
+    struct server_id best = {0};
+    struct raft_peer peer;
+
+    for (uint32_t i = 0; i < n; i++) {
+        const enum integrity_state other = state_of(s, gs, ids[i]);
+        if (rank_of(other) >= rank_of(state) || !raft_peer_of(raft, ids[i], &peer))
+            continue;
+        if (!peer.active || peer.needs_repair || peer.snapshotting || peer.match.v == 0 ||
+            peer.match.v + CAUGHT_UP_ENTRIES < raft_last(raft).v)
+            continue;
+        best = ids[i];
+        state = other;
+    }
+    return best;
+}
+
+/* Exchanges the roles of this leader and a learner. The next leader restores the roles
+ * from the shard's record once this replica is healthy (reconcile.c). */
+static void swap_with_learner(struct server *s, struct group_state *gs,
+                              const struct raft_members *members,
+                              struct server_id learner)
+{
+    struct raft_config next;
+
+    raft_members_config(members, &next);
+    for (uint32_t i = 0; i < next.n_voters; i++)
+        if (next.voters[i].v == s->identity.server.v) next.voters[i] = learner;
+    for (uint32_t i = 0; i < next.n_learners; i++)
+        if (next.learners[i].v == learner.v) next.learners[i] = s->identity.server;
+    shard_change_config(gs->shard, &next, s->now);
+}
+
+/* Gives up leadership. Returns false if no better replica can take over. */
+static bool leave_leadership(struct server *s, struct group_state *gs,
+                             enum integrity_state state, const struct raft_info *info)
+{
+    const struct raft_members *m = &info->config;
+    struct integrity *in = gs->controller->integrity;
+
+    if (s->config.mutant == MUTANT_corrupt_leader_stays) return false;
+    const struct server_id voter = find_successor(s, gs, state, m->voters, m->n_voters);
+    const struct server_id learner = find_successor(s, gs, state, m->learners,
+                                                    m->n_learners);
+    if (voter.v == 0 && learner.v == 0) return false;
+    /* Act at the pace of the announcements, so that the successor knows this state. */
+    if (info->transferring || s->now.ns < in->ask_at.ns) return true;
+    if (voter.v != 0)
+        shard_transfer(gs->shard, voter, s->now);
+    else if (!info->joint && info->config_committed &&
+             raft_members_has_voter(m, s->identity.server))
+        swap_with_learner(s, gs, m, learner);
+    group_state_touch(s, gs);
+    return true;
+}
+
+/* Returns whether a healthier replica serves the shard, or is about to. */
+static bool repair_member(struct server *s, struct group_state *gs,
+                          enum integrity_state state)
+{
+    const struct raft_info info = shard_status(gs->shard);
+    const bool has_source = info.role != RAFT_LEADER && info.leader.v != 0 &&
+                            state_of(s, gs, info.leader) == INTEGRITY_HEALTHY;
+
+    shard_await_snapshot(gs->shard, has_source ? info.leader : (struct server_id){0});
+    /* No other data is left, for example after `sennit recover`. */
+    if (state == INTEGRITY_DIVERGED && info.config.n_voters + info.config.n_learners == 1)
+        shard_set_verdict(gs->shard, RAFT_VERDICT_NONE);
+    return has_source ||
+           (info.role == RAFT_LEADER && leave_leadership(s, gs, state, &info));
+}
+
+/* ---- MODE multi and MODE paxos ---- */
+
+/* Returns whether the replica on server `id` is healthy and can serve our clients. */
+static bool can_take_over(struct server *s, struct group_state *gs, struct server_id id)
+{
+    struct causal_site site;
+
+    if (s->config.mutant == MUTANT_withdrawal_unverified) return outage_may_ask(s, id);
+    if (state_of(s, gs, id) != INTEGRITY_HEALTHY) return false;
+    if (shard_is_acceptor(gs->shard)) return true;
+    for (uint32_t i = 0; shard_site(gs->shard, i, s->now, s->wall, &site); i++)
+        if (site.id.v == id.v) return site.behind_ns < BEHIND_MAX_MS * MS_NS;
+    return false;
+}
+
+/* Chooses in->source. Returns whether the shard can work without its corrupt replicas. */
+static bool choose_source(struct server *s, struct group_state *gs,
+                          const struct meta_shard *record)
+{
+    struct integrity *in = gs->controller->integrity;
+    struct server_id source = {0};
+    uint32_t staying = 0, healthy = 0;
+
+    for (uint8_t i = 0; i < record->n_voters; i++) {
+        const struct server_id id = record->voters[i];
+        if (id.v == s->identity.server.v) continue;
+        staying += !integrity_needs_repair(integrity_of_peer(s, gs, id));
+        if (!can_take_over(s, gs, id)) continue;
+        healthy++;
+        if (source.v == 0 || id.v == in->source.v) source = id;
+    }
+    if (source.v != in->source.v) in->probe = (struct integrity_probe){0};
+    in->source = source;
+    return shard_is_acceptor(gs->shard) ? 2 * healthy > staying : healthy > 0;
+}
+
+static bool may_change_metadata(const struct server *s)
+{
+    const struct group_state *meta = server_group_state_find(
+        s, (struct group_id){META_GROUP});
+
+    return s->meta.cluster.feature >= META_FEATURE_REPAIR && s->phase == PHASE_RUNNING &&
+           meta->shard != NULL && shard_leader(meta->shard).v != 0;
+}
+
+static void send_command(struct server *s, const struct meta_shard *record,
+                         enum meta_command_kind kind)
+{
+    const struct meta_command command = {.kind = kind,
+                                         .group = record->group,
+                                         .server = s->identity.server,
+                                         .version = record->version};
+
+    if (may_change_metadata(s)) (void)reconcile_tell(s, &command);
+}
+
+/* Withdraws this server once a scrub has confirmed that another replica is healthy. Cancels
+ * the withdrawal if the other replicas fail before they have this replica's data. Returns
+ * whether the repair can proceed. */
+static bool repair_site(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    struct integrity *in = gs->controller->integrity;
+
+    if (record == NULL) return false;
+    const bool has_quorum = choose_source(s, gs, record);
+    if (has_quorum || in->had_quorum.ns == 0) in->had_quorum = s->now;
+    if (s->now.ns < in->ask_at.ns) return has_quorum;
+    if (in->source.v != 0) gs->route->hint = in->source;
+    if (!meta_is_withdrawn(record, s->identity.server)) {
+        if (has_quorum && in->probe.has_ended)
+            send_command(s, record, META_COMMAND_WITHDRAW);
+    } else if (!record->settled && meta_server_may_have(record, s->identity.server) &&
+               s->now.ns > in->had_quorum.ns + integrity_patience_ns(s)) {
+        send_command(s, record, META_COMMAND_READMIT);
+    }
+    return has_quorum;
+}
+
+/* Continues a rebuild after the corrupt replica is gone, or is no longer corrupt. */
+static void continue_rebuild(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    struct integrity *in = gs->controller->integrity;
+
+    if (meta_is_withdrawn(record, s->identity.server)) {
+        in->is_rebuilding = true;
+        in->had_quorum = s->now;
+        if (gs->shard == NULL && record->settled && s->now.ns >= in->ask_at.ns) {
+            in->ask_at.ns = s->now.ns + SEC_NS / 5;
+            send_command(s, record, META_COMMAND_READMIT);
+        }
+    } else if (record->settled && group_state_leads(gs)) {
+        in->is_rebuilding = shard_is_acceptor(gs->shard) &&
+                            !shard_has_caught_up(gs->shard, in->had_quorum);
+        if (s->now.ns >= in->ask_at.ns) group_state_touch(s, gs);
+    }
+}
+
+/* ---- all modes ---- */
+
+static void set_service(struct server *s, struct group_state *gs,
+                        enum shard_service service)
+{
+    if (service == shard_service(gs->shard)) return;
+    shard_set_service(gs->shard, service);
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    if (record != NULL && shard_is_site(gs->shard)) sites_look(s, gs, record);
+    group_state_retry(s, gs);
+}
+
+void repair_look(struct server *s, struct group_state *gs, enum integrity_state state)
+{
+    struct integrity *in = gs->controller->integrity;
+
+    if (!integrity_needs_repair(state)) {
+        in->status.is_blocked = false;
+        in->source.v = 0;
+        if (state == INTEGRITY_REBUILDING) continue_rebuild(s, gs);
+        if (gs->shard == NULL || shard_service(gs->shard) == SERVICE_NORMAL) return;
+        shard_await_snapshot(gs->shard, (struct server_id){0});
+        set_service(s, gs, SERVICE_NORMAL);
+        return;
+    }
+    const bool is_site = shard_is_site(gs->shard);
+    const bool proceeds = is_site ? repair_site(s, gs) : repair_member(s, gs, state);
+    const bool is_replaced = is_site ? in->source.v != 0 : proceeds;
+    in->status.is_blocked = !proceeds || (is_site && !may_change_metadata(s));
+    set_service(s, gs,
+                is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
+                                                           : SERVICE_LAST_RESORT);
+}

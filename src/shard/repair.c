@@ -1,0 +1,200 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica's part in checks and repairs. See repair.h.
+ *
+ * A digest at a given log index takes three steps. The replica applies entries up to the
+ * index and no further, freezes its memtable there, and hashes the resulting checkpoint.
+ * Applying continues as soon as the memtable is frozen. A follower that is still writing
+ * an earlier checkpoint at the index must wait for that checkpoint. A leader never has
+ * to wait, because it chooses the index between two checkpoints. */
+#include "shard/repair.h"
+
+#include "shard/shard_internal.h"
+
+enum digest_step {
+    STEP_NONE = 0, /* No digest was requested, or the index was missed. */
+    STEP_APPLIES,
+    STEP_CHECKPOINTS,
+    STEP_HASHES,
+    STEP_DONE,
+};
+
+struct shard_repair {
+    enum shard_service service;
+    struct server_id source; /* The leader whose snapshot is awaited, or 0. */
+    enum digest_step step;
+    struct log_index index;
+    uint64_t hash;
+};
+
+static struct shard_repair *repair_of(struct shard *s)
+{
+    if (s->repair == NULL) s->repair = mem_zero(s->config.mem, sizeof *s->repair);
+    return s->repair;
+}
+
+void repair_free(struct shard *s)
+{
+    if (s->repair != NULL) mem_free(s->config.mem, s->repair, sizeof *s->repair);
+}
+
+/* ---- the condition of the data ---- */
+
+enum integrity_state shard_integrity(const struct shard *s)
+{
+    const enum raft_verdict verdict = raft_verdict(s->raft);
+
+    if (verdict == RAFT_VERDICT_DIVERGED) return INTEGRITY_DIVERGED;
+    return verdict == RAFT_VERDICT_DISPUTED ? INTEGRITY_DISPUTED : INTEGRITY_HEALTHY;
+}
+
+const char *integrity_problem(enum integrity_state state)
+{
+    static const char *const texts[INTEGRITY_STATE_END] = {
+        [INTEGRITY_DISPUTED] = "the replicas have different data, and no majority agrees",
+        [INTEGRITY_CORRUPT] = "the replica has corrupt records and awaits repair",
+        [INTEGRITY_HALTED] = "the replica is corrupt and serves no keys until repaired",
+        [INTEGRITY_DIVERGED] = "the replica differs from the majority and awaits repair",
+    };
+
+    return texts[state];
+}
+
+void shard_set_verdict(struct shard *s, enum raft_verdict verdict)
+{
+    raft_set_verdict(s->raft, verdict);
+}
+
+void shard_set_service(struct shard *s, enum shard_service service)
+{
+    repair_of(s)->service = service;
+    s->withholds = service == SERVICE_WITHHELD && !s->config.bug_diverged_serves;
+}
+
+enum shard_service shard_service(const struct shard *s)
+{
+    return s->repair == NULL ? SERVICE_NORMAL : s->repair->service;
+}
+
+/* ---- the snapshot ---- */
+
+void shard_await_snapshot(struct shard *s, struct server_id leader)
+{
+    repair_of(s)->source = leader;
+}
+
+static bool awaits_snapshot(const struct shard *s)
+{
+    return s->repair != NULL && s->repair->source.v != 0 &&
+           s->repair->source.v == raft_leader(s->raft).v;
+}
+
+struct log_index shard_awaited_index(const struct shard *s)
+{
+    return awaits_snapshot(s) && !s->install.active ? s->applied : (struct log_index){0};
+}
+
+void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,
+                         struct instant now)
+{
+    struct raft_peer peer;
+
+    s->now = now;
+    if (s->lead_term.v == 0 || shard_integrity(s) != INTEGRITY_HEALTHY) return;
+    if (!raft_peer_of(s->raft, to, &peer)) return;
+    if (store_base(s->store).index.v >= index.v)
+        transfer_wanted(s, to);
+    else
+        s->want_checkpoint = true;
+}
+
+bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m)
+{
+    return awaits_snapshot(s) && m->from.v == s->repair->source.v &&
+           m->term.v == raft_term(s->raft).v && m->index.v >= s->applied.v &&
+           !shard_status(s).apart;
+}
+
+void repair_installed(struct shard *s)
+{
+    raft_set_verdict(s->raft, RAFT_VERDICT_NONE);
+    /* The snapshot may end just before an entry that was partly applied to the old data. */
+    s->partial = (struct shard_partial){0};
+    s->withholds = false;
+    if (s->repair != NULL) *s->repair = (struct shard_repair){0};
+}
+
+struct log_index repair_apply_limit(const struct shard *s, struct log_index commit)
+{
+    const struct shard_repair *r = s->repair;
+
+    if (LIKELY(r == NULL)) return commit;
+    if (awaits_snapshot(s)) return s->applied;
+    if (r->step != STEP_APPLIES || s->config.bug_digest_late) return commit;
+    return r->index.v < commit.v ? r->index : commit;
+}
+
+/* ---- the digest ---- */
+
+void shard_digest_at(struct shard *s, struct log_index index)
+{
+    struct shard_repair *r = repair_of(s);
+    const bool is_past = index.v < s->applied.v + shard_is_applying(s);
+
+    r->index = index;
+    r->step = index.v == 0 || is_past ? STEP_NONE : STEP_APPLIES;
+}
+
+enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *hash)
+{
+    if (s->repair == NULL || s->repair->step == STEP_NONE) return DIGEST_MISSED;
+    *hash = s->repair->hash;
+    return s->repair->step == STEP_DONE ? DIGEST_KNOWN : DIGEST_PENDING;
+}
+
+bool repair_delays_checkpoint(const struct shard *s)
+{
+    return s->repair != NULL && s->repair->step == STEP_APPLIES && s->lead_term.v != 0 &&
+           !store_is_frozen(s->store);
+}
+
+static void freeze_at_index(struct shard *s, struct shard_repair *r)
+{
+    if (s->applied.v < r->index.v || shard_is_applying(s) || store_is_frozen(s->store))
+        return;
+    checkpoint_freeze(s);
+    r->index = s->applied;
+    r->step = STEP_CHECKPOINTS;
+}
+
+static void start_hashing(struct shard *s, struct shard_repair *r, struct shard_out *out)
+{
+    if (s->job != NULL || store_is_frozen(s->store)) return;
+    out->job = s->job = store_digest(s->store, NULL, false);
+    r->step = s->job == NULL ? STEP_NONE : STEP_HASHES;
+    if (s->job != NULL) s->job_kind = SHARD_JOB_DIGEST;
+}
+
+static void take_hash(struct shard *s, struct shard_repair *r)
+{
+    struct digest digest;
+
+    if (s->job_kind == SHARD_JOB_DIGEST) return;
+    const bool has_result = store_digest_result(s->store, &digest);
+    r->step = has_result && digest.index.v == r->index.v ? STEP_DONE : STEP_NONE;
+    r->hash = digest.hash;
+}
+
+void repair_on_iteration(struct shard *s, struct shard_out *out)
+{
+    struct shard_repair *r = s->repair;
+
+    if (LIKELY(r == NULL) || r->step == STEP_NONE || r->step == STEP_DONE) return;
+    if (s->install.active || s->disk_full)
+        r->step = STEP_NONE;
+    else if (r->step == STEP_APPLIES)
+        freeze_at_index(s, r);
+    else if (r->step == STEP_CHECKPOINTS)
+        start_hashing(s, r, out);
+    else
+        take_hash(s, r);
+}

@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica's part in checks and repairs: it hashes its data at a given log index, stops
+ * serving, and installs a snapshot over data that it already has. The decisions are made
+ * in src/controller (integrity.h). After each call that changes the replica, the caller
+ * must end an iteration. */
+#pragma once
+
+#include "shard/shard.h"
+#include "wire/integrity.h"
+
+/* Returns the condition of the replica's data, at most INTEGRITY_DIVERGED. */
+enum integrity_state shard_integrity(const struct shard *s);
+/* Returns the description of `state` in a server's report, or NULL for a healthy replica.
+ * Other servers recognize these texts, so a change needs a new feature level. */
+const char *integrity_problem(enum integrity_state state);
+/* Saves what a comparison has found. */
+void shard_set_verdict(struct shard *s, enum raft_verdict verdict);
+
+/* Who serves the requests of a replica that needs repair. */
+enum shard_service {
+    SERVICE_NORMAL = 0,
+    SERVICE_WITHHELD, /* Requests wait, or go to another replica. */
+    /* No healthy replica can take over. Requests for corrupt keys fail. */
+    SERVICE_LAST_RESORT,
+};
+/* Sets who serves the requests. */
+void shard_set_service(struct shard *s, enum shard_service service);
+/* Returns the last value of shard_set_service(). */
+enum shard_service shard_service(const struct shard *s);
+
+/* Makes this follower accept a snapshot from `leader` even if its log has the snapshot's
+ * entries. Meanwhile the follower acknowledges entries, but applies none, so that a
+ * snapshot at its applied index stays recent enough. A `leader` of 0 ends this state. */
+void shard_await_snapshot(struct shard *s, struct server_id leader);
+/* Returns the log index that the awaited snapshot must include. Returns 0 if no snapshot
+ * is awaited, or if one is arriving. */
+struct log_index shard_awaited_index(const struct shard *s);
+/* Sends a snapshot that includes `index` to the follower `to`. If this leader has no such
+ * checkpoint, only requests one; the follower repeats its request. */
+void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,
+                         struct instant now);
+
+/* Starts to compute the digest of the data as of log index `index`, and abandons any
+ * earlier such digest. An `index` of 0 only abandons. */
+void shard_digest_at(struct shard *s, struct log_index index);
+/* Returns the progress of shard_digest_at(). Sets `*hash` with DIGEST_KNOWN. */
+enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *hash);
+
+/* ---- for use within src/shard ---- */
+/* Freezes the memtable at the applied index, for the next checkpoint (checkpoint.c). */
+void checkpoint_freeze(struct shard *s);
+/* Frees s->repair. */
+void repair_free(struct shard *s);
+/* Returns the index up to which entries may be applied, given the commit index. */
+struct log_index repair_apply_limit(const struct shard *s, struct log_index commit);
+/* Returns whether `m` is a piece of the snapshot that this follower awaits. */
+bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m);
+/* Reports that a snapshot has replaced the replica's data. */
+void repair_installed(struct shard *s);
+/* Returns whether a leader must not freeze its memtable now. */
+bool repair_delays_checkpoint(const struct shard *s);
+/* Continues the digest. Call this after applying entries, before any other storage job is
+ * started. */
+void repair_on_iteration(struct shard *s, struct shard_out *out);

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans in which stored records are damaged and repaired. The damage is done by the
+ * workloads of repairs.c. The rows of `faults` have the same columns as in plan.c. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+#define CLUSTER                                                                          \
+    .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
+    .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,                                          \
+    .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,    \
+    .faults = {                                                                          \
+        {FAULT_KILL, 1, 4, 10, 800, 0, 0}, {FAULT_POWER, 0, 2, 10, 800, 0, 0},           \
+        {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},        \
+    }
+#define REPAIRS .marks = {MARK_data_repairs, MARK_data_checks}, .n_marks = 2
+
+static const struct plan plans[] = {
+    {
+        .name = "repair-diverged",
+        .about = "a replica has a wrong value with a valid checksum",
+        CLUSTER, REPAIRS, .workload = &workload_divergence,
+        .policies = {"MODE raft READ any", "MODE primary ACK 1",
+                     "MODE primary ACK all FAILOVER manual"},
+    },
+};
+/* clang-format on */
+const struct plan_table repair_plans = PLAN_TABLE(plans);

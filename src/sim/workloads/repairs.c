@@ -1,0 +1,274 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Workloads (workload.h) that damage stored records and check their repair. The clients
+ * write each key once and read the keys back. One client also sends KEYSPACE CHECK.
+ *
+ *    RP1  No read returns a wrong value. The exception is a value with a valid checksum,
+ *         until a comparison has found its replica.
+ *    RP2  Only a damaged replica is found to have diverged, and it stays so until its data
+ *         is replaced.
+ *    RP3  After the faults, KEYSPACE CHECK ends with all replicas healthy, and every
+ *         acknowledged write can be read.
+ *    RP4  If all replicas have the same corrupt record, no replica is removed, and the
+ *         other keys can be read. */
+#include <stdio.h>
+
+#include "shard/repair.h"
+#include "sim/workloads/workload.h"
+#include "store/disk/record.h"
+
+enum { KEYS_MAX = 600, DAMAGES_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
+
+enum damage_kind { DAMAGE_FLIP, DAMAGE_DIVERGE, DAMAGE_ALL };
+
+struct asked {
+    enum { ASKED_SET, ASKED_GET, ASKED_CHECK } kind;
+    uint32_t key;
+    bool may_be_wrong;
+};
+
+struct repairs {
+    enum damage_kind kind;
+    bool acked[KEYS_MAX];
+    uint32_t n_keys, n_damages;
+    uint32_t victim, damaged_key;
+    uint64_t check_at_ns;
+    bool is_condemned; /* The victim has saved the verdict that it has diverged. */
+    bool was_unhealthy[PLAN_MACHINES_MAX];
+    bool is_checked;   /* A final KEYSPACE CHECK has found nothing to do. */
+    uint32_t verified; /* The final reads have reached this key. */
+    struct asked asked[WORKLOAD_CLIENTS];
+};
+
+/* ---- damage ---- */
+
+/* Returns the value of key number `key`, which is also the key's name. */
+static struct bytes text_of(uint32_t key, char out[TEXT_MAX])
+{
+    snprintf(out, TEXT_MAX, "own:key-%04u", key);
+    return bytes_of_str(out);
+}
+
+struct stored {
+    struct kv_job job;
+    struct ekey key;
+    uint8_t value[256];
+    size_t len; /* 0 if the record is corrupt. */
+};
+
+/* Looks up key number `key` in the machine's checkpoint. */
+static bool find_stored(struct world *w, const struct machine *m, uint32_t key,
+                        struct stored *out)
+{
+    const struct kv kv = kv_memory_kv(m->kv);
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct root root = {0};
+    struct bytes value;
+    char text[TEXT_MAX];
+
+    ekey_root(&out->key, world_first_group(w));
+    bool found = kv.ops->get(reader, ekey_bytes(&out->key), &value) &&
+                 root_decode(value, &w->mem, &root);
+    const struct bytes name = text_of(key, text);
+    ekey_data(&out->key, root.gen, key_place_of(name).v, name);
+    found = found && kv.ops->get(reader, ekey_bytes(&out->key), &value) &&
+            value.len <= sizeof out->value;
+    out->len = found ? value.len : 0;
+    if (out->len > 0) memcpy(out->value, value.at, value.len);
+    out->job.ops = kv.ops;
+    root_free(&root, &w->mem);
+    kv.ops->reader_close(kv.engine, reader);
+    return found;
+}
+
+static int put_stored(struct kv_job *job, struct kv_txn *txn)
+{
+    const struct stored *s = (const struct stored *)(void *)job;
+
+    return job->ops->put(txn, ekey_bytes(&s->key), (struct bytes){s->value, s->len});
+}
+
+/* Returns whether the victim's checkpoint still has the damaged record. */
+static bool is_damaged(struct world *w, const struct repairs *r)
+{
+    struct stored s;
+
+    return r->damaged_key != NO_KEY &&
+           find_stored(w, &w->machines[r->victim], r->damaged_key, &s) &&
+           (s.len == 0 || s.value[s.len - 1] == '!');
+}
+
+static void damage_record(struct world *w, const struct machine *m, uint32_t key,
+                          enum damage_kind kind)
+{
+    struct stored s = {.job = {.run = put_stored, .writes = true}};
+
+    check(find_stored(w, m, key, &s) && s.len > 0);
+    world_log(w, "damaging key %u on %s", key, m->name);
+    w->report.marks[kind == DAMAGE_DIVERGE ? MARK_divergences : MARK_flips]++;
+    s.value[s.len - 1] = '!';
+    check(kv_memory_run(m->kv, &s.job, 0) == 0);
+}
+
+/* Damages an acknowledged key that all replicas have checkpointed, unless the previous
+ * damage is still there. */
+static void damage(struct workload_client *c, struct repairs *r)
+{
+    struct world *w = c->run->world;
+    const uint32_t key = (uint32_t)prng_below(&c->prng, r->n_keys + 1);
+    struct stored s;
+
+    if (key == r->n_keys || !r->acked[key] || is_damaged(w, r)) return;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *shard = world_replica(&w->machines[i], world_first_group(w));
+        if (shard != NULL && shard_integrity(shard) != INTEGRITY_HEALTHY) return;
+        if (!find_stored(w, &w->machines[i], key, &s)) return;
+    }
+    const int leader = world_leader(w, world_first_group(w));
+    r->victim = leader >= 0 && prng_chance(&c->prng, 400)
+                    ? (uint32_t)leader
+                    : (uint32_t)prng_below(&c->prng, w->plan->machines);
+    r->damaged_key = key;
+    r->is_condemned = false;
+    r->n_damages++;
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (i == r->victim || r->kind == DAMAGE_ALL)
+            damage_record(w, &w->machines[i], key, r->kind);
+}
+
+/* ---- requests ---- */
+
+static void get(struct workload_client *c, struct repairs *r, uint32_t key)
+{
+    char text[TEXT_MAX];
+
+    r->asked[c->number] = (struct asked){
+        ASKED_GET, key, r->kind == DAMAGE_DIVERGE && !r->is_condemned && !r->is_checked};
+    workload_send(c, "GET %s", (const char *)text_of(key, text).at);
+}
+
+static void send_check(struct workload_client *c, struct repairs *r)
+{
+    r->asked[c->number].kind = ASKED_CHECK;
+    workload_send(c, "KEYSPACE CHECK own");
+    c->sleeps = !c->run->ends;
+}
+
+static void ask_at_end(struct workload_client *c, struct repairs *r)
+{
+    const bool is_lost = r->kind == DAMAGE_ALL;
+
+    while (r->verified < r->n_keys &&
+           (!r->acked[r->verified] || (is_lost && r->verified == r->damaged_key)))
+        r->verified++;
+    if (!r->is_checked) {
+        if (c->number == 0) send_check(c, r);
+    } else if (r->verified < r->n_keys) {
+        get(c, r, r->verified);
+    } else {
+        c->run->done = true;
+    }
+}
+
+static void ask(struct workload_client *c)
+{
+    struct repairs *r = c->run->state;
+    struct world *w = c->run->world;
+    char text[TEXT_MAX];
+
+    if (c->run->ends) {
+        ask_at_end(c, r);
+        return;
+    }
+    if (r->n_damages < DAMAGES_MAX && prng_chance(&c->prng, 100)) damage(c, r);
+    if (c->number == 0 && w->time.now_ns >= r->check_at_ns) {
+        r->check_at_ns = w->time.now_ns + prng_below(&c->prng, 2 * SEC_NS);
+        send_check(c, r);
+    } else if (r->n_keys < KEYS_MAX && (r->n_keys == 0 || prng_chance(&c->prng, 400))) {
+        r->asked[c->number] = (struct asked){ASKED_SET, r->n_keys, false};
+        (void)text_of(r->n_keys++, text);
+        workload_send(c, "SET %s %s", text, text);
+    } else if (r->damaged_key != NO_KEY && prng_chance(&c->prng, 500)) {
+        get(c, r, r->damaged_key);
+    } else {
+        get(c, r, (uint32_t)prng_below(&c->prng, r->n_keys));
+    }
+}
+
+static uint32_t count_text(struct bytes reply, const char *text)
+{
+    uint32_t n = 0;
+
+    for (size_t i = 0; i < reply.len; i++)
+        n += reply_begins((struct bytes){reply.at + i, reply.len - i}, text);
+    return n;
+}
+
+static void told(struct workload_client *c, enum fate fate, struct bytes reply)
+{
+    struct repairs *r = c->run->state;
+    struct world *w = c->run->world;
+    const struct asked *asked = &r->asked[c->number];
+    char text[TEXT_MAX];
+
+    if (fate != FATE_DONE) return;
+    if (asked->kind == ASKED_SET) {
+        r->acked[asked->key] = true;
+    } else if (asked->kind == ASKED_CHECK) {
+        const bool is_lost = r->kind == DAMAGE_ALL && r->n_damages > 0;
+        w->report.marks[MARK_data_checks]++;
+        r->is_checked = c->run->ends && (is_lost || !is_damaged(w, r)) &&
+                        count_text(reply, is_lost ? "\nunrepaired\r" : "\nhealthy\r") ==
+                            w->plan->machines;
+    } else if (count_text(reply, (const char *)text_of(asked->key, text).at) == 1) {
+        r->verified += r->is_checked && asked->key == r->verified;
+    } else if (reply_begins(reply, "$12") && !asked->may_be_wrong) {
+        world_fail(w, "a read of key %u returned a wrong value (RP1)", asked->key);
+    }
+}
+
+static void inspect(struct workload_run *run, const struct machine *m)
+{
+    struct repairs *r = run->state;
+    struct world *w = run->world;
+    struct shard *shard = world_replica(m, world_first_group(w));
+
+    if (shard == NULL && m->process->ready && r->kind == DAMAGE_ALL && r->n_damages > 0)
+        world_fail(w, "%s removed its replica although none is healthy (RP4)", m->name);
+    if (shard == NULL || !m->process->ready) return;
+    const enum integrity_state state = shard_integrity(shard);
+    w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] &&
+                                          state == INTEGRITY_HEALTHY;
+    r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
+    if (m->index != r->victim) {
+        if (state == INTEGRITY_DIVERGED && r->n_damages < 2)
+            world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
+    } else if (state == INTEGRITY_DIVERGED) {
+        r->is_condemned |= shard_status(shard).state_durable;
+    } else if (r->is_condemned && is_damaged(w, r)) {
+        world_fail(w, "%s has forgotten that it has diverged (RP2)", m->name);
+    }
+    /* Records can only be damaged once they are in a checkpoint. */
+    if (r->n_damages < DAMAGES_MAX && !run->ends && w->time.happened % 512 == 0)
+        shard_want_checkpoint(shard);
+}
+
+static void begin(struct workload_run *run)
+{
+    struct repairs *r = run->state;
+    const struct workload *workload = run->world->plan->workload;
+
+    r->damaged_key = NO_KEY;
+    r->kind = workload == &workload_divergence   ? DAMAGE_DIVERGE
+              : workload == &workload_total_loss ? DAMAGE_ALL
+                                                 : DAMAGE_FLIP;
+}
+
+#define REPAIR_WORKLOAD                                                                  \
+    {                                                                                    \
+        .state_bytes = sizeof(struct repairs), .begin = begin, .ask = ask, .told = told, \
+        .inspect = inspect, .pause_ms = 60, .owns_keyspace = true,                       \
+        .stuck = "a replica is not repaired, or a write cannot be read (RP3, RP4)",      \
+    }
+const struct workload workload_corruption = REPAIR_WORKLOAD;
+const struct workload workload_divergence = REPAIR_WORKLOAD;
+const struct workload workload_total_loss = REPAIR_WORKLOAD;

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The INTEGRITY message, with which servers check and repair the replicas of one shard.
+ * controller/integrity.h explains the protocol. The message exists from feature level 4.
+ *
+ * The body is u8 kind, u64 id, and then one varint for each field of the kind's struct, in
+ * the order of declaration. A reply repeats the id of its request. */
+#pragma once
+
+#include "base/buf.h"
+
+/* The condition of a replica's data. */
+enum integrity_state {
+    INTEGRITY_HEALTHY = 0,
+    INTEGRITY_DISPUTED,   /* The replicas differ, and no majority agrees. */
+    INTEGRITY_CORRUPT,    /* Some records are corrupt. The other keys can be served. */
+    INTEGRITY_HALTED,     /* Corruption keeps the replica from serving any key. */
+    INTEGRITY_DIVERGED,   /* The replica differs from the majority. */
+    INTEGRITY_REBUILDING, /* The server has withdrawn, or is filling its new replica. */
+    INTEGRITY_ABSENT,     /* The server has no replica with data. */
+    INTEGRITY_STATE_END,
+};
+
+/* The result of comparing digests. */
+enum integrity_outcome {
+    OUTCOME_PENDING = 0,
+    OUTCOME_MAJORITY,   /* A majority of the replicas has the same digest. */
+    OUTCOME_DISPUTED,   /* Digests differ, and none has a majority. */
+    OUTCOME_INCOMPLETE, /* Too few replicas reported a digest. */
+    OUTCOME_END,
+};
+
+/* A replica's progress in one comparison. */
+enum integrity_progress {
+    DIGEST_PENDING = 0,
+    DIGEST_KNOWN,
+    DIGEST_MISSED, /* The replica cannot hash its data at the requested log index. */
+    DIGEST_JUDGED, /* The replica has received the outcome. */
+    DIGEST_PROGRESS_END,
+};
+
+enum integrity_kind {
+    INTEGRITY_ASK = 1,
+    INTEGRITY_STATUS,
+    INTEGRITY_COMPARE,
+    INTEGRITY_DIGEST,
+    INTEGRITY_KIND_END,
+};
+
+struct integrity_ask {
+    uint64_t state; /* The sender's own enum integrity_state. */
+    /* The receiver starts a scrub or a comparison if it has started fewer than this. */
+    uint64_t scrubs, comparisons;
+    /* If not 0, the sender needs a snapshot that includes this log index. */
+    uint64_t snapshot_index;
+};
+
+/* The reply to ASK. The counters count from the start of the sender's process. */
+struct integrity_status {
+    uint64_t state;       /* An enum integrity_state. */
+    uint64_t incarnation; /* Identifies the sender's process. */
+    uint64_t leads;       /* 1 if the sender can run a comparison. */
+    /* 1 if the replica needs repair, but no repair is possible now. */
+    uint64_t is_blocked;
+    uint64_t scrubs_started, scrubs_ended, comparisons_started, comparisons_ended;
+    uint64_t outcome; /* The enum integrity_outcome of the last comparison that ended. */
+    uint64_t corruptions, divergences, repairs;
+    uint64_t corrupt_records;
+};
+
+struct integrity_compare {
+    uint64_t index;   /* The log index at which to hash the data. */
+    uint64_t outcome; /* An enum integrity_outcome. */
+    uint64_t hash;    /* With OUTCOME_MAJORITY: the digest of the majority. */
+};
+
+/* The reply to COMPARE. */
+struct integrity_digest {
+    uint64_t progress; /* An enum integrity_progress. */
+    uint64_t hash;
+};
+
+struct integrity_message {
+    enum integrity_kind kind;
+    uint64_t id;
+    union {
+        struct integrity_ask ask;
+        struct integrity_status status;
+        struct integrity_compare compare;
+        struct integrity_digest digest;
+        uint64_t fields[sizeof(struct integrity_status) / sizeof(uint64_t)];
+    };
+};
+
+/* Appends the encoding of `m` to `out`. */
+void integrity_encode(struct buf *out, const struct integrity_message *m);
+/* Decodes a message that fills all of `in`. Returns false if the message is malformed. */
+MUST_USE bool integrity_decode(struct bytes in, struct integrity_message *out);

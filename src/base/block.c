@@ -8,7 +8,7 @@ struct block *block_take(struct buf *bytes)
 {
     struct block *b = mem_alloc(bytes->mem, sizeof *b);
 
-    *b = (struct block){*bytes, 1};
+    *b = (struct block){.bytes = *bytes, .refs = 1};
     *bytes = buf_new(bytes->mem);
     return b;
 }

@@ -23,6 +23,8 @@ enum { BLOCK_BYTES_MIN = 256 * 1024 };
 struct block {
     struct buf bytes;
     uint32_t refs;
+    /* The block will never be filled completely, because its source is corrupt. */
+    bool is_broken;
 };
 
 /* Moves the contents of `*bytes` into a new block with one reference, and returns the

@@ -15,5 +15,6 @@ core_sources += files(
     'rtt.c',
     'sort.c',
     'text.c',
+    'unwind.c',
     'utf8.c',
 )

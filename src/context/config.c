@@ -40,6 +40,7 @@ struct server_limits server_limits_default(void)
         .wal_segment_bytes = 64 << 20,
         .wal_keep_bytes = 128 << 20,
         .replace_after_ns = 600 * SEC_NS,
+        .scrub_interval_ns = 24 * 3600 * SEC_NS,
         .transfer_bytes_per_s = 64 << 20,
         .multi_work_max = 4096,
         .snapshot_range_bytes = 512,

@@ -88,6 +88,7 @@ struct server_limits {
     uint64_t apply_work_max;
     uint64_t wal_segment_bytes, wal_keep_bytes;
     uint64_t replace_after_ns;
+    uint64_t scrub_interval_ns; /* 0 disables the background scrub. */
     /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */
     uint64_t transfer_bytes_per_s;
     /* Units of MODE multi replication work per event loop iteration

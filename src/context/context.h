@@ -273,6 +273,7 @@ struct server {
     struct channels *channel;
     struct controller *controller;
     struct admin *admin;
+    struct scrub *scrub;
     struct clients *client;
     struct http *http;
     struct lifecycle *lifecycle;

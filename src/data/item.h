@@ -253,6 +253,9 @@ struct view {
     /* Returns the size in bytes of the effects emitted so far for the log entry that is
      * being built. May be NULL. */
     uint64_t (*entry_bytes)(void *ctx);
+    /* Calls run(arg). Returns false if the call was cut short because it needed a corrupt
+     * page or large value (base/unwind.h). NULL if the view has no stored data. */
+    bool (*guard)(void *ctx, void (*run)(const void *arg), const void *arg);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */
     bool in_paxos;

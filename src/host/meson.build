@@ -18,6 +18,7 @@ host_sources = files(
     'disk/data_dir.c',
     'disk/job_thread.c',
     'disk/kv_lmdb.c',
+    'disk/lmdb_cursor.c',
     'disk/lmdb_file.c',
     'disk/lmdb_lock.c',
     'disk/rollback.c',

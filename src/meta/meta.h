@@ -109,7 +109,8 @@ enum {
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
-    META_FEATURE_USERS = 4, /* The record of the ACL users. */
+    META_FEATURE_CHECKSUMS = 4, /* Stored records have checksums. */
+    META_FEATURE_USERS = 4,     /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,

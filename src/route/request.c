@@ -115,6 +115,7 @@ enum error_code request_refusal_error(const struct server *s, enum shard_refusal
     case SHARD_NO_ROOM: return out_of_space_error(s);
     case SHARD_NO_MEMORY: return ERROR_FULL_MEMORY;
     case SHARD_DAMAGED: return ERROR_READONLY;
+    case SHARD_CORRUPT: return ERROR_CORRUPT;
     case SHARD_DEDUP_FULL: return ERROR_REQUEST_FULL;
     case SHARD_LOST: return ERROR_LOST;
     case SHARD_CLOCK_OFF: return ERROR_CLOCKSKEW;

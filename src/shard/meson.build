@@ -3,6 +3,7 @@ core_sources += files(
     'checkpoint.c',
     'close.c',
     'command_view.c',
+    'corruption.c',
     'counts.c',
     'durable_commit.c',
     'evaluate.c',

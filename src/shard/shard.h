@@ -125,6 +125,9 @@ enum shard_refusal {
     /* This replica is the group's only voter, and its log is corrupt or incomplete. The
      * client gets the error READONLY. */
     SHARD_DAMAGED,
+    /* The request needs a record that is corrupt on this replica (corruption.h). The client
+     * gets the error CORRUPT. */
+    SHARD_CORRUPT,
     /* The shard does not serve a key's prefix because a keyspace with that prefix is
      * being created or dropped. Retry later. */
     SHARD_CLOSED,

@@ -246,6 +246,7 @@ struct shard {
     /* The reason to refuse the current request, if one was found only during its
      * evaluation, such as a locked key that a script accesses. Otherwise SHARD_TAKEN. */
     enum shard_refusal refused;
+    uint64_t failures_before; /* store_failures() when the evaluation began. */
     /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
      * misses. */
     struct wall reads_at;

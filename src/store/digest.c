@@ -20,7 +20,7 @@
 #include "base/hash.h"
 #include "data/collection/collection.h"
 #include "store/multi/cells.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 /* The stored item (a user key, an internal record or a B+tree page) that the background
  * job is currently adding to the digest, which is the hash of the shard's data. */
@@ -33,16 +33,8 @@ struct look {
 
 static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed)
 {
-    const struct job *job = l->job;
-
-    for (uint32_t n = 0; n < piece_count(length); n++) {
-        struct ekey key;
-        struct bytes piece;
-
-        ekey_piece(&key, job->root.gen, l->at.place, l->at.suffix, n);
-        check(job->kv.ops->get(job->reader, ekey_bytes(&key), &piece));
-        seed = hash64_seed(piece, seed);
-    }
+    for (uint32_t n = 0; n < piece_count(length); n++)
+        seed = hash64_seed(checkpoint_piece(&l->job->source, &l->at, length, n), seed);
     return seed;
 }
 
@@ -132,10 +124,10 @@ static uint64_t hash_cell(struct look *l)
     if (l->r.type == ITEM_MARK ||
         key_place_kind((struct key_place){l->at.place}) != PLACE_KEY)
         return 0;
-    cells_load(job->cells, job->kv.ops, job->reader, job->root.gen, &l->at, &l->r);
+    cells_load(job->cells, &job->source, &l->at, &l->r);
     uint64_t h = cell_digest(&job->cells->cell, &d);
     if (meta_is_crdt_collection(l->r.meta))
-        h += cells_digest(job->cells, job->kv.ops, job->reader, job->root.gen, &l->r, &d);
+        h += cells_digest(job->cells, &job->source, &l->r, &d);
     job->timed = d.timed;
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
@@ -162,23 +154,18 @@ static void note_bucket(struct look *l)
 /* A collection whose tree the job reads from the storage engine. */
 struct tree_source {
     struct collection c;
-    struct ekey key;
+    uint8_t key[PAGE_KEY_BYTES];
     struct look page; /* The page or large value that was read last. */
 };
 
 static struct bytes read_page(void *ctx, uint64_t number)
 {
     struct tree_source *t = ctx;
-    const struct job *job = t->page.job;
-    uint8_t key[PAGE_KEY_BYTES];
-    const struct bytes name = {key, sizeof key};
-    struct bytes value;
+    const struct bytes name = {t->key, sizeof t->key};
 
-    page_key(key, t->c.id, number);
-    ekey_data(&t->key, job->root.gen, page_place_of(name).v, name);
-    check(job->kv.ops->get(job->reader, ekey_bytes(&t->key), &value));
-    check(data_key_decode(ekey_bytes(&t->key), &t->page.at));
-    check(record_decode(value, &t->page.r));
+    page_key(t->key, t->c.id, number);
+    t->page.at = (struct data_key){page_place_of(name).v, name};
+    checkpoint_item(&t->page.job->source, &t->page.at, &t->page.r);
     return (struct bytes){t->page.r.value.at, t->page.r.length};
 }
 
@@ -218,10 +205,10 @@ static uint64_t hash_agreed(struct look *l)
     return hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
-static int digest_run(struct kv_job *kv, struct kv_txn *txn)
+static void hash_all(const void *arg)
 {
-    (void)txn;
-    struct job *job = (struct job *)kv;
+    struct job *job = *(struct job *const *)arg;
+    const struct kv_job *kv = &job->kv;
     struct look l = {.job = job};
     struct counts counts = {0};
     uint64_t sum = 0;
@@ -231,8 +218,7 @@ static int digest_run(struct kv_job *kv, struct kv_txn *txn)
     bool any = job->root.gen != 0 &&
                kv->ops->seek(job->reader, ekey_bytes(&from), &l.key, &l.value);
     while (any && ekey_is_of(l.key, 'D', job->root.gen)) {
-        check(data_key_decode(l.key, &l.at));
-        check(record_decode(l.value, &l.r));
+        checkpoint_decode(&job->source, l.key, l.value, &l.at, &l.r);
         const uint64_t h = job->cells != NULL ? hash_cell(&l)
                            : job->agreed      ? hash_agreed(&l)
                                               : hash_record(&l);
@@ -245,6 +231,15 @@ static int digest_run(struct kv_job *kv, struct kv_txn *txn)
     store_u64le(whole + 8, counts.keys);
     job->digest = hash64((struct bytes){whole, sizeof whole});
     job->root.keys = counts.keys;
+}
+
+static int digest_run(struct kv_job *kv, struct kv_txn *txn)
+{
+    struct job *job = (struct job *)kv;
+
+    (void)txn;
+    if (job->source.corrupt.len == 0)
+        (void)unwind_try(&job->source.unwind, hash_all, &job);
     return 0;
 }
 
@@ -256,6 +251,10 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     if (reader == NULL) return NULL;
     struct kv_job *kv = job_begin(s, JOB_DIGEST, digest_run);
     s->job.reader = reader;
+    s->job.source = (struct checkpoint_reader){
+        .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
+    if (quarantine_taints_checkpoint(s))
+        ekey_kind(&s->job.source.corrupt, 'Q', s->root.gen);
     s->job.cells = cells;
     s->job.agreed = agreed;
     s->job.digest_mem = (struct mem){.resize = s->config.mem->resize,
@@ -282,6 +281,10 @@ void digest_done(struct store *s, int error)
     s->config.kv.ops->reader_close(s->config.kv.engine, s->job.reader);
     s->job.reader = NULL;
     s->digest = (struct digest){0};
+    if (s->job.source.corrupt.len > 0) {
+        (void)store_report_corrupt(s, ekey_bytes(&s->job.source.corrupt));
+        return;
+    }
     if (error != 0) return;
     s->digest = (struct digest){
         .index = s->job.root.index,

@@ -11,7 +11,7 @@
  * keys that expire together therefore cost a thousand steps, because no call rescans the
  * keys whose deletion is in progress. */
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 /* Returns the index key at which the search of the storage engine's expiry index
  * continues. If the search has not started, the key for the start of the index is built
@@ -83,11 +83,14 @@ static bool engine_due(struct store *s, int64_t *deadline_ms, struct data_key *a
     if (s->due_state == DUE_UNREAD) {
         struct bytes key, value;
         struct ekey room;
-        const bool any = s->config.kv.ops->seek(s->reader, due_from(s, &room), &key,
-                                                &value);
+        const struct kv_ops *ops = s->config.kv.ops;
+        bool any = ops->seek(s->reader, due_from(s, &room), &key, &value);
 
+        /* A key whose entry is lost still expires when a command reads the key. */
+        while (any && ekey_is_of(key, 'T', s->root.gen) &&
+               (kv_is_corrupt(value) || !due_key_decode(key, deadline_ms, at)))
+            any = ops->next(s->reader, &key, &value);
         if (any && ekey_is_of(key, 'T', s->root.gen)) {
-            check(key.len < KV_KEY_MAX);
             look_from(s, key);
             s->due_state = DUE_FOUND;
         } else {
@@ -155,25 +158,46 @@ static void set_aside(struct store *s, const struct candidate *c, bool park)
 
 /* Sets *key to the full name of the possibly expired key `c`. A long name is read from
  * the key's record, because the storage engine's expiry index has only a truncated
- * form. */
-static void candidate_key(struct store *s, const struct candidate *c, struct bytes *key)
+ * form. Returns false if that record cannot be read. */
+static bool candidate_key(struct store *s, const struct candidate *c, struct bytes *key)
 {
     if (c->memtable != NULL) {
         *key = node_key(memtable_node(c->memtable, c->hint->number));
-        return;
+        return true;
     }
     if (c->at.suffix.len <= STORE_KEY_INLINE) {
         *key = c->at.suffix;
-        return;
+        return true;
     }
     struct ekey at;
     struct bytes value;
     struct record r;
     ekey_data(&at, s->root.gen, c->at.place, c->at.suffix);
-    check(s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value));
-    check(record_decode(value, &r));
-    check((r.flags & RECORD_LONG_KEY) != 0);
+    if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value) ||
+        !record_decode(value, &r))
+        return false;
     *key = r.key;
+    return true;
+}
+
+/* Returns true if the candidate `c` is the expiry time of the newest committed version of
+ * `key`, and that version is not corrupt. The expiry index keeps an outdated entry when a
+ * corrupt record is overwritten, so the record must be read. */
+static bool is_current(struct store *s, const struct candidate *c, uint64_t place,
+                       struct bytes key)
+{
+    const uint64_t failures = s->failures;
+    struct record r;
+    bool hidden;
+
+    const struct node *n = committed_find(s, place, key, &hidden);
+    const bool matches = hidden ? n != NULL && n->what == NODE_RECORD &&
+                                      node_due_ms(n) == c->deadline_ms
+                                : c->memtable == NULL && engine_find(s, place, key, &r) &&
+                                      record_due_ms(&r) == c->deadline_ms;
+    s->failures = failures;
+    if (matches && !hidden) read_cache_remember(s, place, key, &r);
+    return matches && (LIKELY(s->quarantine == NULL) || store_is_readable(s, key));
 }
 
 bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *key)
@@ -187,11 +211,7 @@ bool store_due(struct store *s, struct wall now, uint32_t *steps, struct bytes *
         struct bytes at;
         bool hidden;
 
-        candidate_key(s, &c, &at);
-        const struct node *n = committed_find(s, place, at, &hidden);
-        const bool current = hidden ? n != NULL && n->what == NODE_RECORD &&
-                                          node_due_ms(n) == c.deadline_ms
-                                    : c.memtable == NULL;
+        const bool current = candidate_key(s, &c, &at) && is_current(s, &c, place, at);
         if (current) {
             staged_find(s, place, at, &hidden);
             if (!hidden) {
@@ -247,8 +267,7 @@ uint64_t store_count_due(struct store *s, struct wall now, uint64_t most)
     struct ekey room;
     bool more = kv->seek(s->reader, due_from(s, &room), &key, &value);
     for (; more && n < most && ekey_is_of(key, 'T', s->root.gen); n++) {
-        check(due_key_decode(key, &deadline_ms, &at));
-        if (deadline_ms > now.ms) break;
+        if (due_key_decode(key, &deadline_ms, &at) && deadline_ms > now.ms) break;
         more = kv->next(s->reader, &key, &value);
     }
     return n;

@@ -5,7 +5,7 @@
  * file also removes the pages of deleted collections. */
 #include "base/check.h"
 #include "data/collection/collection.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 /* The context of the B+tree callbacks (struct tree_pages) while one effect (a logged
  * state change) is applied to a collection. */
@@ -87,9 +87,9 @@ static NOT_INLINED struct bytes page_find(struct store *s, struct tree_id id,
     check(n == NULL || n->what == NODE_RECORD);
     if (n != NULL) return node_value(n);
     page_key(key, id, number);
-    const bool found = engine_find_item(s, place_of_page(s, id, number),
-                                        (struct bytes){key, sizeof key}, &item);
-    check(found);
+    const uint64_t place = place_of_page(s, id, number);
+    if (!engine_find_item(s, place, (struct bytes){key, sizeof key}, &item))
+        read_fails(s, place, (struct bytes){key, sizeof key});
     return item.value;
 }
 
@@ -241,8 +241,9 @@ void elements_stage(struct store *s, struct log_index index, const struct effect
     struct collection c;
     struct item item;
 
+    const uint64_t failures = s->failures;
     const bool found = store_find(s, e->key, &item) && item_has_fields(item.type);
-    if (!found && e->kind != EFFECT_PUT) return;
+    if (!found && (e->kind != EFFECT_PUT || s->failures != failures)) return;
     if (!found) item = (struct item){.type = e->type};
     collection_open(&c, item.value, &pages, s->config.mem);
     if (!found) c.id = elements_new_id(s, index);
@@ -265,7 +266,12 @@ void elements_rename(struct store *s, struct log_index index, const struct effec
                                 .change = index};
     struct item item;
 
-    if (!find_at(s, gone.place, from, &item)) return;
+    const uint64_t failures = s->failures;
+    if (!find_at(s, gone.place, from, &item)) {
+        /* The new key has no record that could be put into quarantine. */
+        if (s->failures != failures) store_halt(s);
+        return;
+    }
     stage_node(s, &(struct node_content){
                       .what = NODE_RECORD,
                       .more = 1,
@@ -287,14 +293,12 @@ enum { DEAD_KEY_BYTES = 1 + 8 + 4 };
 
 void elements_bury(struct store *s, struct log_index index, struct bytes key)
 {
-    struct tree_id id;
+    struct tree_id ids[ITEM_TREES_MAX];
     struct item item;
-    bool has_pages;
 
-    if (!find_at(s, key_place_of(key).v, key, &item) || !item_has_fields(item.type))
-        return;
-    check(collection_id(item.value, &id, &has_pages));
-    if (has_pages) elements_bury_tree(s, index, id);
+    if (!find_at(s, key_place_of(key).v, key, &item)) return;
+    for (uint32_t i = item_tree_ids(s, &item, ids); i-- > 0;)
+        elements_bury_tree(s, index, ids[i]);
 }
 
 void elements_bury_tree(struct store *s, struct log_index index, struct tree_id id)

@@ -7,7 +7,7 @@
 
 #include "base/check.h"
 #include "data/multi/crdt_collection.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 /* Limits for the pools of free chunks (struct grave). Some freed memory is kept for
  * reuse, because fresh memory costs one page fault per page. */
@@ -26,8 +26,10 @@ static void read_root(struct store *s)
     struct bytes value;
 
     ekey_root(&key, s->config.group);
-    if (ops->get(s->reader, ekey_bytes(&key), &value))
-        check(root_decode(value, s->config.mem, &s->root));
+    if (ops->get(s->reader, ekey_bytes(&key), &value) &&
+        !root_decode(value, s->config.mem, &s->root))
+        store_halt(s);
+    quarantine_load(s);
 }
 
 struct store *store_open(const struct store_config *config, bool *found)
@@ -127,6 +129,8 @@ void store_free(struct store *s)
 
     fills_free(s);
     ttl_scan_free(s);
+    store_scrub_free(s);
+    quarantine_free(s);
     hand_close(s);
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);
     install_free(s);
@@ -264,9 +268,14 @@ bool engine_find(struct store *s, uint64_t place, struct bytes key, struct recor
     struct bytes value;
 
     if (s->root.gen == 0) return false;
-    ekey_data(&at, s->root.gen, place, suffix_of(key, room));
+    const struct data_key item = {place, suffix_of(key, room)};
+    ekey_data(&at, s->root.gen, place, item.suffix);
     if (!s->config.kv.ops->get(s->reader, ekey_bytes(&at), &value)) return false;
-    check(record_decode(value, out)); /* This server wrote the record, so it is valid. */
+    if (UNLIKELY(!record_decode(value, out)) ||
+        (UNLIKELY(s->quarantine != NULL) && quarantine_has_record(s, &item))) {
+        quarantine_fail(s, &item);
+        return false;
+    }
     return (out->flags & RECORD_LONG_KEY) == 0 || bytes_equal(out->key, key);
 }
 
@@ -289,13 +298,22 @@ void store_read(struct store *s, struct bytes key, uint64_t from, uint64_t len,
     read_at(s, key_place_of(key).v, key, from, len, out);
 }
 
+void read_fails(struct store *s, uint64_t place, struct bytes key)
+{
+    uint8_t room[SUFFIX_MAX];
+
+    quarantine_fail(s, &(struct data_key){place, suffix_of(key, room)});
+    store_unwind(s);
+}
+
 void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
              uint64_t len, struct buf *out)
 {
     uint8_t room[SUFFIX_MAX];
     struct record r;
 
-    check(engine_find(s, place, key, &r) && (r.flags & RECORD_PIECES) != 0);
+    if (!engine_find(s, place, key, &r)) read_fails(s, place, key);
+    check((r.flags & RECORD_PIECES) != 0);
     check(from <= r.length && len <= r.length - from);
     buf_reserve(out, len);
     while (len > 0) {
@@ -305,8 +323,9 @@ void read_at(struct store *s, uint64_t place, struct bytes key, uint64_t from,
         struct bytes piece;
 
         ekey_piece(&piece_at, s->root.gen, place, suffix_of(key, room), n);
-        check(s->config.kv.ops->get(s->reader, ekey_bytes(&piece_at), &piece));
-        check(piece.len == piece_len(r.length, n));
+        if (!piece_read(s->config.kv.ops, s->reader, &piece_at, piece_len(r.length, n),
+                        &piece))
+            read_fails(s, place, key);
         const uint64_t part = len < piece.len - at ? len : piece.len - at;
         buf_put(out, piece.at + at, part);
         from += part;
@@ -355,9 +374,11 @@ bool store_find(struct store *s, struct bytes key, struct item *out)
 {
     const struct node *n = hand_record(&s->at_hand, key);
 
-    if (n == NULL) return find_at(s, key_place_of(key).v, key, out);
-    node_item(n, out);
-    return true;
+    if (n != NULL)
+        node_item(n, out);
+    else if (!find_at(s, key_place_of(key).v, key, out))
+        return false;
+    return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, key, out);
 }
 
 bool store_find_system(struct store *s, struct bytes key, struct item *out)
@@ -487,6 +508,7 @@ static void take_down(struct store *s, const struct node *n)
     hand_forget(&s->at_hand);
     counts_add(&s->count, n);
     if (n->what == NODE_WIPE) {
+        if (s->quarantine != NULL) quarantine_commit(s, n);
         memtable_wipe(s);
         return;
     }
@@ -496,6 +518,7 @@ static void take_down(struct store *s, const struct node *n)
     const int64_t due_ms = n->what == NODE_RECORD ? node_due_ms(n) : 0;
     struct node *now = old;
     if (due_ms > 0 || ttl_count_is_active(s)) ttl_count_commit(s, old, n);
+    if (UNLIKELY(s->quarantine != NULL)) quarantine_commit(s, n);
     if (old == NULL || read_cache_is_being_written(s, old) || !node_renew(old, n)) {
         now = read_cache_put(s, n);
         if (old == NULL)
@@ -634,13 +657,39 @@ static bool stage_elements(struct store *s, struct log_index index,
     return e->kind != EFFECT_CLEAR;
 }
 
+/* Returns true if the result of the effect `e` depends on stored data. */
+static bool reads_data(const struct effect *e)
+{
+    return is_of_elements(e) || e->kind == EFFECT_DEADLINE;
+}
+
+struct staging {
+    struct store *s;
+    struct log_index index;
+    const struct effect *e;
+    bool is_final;
+};
+
+static void run_staging(const void *arg)
+{
+    const struct staging *a = arg;
+
+    if (is_of_elements(a->e) && stage_elements(a->s, a->index, a->e, a->is_final)) return;
+    struct node *n = make_node(a->s, a->index, a->e, place_of(a->e));
+    if (n != NULL) stage(a->s, a->index, n);
+}
+
 static void stage_effect(struct store *s, struct log_index index, const struct effect *e,
                          bool is_final)
 {
+    const struct staging a = {s, index, e, is_final};
+
     grave_on_iteration(s);
-    if (is_of_elements(e) && stage_elements(s, index, e, is_final)) return;
-    struct node *n = make_node(s, index, e, place_of(e));
-    if (n != NULL) stage(s, index, n);
+    /* A corrupt page ends only this effect, unless the caller wants to be cut short too. */
+    if (s->unwind.innermost == NULL && reads_data(e))
+        (void)store_try(s, run_staging, &a);
+    else
+        run_staging(&a);
 }
 
 void store_stage(struct store *s, struct log_index index, const struct effect *e)
@@ -803,7 +852,7 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
 {
     check(s->first_staged == NULL);
 
-    if (UNLIKELY(is_of_elements(e))) {
+    if (UNLIKELY(reads_data(e))) {
         store_stage_final(s, index, e);
         store_commit(s, index);
         return;
@@ -838,6 +887,7 @@ void state_replace(struct store *s, const struct root *root)
     s->memtable = memtable_new(s->config.mem, &s->grave_small);
     read_cache_forget(s);
     read_cache_release(s);
+    quarantine_free(s);
     s->kept.whole = root->gen == 0;
     s->may_be_dead = true;
     root_copy(&s->root, s->config.mem, root);

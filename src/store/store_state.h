@@ -39,7 +39,7 @@
 #pragma once
 
 #include "base/buf.h"
-#include "store/disk/record.h"
+#include "store/disk/checkpoint_reader.h"
 #include "store/memory/index.h"
 #include "store/memory/memtable.h"
 #include "store/memory/overlay.h"
@@ -56,6 +56,7 @@ enum job_kind {
     JOB_DIGEST,
     JOB_TAKE_PLACE,
     JOB_COUNT_TTLS,
+    JOB_SCRUB,
 };
 
 /* A number of keys with a TTL, and the sum of their expiry times (ttl_count.c). The high
@@ -105,7 +106,13 @@ struct job {
         /* JOB_DIGEST: the decoder of CRDT state in MODE multi, else NULL. */
         struct cells *cells;
         struct ttl_scan *ttl_scan; /* JOB_COUNT_TTLS: the scan to continue. */
+        struct scrub_step *scrub;  /* JOB_SCRUB: the step to run. */
     };
+    /* JOB_DIGEST: the job's access to `reader`, which reports a corrupt record. */
+    struct checkpoint_reader source;
+    /* JOB_CHECKPOINT: the encoded quarantine list, and whether to write it. */
+    struct bytes quarantine;
+    bool saves_quarantine;
     uint64_t digest;
     /* JOB_DIGEST in MODE multi: the hash covers data with a TTL, so the hash depends on
      * the time. */
@@ -333,6 +340,14 @@ struct store {
     struct taken taken;
     bool installed;
     struct digest digest;
+
+    /* The corrupt keys and collections (corruption.c), or NULL if none was ever found. */
+    struct quarantine *quarantine;
+    uint64_t failures; /* See store_failures(). */
+    bool is_halted;
+    struct store *owner; /* See store_set_owner(). */
+    struct unwind unwind;
+    struct store_scrub *scrub; /* The scrub that store_scrub_start() began, or NULL. */
 };
 
 /* ---- functions shared within src/store ---- */

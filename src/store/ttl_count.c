@@ -108,6 +108,23 @@ void ttl_count_commit(struct store *s, const struct node *old, const struct node
 
 /* ---- the scan ---- */
 
+/* Counts the key of one expiry index entry. Ignores the entry if the key's record is
+ * corrupt, or has replaced a corrupt record. */
+static void count_entry(const struct kv_ops *ops, struct ttl_scan *scan, struct bytes key)
+{
+    struct ekey record_key;
+    struct data_key at;
+    struct bytes value;
+    struct record r;
+    int64_t due_ms;
+
+    if (!due_key_decode(key, &due_ms, &at)) return;
+    ekey_data(&record_key, scan->gen, at.place, at.suffix);
+    if (ops->get(scan->reader, ekey_bytes(&record_key), &value) &&
+        record_decode(value, &r) && record_due_ms(&r) == due_ms)
+        ttl_sum_add(&scan->found, ttl_of_record(&r), 1);
+}
+
 static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t entries)
 {
     struct bytes key, value;
@@ -115,21 +132,11 @@ static void scan_some(const struct kv_ops *ops, struct ttl_scan *scan, uint32_t 
 
     scan->found = (struct ttl_sum){0};
     for (; more && ekey_is_of(key, 'T', scan->gen); entries--) {
-        struct data_key at;
-        struct ekey record_key;
-        struct record r;
-        int64_t due_ms;
-
         if (entries == 0) {
-            memcpy(scan->next.at, key.at, key.len);
-            scan->next.len = (uint32_t)key.len;
+            ekey_set(&scan->next, key);
             return;
         }
-        check(due_key_decode(key, &due_ms, &at));
-        ekey_data(&record_key, scan->gen, at.place, at.suffix);
-        check(ops->get(scan->reader, ekey_bytes(&record_key), &value));
-        check(record_decode(value, &r));
-        ttl_sum_add(&scan->found, ttl_of_record(&r), 1);
+        count_entry(ops, scan, key);
         more = ops->next(scan->reader, &key, &value);
     }
     scan->is_done = true;

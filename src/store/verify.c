@@ -120,8 +120,9 @@ static void subtract_ttls(const struct store *s, const struct memtable *t,
 
 /* Checks that the read cache matches the storage engine, and that every user key is in
  * memory if kept.whole is set (invariant S10). Subtracts from `ttls` the current version of
- * each key in the engine, unless that version is in a memtable. */
-static void verify_engine(const struct store *s, struct ttl_sum *ttls)
+ * each key in the engine, unless that version is in a memtable. Returns false if a record is
+ * corrupt. */
+static bool verify_engine(const struct store *s, struct ttl_sum *ttls)
 {
     const struct kv_ops *ops = s->config.kv.ops;
     const bool wiped = s->memtable->wiped || (s->frozen != NULL && s->frozen->wiped);
@@ -130,11 +131,12 @@ static void verify_engine(const struct store *s, struct ttl_sum *ttls)
     struct data_key at;
     struct record r;
 
-    if (wiped || s->root.gen == 0) return;
+    if (wiped || s->root.gen == 0) return true;
     ekey_kind(&from, 'D', s->root.gen);
     bool more = ops->seek(s->reader, ekey_bytes(&from), &key, &value);
     for (; more && ekey_is_of(key, 'D', s->root.gen);
          more = ops->next(s->reader, &key, &value)) {
+        if (kv_is_corrupt(value)) return false;
         check(data_key_decode(key, &at) && record_decode(value, &r));
         const struct bytes whole = (r.flags & RECORD_LONG_KEY) != 0 ? r.key : at.suffix;
         const uint64_t *entry = index_find(&s->index, at.place, whole);
@@ -146,6 +148,7 @@ static void verify_engine(const struct store *s, struct ttl_sum *ttls)
         if (n == NULL || node_change(n).v > s->root.index.v) continue;
         check(n->what == NODE_RECORD && bytes_equal(node_record(n), value));
     }
+    return true;
 }
 
 void store_verify(const struct store *s)
@@ -156,12 +159,12 @@ void store_verify(const struct store *s)
     verify_draft(s);
     verify_table(s);
     verify_spares(s);
-    verify_engine(s, &ttls);
+    const bool is_intact = verify_engine(s, &ttls) && s->quarantine == NULL;
     subtract_ttls(s, s->memtable, &ttls);
     subtract_ttls(s, s->frozen, &ttls);
     /* The totals of the keys with a TTL cover exactly the committed keys (S12 in
-     * store_state.h). */
-    check(s->ttl_scan != NULL ||
+     * store_state.h), unless the TTL of a corrupt record was unknown. */
+    check(s->ttl_scan != NULL || !is_intact ||
           (ttls.keys == 0 && ttls.high_ms == 0 && ttls.low_ms == 0));
     if (s->frozen != NULL) verify_frozen(s);
     /* The frozen memtable stays the same while a checkpoint job writes it, and a finished

@@ -4,7 +4,7 @@
  * and the storage engine. Keys are ordered by hash slot, then by key hash, and then by
  * their bytes. If several layers contain a key, the newest layer wins. */
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 enum { LAYERS_MAX = 4 };
 
@@ -48,11 +48,11 @@ static void show_node(struct layer *l, const struct node *n)
 static void show_record(const struct merge *m, struct layer *l, bool any,
                         struct bytes key, struct bytes record)
 {
-    struct data_key at;
+    struct data_key at = {0};
 
     l->live = any && ekey_is_of(key, 'D', m->s->root.gen);
     if (!l->live) return;
-    check(data_key_decode(key, &at));
+    if (!data_key_decode(key, &at)) record = KV_CORRUPT_VALUE;
     l->place = at.place;
     l->suffix = at.suffix;
     l->record = record;
@@ -165,15 +165,22 @@ static void pass(struct merge *m, struct layer *best)
     advance(m, best);
 }
 
-static void give(const struct layer *l, struct bytes *key, struct item *out)
+/* Sets *key and *out to the record at the engine's iterator. Returns false if the record
+ * is corrupt. A corrupt page is returned without its content, so that it can be swept. */
+static bool give_record(struct store *s, const struct layer *l, struct bytes *key,
+                        struct item *out)
 {
-    if (l->node != NULL) {
-        *key = node_key(l->node);
-        node_item(l->node, out);
-        return;
+    const struct data_key at = {l->place, l->suffix};
+    struct record r = {.type = ITEM_PAGE};
+    const bool is_valid = record_decode(l->record, &r) &&
+                          (LIKELY(s->quarantine == NULL) ||
+                           !quarantine_has_record(s, &at));
+
+    if (!is_valid && (key_place_kind((struct key_place){at.place}) != PLACE_PAGE ||
+                      at.suffix.len != PAGE_KEY_BYTES)) {
+        quarantine_fail(s, &at);
+        return false;
     }
-    struct record r;
-    check(record_decode(l->record, &r));
     *key = (r.flags & RECORD_LONG_KEY) != 0 ? r.key : l->suffix;
     *out = (struct item){
         .type = r.type,
@@ -182,13 +189,23 @@ static void give(const struct layer *l, struct bytes *key, struct item *out)
         .change = r.change,
         .value = {r.value.at, r.length},
     };
+    return true;
 }
 
-static bool is_there(const struct layer *l, bool marks)
+/* Sets *key and *out to the iterator's current item. Returns false if the walk must omit
+ * that item. */
+static bool give(struct store *s, const struct layer *l, bool marks, struct bytes *key,
+                 struct item *out)
 {
-    if (l->node != NULL && l->node->what != NODE_RECORD) return false;
-    const struct bytes record = l->node != NULL ? node_record(l->node) : l->record;
-    return marks || record.at[0] != ITEM_MARK;
+    if (l->node == NULL) {
+        if (!give_record(s, l, key, out)) return false;
+    } else {
+        if (l->node->what != NODE_RECORD) return false;
+        *key = node_key(l->node);
+        node_item(l->node, out);
+    }
+    if (!marks && out->type == ITEM_MARK) return false;
+    return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, *key, out);
 }
 
 static bool walk(struct store *s, struct key_place from, uint32_t skip, bool marks,
@@ -205,7 +222,9 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
              * ranges of the sort order. An iteration stays in the range where it
              * started. */
             return false;
-        if (!is_there(l, marks)) continue;
+        struct bytes name;
+        struct item item;
+        if (!give(s, l, marks, &name, &item)) continue;
         if (!begun) first = l->place;
         begun = true;
         if (l->place == first && skip > 0) {
@@ -213,7 +232,8 @@ static bool walk(struct store *s, struct key_place from, uint32_t skip, bool mar
             continue;
         }
         place->v = l->place;
-        give(l, key, out);
+        *key = name;
+        *out = item;
         return true;
     }
     return false;

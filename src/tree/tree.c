@@ -145,7 +145,10 @@ uint64_t tree_prefetch(const struct tree *t, struct bytes key)
         const uint32_t below = page_find_below(&p, key, PAGE_NO_GUESS);
         *way_at(way, p.level) = (uint16_t)below;
         if (p.level == 1) return way->number = page_below_number(&p, below);
-        p = page_at(t, page_below_number(&p, below));
+        const struct bytes next = t->pages->peek(t->pages->ctx,
+                                                 page_below_number(&p, below));
+        if (next.len == 0) break;
+        p = page_open(next);
     }
     return 0;
 }

@@ -122,7 +122,8 @@ MUST_USE bool tree_is_sound(struct bytes stored);
 bool tree_find(const struct tree *t, struct bytes key, struct element *out);
 /* Prepares for a lookup of `key` by searching the interior pages and caching the path.
  * The first 8 bytes of the key suffice. Returns the page number of the key's leaf without
- * reading that leaf, or 0 if the root is the leaf. */
+ * reading that leaf, or 0 if the root is the leaf or an interior page is not in memory
+ * (tree_pages.peek). */
 uint64_t tree_prefetch(const struct tree *t, struct bytes key);
 /* Returns the number of elements whose keys are less than `key`. */
 uint64_t tree_rank(const struct tree *t, struct bytes key);

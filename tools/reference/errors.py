@@ -39,6 +39,8 @@ MEANINGS = {
     "BUSYKEY": "The key that RESTORE should create already exists.",
     "CLOCKSKEW": "The server refuses a write to a last-writer-wins keyspace, because its clock "
                  "differs too much from the clocks of the other servers.",
+    "CORRUPT": "The command needs a stored record whose checksum is wrong, and no healthy "
+               "replica could serve it.",
     "CROSSSLOT": "The keys are in several shards, but this request needs them in one shard.",
     "DONE": "A write with this CLIENT REQUEST id was already applied, but its reply was too long "
             "to store and cannot be repeated.",

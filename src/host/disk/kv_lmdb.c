@@ -20,9 +20,11 @@
 
 #include "base/check.h"
 #include "base/file_error.h"
+#include "host/disk/lmdb_cursor.h"
 #include "host/disk/lmdb_file.h"
 #include "host/disk/lmdb_lock.h"
 #include "host/os/allocation.h"
+#include "store/disk/checksum.h"
 
 #define MAP_USUAL_BYTES (UINT64_C(256) << 30)
 #define MAP_LEAST_BYTES (UINT64_C(1) << 30)
@@ -33,14 +35,21 @@ struct kv_reader {
     /* Next reader in kv_lmdb.pool, the list of closed readers that are kept for reuse. */
     struct kv_reader *next;
     MDB_txn *txn;
-    MDB_cursor *cursor;
+    /* A lookup has its own cursor, so that it does not move the cursor of an iteration. */
+    struct lmdb_cursor walk, lookup;
 };
 
 /* A write transaction, which exists only during kv_lmdb_run(). */
 struct kv_txn {
     MDB_txn *txn;
-    MDB_dbi dbi;
-    MDB_cursor *cursor;
+    const struct kv_lmdb *l;
+    struct lmdb_cursor at;
+    /* The key that the last read has searched for or returned, unless a write has followed.
+     * A write of that key needs no further search for corrupt keys. */
+    uint8_t known[KV_KEY_MAX];
+    size_t known_len;
+    bool known_exists; /* The cursor is on the record of that key. */
+    int error;         /* The error of a repair during a read, as an errno. */
     uint64_t changes;
 };
 
@@ -61,16 +70,12 @@ struct kv_lmdb {
     uint32_t readers_open;
     /* Largest number of changes in one transaction since the last kv_lmdb_rest(). */
     uint64_t changes_most;
+    bool has_checksums; /* Only the thread that runs the jobs reads this field. */
 };
 
 static MDB_val val_of(struct bytes b)
 {
     return (MDB_val){.mv_size = b.len, .mv_data = (void *)(uintptr_t)b.at};
-}
-
-static struct bytes bytes_of(MDB_val v)
-{
-    return (struct bytes){v.mv_data, v.mv_size};
 }
 
 static bool say(const char *text)
@@ -101,10 +106,9 @@ static void on_bus_error(int number)
     unreadable("a page of data.mdb is missing or unreadable (SIGBUS)");
 }
 
-/* Returns whether an LMDB read found its key. Any other error ends the process, because
- * such an error means corruption or a failed disk, and the server must not continue on
- * such data. */
-static bool found(int rc)
+/* An error means that LMDB's own structure is corrupt or that the disk has failed. The
+ * server must not continue on such data. */
+bool lmdb_found(int rc)
 {
     if (rc == MDB_NOTFOUND) return false;
     if (rc == ENOMEM) fatal(file_error_text(rc), file_error_remedy(rc));
@@ -124,6 +128,7 @@ static int errno_of(int rc)
 
 static void *reader_fail(struct kv_reader *r)
 {
+    if (r->walk.cursor != NULL) mdb_cursor_close(r->walk.cursor);
     if (r->txn != NULL) mdb_txn_abort(r->txn);
     free(r);
     return NULL;
@@ -136,7 +141,9 @@ static struct kv_reader *reader_new(struct kv_lmdb *l)
 
     r->l = l;
     if (mdb_txn_begin(l->env, NULL, MDB_RDONLY, &r->txn) != 0) return reader_fail(r);
-    if (mdb_cursor_open(r->txn, l->dbi, &r->cursor) != 0) return reader_fail(r);
+    if (mdb_cursor_open(r->txn, l->dbi, &r->walk.cursor) != 0 ||
+        mdb_cursor_open(r->txn, l->dbi, &r->lookup.cursor) != 0)
+        return reader_fail(r);
     return r;
 }
 
@@ -149,7 +156,8 @@ static void refresh(struct kv_reader *r)
     if (rc == MDB_PANIC)
         fatal(file_error_text(ENOTRECOVERABLE), file_error_remedy(ENOTRECOVERABLE));
     if (rc != 0) unreadable(mdb_strerror(rc));
-    check(mdb_cursor_renew(r->txn, r->cursor) == 0);
+    check(mdb_cursor_renew(r->txn, r->walk.cursor) == 0);
+    check(mdb_cursor_renew(r->txn, r->lookup.cursor) == 0);
 }
 
 static struct kv_reader *reader_open(void *engine)
@@ -186,69 +194,102 @@ static void reader_close(void *engine, struct kv_reader *r)
 
 static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
-    MDB_val k = val_of(key), v;
-
-    if (!found(mdb_get(r->txn, r->l->dbi, &k, &v))) return false;
-    *value = bytes_of(v);
+    if (!lmdb_cursor_get(&r->lookup, key)) return false;
+    *value = r->lookup.value;
     return true;
 }
 
-static bool cursor_move(MDB_cursor *cursor, MDB_val k, MDB_cursor_op op,
-                        struct bytes *key, struct bytes *value)
+static bool give(const struct lmdb_cursor *c, struct bytes *key, struct bytes *value)
 {
-    MDB_val v;
-
-    if (!found(mdb_cursor_get(cursor, &k, &v, op))) return false;
-    *key = bytes_of(k);
-    *value = bytes_of(v);
+    *key = c->key;
+    *value = c->value;
     return true;
 }
 
 static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
                         struct bytes *value)
 {
-    return cursor_move(r->cursor, val_of(from), MDB_SET_RANGE, key, value);
+    return lmdb_cursor_seek(&r->walk, from) && give(&r->walk, key, value);
 }
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
-    return cursor_move(r->cursor, (MDB_val){0}, MDB_NEXT, key, value);
+    return lmdb_cursor_next(&r->walk) && give(&r->walk, key, value);
+}
+
+static enum kv_check reader_last_check(const struct kv_reader *r)
+{
+    return r->walk.check;
+}
+
+static uint64_t reader_count(struct kv_reader *r)
+{
+    MDB_stat stat;
+
+    return mdb_stat(r->txn, r->l->dbi, &stat) == 0 ? stat.ms_entries : 0;
 }
 
 /* ---- writing ---- */
 
+static bool txn_find(struct kv_txn *txn, struct bytes from, bool exact)
+{
+    bool any = false;
+
+    if (txn->error == 0)
+        txn->error = errno_of(lmdb_cursor_seek_to_write(&txn->at, from, exact, &any));
+    txn->known_exists = any && txn->error == 0;
+    const struct bytes known = txn->known_exists ? txn->at.key : from;
+    txn->known_len = known.len < KV_KEY_MAX ? known.len : KV_KEY_MAX;
+    memcpy(txn->known, known.at, txn->known_len);
+    return txn->known_exists;
+}
+
+/* Moves the cursor to `key` for a write, and returns true if the key exists. */
+static bool txn_prepare(struct kv_txn *txn, struct bytes key)
+{
+    if (!bytes_equal(key, (struct bytes){txn->known, txn->known_len}))
+        (void)txn_find(txn, key, true);
+    txn->known_len = 0;
+    txn->changes++;
+    return txn->known_exists;
+}
+
 static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 {
     MDB_val k = val_of(key), v = val_of(value);
+    const unsigned flags = txn_prepare(txn, key) ? MDB_CURRENT : 0;
 
-    txn->changes++;
-    return errno_of(mdb_cursor_put(txn->cursor, &k, &v, 0));
+    if (txn->error != 0) return txn->error;
+    if (!txn->l->has_checksums)
+        return errno_of(mdb_cursor_put(txn->at.cursor, &k, &v, flags));
+    v.mv_size = checksum_stored_bytes(key, value.len);
+    const int rc = mdb_cursor_put(txn->at.cursor, &k, &v, flags | MDB_RESERVE);
+    if (rc == 0) checksum_encode(key, value, v.mv_data);
+    return errno_of(rc);
 }
 
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
-    MDB_val k = val_of(key);
-    const int rc = mdb_del(txn->txn, txn->dbi, &k, NULL);
-
-    txn->changes++;
-    return rc == MDB_NOTFOUND ? 0 : errno_of(rc);
+    return txn_prepare(txn, key) ? errno_of(mdb_cursor_del(txn->at.cursor, 0))
+                                 : txn->error;
 }
 
 static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
-    MDB_val k = val_of(key), v;
-
-    /* Read through the transaction's cursor. A write of the same key usually follows, and
-     * then finds the cursor already positioned. */
-    if (!found(mdb_cursor_get(txn->cursor, &k, &v, MDB_SET))) return false;
-    *value = bytes_of(v);
+    if (!txn_find(txn, key, true)) return false;
+    *value = txn->at.value;
     return true;
 }
 
 static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
                      struct bytes *value)
 {
-    return cursor_move(txn->cursor, val_of(from), MDB_SET_RANGE, key, value);
+    return txn_find(txn, from, false) && give(&txn->at, key, value);
+}
+
+static void enable_checksums(void *engine)
+{
+    ((struct kv_lmdb *)engine)->has_checksums = true;
 }
 
 /* Tests for free disk space by writing a temporary file next to the store. Returns 0 or
@@ -311,12 +352,13 @@ static bool has_given_up(const struct kv_lmdb *l)
 
 static int run(struct kv_lmdb *l, struct kv_job *job)
 {
-    struct kv_txn txn = {.dbi = l->dbi};
+    struct kv_txn txn = {.l = l};
     int rc = errno_of(mdb_txn_begin(l->env, NULL, 0, &txn.txn));
     if (rc != 0) return rc;
-    rc = errno_of(mdb_cursor_open(txn.txn, l->dbi, &txn.cursor));
+    rc = errno_of(mdb_cursor_open(txn.txn, l->dbi, &txn.at.cursor));
     if (rc == 0) rc = job->run(job, &txn);
-    if (txn.cursor != NULL) mdb_cursor_close(txn.cursor);
+    if (rc == 0) rc = txn.error;
+    if (txn.at.cursor != NULL) mdb_cursor_close(txn.at.cursor);
     if (txn.changes > l->changes_most) l->changes_most = txn.changes;
     if (rc != 0) {
         mdb_txn_abort(txn.txn);
@@ -530,7 +572,8 @@ void kv_lmdb_close(struct kv_lmdb *l)
     while (l->pool != NULL) {
         struct kv_reader *r = l->pool;
         l->pool = r->next;
-        mdb_cursor_close(r->cursor);
+        mdb_cursor_close(r->walk.cursor);
+        mdb_cursor_close(r->lookup.cursor);
         mdb_txn_abort(r->txn);
         free(r);
     }
@@ -548,10 +591,13 @@ struct kv kv_lmdb_kv(struct kv_lmdb *l)
         .get = reader_get,
         .seek = reader_seek,
         .next = reader_next,
+        .last_check = reader_last_check,
+        .count = reader_count,
         .put = txn_put,
         .remove = txn_remove,
         .txn_get = txn_get,
         .txn_seek = txn_seek,
+        .enable_checksums = enable_checksums,
     };
     return (struct kv){&ops, l};
 }

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes records to the storage engine inside a background job's transaction. This code
  * runs on the background thread and does not allocate memory. */
+#include <errno.h>
+
 #include "base/check.h"
 #include "store/store_state.h"
 
@@ -13,7 +15,7 @@ int batch_gen_new(const struct batch *b, uint32_t *gen)
     ekey_next_gen(&key);
     *gen = 1;
     if (b->ops->txn_get(b->txn, ekey_bytes(&key), &value)) {
-        check(value.len == sizeof next);
+        if (value.len != sizeof next) return EILSEQ;
         *gen = load_u32le(value.at);
     }
     check(*gen != 0 && *gen != UINT32_MAX);
@@ -51,25 +53,40 @@ struct old {
     uint32_t pieces;
 };
 
-static struct old read_old(const struct batch *b, const struct ekey *at)
+struct spot {
+    uint64_t place;
+    struct bytes suffix;
+};
+
+/* Counts the stored pieces of an item whose record is corrupt. */
+static uint32_t count_pieces(const struct batch *b, const struct spot *at)
+{
+    struct bytes value;
+    struct ekey key;
+
+    for (uint32_t n = 0; n < piece_count(VALUE_MAX); n++) {
+        ekey_piece(&key, b->gen, at->place, at->suffix, n);
+        if (!b->ops->txn_get(b->txn, ekey_bytes(&key), &value)) return n;
+    }
+    return piece_count(VALUE_MAX);
+}
+
+static struct old read_old(const struct batch *b, const struct ekey *key,
+                           const struct spot *at)
 {
     struct bytes value;
     struct record r;
 
-    if (b->fresh || !b->ops->txn_get(b->txn, ekey_bytes(at), &value))
+    if (b->fresh || !b->ops->txn_get(b->txn, ekey_bytes(key), &value))
         return (struct old){0};
-    check(record_decode(value, &r));
+    if (!record_decode(value, &r))
+        return (struct old){.there = true, .pieces = count_pieces(b, at)};
     return (struct old){
         .there = true,
         .deadline_ms = record_due_ms(&r),
         .pieces = (r.flags & RECORD_PIECES) != 0 ? piece_count(r.length) : 0,
     };
 }
-
-struct spot {
-    uint64_t place;
-    struct bytes suffix;
-};
 
 static int write_due(const struct batch *b, const struct spot *at, int64_t was_ms,
                      int64_t now_ms)
@@ -119,7 +136,7 @@ int batch_write_node(const struct batch *b, const struct node *n)
     struct ekey key;
 
     ekey_data(&key, b->gen, at.place, at.suffix);
-    const struct old old = read_old(b, &key);
+    const struct old old = read_old(b, &key, &at);
     if (gone && !old.there) return 0;
 
     int rc = gone ? b->ops->remove(b->txn, ekey_bytes(&key))
@@ -130,7 +147,8 @@ int batch_write_node(const struct batch *b, const struct node *n)
 }
 
 /* System items, such as locks, survive a wipe (FLUSHALL). They all fit into one
- * transaction, because the code that creates them limits their number. */
+ * transaction, because the code that creates them limits their number. Corrupt ones are
+ * dropped. */
 int batch_copy_system(const struct batch *b, uint32_t gen_from)
 {
     struct ekey from, to;
@@ -144,17 +162,19 @@ int batch_copy_system(const struct batch *b, uint32_t gen_from)
         struct data_key at;
 
         /* Copy the key and value before the put, which may move the engine's pages. */
-        check(key.len < KV_KEY_MAX && data_key_decode(key, &at));
-        if (!key_place_is_system((struct key_place){at.place})) break;
-        check(value.len <= sizeof record);
-        memcpy(record, value.at, value.len);
+        if (!data_key_decode(key, &at) || at.suffix.len > SUFFIX_MAX ||
+            !key_place_is_system((struct key_place){at.place}))
+            break;
+        const bool is_valid = !kv_is_corrupt(value) && value.len <= sizeof record;
+        if (is_valid) memcpy(record, value.at, value.len);
         ekey_data(&to, b->gen, at.place, at.suffix);
         memcpy(from.at, key.at, key.len);
         /* Appending a 0 byte gives the next possible key, so the next seek starts after
          * this one. */
         from.at[key.len] = 0;
         from.len = (uint32_t)key.len + 1;
-        rc = b->ops->put(b->txn, ekey_bytes(&to), (struct bytes){record, value.len});
+        if (is_valid)
+            rc = b->ops->put(b->txn, ekey_bytes(&to), (struct bytes){record, value.len});
     }
     return rc;
 }

@@ -3,7 +3,7 @@
  * storage engine, drop a shard and replace one store with another. store/store.h defines
  * the terms. */
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 /* Maximum number of obsolete storage engine keys that one background cleanup (sweep) job
  * deletes. Deleting this many keys takes a few milliseconds. */
@@ -113,6 +113,7 @@ static int checkpoint_run(struct kv_job *kv, struct kv_txn *txn)
         if (!apart || !n->late) rc = batch_write_node(&b, n);
     }
     if (rc == 0 && apart) rc = write_late(job, &b);
+    if (rc == 0) rc = quarantine_write(job, &b);
     job->root.gen = job->gen_new;
     return rc == 0 ? batch_put_root(&b, job->group, &job->root) : rc;
 }
@@ -177,6 +178,7 @@ struct kv_job *store_checkpoint(struct store *s, const struct store_base *base)
     struct kv_job *kv = job_begin(s, JOB_CHECKPOINT, checkpoint_run);
     s->job.frozen = s->frozen;
     root_copy(&s->job.root, s->config.mem, &s->frozen_root);
+    if (s->quarantine != NULL) quarantine_begin_save(s);
     if (!store_wants_parts(s)) return kv;
     s->job.from = s->frozen_next;
     s->job.keys_max = part_keys(s);
@@ -196,9 +198,8 @@ static bool may_sweep(const struct job *job, uint32_t gen, struct bytes value)
 {
     enum gen_state state;
     struct group_id group;
-    check(gen_decode(value, &state, &group));
 
-    if (gen == job->gen_spared) return false;
+    if (gen == job->gen_spared || !gen_decode(value, &state, &group)) return false;
     return state == GEN_DEAD || group.v == job->group.v;
 }
 
@@ -214,9 +215,7 @@ static int sweep_kind(const struct batch *b, char kind, uint32_t gen, uint32_t *
     while (rc == 0 && *left > 0 &&
            b->ops->txn_seek(b->txn, ekey_bytes(&from), &key, &value)) {
         if (!ekey_is_of(key, kind, gen)) return 0;
-        check(key.len <= KV_KEY_MAX);
-        memcpy(from.at, key.at, key.len);
-        from.len = (uint32_t)key.len;
+        ekey_set(&from, key);
         rc = b->ops->remove(b->txn, ekey_bytes(&from));
         --*left;
     }
@@ -239,7 +238,7 @@ static int sweep_run(struct kv_job *kv, struct kv_txn *txn)
         if (key.len != 5 || key.at[0] != 'G') break;
         gen = load_u32be(key.at + 1);
         if (!may_sweep(job, gen, value)) continue;
-        for (const char *kind = "DPT"; rc == 0 && *kind != '\0'; kind++)
+        for (const char *kind = "DPQT"; rc == 0 && *kind != '\0'; kind++)
             rc = sweep_kind(&b, *kind, gen, &left);
         if (rc != 0) return rc;
         if (left == 0) break;
@@ -293,8 +292,8 @@ static int drop_halves(const struct job *job, const struct batch *b)
 
         if (key.len != 5 || key.at[0] != 'G') break;
         gen = load_u32be(key.at + 1);
-        check(gen_decode(value, &state, &group));
-        if (state == GEN_HALF && group.v == job->group.v)
+        if (gen_decode(value, &state, &group) && state == GEN_HALF &&
+            group.v == job->group.v)
             rc = batch_gen_mark(b, gen, GEN_DEAD, group);
     }
     return rc;
@@ -361,6 +360,7 @@ static void checkpoint_done(struct store *s, int error)
 
     const uint32_t gen = s->root.gen;
     root_copy(&s->root, s->config.mem, &s->job.root);
+    if (s->quarantine != NULL) quarantine_end_save(s, s->root.gen != gen);
     if (s->root.gen == gen)
         due_take_over(s);
     else
@@ -386,8 +386,11 @@ void store_job_done(struct store *s, struct kv_job *kv, int error)
         break;
     case JOB_DIGEST: digest_done(s, error); break;
     case JOB_COUNT_TTLS: ttl_count_job_done(s); break;
+    case JOB_SCRUB: scrub_job_done(s); break;
     case JOB_TAKE_PLACE:
-        if (error == 0) s->config = s->job.place_of;
+        if (error != 0) break;
+        s->config = s->job.place_of;
+        s->owner = NULL;
         break;
     case JOB_NONE: check(kind != JOB_NONE);
     }

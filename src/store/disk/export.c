@@ -13,6 +13,7 @@ struct store_export {
     struct kv kv;
     struct mem *mem;
     struct kv_reader *reader;
+    struct checkpoint_reader from;
     struct root root;
     struct backup_writer writer;
     struct group_id group;
@@ -79,8 +80,13 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv,
     x->reader = reader;
     x->group = group;
     x->sum = buf_new(mem);
-    check(root_decode(value, mem, &x->root));
-    if (x->root.towards.v == 0) return x;
+    const bool has_root = root_decode(value, mem, &x->root);
+    x->from = (struct checkpoint_reader){
+        .ops = kv.ops, .reader = reader, .gen = x->root.gen};
+    /* A key in quarantine may be outdated although its checksum is right. */
+    ekey_kind(&key, 'Q', x->root.gen);
+    if (kv.ops->get(reader, ekey_bytes(&key), &value)) x->from.corrupt = key;
+    if (has_root && x->root.towards.v == 0) return x;
     store_export_close(x);
     return NULL;
 }
@@ -109,18 +115,17 @@ static bool next_key(struct store_export *x, struct bytes *key, struct bytes *va
         if (!ops->seek(x->reader, ekey_bytes(&x->key), key, value)) return false;
     }
     if (!ekey_is_of(*key, 'D', x->root.gen)) return false;
-    check(data_key_decode(*key, &at));
     /* Stop after the user keys. The internal records (system items) and B+tree pages that
      * sort after them are not exported as keys. */
-    return key_place_kind((struct key_place){at.place}) == PLACE_KEY;
+    return !data_key_decode(*key, &at) ||
+           key_place_kind((struct key_place){at.place}) == PLACE_KEY;
 }
 
-/* Decodes a stored record. In MODE multi, the record may hold CRDT state for several data
+/* In MODE multi, a record may hold CRDT state for several data
  * types at once. If clients see the key as a hash, set, sorted set or list, *r then
  * describes that visible value instead of the CRDT state. */
-static void decode(const struct store_export *x, struct bytes value, struct record *r)
+static void show(const struct store_export *x, struct record *r)
 {
-    check(record_decode(value, r));
     if (x->cells == NULL || !meta_is_crdt_collection(r->meta)) return;
 
     struct item item = {.value = r->value};
@@ -132,14 +137,11 @@ static void decode(const struct store_export *x, struct bytes value, struct reco
 }
 
 /* Reads and decodes the stored record of the key being exported, x->key. */
-static void read_record(const struct store_export *x, struct data_key *at,
-                        struct record *out)
+static void read_record(struct store_export *x, struct data_key *at, struct record *out)
 {
-    struct bytes value;
-
-    check(x->kv.ops->get(x->reader, ekey_bytes(&x->key), &value));
-    decode(x, value, out);
     check(data_key_decode(ekey_bytes(&x->key), at));
+    checkpoint_item(&x->from, at, out);
+    show(x, out);
 }
 
 /* Fills x->values with the current MODE multi key's values as VGET returns them: a
@@ -153,7 +155,7 @@ static void unpack(struct store_export *x)
     struct shown shown;
 
     read_record(x, &at, &r);
-    cells_load(c, x->kv.ops, x->reader, x->root.gen, &at, &r);
+    cells_load(c, &x->from, &at, &r);
     if (!cell_shown(&c->cell, c->from_ms, &shown)) return;
     x->until_ms = shown.deadline_ms;
     if (cap <= c->cell.reg.n) {
@@ -179,12 +181,12 @@ static void unpack(struct store_export *x)
 static bool find_next(struct store_export *x, struct record *r)
 {
     struct bytes key, value;
+    struct data_key at;
 
     while (next_key(x, &key, &value)) {
-        decode(x, value, r);
-        check(key.len <= sizeof x->key.at);
-        memcpy(x->key.at, key.at, key.len);
-        x->key.len = (uint32_t)key.len;
+        checkpoint_decode(&x->from, key, value, &at, r);
+        show(x, r);
+        ekey_set(&x->key, key);
         x->n_values = x->next = 0;
         if (r->type == ITEM_MARK) continue;
         if (x->cells == NULL || item_has_fields(r->type)) return true;
@@ -197,12 +199,10 @@ static bool find_next(struct store_export *x, struct record *r)
 
 /* Returns the current value's bytes from offset `from` on. For a large value that the
  * storage engine holds in 1 MB pieces, the result ends where that piece ends. */
-static struct bytes value_run(const struct store_export *x, uint64_t from)
+static struct bytes value_run(struct store_export *x, uint64_t from)
 {
     struct data_key of;
     struct record r;
-    struct ekey key;
-    struct bytes run;
 
     read_record(x, &of, &r);
     const struct bytes whole = x->next > 0 ? x->values[x->next - 1]->value : r.value;
@@ -210,10 +210,8 @@ static struct bytes value_run(const struct store_export *x, uint64_t from)
         return (struct bytes){whole.at + from, whole.len - from};
 
     const uint64_t at = from % STORE_PIECE_BYTES;
-    ekey_piece(&key, x->root.gen, of.place, of.suffix,
-               (uint32_t)(from / STORE_PIECE_BYTES));
-    check(x->kv.ops->get(x->reader, ekey_bytes(&key), &run));
-    check(run.len > at);
+    const struct bytes run = checkpoint_piece(&x->from, &of, r.length,
+                                              (uint32_t)(from / STORE_PIECE_BYTES));
     return (struct bytes){run.at + at, run.len - at};
 }
 
@@ -278,7 +276,7 @@ static void put_chunks(struct store_export *x, struct buf *out, const struct rec
     struct buf whole = buf_new(x->mem);
     struct data_key of;
 
-    dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, r);
+    dump_out_open(&x->dump, &x->from, x->mem, r);
     x->chunks = true;
     x->length = chunks_len(&x->dump.c.tree);
     x->given = 0;
@@ -301,13 +299,17 @@ static void put_next(struct store_export *x, struct buf *out)
         read_record(x, &at, &r);
         put_key(x, out, &r);
     } else if (!find_next(x, &r)) {
-        check(x->cells != NULL || x->writer.keys == x->root.keys);
+        /* Damage to the engine's own structure can hide records that are intact. */
+        if (x->cells == NULL && x->writer.keys < x->root.keys) {
+            ekey_kind(&x->from.corrupt, 'D', x->root.gen);
+            unwind_now(&x->from.unwind);
+        }
         backup_put_end(&x->writer, out);
         x->at = AT_DONE;
     } else if (r.type == ITEM_CHUNKS) {
         put_chunks(x, out, &r);
     } else if (item_has_fields(r.type)) {
-        dump_out_open(&x->dump, x->kv, x->reader, x->root.gen, x->mem, &r);
+        dump_out_open(&x->dump, &x->from, x->mem, &r);
         /* A collection is exported in one or more parts, so the first put_dump() call
          * always writes one. */
         check(put_dump(x, out));
@@ -334,12 +336,19 @@ static void put_piece(struct store_export *x, struct buf *out)
     if (x->given == x->length) x->at = AT_KEY;
 }
 
-bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out)
-{
-    check(bytes_max >= BACKUP_RECORD_MAX);
-    const size_t begin = out->len;
+struct reading {
+    struct store_export *x;
+    struct buf *out;
+    size_t len_max;
+};
 
-    while (x->at != AT_DONE && out->len - begin + BACKUP_RECORD_MAX <= bytes_max) {
+static void put_records(const void *arg)
+{
+    const struct reading *r = arg;
+    struct store_export *x = r->x;
+    struct buf *out = r->out;
+
+    while (x->at != AT_DONE && out->len + BACKUP_RECORD_MAX <= r->len_max) {
         switch (x->at) {
         case AT_HEAD:
             backup_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
@@ -350,5 +359,22 @@ bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out
         case AT_DONE: break;
         }
     }
+}
+
+bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out)
+{
+    check(bytes_max >= BACKUP_RECORD_MAX);
+    const size_t begin = out->len;
+
+    if (x->from.corrupt.len > 0 ||
+        !unwind_try(&x->from.unwind, put_records,
+                    &(struct reading){x, out, begin + bytes_max}))
+        out->len = begin;
     return out->len > begin;
+}
+
+bool store_export_failed(const struct store_export *x, struct bytes *ekey)
+{
+    *ekey = ekey_bytes(&x->from.corrupt);
+    return ekey->len > 0;
 }

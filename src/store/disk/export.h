@@ -35,3 +35,6 @@ uint64_t store_export_keys(const struct store_export *x);
  * left to append. */
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max,
                                 struct buf *out);
+/* Returns true if store_export_read() has returned false because of a corrupt record. Sets
+ * *ekey to that record's key in the storage engine. */
+bool store_export_failed(const struct store_export *x, struct bytes *ekey);

@@ -18,47 +18,31 @@ static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)BACKUP_PART_ELEMENTS &&
 static struct bytes find_page(void *ctx, uint64_t number)
 {
     const struct dump_out *d = ctx;
-    uint8_t key[PAGE_KEY_BYTES];
-    const struct bytes name = {key, sizeof key};
-    struct bytes value;
-    struct record r;
-    struct ekey at;
 
-    page_key(key, d->c.id, number);
-    ekey_data(&at, d->gen, page_place_of(name).v, name);
-    check(d->kv.ops->get(d->reader, ekey_bytes(&at), &value) && record_decode(value, &r));
-    return (struct bytes){(r.flags & RECORD_PIECES) != 0 ? NULL : r.value.at,
-                          (size_t)r.length};
+    return checkpoint_page(d->from, d->c.id, number);
 }
 
-static struct bytes engine_piece(const struct dump_out *d, uint64_t number, uint64_t from)
+static struct bytes engine_piece(const struct dump_out *d, uint64_t number,
+                                 uint64_t length, uint64_t from)
 {
-    uint8_t key[PAGE_KEY_BYTES];
-    const struct bytes name = {key, sizeof key};
-    struct bytes piece;
-    struct ekey at;
-
-    page_key(key, d->c.id, number);
-    ekey_piece(&at, d->gen, page_place_of(name).v, name,
-               (uint32_t)(from / STORE_PIECE_BYTES));
-    check(d->kv.ops->get(d->reader, ekey_bytes(&at), &piece));
-    return piece;
+    return checkpoint_page_piece(d->from, d->c.id, number, length,
+                                 (uint32_t)(from / STORE_PIECE_BYTES));
 }
 
 static void read_large(void *ctx, const struct element *element, struct buf *out)
 {
     buf_reserve(out, element->value.len);
     for (uint64_t from = 0; from < element->value.len; from += STORE_PIECE_BYTES) {
-        const struct bytes piece = engine_piece(ctx, element->apart, from);
+        const struct bytes piece = engine_piece(ctx, element->apart, element->value.len,
+                                                from);
         buf_put(out, piece.at, piece.len);
     }
 }
 
-void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
-                   uint32_t gen, struct mem *mem, const struct record *r)
+void dump_out_open(struct dump_out *d, struct checkpoint_reader *from, struct mem *mem,
+                   const struct record *r)
 {
-    *d = (struct dump_out){
-        .kv = kv, .reader = reader, .gen = gen, .type = r->type, .run = buf_new(mem)};
+    *d = (struct dump_out){.from = from, .type = r->type, .run = buf_new(mem)};
     d->pages = (struct tree_pages){.find = find_page, .ctx = d};
     collection_open(&d->c, r->value, &d->pages, mem);
     dump_walk_begin(&d->walk, &d->c, d->type);
@@ -123,9 +107,10 @@ static void put_large(struct dump_out *d)
 {
     const size_t len = d->large.len < STORE_PIECE_BYTES ? d->large.len
                                                         : STORE_PIECE_BYTES;
-    const struct bytes piece = d->large.at != NULL
-                                   ? (struct bytes){d->large.at + d->large_at, len}
-                                   : engine_piece(d, d->large_page, d->large_at);
+    const struct bytes piece =
+        d->large.at != NULL
+            ? (struct bytes){d->large.at + d->large_at, len}
+            : engine_piece(d, d->large_page, d->large_at + d->large.len, d->large_at);
 
     buf_put(&d->run, piece.at, piece.len);
     d->large_at += piece.len;

@@ -3,7 +3,7 @@
  * format (data/rdb/dump.h), for backups. A large collection is split into parts, and each
  * part is a complete DUMP payload.
  *
- *      dump_out_open(&d, kv, reader, gen, mem, &record);
+ *      dump_out_open(&d, &from, mem, &record);
  *      while (dump_out_part(&d, &length))
  *          dump_out_read(&d, n, &out);      repeat until `length` bytes are read
  *      dump_out_close(&d); */
@@ -11,12 +11,10 @@
 
 #include "data/collection/ordered_walk.h"
 #include "data/rdb/stream_dump.h"
-#include "store/disk/record.h"
+#include "store/disk/checkpoint_reader.h"
 
 struct dump_out {
-    struct kv kv;
-    struct kv_reader *reader;
-    uint32_t gen;
+    struct checkpoint_reader *from;
     enum item_type type;
     struct collection c;
     struct tree_pages pages;
@@ -45,10 +43,9 @@ struct dump_out {
     uint64_t large_page, large_at;
 };
 
-/* Starts encoding the collection whose record is `r`. Pages are read through `reader`,
- * under the shard's generation (key prefix) `gen`. */
-void dump_out_open(struct dump_out *d, struct kv kv, struct kv_reader *reader,
-                   uint32_t gen, struct mem *mem, const struct record *r);
+/* Starts encoding the collection whose record is `r`. Pages are read through `from`. */
+void dump_out_open(struct dump_out *d, struct checkpoint_reader *from, struct mem *mem,
+                   const struct record *r);
 /* Frees the encoder's buffers. Does not close the reader that was passed to
  * dump_out_open(). */
 void dump_out_close(struct dump_out *d);

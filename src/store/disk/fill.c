@@ -3,7 +3,7 @@
  * a limited amount, so that a large reply does not delay other requests. Each load
  * (struct fill) has its own reader, so later writes do not affect the value. */
 #include "base/check.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 enum { FILL_BYTES_A_TURN = 8 << 20 };
 
@@ -79,9 +79,14 @@ static void fill_piece(struct store *s, struct fill *f)
     struct bytes piece;
 
     ekey_piece(&at, f->gen, f->place, (struct bytes){f->suffix, f->suffix_len}, n);
-    check(s->config.kv.ops->get(f->reader, ekey_bytes(&at), &piece));
-    check(piece.len == piece_len(f->length, n));
-    buf_put(out, piece.at, piece.len);
+    if (piece_read(s->config.kv.ops, f->reader, &at, piece_len(f->length, n), &piece)) {
+        buf_put(out, piece.at, piece.len);
+        return;
+    }
+    /* The start of the reply may have been sent already, so its sender has to close the
+     * connection. A retry of the command finds the key in quarantine. */
+    f->block->is_broken = true;
+    (void)store_report_corrupt(s, ekey_bytes(&at));
 }
 
 bool store_fill(struct store *s)
@@ -90,7 +95,8 @@ bool store_fill(struct store *s)
 
     while (s->fills != NULL && left >= STORE_PIECE_BYTES) {
         struct fill *f = s->fills;
-        if (f->block->refs > 1 && f->block->bytes.len < f->length) {
+        if (f->block->refs > 1 && f->block->bytes.len < f->length &&
+            !f->block->is_broken) {
             fill_piece(s, f);
             left -= STORE_PIECE_BYTES;
         } else {

@@ -22,7 +22,11 @@
  *
  * `put` and `remove` return 0 or an errno. If run() returns an error, the transaction is
  * rolled back and the error is reported. A transient error (file_error_is_transient()) is
- * retried. Any other error means that the storage engine has failed. */
+ * retried. Any other error means that the storage engine has failed.
+ *
+ * The engine verifies the checksums of every record that it returns (checksum.h). A corrupt
+ * record is found like any other, but its value is KV_CORRUPT_VALUE, which no decoder
+ * accepts. */
 #pragma once
 
 #include "base/bytes.h"
@@ -33,6 +37,25 @@ enum { KV_KEY_MAX = 511 };
  * defines this struct. */
 struct kv_reader;
 struct kv_txn; /* A write transaction. Each engine defines this struct. */
+
+/* The result of verifying a record. */
+enum kv_check {
+    KV_VALID = 0,
+    KV_UNCHECKED, /* The record was written without checksums. */
+    KV_RECOVERED, /* Stored bytes have changed, but the returned key and value are right. */
+    KV_CORRUPT,
+    /* The record is corrupt, and its key is unknown. The returned key is a substitute that
+     * has the right position in the iteration. */
+    KV_KEY_LOST,
+};
+
+#define KV_CORRUPT_VALUE ((struct bytes){NULL, 0})
+
+/* Returns true if a value from the engine belongs to a corrupt record. */
+static inline bool kv_is_corrupt(struct bytes value)
+{
+    return value.at == NULL;
+}
 
 struct kv_ops {
     /* Opens a read transaction on the latest commit. Returns NULL if too many are
@@ -45,6 +68,10 @@ struct kv_ops {
     bool (*seek)(struct kv_reader *reader, struct bytes from, struct bytes *key,
                  struct bytes *value);
     bool (*next)(struct kv_reader *reader, struct bytes *key, struct bytes *value);
+    /* Returns the state of the record that `seek` or `next` returned last. */
+    enum kv_check (*last_check)(const struct kv_reader *reader);
+    /* Returns the number of records in the engine, for progress reports. */
+    uint64_t (*count)(struct kv_reader *reader);
 
     int (*put)(struct kv_txn *txn, struct bytes key, struct bytes value);
     /* Deletes a key. Also returns 0 if the key did not exist. */
@@ -53,6 +80,9 @@ struct kv_ops {
     bool (*txn_get)(struct kv_txn *txn, struct bytes key, struct bytes *value);
     bool (*txn_seek)(struct kv_txn *txn, struct bytes from, struct bytes *key,
                      struct bytes *value);
+    /* Makes all later writes include checksums. Call this inside a job, or while no job is
+     * queued. Releases below feature level 4 cannot read such records. */
+    void (*enable_checksums)(void *engine);
 };
 
 struct kv {

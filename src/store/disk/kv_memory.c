@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/prng.h"
+#include "store/disk/checksum.h"
 
 /* The in-memory storage engine is a skip list of keys. Each key has a list of versions,
  * newest first, and each version has the number of the commit that wrote it. A reader
@@ -45,6 +46,7 @@ struct kv_reader {
     /* The cursor: reader_next() returns the first key >= these bytes. */
     uint8_t at[KV_KEY_MAX + 1];
     size_t at_len;
+    enum kv_check last_check;
 };
 
 struct kv_txn {
@@ -61,6 +63,7 @@ struct kv_memory {
     uint64_t commit;
     uint64_t bytes;
     struct kv_txn txn;
+    bool has_checksums, bug_unverified;
 };
 
 static struct bytes entry_key(const struct entry *e)
@@ -139,17 +142,28 @@ static struct version *seen_by(const struct entry *e, uint64_t commit)
     return v == NULL || v->gone ? NULL : v;
 }
 
-static bool show_from(struct entry *e, uint64_t commit, struct bytes *key,
-                      struct bytes *value)
+static enum kv_check decode(const struct kv_memory *m, struct bytes key,
+                            const struct version *v, struct bytes *value)
+{
+    const enum kv_check result = checksum_decode(key, (struct bytes){v->at, v->len},
+                                                 value);
+
+    if (result == KV_CORRUPT && m->bug_unverified)
+        *value = (struct bytes){v->at + CHECKSUM_HEADER_BYTES,
+                                v->len - CHECKSUM_HEADER_BYTES};
+    return result;
+}
+
+static const struct version *show_from(struct entry *e, uint64_t commit,
+                                       struct bytes *key)
 {
     for (; e != NULL; e = e->next[0]) {
         const struct version *v = seen_by(e, commit);
         if (v == NULL) continue;
         *key = entry_key(e);
-        *value = (struct bytes){v->at, v->len};
-        return true;
+        return v;
     }
-    return false;
+    return NULL;
 }
 
 static bool get_at(struct kv_memory *m, uint64_t commit, struct bytes key,
@@ -161,7 +175,7 @@ static bool get_at(struct kv_memory *m, uint64_t commit, struct bytes key,
 
     const struct version *v = seen_by(e, commit);
     if (v == NULL) return false;
-    *value = (struct bytes){v->at, v->len};
+    (void)decode(m, key, v, value);
     return true;
 }
 
@@ -270,7 +284,9 @@ static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *ke
 {
     struct entry **links[LEVELS];
 
-    if (!show_from(find_links(r->m, from, links), r->commit, key, value)) return false;
+    const struct version *v = show_from(find_links(r->m, from, links), r->commit, key);
+    if (v == NULL) return false;
+    r->last_check = decode(r->m, *key, v, value);
     set_cursor(r, *key);
     return true;
 }
@@ -282,17 +298,36 @@ static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *va
     return reader_seek(r, (struct bytes){r->at, r->at_len}, key, value);
 }
 
+static enum kv_check reader_last_check(const struct kv_reader *r)
+{
+    return r->last_check;
+}
+
+static uint64_t reader_count(struct kv_reader *r)
+{
+    uint64_t n = 0;
+
+    for (const struct entry *e = r->m->head[0]; e != NULL; e = e->next[0])
+        n += seen_by(e, r->commit) != NULL;
+    return n;
+}
+
 /* ---- writing ---- */
 
 static void write_version(struct kv_memory *m, struct bytes key, bool gone,
                           struct bytes value)
 {
     struct entry *e = entry_for(m, key);
-    struct version *v = mem_alloc(m->mem, sizeof *v + value.len);
+    const bool has_checksums = m->has_checksums && !gone;
+    const size_t len = has_checksums ? checksum_stored_bytes(key, value.len) : value.len;
+    struct version *v = mem_alloc(m->mem, sizeof *v + len);
 
-    *v = (struct version){.commit = m->commit + 1, .gone = gone, .len = value.len};
-    if (value.len > 0) memcpy(v->at, value.at, value.len);
-    m->bytes += value.len;
+    *v = (struct version){.commit = m->commit + 1, .gone = gone, .len = len};
+    if (has_checksums)
+        checksum_encode(key, value, v->at);
+    else if (len > 0)
+        memcpy(v->at, value.at, len);
+    m->bytes += len;
     if (e->newest != NULL && e->newest->commit == v->commit) {
         struct version *own = e->newest;
         e->newest = own->older;
@@ -334,7 +369,15 @@ static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key,
 {
     struct entry **links[LEVELS];
 
-    return show_from(find_links(txn->m, from, links), txn->m->commit + 1, key, value);
+    const struct version *v = show_from(find_links(txn->m, from, links),
+                                        txn->m->commit + 1, key);
+    if (v != NULL) (void)decode(txn->m, *key, v, value);
+    return v != NULL;
+}
+
+static void enable_checksums(void *engine)
+{
+    ((struct kv_memory *)engine)->has_checksums = true;
 }
 
 static void end_txn(struct kv_memory *m, bool commit)
@@ -408,10 +451,13 @@ struct kv kv_memory_kv(struct kv_memory *m)
         .get = reader_get,
         .seek = reader_seek,
         .next = reader_next,
+        .last_check = reader_last_check,
+        .count = reader_count,
         .put = txn_put,
         .remove = txn_remove,
         .txn_get = txn_get,
         .txn_seek = txn_seek,
+        .enable_checksums = enable_checksums,
     };
     return (struct kv){&ops, m};
 }
@@ -419,4 +465,21 @@ struct kv kv_memory_kv(struct kv_memory *m)
 uint64_t kv_memory_bytes(const struct kv_memory *m)
 {
     return m->bytes;
+}
+
+uint8_t *kv_memory_stored(struct kv_memory *m, struct bytes key, size_t *len)
+{
+    struct entry **links[LEVELS];
+    const struct entry *e = find_links(m, key, links);
+    if (e == NULL || !bytes_equal(entry_key(e), key)) return NULL;
+
+    struct version *v = seen_by(e, m->commit);
+    if (v == NULL) return NULL;
+    *len = v->len;
+    return v->at;
+}
+
+void kv_memory_skip_verification(struct kv_memory *m)
+{
+    m->bug_unverified = true;
 }

@@ -20,3 +20,8 @@ struct kv kv_memory_kv(struct kv_memory *m);
 int kv_memory_run(struct kv_memory *m, struct kv_job *job, int fail);
 /* Returns the total size of the stored keys and values, including old versions. */
 uint64_t kv_memory_bytes(const struct kv_memory *m);
+/* Returns the stored bytes of a record, including its checksums, so that a test can change
+ * them. Sets *len to their number. Returns NULL if the record does not exist. */
+uint8_t *kv_memory_stored(struct kv_memory *m, struct bytes key, size_t *len);
+/* Enables a deliberate bug for the simulator: reads return the values of corrupt records. */
+void kv_memory_skip_verification(struct kv_memory *m);

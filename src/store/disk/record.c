@@ -95,7 +95,7 @@ bool ekey_is_of(struct bytes key, char kind, uint32_t gen)
 
 bool data_key_decode(struct bytes key, struct data_key *out)
 {
-    if (key.len < DATA_HEAD) return false;
+    if (key.len < DATA_HEAD || key.len >= KV_KEY_MAX) return false;
 
     out->place = load_u64be(key.at + 5);
     out->suffix = (struct bytes){key.at + DATA_HEAD, key.len - DATA_HEAD};
@@ -104,7 +104,7 @@ bool data_key_decode(struct bytes key, struct data_key *out)
 
 bool due_key_decode(struct bytes key, int64_t *deadline_ms, struct data_key *out)
 {
-    if (key.len < DUE_HEAD) return false;
+    if (key.len < DUE_HEAD || key.len > DUE_HEAD + SUFFIX_MAX) return false;
 
     *deadline_ms = (int64_t)load_u64be(key.at + 5);
     out->place = load_u64be(key.at + 13);
@@ -238,6 +238,8 @@ size_t root_encode(const struct root *root, uint8_t out[ROOT_MAX])
 
 bool root_decode(struct bytes in, struct mem *mem, struct root *out)
 {
+    if (kv_is_corrupt(in)) return false;
+
     struct cursor c = cursor_of(in);
     uint8_t format;
     uint64_t index, term, keys, system, towards = 0, towards_term = 0;

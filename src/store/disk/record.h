@@ -51,6 +51,13 @@ static inline struct bytes ekey_bytes(const struct ekey *k)
     return (struct bytes){k->at, k->len};
 }
 
+/* Copies the storage engine key `key`, or as much of it as fits, to *k. */
+static inline void ekey_set(struct ekey *k, struct bytes key)
+{
+    k->len = (uint32_t)(key.len < KV_KEY_MAX ? key.len : KV_KEY_MAX);
+    if (k->len > 0) memmove(k->at, key.at, k->len);
+}
+
 /* Returns the form in which the user key `key` appears at the end of a storage engine
  * key. A short key is returned unchanged. A long key is truncated and followed by its
  * hash, in the buffer `room`. */
@@ -132,6 +139,14 @@ static inline size_t piece_len(uint64_t length, uint32_t n)
 {
     const uint64_t left = length - (uint64_t)n * STORE_PIECE_BYTES;
     return left < STORE_PIECE_BYTES ? (size_t)left : STORE_PIECE_BYTES;
+}
+
+/* Reads the piece with the storage engine key `key`, which must have `len` bytes. Returns
+ * false if the piece is corrupt or missing. */
+static inline bool piece_read(const struct kv_ops *ops, struct kv_reader *reader,
+                              const struct ekey *key, size_t len, struct bytes *out)
+{
+    return ops->get(reader, ekey_bytes(key), out) && out->len == len;
 }
 
 /* A shard's root record, which describes the shard's last complete checkpoint. */

@@ -4,13 +4,15 @@
  * describes the stream. */
 #include "base/check.h"
 #include "base/hash.h"
-#include "store/store_state.h"
+#include "store/quarantine.h"
 
 /* Already sent bytes are removed from the stream buffer (`window`) only in amounts of at
  * least this size, because removing them moves the remaining bytes. */
 enum { CUT_MIN_BYTES = 1 << 20 };
 
 struct store_snapshot {
+    struct store *store;
+    bool omits_corrupt, failed;
     struct kv kv;
     struct mem *mem;
     struct kv_reader *reader;
@@ -38,7 +40,7 @@ void store_snapshot_close(struct store_snapshot *snap)
     mem_free(snap->mem, snap, sizeof *snap);
 }
 
-struct store_snapshot *store_snapshot_open(struct store *s)
+struct store_snapshot *store_snapshot_open_old(struct store *s)
 {
     const struct kv kv = s->config.kv;
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
@@ -55,11 +57,34 @@ struct store_snapshot *store_snapshot_open(struct store *s)
     snap->kv = kv;
     snap->mem = s->config.mem;
     snap->reader = reader;
-    check(root_decode(value, snap->mem, &snap->root));
+    snap->store = s;
+    snap->omits_corrupt = true;
     snap->window = buf_new(snap->mem);
-    if (snap->root.towards.v == 0) return snap;
+    if (root_decode(value, snap->mem, &snap->root) && snap->root.towards.v == 0)
+        return snap;
     store_snapshot_close(snap);
     return NULL;
+}
+
+struct store_snapshot *store_snapshot_open(struct store *s)
+{
+    if (quarantine_taints_checkpoint(s)) return NULL;
+
+    struct store_snapshot *snap = store_snapshot_open_old(s);
+    if (snap != NULL) snap->omits_corrupt = false;
+    return snap;
+}
+
+bool store_snapshot_failed(const struct store_snapshot *snap)
+{
+    return snap->failed;
+}
+
+static void note_corrupt(struct store_snapshot *snap, struct bytes key)
+{
+    if (snap->omits_corrupt) return;
+    snap->failed = true;
+    (void)store_report_corrupt(snap->store, key);
 }
 
 struct store_base store_snapshot_base(const struct store_snapshot *snap)
@@ -102,18 +127,18 @@ static void put_spot(struct store_snapshot *snap)
  * become the next records of the stream. */
 static void put_item(struct store_snapshot *snap, struct bytes key, struct bytes value)
 {
+    struct data_key at_key;
     struct record r;
 
-    check(record_decode(value, &r));
-    check(key.len <= KV_KEY_MAX);
-    memcpy(snap->item.at, key.at, key.len);
-    snap->item.len = (uint32_t)key.len;
+    ekey_set(&snap->item, key);
+    if (!record_decode(value, &r) || !data_key_decode(key, &at_key)) {
+        note_corrupt(snap, key);
+        return;
+    }
     const size_t at = begin_record(snap, STREAM_ITEM);
     put_spot(snap);
     buf_put(&snap->window, value.at, value.len);
     end_record(snap, at);
-    struct data_key at_key;
-    check(data_key_decode(key, &at_key));
     counts_record(&snap->counts, at_key.place, r.type);
     snap->at = (r.flags & RECORD_PIECES) != 0 ? AT_PIECE : AT_ITEM;
     snap->length = r.length;
@@ -128,7 +153,12 @@ static void put_piece(struct store_snapshot *snap)
 
     check(data_key_decode(ekey_bytes(&snap->item), &of));
     ekey_piece(&key, snap->root.gen, of.place, of.suffix, snap->piece);
-    check(snap->kv.ops->get(snap->reader, ekey_bytes(&key), &piece));
+    if (!piece_read(snap->kv.ops, snap->reader, &key,
+                    piece_len(snap->length, snap->piece), &piece)) {
+        note_corrupt(snap, ekey_bytes(&key));
+        snap->at = AT_ITEM;
+        return;
+    }
     const size_t at = begin_record(snap, STREAM_PIECE);
     put_spot(snap);
     buf_put_u32(&snap->window, snap->piece);
@@ -152,6 +182,12 @@ static void put_next_item(struct store_snapshot *snap)
     }
     if (any && ekey_is_of(key, 'D', snap->root.gen)) {
         put_item(snap, key, value);
+        return;
+    }
+    /* Damage to the engine's own structure can hide records that are intact. */
+    if (snap->counts.keys < snap->root.keys && !snap->omits_corrupt) {
+        snap->failed = true;
+        store_halt(snap->store);
         return;
     }
     const size_t at = begin_record(snap, STREAM_END);
@@ -203,7 +239,7 @@ void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t by
     if (offset < snap->window_at || offset - snap->window_at > snap->window.len) return;
 
     const size_t from = (size_t)(offset - snap->window_at);
-    while (snap->at != AT_END && snap->window.len - from < bytes_max)
+    while (snap->at != AT_END && !snap->failed && snap->window.len - from < bytes_max)
         put_record(snap);
     const size_t left = snap->window.len - from;
     const size_t len = left < bytes_max ? left : bytes_max;

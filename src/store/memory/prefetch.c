@@ -38,11 +38,11 @@ static const struct node *expect_key(struct store *s, struct bytes key)
     return n != NULL && node_is_of_tree(n) && n->meta_len == 0 ? n : NULL;
 }
 
-static struct bytes find_page(void *ctx, uint64_t number)
+static struct bytes peek_page(void *ctx, uint64_t number)
 {
     const struct ahead *a = ctx;
 
-    return store_page(a->s, a->c.id, number);
+    return store_peek_page(a->s, a->c.id, number);
 }
 
 /* Prefetches the B+tree page that contains one element of the collection `record`.
@@ -53,12 +53,12 @@ static void expect_element(struct store *s, const struct node *record, struct by
 {
     struct ahead a;
     const struct tree_pages pages = {
-        .find = find_page, .ctx = &a, .finger = store_finger(s)};
+        .peek = peek_page, .ctx = &a, .finger = store_finger(s)};
     uint8_t room[sizeof(uint64_t)];
 
     a.s = s;
     collection_open(&a.c, node_value(record), &pages, s->config.mem);
-    if (a.c.tree.count < LARGE) return;
+    if (a.c.tree.count < LARGE || UNLIKELY(s->quarantine != NULL)) return;
     if (field.len == 0) field = part_field_begin(room, sizeof room, name);
     expect_place(s, place_of_page(s, a.c.id, tree_prefetch(&a.c.tree, field)));
 }

@@ -32,53 +32,23 @@ void cells_free(struct cells *c)
 
 /* ---- reading from the storage engine ---- */
 
-struct source {
-    const struct kv_ops *ops;
-    struct kv_reader *reader;
-    uint32_t gen;
-};
-
-static void read_pieces(const struct source *from, const struct data_key *at,
-                        uint64_t length, struct buf *out)
-{
-    for (uint32_t n = 0; n < piece_count(length); n++) {
-        struct ekey key;
-        struct bytes piece;
-
-        ekey_piece(&key, from->gen, at->place, at->suffix, n);
-        check(from->ops->get(from->reader, ekey_bytes(&key), &piece));
-        buf_put(out, piece.at, piece.len);
-    }
-}
-
 static struct bytes find_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    const struct source *from = ctx;
-    uint8_t name[PAGE_KEY_BYTES];
-    const struct bytes key = {name, sizeof name};
-    struct bytes value;
-    struct record r;
-    struct ekey at;
-
-    page_key(name, id, number);
-    ekey_data(&at, from->gen, page_place_of(key).v, key);
-    check(from->ops->get(from->reader, ekey_bytes(&at), &value) &&
-          record_decode(value, &r));
-    return (struct bytes){r.value.at, r.length};
+    return checkpoint_page(ctx, id, number);
 }
 
 static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    uint8_t name[PAGE_KEY_BYTES];
-    const struct bytes key = {name, sizeof name};
+    const uint64_t length = checkpoint_page(ctx, id, number).len;
 
-    page_key(name, id, number);
-    read_pieces(ctx, &(struct data_key){page_place_of(key).v, key},
-                find_page(ctx, id, number).len, out);
+    for (uint32_t n = 0; n < piece_count(length); n++) {
+        const struct bytes piece = checkpoint_page_piece(ctx, id, number, length, n);
+        buf_put(out, piece.at, piece.len);
+    }
 }
 
 static void open_crdt_collection(struct crdt_collection *b, struct cells *c,
-                                 struct source *from, const struct record *r)
+                                 struct checkpoint_reader *from, const struct record *r)
 {
     const struct crdt_collection_pages pages = {
         .find = find_page, .read = read_page, .ctx = from};
@@ -88,20 +58,22 @@ static void open_crdt_collection(struct crdt_collection *b, struct cells *c,
 
 /* ---- cells ---- */
 
-void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
-                uint32_t gen, const struct data_key *at, const struct record *r)
+void cells_load(struct cells *c, struct checkpoint_reader *from,
+                const struct data_key *at, const struct record *r)
 {
-    struct source from = {ops, reader, gen};
     struct cell_bytes bytes = {.meta = r->meta, .value = {r->value.at, r->length}};
     struct crdt_collection b;
 
     if (meta_is_crdt_collection(r->meta)) {
-        open_crdt_collection(&b, c, &from, r);
+        open_crdt_collection(&b, c, from, r);
         (void)crdt_collection_get(&b, CELL_STRING, &c->whole, &bytes);
         crdt_collection_close(&b);
     } else if ((r->flags & RECORD_PIECES) != 0 && r->meta.len == 0) {
         c->whole.len = 0;
-        read_pieces(&from, at, r->length, &c->whole);
+        for (uint32_t n = 0; n < piece_count(r->length); n++) {
+            const struct bytes piece = checkpoint_piece(from, at, r->length, n);
+            buf_put(&c->whole, piece.at, piece.len);
+        }
         bytes.value = buf_bytes(&c->whole);
     }
     const bool ok = cell_decode(bytes.meta, bytes.value, &c->writers, &c->cell);
@@ -112,16 +84,15 @@ void cells_load(struct cells *c, const struct kv_ops *ops, struct kv_reader *rea
  * each with a header and elements. A type without elements is not hashed, and neither is
  * its header. On another replica the same key may be only a tombstone, which is not
  * hashed, and both replicas must get the same hash. */
-uint64_t cells_digest(struct cells *c, const struct kv_ops *ops, struct kv_reader *reader,
-                      uint32_t gen, const struct record *r, struct cell_digest *d)
+uint64_t cells_digest(struct cells *c, struct checkpoint_reader *from,
+                      const struct record *r, struct cell_digest *d)
 {
-    struct source from = {ops, reader, gen};
     struct cell_name name;
     struct cell_bytes bytes;
     struct crdt_collection b;
     uint64_t sum = 0;
 
-    open_crdt_collection(&b, c, &from, r);
+    open_crdt_collection(&b, c, from, r);
     for (uint64_t rank = 0; crdt_collection_at(&b, rank, &c->whole, &name, &bytes);
          rank++) {
         if (!crdt_collection_has_type(name.type) ||

@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A non-local exit for reads that cannot report an error to their caller.
+ *
+ * The B+tree and CRDT code assumes that every page that a tree refers to can be read. If a
+ * page turns out to be corrupt, no substitute would satisfy that code. The read therefore
+ * leaves through unwind_now(), and the innermost unwind_try() returns false.
+ *
+ *      if (!unwind_try(&u, run, arg)) ...       run(arg) has called unwind_now(&u)
+ *
+ * The functions in between do not free their temporary buffers. The caller must prevent
+ * repetition, as the store does by putting the collection into quarantine. */
+#pragma once
+
+#include <stdbool.h>
+
+struct unwind {
+    struct unwind_point *innermost; /* NULL outside unwind_try(). */
+};
+
+/* Calls run(arg). Returns false if the call has ended through unwind_now(). */
+bool unwind_try(struct unwind *u, void (*run)(const void *arg), const void *arg);
+/* Makes the innermost unwind_try() of `u` return false. There must be one. */
+_Noreturn void unwind_now(struct unwind *u);

@@ -1,0 +1,148 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Handles requests and background work that meet corrupt records. See corruption.h. */
+#include "shard/corruption.h"
+
+#include "shard/multi/site.h"
+
+bool shard_is_corrupt(const struct shard *s)
+{
+    const struct store_corruption c = store_corruption(s->store);
+
+    return c.count > 0 || c.halted;
+}
+
+bool shard_is_halted(const struct shard *s)
+{
+    return store_corruption(s->store).halted;
+}
+
+void shard_scrub_start(struct shard *s)
+{
+    store_scrub_start(s->store);
+}
+
+bool shard_is_scrubbing(const struct shard *s)
+{
+    return store_is_scrubbing(s->store);
+}
+
+uint64_t shard_scrubbed(const struct shard *s)
+{
+    return store_scrubbed(s->store);
+}
+
+void corruption_check_system_items(struct shard *s)
+{
+    const struct key_place end = system_kind_place(SYSTEM_TXN + 1);
+    struct key_place from = system_kind_place(SYSTEM_TXN), at;
+    struct bytes key;
+    struct item item;
+
+    /* The store halts when the walk meets a corrupt item of this kind. */
+    for (uint32_t skip = 0;
+         store_walk(s->store, from, skip, &at, &key, &item) && at.v < end.v; from = at)
+        skip = at.v == from.v ? skip + 1 : 1;
+}
+
+bool corruption_was_met(const struct shard *s)
+{
+    return UNLIKELY(store_failures(s->store) != s->failures_before);
+}
+
+/* ---- replacing corrupt keys ---- */
+
+bool corruption_is_replaced_by(const struct shard_request *q)
+{
+    if (q->n_commands != 1 || q->n_watches > 0) return false;
+    const enum command_id id = q->commands[0]->id;
+    return id == COMMAND_DEL || id == COMMAND_UNLINK ||
+           (id == COMMAND_SET && q->n_args[0] == 3);
+}
+
+/* Advances *at to the request's next key that is corrupt. Returns false at the end. */
+static bool next_corrupt_key(struct shard *s, const struct shard_request *q, uint32_t *at)
+{
+    while ((*at = command_next_key(q->commands[0], *at, q->args[0], q->n_args[0])) != 0)
+        if (q->args[0][*at].len <= KEY_MAX &&
+            !store_is_readable(s->store, q->args[0][*at]))
+            return true;
+    return false;
+}
+
+/* The key may be a collection, whose pages every replica that can read the key must free. */
+static void emit_clear(struct shard *s, struct bytes key)
+{
+    const uint8_t flags = (s->view.page != NULL ? EFFECT_ELEMENTS : 0) |
+                          (store_count(s->store) == 0 ? EFFECT_ABSENT : 0);
+
+    shard_emit(s, &(struct effect){.kind = EFFECT_CLEAR, .flags = flags, .key = key});
+}
+
+/* DEL reports a key as deleted only if the key exists, so an empty string replaces it. */
+static void emit_placeholder(struct shard *s, const struct shard_request *q,
+                             struct bytes key)
+{
+    if (q->commands[0]->id == COMMAND_SET) return;
+    shard_emit(s, &(struct effect){.kind = EFFECT_PUT,
+                                   .flags = EFFECT_CREATED,
+                                   .type = ITEM_STRING,
+                                   .key = key});
+}
+
+/* A MODE multi write must list the versions that it replaces, and those are unreadable. The
+ * key is therefore removed without replication. Other replicas would keep their versions, so
+ * a replica with peers must be repaired instead. */
+void corruption_remove_site_keys(struct shard *s, const struct shard_request *q)
+{
+    struct shard_reply_condition condition;
+
+    if (s->site->n_ids > 1 || !corruption_is_replaced_by(q)) return;
+    for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
+        evaluation_begin(s, q->now);
+        site_stays_here(s);
+        emit_clear(s, q->args[0][at]);
+        evaluation_end(s, READ_ANY, &condition);
+        evaluation_begin(s, q->now);
+        emit_placeholder(s, q, q->args[0][at]);
+        evaluation_end(s, READ_ANY, &condition);
+    }
+}
+
+void corruption_replace_keys(struct shard *s, const struct shard_request *q)
+{
+    if (s->site != NULL || !corruption_is_replaced_by(q)) return;
+    for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
+        emit_clear(s, q->args[0][at]);
+        emit_placeholder(s, q, q->args[0][at]);
+    }
+}
+
+/* ---- undoing ---- */
+
+void corruption_cut_entry(struct shard *s, size_t len)
+{
+    struct effect e;
+
+    if (s->entry_block != NULL) {
+        buf_put(&s->entry, s->entry_block->bytes.at, len);
+        block_unref(s->entry_block);
+        s->entry_block = NULL;
+    }
+    s->entry.len = len;
+    store_unstage(s->store, s->next_index);
+    if (len == 0) return;
+    for (struct cursor in = cursor_of(buf_bytes(&s->entry));
+         effect_decode(&in, &e) == EFFECT_OK;)
+        store_stage(s->store, s->next_index, &e);
+}
+
+bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
+                            const void *arg)
+{
+    const uint64_t before = store_failures(s->store);
+
+    if (shard_is_halted(s)) return false;
+    if (!store_try(s->store, run, arg) || store_failures(s->store) != before)
+        store_halt(s->store);
+    return !shard_is_halted(s);
+}

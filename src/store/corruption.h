@@ -1,0 +1,82 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a store does with corrupt records.
+ *
+ * A key whose record or large value is corrupt, and a collection with a corrupt page, are
+ * put into quarantine. The store then never returns or changes their data:
+ *
+ *  - A lookup returns false and a walk skips the key. Both increment store_failures(), which
+ *    distinguishes the result from a missing key.
+ *  - The first read of a corrupt page or piece cannot return at all. It increments
+ *    store_failures() and leaves through store_try() (base/unwind.h).
+ *  - An effect that builds on the old data is skipped.
+ *
+ * The quarantine of a key ends when a write that replaces or deletes the whole key is
+ * committed. A wipe or an installed snapshot ends all quarantines. Each checkpoint saves
+ * the quarantine list, because a record that has missed an effect must stay unreadable even
+ * if the disk later returns the original bytes.
+ *
+ * A store is halted if no part of its state can be trusted, for example because the state of
+ * a transaction is corrupt. The shard must then stop using the store until a snapshot is
+ * installed. */
+#pragma once
+
+#include "store/store.h"
+
+struct store_corruption {
+    uint32_t count; /* The number of keys and collections in quarantine. */
+    bool halted;
+};
+/* Returns what the store knows about its corrupt records. */
+struct store_corruption store_corruption(const struct store *s);
+/* Returns the number of reads that have failed because of a corrupt record. */
+uint64_t store_failures(const struct store *s);
+/* Calls run(arg). Returns false if a read of a corrupt page or piece has cut the call
+ * short. Code that reads pages or large values must run inside this function, except that
+ * the functions that stage and apply effects protect themselves. */
+bool store_try(struct store *s, void (*run)(const void *arg), const void *arg);
+/* Makes the innermost store_try() return false. */
+_Noreturn void store_unwind(struct store *s);
+/* Makes `s` a temporary store of the shard whose own store is `owner`. A failed read in `s`
+ * then halts the owner. store_take_place() ends this relation. */
+void store_set_owner(struct store *s, struct store *owner);
+/* Halts the store. */
+void store_halt(struct store *s);
+/* Returns false if a lookup of `key` fails because of a corrupt record. */
+bool store_is_readable(struct store *s, struct bytes key);
+/* Returns true if the quarantine list has changed since the last checkpoint. */
+bool store_quarantine_is_unsaved(const struct store *s);
+
+/* Reports that another reader has found the record with the storage engine key `ekey` to
+ * be corrupt. Returns false if that record does not belong to this store. */
+bool store_report_corrupt(struct store *s, struct bytes ekey);
+
+/* A discovery to be logged. */
+struct store_finding {
+    enum {
+        FOUND_KEY = 1,    /* The key `key` is corrupt. */
+        FOUND_COLLECTION, /* A collection is corrupt, and its key is not known yet. */
+        FOUND_SYSTEM,     /* A system item is corrupt. */
+        FOUND_HALT,       /* The store has halted. */
+    } kind;
+    struct bytes key; /* At most the first STORE_KEY_INLINE bytes of the key. */
+};
+/* Returns each discovery once, and false if there is no new one. */
+bool store_next_finding(struct store *s, struct store_finding *out);
+
+/* ---- verifying all records of the store immediately (scrub.c) ---- */
+/* Starts to verify all records of the last checkpoint, or restarts a running scrub. */
+void store_scrub_start(struct store *s);
+/* Returns the background job for the scrub's next step, or NULL if no scrub is running or
+ * the store already has a job. */
+struct kv_job *store_scrub_job(struct store *s);
+/* Returns true until the scrub has ended. store_corruption() then has the result. */
+bool store_is_scrubbing(const struct store *s);
+/* Returns the number of records that the current or last scrub has verified. */
+uint64_t store_scrubbed(const struct store *s);
+
+/* ---- snapshots (disk/snapshot.c) ---- */
+/* Returns true if the snapshot has met a corrupt record. Its stream then never ends. */
+bool store_snapshot_failed(const struct store_snapshot *snap);
+/* Like store_snapshot_open(), but the stream omits corrupt records and pieces, and may
+ * contain outdated ones. Use it only as old data for a differential transfer. */
+struct store_snapshot *store_snapshot_open_old(struct store *s);

@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Adds and verifies the checksums of stored records. See checksum.h. */
+#include "store/disk/checksum.h"
+
+#include <string.h>
+
+#include "base/check.h"
+#include "base/hash.h"
+
+enum { MARKER = 0, KEY_SUM_AT = 1, VALUE_SUM_AT = 5 };
+
+static uint32_t sum_of(struct bytes b)
+{
+    return (uint32_t)hash64(b);
+}
+
+static struct bytes value_of(struct bytes copy)
+{
+    return (struct bytes){copy.at + CHECKSUM_HEADER_BYTES,
+                          copy.len - CHECKSUM_HEADER_BYTES};
+}
+
+/* Returns false for the three kinds of key that hold the shards' data (store/store.h). */
+static bool is_control_record(struct bytes key)
+{
+    return key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T';
+}
+
+size_t checksum_stored_bytes(struct bytes key, size_t len)
+{
+    return (CHECKSUM_HEADER_BYTES + len) * (is_control_record(key) ? 2 : 1);
+}
+
+void checksum_encode(struct bytes key, struct bytes value, uint8_t *out)
+{
+    const size_t copy_bytes = CHECKSUM_HEADER_BYTES + value.len;
+
+    out[0] = MARKER;
+    store_u32le(out + KEY_SUM_AT, sum_of(key));
+    store_u32le(out + VALUE_SUM_AT, sum_of(value));
+    if (value.len > 0) memcpy(out + CHECKSUM_HEADER_BYTES, value.at, value.len);
+    if (is_control_record(key)) memcpy(out + copy_bytes, out, copy_bytes);
+}
+
+/* Verifies one header and the value after it. */
+static enum kv_check check_copy(struct bytes key, struct bytes copy)
+{
+    if (copy.len < CHECKSUM_HEADER_BYTES) return KV_UNCHECKED;
+
+    int right = (copy.at[0] == MARKER) +
+                (load_u32le(copy.at + KEY_SUM_AT) == sum_of(key));
+    if (right > 0) right += load_u32le(copy.at + VALUE_SUM_AT) == sum_of(value_of(copy));
+    return right == 3 ? KV_VALID : right == 2 ? KV_CORRUPT : KV_UNCHECKED;
+}
+
+static NOT_INLINED enum kv_check decode_control(struct bytes key, struct bytes stored,
+                                                struct bytes *value)
+{
+    const struct bytes first = {stored.at, stored.len / 2};
+    const struct bytes second = {stored.at + first.len, stored.len - first.len};
+    const enum kv_check a = check_copy(key, first), b = check_copy(key, second);
+
+    if (a == KV_VALID || b == KV_VALID) {
+        *value = value_of(a == KV_VALID ? first : second);
+        return a == b ? KV_VALID : KV_RECOVERED;
+    }
+    const bool has_header = a == KV_CORRUPT || b == KV_CORRUPT;
+    *value = has_header ? KV_CORRUPT_VALUE : stored;
+    return has_header ? KV_CORRUPT : KV_UNCHECKED;
+}
+
+enum kv_check checksum_decode(struct bytes key, struct bytes stored, struct bytes *value)
+{
+    if (UNLIKELY(is_control_record(key))) return decode_control(key, stored, value);
+
+    const enum kv_check result = check_copy(key, stored);
+    if (LIKELY(result != KV_CORRUPT)) {
+        *value = result == KV_VALID ? value_of(stored) : stored;
+        return result;
+    }
+    /* An entry of the expiry index consists only of its key. */
+    if (key.at[0] == 'T') {
+        *value = (struct bytes){stored.at, 0};
+        return KV_RECOVERED;
+    }
+    *value = KV_CORRUPT_VALUE;
+    return KV_CORRUPT;
+}
+
+bool checksum_key_has_changed(struct bytes key, struct bytes stored)
+{
+    if (stored.len < CHECKSUM_HEADER_BYTES || stored.at[0] != MARKER) return false;
+    if (LIKELY(load_u32le(stored.at + KEY_SUM_AT) == sum_of(key))) return false;
+
+    /* No earlier release has written an item or an expiry entry that starts with the
+     * marker. */
+    if (key.at[0] == 'D' || key.at[0] == 'T') return true;
+    /* The changed byte may be the one that identifies a control record, so try both
+     * layouts. */
+    const uint32_t sum = load_u32le(stored.at + VALUE_SUM_AT);
+    const struct bytes half = {stored.at, stored.len / 2};
+    return sum == sum_of(value_of(stored)) ||
+           (half.len >= CHECKSUM_HEADER_BYTES && sum == sum_of(value_of(half)));
+}
+
+/* Returns true if exactly one byte of `a` and `b` differs. */
+static bool differ_in_one_byte(uint32_t a, uint32_t b)
+{
+    uint32_t n = 0;
+
+    for (uint32_t rest = a ^ b; rest != 0; rest >>= 8)
+        n += (rest & 0xff) != 0;
+    return n == 1;
+}
+
+bool checksum_restore_key(struct bytes key, struct bytes stored,
+                          uint8_t original[KV_KEY_MAX])
+{
+    const uint32_t sum = load_u32le(stored.at + KEY_SUM_AT);
+
+    if (key.len > KV_KEY_MAX) return false;
+    memcpy(original, key.at, key.len);
+    /* The key is intact if the changed byte is in the key's checksum. */
+    if (differ_in_one_byte(sum, sum_of(key))) return true;
+    for (size_t i = 0; i < key.len; i++) {
+        for (uint32_t byte = 0; byte <= UINT8_MAX; byte++) {
+            original[i] = (uint8_t)byte;
+            if (sum_of((struct bytes){original, key.len}) == sum) return true;
+        }
+        original[i] = key.at[i];
+    }
+    return false;
+}

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The functions with which the files of src/store maintain the quarantine list.
+ * corruption.h describes the rules. quarantine_has_collection(), quarantine_commit() and
+ * the two functions for saving require that s->quarantine is not NULL. */
+#pragma once
+
+#include "store/corruption.h"
+#include "store/store_state.h"
+
+/* Counts a failed read of the item at `at`, and puts that item, or the collection that it
+ * is a page of, into quarantine. */
+void quarantine_fail(struct store *s, const struct data_key *at);
+/* Calls quarantine_fail() for a page or large value that the caller cannot continue
+ * without, and leaves through store_try(). */
+_Noreturn void read_fails(struct store *s, uint64_t place, struct bytes key);
+/* Puts an item into quarantine, as quarantine_fail() does, but counts no failed read. */
+void quarantine_add(struct store *s, const struct data_key *at);
+/* Returns true if the item's record in the storage engine is in quarantine. */
+bool quarantine_has_record(const struct store *s, const struct data_key *at);
+/* Returns true if the user key `key` holds a collection that is in quarantine. */
+bool quarantine_has_collection(struct store *s, struct bytes key,
+                               const struct item *item);
+enum { ITEM_TREES_MAX = 5 };
+/* Writes the ids of the item's trees that have separate pages to `ids`, and returns their
+ * number. A CRDT collection has several trees. */
+uint32_t item_tree_ids(struct store *s, const struct item *item,
+                       struct tree_id ids[ITEM_TREES_MAX]);
+/* Ends the quarantines that the newly committed `n` makes unnecessary. */
+void quarantine_commit(struct store *s, const struct node *n);
+/* Returns true if the last checkpoint contains data that is or was in quarantine. */
+bool quarantine_taints_checkpoint(const struct store *s);
+
+/* Reads the quarantine list of the store's checkpoint. */
+void quarantine_load(struct store *s);
+/* Gives the quarantine list to the checkpoint job that is being created. */
+void quarantine_begin_save(struct store *s);
+/* Writes the job's quarantine list. Runs inside the checkpoint job. */
+int quarantine_write(const struct job *job, const struct batch *b);
+/* Removes the entries whose data the completed checkpoint has replaced. */
+void quarantine_end_save(struct store *s, bool is_new_generation);
+/* Frees the quarantine list. */
+void quarantine_free(struct store *s);
+
+/* Handles the end of a job from store_scrub_job(). */
+void scrub_job_done(struct store *s);
+/* Frees the state of the store's scrub. */
+void store_scrub_free(struct store *s);

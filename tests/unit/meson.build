@@ -30,6 +30,7 @@ unit_tests = [
     ['replication/multi/stamp', ['replication/multi/stamp_test.c']],
     ['replication/multi/receive', ['replication/multi/rig.c', 'replication/multi/receive_test.c']],
     ['replication/multi/message', ['replication/multi/rig.c', 'replication/multi/message_test.c']],
+    ['replication/multi/relay', ['replication/multi/rig.c', 'replication/multi/relay_test.c']],
     ['replication/paxos/paxos', ['replication/paxos/rig.c', 'replication/paxos/paxos_test.c']],
     ['cli/bench/faults', ['../../src/cli/bench/faults.c', 'cli/bench/faults_test.c']],
     ['cli/bench/histogram', ['../../src/cli/bench/histogram.c',

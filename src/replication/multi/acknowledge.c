@@ -71,7 +71,7 @@ static void acknowledge_distant(struct causal *c)
     }
     if (!sums_up) return;
     c->summary.n = 0;
-    c->summary_at.ns = c->now.ns + c->config.beat_ns / 2;
+    c->summary_at.ns = c->now.ns + causal_beat_ns(c) / 2;
 }
 
 void causal_acknowledge(struct causal *c)

@@ -320,6 +320,18 @@ struct causal {
     uint32_t n_msgs, msgs_cap;
 };
 
+/* Returns config.beat_ns, or three round trips if that is longer. */
+static inline uint64_t causal_beat_ns(const struct causal *c)
+{
+    return rtt_timeout_ns(c->config.beat_ns, 3, c->rtt_ns);
+}
+
+/* Returns config.resend_ns, or three round trips if that is longer. */
+static inline uint64_t causal_resend_ns(const struct causal *c)
+{
+    return rtt_timeout_ns(c->config.resend_ns, 3, c->rtt_ns);
+}
+
 /* Returns the server that writes under the writer id `writer`. */
 static inline struct server_id causal_server_of(uint64_t writer)
 {
@@ -410,7 +422,7 @@ struct server_id causal_source(const struct causal_peer *writer);
  * Overwrites c->read and c->read_too. */
 void causal_relay_put(struct causal *c, const struct causal_peer *to);
 /* Reads and applies the rest of a BEAT from peer `p`. Returns false and changes nothing if
- * that rest is malformed. */
+ * that rest is malformed. The BEAT's durable version vector must be in c->read. */
 MUST_USE bool causal_relay_get(struct causal *c, struct causal_peer *p,
                                struct cursor *in);
 /* Returns true if entries with the writer id `writer` should be sent to peer `p`. A peer

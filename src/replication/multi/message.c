@@ -108,7 +108,7 @@ static uint64_t beat_due(const struct causal *c, const struct causal_peer *p)
 {
     if (p->cursor == CAUSAL_WAITS || causal_settle_waits(c, p)) return p->beat_at.ns;
     if (p->lacks.dot.n == 0) return UINT64_MAX;
-    return later(p->beat_at.ns, p->lacks.since.ns + c->config.beat_ns);
+    return later(p->beat_at.ns, p->lacks.since.ns + causal_beat_ns(c));
 }
 
 static void say_beats(struct causal *c, struct wall wall)
@@ -117,7 +117,7 @@ static void say_beats(struct causal *c, struct wall wall)
         struct causal_peer *p = &c->peers[i];
         if (!p->up) continue;
         const bool asks = causal_due(c, beat_due(c, p));
-        if (asks) p->beat_at.ns = c->now.ns + c->config.beat_ns;
+        if (asks) p->beat_at.ns = c->now.ns + causal_beat_ns(c);
         /* A peer sends entries only after a BEAT, and so always knows the window. */
         if (asks || p->answer || p->window_said != c->window) say_window(c, p);
         if (asks || p->answer) say_beat(c, p, wall, asks);
@@ -217,9 +217,9 @@ static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
     const struct causal_peer *writer = causal_peer_find(c, causal_server_of(dot.writer));
     if (writer == NULL) return usual;
     if (writer->relay.v != 0)
-        return c->config.beat_ns * (p->cut ? RELAY_TRANSFER_BEATS : SOURCE_BEATS);
+        return causal_beat_ns(c) * (p->cut ? RELAY_TRANSFER_BEATS : SOURCE_BEATS);
     if (!writer->up || writer->cut) return usual;
-    return usual + c->config.beat_ns * (writer == p ? 1 : SOURCE_BEATS);
+    return usual + causal_beat_ns(c) * (writer == p ? 1 : SOURCE_BEATS);
 }
 
 /* Returns true if peer `p` has had an entry that is missing here for so long that a
@@ -264,7 +264,7 @@ static struct causal_peer *find_helper(struct causal *c, struct server_id *cut)
         if (!p->is_distant || !is_cut_nearby) *cut = p->id;
         is_cut_nearby = is_cut_nearby || !p->is_distant;
     }
-    if (!lacks) c->ask_wait_ns = c->config.resend_ns;
+    if (!lacks) c->ask_wait_ns = causal_resend_ns(c);
     return NULL;
 }
 
@@ -274,9 +274,9 @@ static void say_ask(struct causal *c, struct server_id *cut)
     struct causal_peer *p = find_helper(c, cut);
 
     if (p == NULL && cut->v == 0) return;
-    if (c->helps) c->ask_wait_ns = c->config.resend_ns;
+    if (c->helps) c->ask_wait_ns = causal_resend_ns(c);
     c->ask_at.ns = c->now.ns + c->ask_wait_ns;
-    if (c->ask_wait_ns < ASK_WAIT_MAX * c->config.resend_ns) c->ask_wait_ns *= 2;
+    if (c->ask_wait_ns < ASK_WAIT_MAX * causal_resend_ns(c)) c->ask_wait_ns *= 2;
     /* Forget which peers replied that their logs lack our missing entries (CUT). Either
      * every peer has been tried, or new entries have arrived and different ones are
      * missing now, so the peers' logs are worth trying again. */

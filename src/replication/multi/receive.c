@@ -170,7 +170,7 @@ void causal_arrived(const struct causal *c, struct vector *out)
 static void on_help(struct causal *c, const struct causal_peer *p,
                     struct server_id server)
 {
-    const uint64_t again = c->now.ns + c->config.resend_ns;
+    const uint64_t again = c->now.ns + causal_resend_ns(c);
     const struct causal_peer *writer = causal_peer_find(c, server);
 
     if (writer != NULL) {
@@ -192,7 +192,7 @@ static void on_repeat(struct causal *c, struct causal_peer *p, struct dot dot)
 
     c->repeated++;
     if (p != NULL && writer != NULL && causal_source(writer).v == p->id.v)
-        writer->delivers_until.ns = c->now.ns + c->config.resend_ns;
+        writer->delivers_until.ns = c->now.ns + causal_resend_ns(c);
 }
 
 static void on_entry(struct causal *c, struct causal_peer *p,
@@ -205,7 +205,7 @@ static void on_entry(struct causal *c, struct causal_peer *p,
      * id. */
     if (p != NULL) vector_raise(&p->vector, stamp_last(&e->stamp));
     if (p != NULL && server != p->id.v)
-        p->relays_until.ns = c->now.ns + c->config.resend_ns;
+        p->relays_until.ns = c->now.ns + causal_resend_ns(c);
     if (vector_sees(&c->vector, dot)) {
         /* The entry is a duplicate. Acknowledge the entry again, because the sender may
          * have missed the first acknowledgement. */

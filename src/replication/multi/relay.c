@@ -53,7 +53,7 @@ static bool has_waited(struct causal *c, bool is_waiting, struct instant *since)
         since->ns = 0;
     else if (since->ns == 0)
         *since = c->now;
-    return is_waiting && causal_due(c, since->ns + c->config.beat_ns);
+    return is_waiting && causal_due(c, since->ns + causal_beat_ns(c));
 }
 
 /* Returns true if this site has been unable to sync or to apply any entry for beat_ns. A
@@ -79,6 +79,18 @@ static bool has_caught_up(const struct causal *c)
         has_any_report = true;
     }
     return has_any_report;
+}
+
+/* Returns true if `other` includes a distant peer's write that is missing here. */
+static bool lacks_distant_write(const struct causal *c, const struct vector *other)
+{
+    for (uint32_t i = 0; i < other->n; i++) {
+        const struct causal_peer *p = causal_peer_find(
+            c, causal_server_of(other->at[i].writer));
+        if (p != NULL && p->is_distant && !vector_sees(&c->vector, other->at[i]))
+            return true;
+    }
+    return false;
 }
 
 /* Returns the relay for the writes of `writer`, or 0 if they should come directly. */
@@ -173,6 +185,9 @@ bool causal_relay_get(struct causal *c, struct causal_peer *p, struct cursor *in
         const bool wants_more = (p->has_relay && !has_relay) ||
                                 !vector_covers(&p->wants, &wants);
         if (wants_more && p->cursor != CAUSAL_WAITS) p->cursor = CAUSAL_LOST;
+        /* A nearby peer that connects later than the others may be ahead of them. */
+        if (p->cursor == CAUSAL_WAITS && !p->is_distant && c->can_relay)
+            c->can_relay = !lacks_distant_write(c, &c->read);
         p->has_relay = has_relay;
         swap(&p->offers, &offers);
         swap(&p->wants, &wants);

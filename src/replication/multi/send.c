@@ -20,7 +20,7 @@ enum {
 };
 
 #define ASKED_NS (3 * SEC_NS)
-#define CONGESTED_NS (2 * MS_NS)
+#define CONGESTED_NS (100 * MS_NS)
 
 /* One ENTRIES message, built from the log entries from index `from` to just before
  * `next`. */
@@ -108,7 +108,7 @@ bool causal_send_all(struct causal *c, struct causal_peer *p)
 {
     if (c->now.ns >= p->asked_until.ns || in_flight(p) == 0 || c->now.ns >= p->lost_at.ns)
         p->cursor = CAUSAL_LOST;
-    p->asked_until.ns = c->now.ns + ASKED_NS;
+    p->asked_until.ns = c->now.ns + rtt_timeout_ns(ASKED_NS, 9, c->rtt_ns);
     return true;
 }
 
@@ -254,12 +254,14 @@ static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parc
 }
 
 /* Returns true if entries are waiting for peer `p` but the connection cannot take them.
- * No event reports the end of that state, so this function requests a wakeup. */
-static bool is_congested(struct causal *c, const struct causal_peer *p)
+ * The caller runs an iteration when the connection has drained; the wakeup is a fallback.
+ * Entries in flight may still be queued here, so they do not count as lost meanwhile. */
+static bool is_congested(struct causal *c, struct causal_peer *p)
 {
     if (p->next.v > c->durable.v || c->config.may_send == NULL ||
         c->config.may_send(c->config.ctx, p->id))
         return false;
+    wait_for_it(c, p);
     causal_due(c, c->now.ns + CONGESTED_NS);
     return true;
 }

@@ -116,7 +116,7 @@ bool causal_settle(struct causal *c, struct wall wall, bool forgets)
         return false;
     c->settled = (struct settled){m->clock / 1000, m->index};
     m->is_set = false;
-    c->mark_at.ns = c->now.ns + c->config.beat_ns;
+    c->mark_at.ns = c->now.ns + causal_beat_ns(c);
     causal_due(c, c->mark_at.ns);
     return true;
 }

@@ -6,6 +6,8 @@
  *    - slow syncs, and restarts, also from an old copy of the disk
  *    - log compaction, wrong clocks and membership changes
  *
+ * Half of the seeds put the sites into two regions, so that writes are relayed.
+ *
  * The test records what each write's site had seen, and checks causal order on every
  * delivery. After the faults end, all sites must have the same writes, all writes must
  * become causally stable, and messages must stop. */
@@ -84,6 +86,8 @@ struct world {
     uint32_t n_wire, n_writes;
     struct write writes[WRITES_MAX];
     bool calm, forgets;
+    bool
+        has_regions; /* The odd sites are in one region, and the even sites in another. */
     char wrong[200];
 };
 
@@ -295,6 +299,7 @@ static void end_turn(struct node *n)
     struct world *w = n->w;
     struct causal_out out;
 
+    causal_deliver(n->core); /* Retries the entries that take() has declined. */
     causal_end_iteration(n->core, now_of(w), wall_of(n), w->forgets, &out);
     for (uint32_t i = 0; i < out.n_msgs; i++)
         post(w, n->id, &out.msgs[i]);
@@ -411,6 +416,9 @@ static void follow(struct node *n, uint32_t list)
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         if (w->lists[list][i]) ids[count++].v = i;
     causal_members(n->core, list + 1, ids, count, n->disk.ready);
+    causal_window(n->core, w->config.flight_bytes_max, w->has_regions);
+    for (uint32_t i = 0; i < count && w->has_regions; i++)
+        causal_peer_distant(n->core, ids[i], ids[i].v % 2 != n->id % 2);
     for (uint32_t i = 1; i <= w->n_nodes; i++)
         tell_way(w, n->id, i);
 }
@@ -697,6 +705,7 @@ static bool run_seed(uint64_t seed, const struct causal_config *config, char tex
     w->config.mem = &w->mem;
     w->now = SEC_NS;
     w->forgets = true;
+    w->has_regions = seed % 2 == 0;
     w->n_lists = 1;
     w->n_nodes = (uint32_t)prng_range(&w->prng, 2, 4);
     for (uint32_t i = 1; i <= NODES_MAX; i++) {

@@ -91,7 +91,8 @@ static void tell_failure(const struct run_options *order, const struct report *r
 
 static bool wants(const struct ci_options *order, uint32_t plan)
 {
-    return order->plan == NULL || strcmp(order->plan, plan_at(plan)->name) == 0;
+    if (order->plan == NULL) return order->long_plans || !ci_is_long(plan_at(plan));
+    return strcmp(order->plan, plan_at(plan)->name) == 0;
 }
 
 static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
@@ -101,7 +102,7 @@ static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
 
     if (!wants(t->order, plan)) return false;
     out->plan = plan_at(plan);
-    out->seed = t->order->first_seed + i / plan_count();
+    out->seed = distance_batch_seed(out->plan, t->order->first_seed + i / plan_count());
     out->distance = t->order->distance;
     out->seconds_max = t->order->run_seconds_max;
     return true;
@@ -207,10 +208,12 @@ static void run_replays(struct tally *t)
 {
     uint32_t same = 0, n = 0;
 
-    for (uint32_t i = 0; i < plan_count(); i += 3, n++) {
-        struct run_options order = {.plan = plan_at(i),
-                                    .seed = t->order->first_seed,
-                                    .seconds_max = t->order->run_seconds_max};
+    for (uint32_t i = 0; i < plan_count(); i += 3) {
+        if (ci_is_long(plan_at(i))) continue;
+        struct run_options order = {
+            .plan = plan_at(i),
+            .seed = distance_batch_seed(plan_at(i), t->order->first_seed),
+            .seconds_max = t->order->run_seconds_max};
         struct report first, second;
         run_in_child(&order, &first);
         order.salt = 0xb9;
@@ -223,6 +226,7 @@ static void run_replays(struct tally *t)
                    " is not deterministic: a second run differs\n",
                    order.plan->name, order.seed);
         same += ok;
+        n++;
     }
     printf("replays: %u of %u were identical\n", same, n);
     count(t, same == n);

@@ -21,11 +21,18 @@ struct ci_options {
     uint32_t jobs;
     uint32_t run_seconds_max;
     bool replays, mutants;
+    bool long_plans; /* Includes the plans for which ci_is_long() is true. */
     struct distance_options distance; /* Applies to the seeds of the plans. */
     /* Path of the file that lists the regression seeds, which are seeds that failed in
      * the past. No such seeds are run if this is NULL or the file is missing. */
     const char *seeds_file;
 };
+
+/* Returns true if the plan has so many machines that only --long and --plan run it. */
+static inline bool ci_is_long(const struct plan *plan)
+{
+    return plan->machines > 16;
+}
 
 /* Runs the batch and prints the results, ending with "N passed, N failed". Returns 0 if
  * nothing failed, and 1 otherwise. */

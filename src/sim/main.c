@@ -145,7 +145,8 @@ static int run_seed(const struct arguments *a)
     for (uint32_t i = 0; i < plan_count(); i++) {
         struct run_options order = a->run;
         struct report r;
-        if (order.plan != NULL && order.plan != plan_at(i)) continue;
+        if (order.plan != NULL ? order.plan != plan_at(i) : ci_is_long(plan_at(i)))
+            continue;
         order.plan = plan_at(i);
         if (a->here) run_here(&order);
         run_in_child(&order, &r);
@@ -186,7 +187,7 @@ int main(int argc, char **argv)
         return ci_run(&a.ci);
     case MODE_LONG:
         if (a.ci.seeds == 0) a.ci.seeds = (10000 + plan_count() - 1) / plan_count();
-        a.ci.replays = true;
+        a.ci.replays = a.ci.long_plans = true;
         return ci_run(&a.ci);
     case MODE_MUTANTS:
         a.ci.seeds = 0;

@@ -527,7 +527,8 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
 static void check_silence(struct world *w, uint32_t machine, struct group_id group,
                           struct replica_check *r, const struct raft_info *info)
 {
-    enum { ORPHAN_MS = 2500 };
+    /* Across regions, the election timeout is up to this many round trips longer. */
+    enum { ORPHAN_MS = 2500, ORPHAN_ROUND_TRIPS = 8 };
 
     if (!info->quiet ||
         (leads_in(w, info->leader, group, info->term) &&
@@ -536,7 +537,8 @@ static void check_silence(struct world *w, uint32_t machine, struct group_id gro
         return;
     }
     if (r->orphan_ns == 0) r->orphan_ns = w->time.now_ns;
-    if (w->time.now_ns > r->orphan_ns + ORPHAN_MS * MS_NS)
+    if (w->time.now_ns >
+        r->orphan_ns + ORPHAN_MS * MS_NS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w,
                    "group %" PRIu32 ": s%u is idle, but server %" PRIu32
                    " no longer leads term "

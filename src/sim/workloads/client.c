@@ -69,7 +69,9 @@ static void check_latency(const struct client *c, const struct pending *p)
     const uint64_t ms = w->plan->reply_ms;
 
     if (ns > w->report.longest_ns) w->report.longest_ns = ns;
-    if (ms != 0 && ns > ms * MS_NS)
+    /* Across regions, a request may wait four round trips for each client that shares its
+     * hash slot. */
+    if (ms != 0 && ns > ms * MS_NS + distance_rtt_ns(w) * 4 * WORLD_CLIENTS_MAX)
         world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s",
                    c->index, ns / MS_NS, c->target + 1,
                    p->object == NULL ? "" : p->object->key);

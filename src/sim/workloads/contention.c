@@ -3,12 +3,16 @@
  * order. The plan must have no faults, and a keyspace of four shards.
  *
  *    CO1  No transaction fails, in particular not with TXNABORT.
- *    CO2  No client starves: each transaction gets its reply within REPLY_MS.
+ *    CO2  No client starves: each transaction gets its reply within REPLY_MS and
+ *         REPLY_ROUND_TRIPS round trips between regions.
  *    CO3  The moves neither lose nor duplicate an element of the lists. */
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
 enum { SHARDS = 4, ELEMENTS = 8, REPLY_MS = 2000 };
+/* A transaction may wait for each other client's, and each takes two attempts of two
+ * phases. Each phase is forwarded and replicated. */
+enum { REPLY_ROUND_TRIPS = WORKLOAD_CLIENTS * 8 };
 
 struct contention {
     uint32_t filled; /* The number of lists that have their elements. */
@@ -96,7 +100,7 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         world_fail(w,
                    "a transaction of client %u failed in a healthy cluster (CO1): %.*s",
                    m->number, (int)reply.len, (const char *)reply.at);
-    if (ms > REPLY_MS)
+    if (ms > REPLY_MS + REPLY_ROUND_TRIPS * distance_rtt_ns(m->run->world) / MS_NS)
         world_fail(w, "client %u waited %u ms for a transaction (CO2)", m->number,
                    (unsigned)ms);
     m->waits = --c->replies_left[m->number] > 0;

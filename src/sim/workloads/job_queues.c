@@ -18,6 +18,13 @@ enum {
     SETTLES_MS = 5000,
 };
 
+/* Returns SLACK_MS plus four round trips between regions: a push and a pop may each be
+ * forwarded and then replicated. */
+static uint64_t slack_ns(const struct world *w)
+{
+    return SLACK_MS * MS_NS + 4 * distance_rtt_ns(w);
+}
+
 enum job { JOB_SENT = 1, JOB_PUSHED, JOB_REFUSED, JOB_GOT };
 
 enum task {
@@ -132,7 +139,7 @@ static void note_stream_entry(struct queue_clients *all, uint32_t id, enum job s
 /* Chooses the id argument of the worker's next XREAD, either `$` or a number, and writes
  * that id to `from`. The server replaces `$` with the newest stream id when the command
  * arrives, so the reply may omit entries that were added until then. In a test without
- * faults, the command arrives within SLACK_MS. With faults, any entry may be omitted. */
+ * faults, the command arrives within slack_ns(). With faults, any entry may be omitted. */
 static void choose_read_id(struct queue_client *p, char *from, size_t size)
 {
     const struct queue_clients *all = p->all;
@@ -141,7 +148,8 @@ static void choose_read_id(struct queue_client *p, char *from, size_t size)
     if (prng_chance(&p->prng, 300)) {
         snprintf(from, size, "$");
         p->read = all->newest;
-        p->reads_from_ns = nothing_fails(all) ? now_ns + SLACK_MS * MS_NS : UINT64_MAX;
+        p->reads_from_ns = nothing_fails(all) ? now_ns + slack_ns(all->world)
+                                              : UINT64_MAX;
         return;
     }
     snprintf(from, size, "%u", p->read);
@@ -261,7 +269,7 @@ static void got(struct queue_client *p, const struct parsed_reply *a)
     for (struct queue_client *other = all->list; other < all->list + CLIENTS; other++)
         if ((other->task == TASK_POP || (other->task == TASK_MOVE && of_jobs0)) &&
             other->passed_ns == 0 &&
-            other->caller.asked_ns + SLACK_MS * MS_NS < p->caller.asked_ns)
+            other->caller.asked_ns + slack_ns(w) < p->caller.asked_ns)
             other->passed_ns = w->time.now_ns;
 }
 
@@ -293,7 +301,7 @@ static void wait_on(struct queue_client *p)
 {
     const struct queue_clients *all = p->all;
     struct world *w = all->world;
-    const uint64_t long_ago_ns = w->time.now_ns - SLACK_MS * MS_NS;
+    const uint64_t long_ago_ns = w->time.now_ns - slack_ns(w);
 
     if (p->passed_ns != 0 && p->passed_ns < long_ago_ns)
         world_fail(w, "worker %u %s", number_of(p),
@@ -387,7 +395,8 @@ static void gone(void *ctx)
 static bool all_rest(const struct queue_clients *all)
 {
     for (const struct queue_client *p = all->list; p < all->list + CLIENTS; p++)
-        if (p->waits || p->caller.asked_ns + SLACK_MS * MS_NS > all->world->time.now_ns)
+        if (p->waits ||
+            p->caller.asked_ns + slack_ns(all->world) > all->world->time.now_ns)
             return false;
     return true;
 }

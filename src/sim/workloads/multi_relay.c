@@ -3,8 +3,9 @@
  * (replication/multi/relay.c). Every machine must have a site of the keyspace "own", and
  * the plan must name the regions. Faults may hit machines, but not links.
  *
- *    RL1  The links carry at most 1.1 copies of each write for each other region, or 1.5
- *         copies in a run with faults. All traffic between the regions counts.
+ *    RL1  The links carry at most 1.1 copies of each write for each other region. All
+ *         traffic between the regions counts. With faults the limit is 2 copies, because
+ *         the writes that were sent to a failed relay must cross again.
  *    RL2  A write reaches every site within one round trip and 100 ms. In a run with
  *         faults, the limit is 6 s from the time since which both sites have worked. That
  *         is less than a site waits before it requests entries past its relay.
@@ -12,6 +13,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "context/context.h"
 #include "resp/reply.h"
 #include "shard/multi/site.h"
 #include "sim/workloads/workload.h"
@@ -66,8 +68,11 @@ static void check_copies(struct world *w, const struct relay_run *r)
         other_regions += strchr(w->plan->regions, letter) != NULL;
     const uint64_t percent = (link_bytes(w) - r->link_bytes_before) * 100 /
                              (r->value_bytes * other_regions);
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        world_log(w, "%s received %" PRIu64 " entries twice", w->machines[i].name,
+                  w->machines[i].process->server->site_budget.repeated);
     world_log(w, "the links carried %" PRIu64 " %% of the written bytes", percent);
-    if (percent > (w->schedule.n == 0 ? 110u : 150u))
+    if (percent > (w->schedule.n == 0 ? 110u : 200u))
         world_fail(w, "the links carried %" PRIu64 " %% of the written bytes (RL1)",
                    percent);
 }

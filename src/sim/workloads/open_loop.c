@@ -61,7 +61,7 @@ struct sender {
     uint32_t sent[KEYS], acknowledged[KEYS];
     struct expected queue[OUTSTANDING_MAX];
     uint32_t first, n;
-    uint64_t elections; /* The number of elections before the client started. */
+    uint64_t terms; /* The result of sum_terms() when the client started. */
 };
 
 /* ---- sending ---- */
@@ -69,6 +69,21 @@ struct sender {
 static struct sender *sender_of(const struct workload_client *m)
 {
     return (struct sender *)m->run->state + m->number;
+}
+
+/* Returns the sum of the leaders' terms, over all shards that elect a leader. */
+static uint64_t sum_terms(struct world *w)
+{
+    const struct group_id last = world_first_group(w);
+    uint64_t sum = 0;
+
+    for (struct group_id group = {0}; group.v <= last.v; group.v++) {
+        const int leader = world_leader(w, group);
+        const struct shard *s = leader < 0 ? NULL
+                                           : world_replica(&w->machines[leader], group);
+        if (s != NULL && !shard_is_site(s)) sum += shard_status(s).term.v;
+    }
+    return sum;
 }
 
 /* Chooses the hash tags of each client's keys. In a run without faults, no two clients
@@ -81,7 +96,7 @@ static void choose_tags(struct workload_run *run)
 
     for (uint32_t id = 0; id < WORKLOAD_CLIENTS; id++) {
         struct sender *s = (struct sender *)run->state + id;
-        s->elections = run->world->report.marks[MARK_elections];
+        s->terms = sum_terms(run->world);
         for (uint32_t tag = 0, n = 0; n < KEYS; tag++) {
             char text[16];
             snprintf(text, sizeof text, "%u", tag);
@@ -177,8 +192,8 @@ static void check_latency(struct workload_client *m, const struct expected *e,
     if (fate != FATE_DONE)
         world_fail(w, "a request of open-loop client %u failed without any fault (O1)",
                    m->number);
-    if (w->report.marks[MARK_elections] > sender_of(m)->elections)
-        world_fail(w, "a leader was elected without any fault (O3)");
+    if (sum_terms(w) != sender_of(m)->terms)
+        world_fail(w, "a shard changed its leader without any fault (O3)");
     if (took_us > ROUND_TRIPS_MAX * round_trip_us)
         world_fail(w,
                    "open-loop client %u waited %u ms for a reply, more than %u round "

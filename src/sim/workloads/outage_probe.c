@@ -218,7 +218,8 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
 }
 
 /* Checks rule P2 in outage_probe.h: once the server knows the new leader, each request
- * must complete within SOON_MS. */
+ * must complete within SOON_MS and four round trips between regions. Those allow for the
+ * leader's first commit, a redirection, forwarding and replication. */
 static void check_return(struct outage_probes *p, const struct outage_probe *o)
 {
     const uint64_t now_ns = p->world->time.now_ns;
@@ -231,7 +232,7 @@ static void check_return(struct outage_probes *p, const struct outage_probe *o)
          * majority. Do not require a quick reply. */
         return;
     if (o->asked_ns < from_ns) return;
-    if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
+    if (now_ns - o->asked_ns <= SOON_MS * MS_NS + 4 * distance_rtt_ns(p->world)) return;
     world_fail(p->world,
                "s%" PRIu32 " knows the leader, but a request there takes more than "
                "%" PRIu64 " ms (P2)",

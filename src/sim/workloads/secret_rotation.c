@@ -11,7 +11,8 @@ enum {
     WRONG_SECRET = SECRETS - 1,
     /* The controller balances the leaders of a new cluster within this time. */
     SETTLE_MS = 5000,
-    /* The operator pauses for longer than a message takes to arrive. */
+    /* The operator pauses for longer than a message takes to arrive. Two round trips
+     * between regions are added, for a handshake. */
     PAUSE_MIN_MS = 50,
     PAUSE_MAX_MS = 400,
     FORGOTTEN_MAX_MS = 4000,
@@ -173,7 +174,8 @@ static void on_operator(void *ctx, uint64_t unused, uint64_t unused_too)
                              : is_forgotten ? FORGOTTEN_MAX_MS
                                             : PAUSE_MAX_MS;
     timeline_at(&w->time,
-                w->time.now_ns + prng_range(&r->prng, PAUSE_MIN_MS, most_ms) * MS_NS,
+                w->time.now_ns + prng_range(&r->prng, PAUSE_MIN_MS, most_ms) * MS_NS +
+                    2 * distance_rtt_ns(w),
                 on_operator, w, 0, 0);
 }
 

@@ -6,6 +6,8 @@
 #include "base/rtt.h"
 #include "context/event_log.h"
 #include "meta/withdrawal.h"
+#include "shard/corruption.h"
+#include "store/corruption.h"
 
 enum { ASK_MS = 200, PATIENCE_MS = 3000, PATIENCE_ROUND_TRIPS = 8 };
 
@@ -219,6 +221,9 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     status->state = integrity_local(s, gs);
     status->incarnation = s->incarnation.v;
     status->leads = may_compare(s, gs);
+    status->corrupt_records = has_replica(gs)
+                                  ? store_corruption(shard_store(gs->shard)).count
+                                  : 0;
     return *status;
 }
 
@@ -279,12 +284,22 @@ static bool has_work(const struct server *s, const struct group_state *gs)
     return integrity_local(s, gs) == INTEGRITY_REBUILDING;
 }
 
-/* Notices the end of a scrub. The leader compares the replicas after a periodic scrub.
- * KEYSPACE CHECK requests a comparison by itself. */
-static void follow_scrub(struct server *s, struct group_state *gs, struct integrity *in)
+static void follow_scrub(struct group_state *gs, struct integrity *in)
 {
-    in->status.scrubs_ended = in->status.scrubs_started;
-    if (!may_compare(s, gs)) in->wants_comparison = false;
+    if (!has_replica(gs) || !shard_is_scrubbing(gs->shard) || shard_is_halted(gs->shard))
+        in->status.scrubs_ended = in->status.scrubs_started;
+}
+
+void integrity_compare_all(struct server *s)
+{
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (!may_compare(s, gs)) continue;
+        const struct raft_members members = shard_status(gs->shard).config;
+        if (members.n_voters + members.n_learners == 1) continue;
+        integrity_of(s, gs)->wants_comparison = true;
+        group_state_touch(s, gs);
+    }
 }
 
 void integrity_look(struct server *s, struct group_state *gs)
@@ -294,7 +309,8 @@ void integrity_look(struct server *s, struct group_state *gs)
     const enum integrity_state state = integrity_local(s, gs);
     const bool changes = state != in->logged && state != INTEGRITY_ABSENT;
 
-    follow_scrub(s, gs, in);
+    follow_scrub(gs, in);
+    if (!may_compare(s, gs)) in->wants_comparison = false;
     note_local(s, gs, in, state);
     repair_look(s, gs, state);
     comparison_look(s, gs);

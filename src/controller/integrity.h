@@ -43,7 +43,6 @@ struct integrity {
     enum integrity_state logged; /* The local state that was last logged. */
     struct instant ask_at;
     struct integrity_note notes[META_REPLICAS_MAX];
-    bool was_scrubbing;
 
     /* ---- comparison.c ---- */
     bool wants_comparison;
@@ -62,6 +61,8 @@ heard_fn integrity_message; /* Handles MESSAGE_INTEGRITY. */
 /* Continues the checks and the repair of the group's local replica. Call this before and
  * after the group is stepped, and periodically while the group is watched. */
 void integrity_look(struct server *s, struct group_state *gs);
+/* Compares the replicas of all shards that this server leads. */
+void integrity_compare_all(struct server *s);
 /* Frees the group's state. */
 void integrity_free(struct server *s, struct group_state *gs);
 /* Executes `ask` for the local replica, and returns the replica's status. */

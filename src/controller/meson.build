@@ -1,5 +1,4 @@
 core_sources += files(
-    '../shard/repair.c',
     'absence.c',
     'bootstrap.c',
     'comparison.c',

@@ -15,6 +15,7 @@
 #include "meta/withdrawal.h"
 #include "peer/clocks.h"
 #include "peer/probe.h"
+#include "shard/corruption.h"
 
 enum {
     PLAN_MS = 200,
@@ -56,10 +57,25 @@ void reconcile_reset(void *ctx)
     s->controller->meta_rebuild = true;
 }
 
+static void learn_servers(struct server *s, const struct meta *view);
+
+/* Discards metadata that lacks a corrupt record. Acting on it could delete replicas or let
+ * clients in without a password. The server waits for a snapshot instead. */
+static void discard_partial_view(struct server *s, struct group_state *gs)
+{
+    server_log(s, LOG_ERROR,
+               "corrupt cluster metadata: this server accepts no clients until another "
+               "server has repaired it; see docs/operations/integrity.md");
+    store_halt(shard_store(gs->shard));
+    learn_servers(s, &s->meta);
+    meta_free(&s->meta);
+    meta_init(&s->meta, s->mem, s->config.feature);
+    group_state_touch(s, gs);
+}
+
 void reconcile_rebuild(struct server *s)
 {
-    const struct group_state *gs = server_group_state_find(s,
-                                                           (struct group_id){META_GROUP});
+    struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     s->controller->meta_rebuild = false;
     if (gs == NULL || gs->shard == NULL) return;
     const uint64_t version = s->meta.version;
@@ -78,6 +94,7 @@ void reconcile_rebuild(struct server *s)
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
     }
+    if (shard_is_corrupt(gs->shard)) discard_partial_view(s, gs);
     s->meta.version += version + 1;
     s->meta.version_others = s->meta.version_keyspaces = s->meta.version;
     /* Any metadata record may have changed in the rebuild, so force a new comparison of

@@ -14,6 +14,7 @@ core_sources += files(
     'notifications.c',
     'position.c',
     'received.c',
+    'repair.c',
     'rtt.c',
     'shard.c',
     'transfer.c',

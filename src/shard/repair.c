@@ -8,6 +8,7 @@
  * to wait, because it chooses the index between two checkpoints. */
 #include "shard/repair.h"
 
+#include "shard/corruption.h"
 #include "shard/shard_internal.h"
 
 enum digest_step {
@@ -44,6 +45,8 @@ enum integrity_state shard_integrity(const struct shard *s)
     const enum raft_verdict verdict = raft_verdict(s->raft);
 
     if (verdict == RAFT_VERDICT_DIVERGED) return INTEGRITY_DIVERGED;
+    if (shard_is_halted(s)) return INTEGRITY_HALTED;
+    if (shard_is_corrupt(s)) return INTEGRITY_CORRUPT;
     return verdict == RAFT_VERDICT_DISPUTED ? INTEGRITY_DISPUTED : INTEGRITY_HEALTHY;
 }
 
@@ -67,7 +70,8 @@ void shard_set_verdict(struct shard *s, enum raft_verdict verdict)
 void shard_set_service(struct shard *s, enum shard_service service)
 {
     repair_of(s)->service = service;
-    s->withholds = service == SERVICE_WITHHELD && !s->config.bug_diverged_serves;
+    s->withholds = service == SERVICE_WITHHELD &&
+                   !(s->config.bug_diverged_serves && !shard_is_corrupt(s));
 }
 
 enum shard_service shard_service(const struct shard *s)
@@ -189,7 +193,7 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
     struct shard_repair *r = s->repair;
 
     if (LIKELY(r == NULL) || r->step == STEP_NONE || r->step == STEP_DONE) return;
-    if (s->install.active || s->disk_full)
+    if (s->install.active || s->disk_full || shard_is_corrupt(s))
         r->step = STEP_NONE;
     else if (r->step == STEP_APPLIES)
         freeze_at_index(s, r);

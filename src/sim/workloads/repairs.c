@@ -106,7 +106,14 @@ static void damage_record(struct world *w, const struct machine *m, uint32_t key
     world_log(w, "damaging key %u on %s", key, m->name);
     w->report.marks[kind == DAMAGE_DIVERGE ? MARK_divergences : MARK_flips]++;
     s.value[s.len - 1] = '!';
-    check(kv_memory_run(m->kv, &s.job, 0) == 0);
+    if (kind == DAMAGE_DIVERGE) {
+        check(kv_memory_run(m->kv, &s.job, 0) == 0);
+        return;
+    }
+    size_t len;
+    uint8_t *stored = kv_memory_stored(m->kv, ekey_bytes(&s.key), &len);
+    check(stored != NULL);
+    stored[len / 2] ^= 1;
 }
 
 /* Damages an acknowledged key that all replicas have checkpointed, unless the previous

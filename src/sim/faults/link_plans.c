@@ -11,17 +11,17 @@
 static const struct plan plans[] = {
     {
         .name = "slow-link",
-        .about = "a burst at 10 Mbit/s causes no election, error or slow write elsewhere",
-        BURST, .faults_ms = 20000, .regions = "abc", .link = {80, 10},
+        .about = "a burst at 4 Mbit/s causes no election, error or slow write elsewhere",
+        BURST, .faults_ms = 28000, .regions = "abc", .link = {80, 4},
         .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
-        .policies = {"MODE raft", "MODE raft SHARDS 4", "MODE primary ACK all"},
+        .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 8", "MODE primary ACK all SHARDS 8"},
     },
     {
         .name = "slow-link-shared",
         .about = "several connections share a link of 10 Mbit/s during a burst",
         BURST, .faults_ms = 25000, .regions = "abb", .link = {80, 10},
         .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
-        .policies = {"MODE raft SHARDS 4", "MODE primary ACK all SHARDS 3"},
+        .policies = {"MODE raft", "MODE raft SHARDS 4", "MODE primary ACK all SHARDS 3"},
     },
     {
         .name = "slow-link-multi",

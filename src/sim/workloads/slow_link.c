@@ -4,9 +4,10 @@
  * The other clients meanwhile write small values to the default keyspace. The plan has no
  * faults.
  *
- *    SL1  No leader is elected during the burst.
+ *    SL1  No replica starts an election during the burst, except for a leadership transfer.
  *    SL2  A small write takes at most two round trips, for forwarding and for the commit,
- *         plus QUEUES_MS.
+ *         plus QUEUES_MS and the time that the link needs for QUEUES_BYTES. That is 0.6 s at
+ *         80 ms and 10 Mbit/s.
  *    SL3  Every write gets OK.
  *    SL4  The links carry at most COPIES_MAX copies of the burst, plus a margin. So data
  *         that waits is not sent again.
@@ -24,7 +25,8 @@ enum {
     VALUE_BYTES_MAX = 320 << 10,
     SETTLE_MS = 3000, /* The burst begins when no leader has changed for this long. */
     SMALL_PAUSE_MS = 50,
-    QUEUES_MS = 440,
+    QUEUES_MS = 360,
+    QUEUES_BYTES = 100000,
     COPIES_MAX = 3, /* One to the leader, and one to each follower. */
     MARGIN_PERCENT = 15,
     RAMP_ROUND_TRIPS = 40,
@@ -53,6 +55,12 @@ static uint64_t bytes_on_links(const struct world *w)
     return bytes;
 }
 
+/* Returns the time that a link needs for `bytes`. */
+static uint64_t transfer_ns(const struct world *w, uint64_t bytes)
+{
+    return w->plan->link.mbit > 0 ? bytes * 8000 / w->plan->link.mbit : 0;
+}
+
 static void put_set(struct workload_client *m, struct writer *w, size_t len)
 {
     char key[48];
@@ -77,13 +85,11 @@ static void begin_burst(struct workload_run *run, struct burst *b)
     }
 }
 
-static void watch_elections(struct workload_run *run, struct burst *b)
+static void begin_when_settled(struct workload_run *run, struct burst *b)
 {
     struct world *w = run->world;
 
     if (w->report.marks[MARK_elections] != b->elections || b->elected_ns == 0) {
-        if (b->began_ns != 0)
-            world_fail(w, "a leader was elected during the burst (SL1)");
         b->elections = w->report.marks[MARK_elections];
         b->elected_ns = w->time.now_ns;
     }
@@ -96,7 +102,6 @@ static void check_traffic(struct world *w, const struct burst *b)
     const uint64_t bytes = bytes_on_links(w) - b->bytes_before;
     const uint64_t most = UINT64_C(1) * COPIES_MAX * BULK_CLIENTS * CLIENT_BYTES *
                           (100 + MARGIN_PERCENT) / 100;
-    const uint64_t mbit = w->plan->link.mbit;
     const uint64_t took_ns = b->ended_ns - b->began_ns;
 
     world_log(w,
@@ -107,8 +112,7 @@ static void check_traffic(struct world *w, const struct burst *b)
         world_fail(w,
                    "the links carried %" PRIu64 " bytes, not at most %" PRIu64 " (SL4)",
                    bytes, most);
-    if (took_ns >
-        (mbit > 0 ? most * 8000 / mbit : 0) + RAMP_ROUND_TRIPS * distance_rtt_ns(w))
+    if (took_ns > transfer_ns(w, most) + RAMP_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w, "the burst took %" PRIu64 " ms (SL5)", took_ns / MS_NS);
 }
 
@@ -119,7 +123,7 @@ static void ask(struct workload_client *m)
     struct writer *w = &b->writers[m->number];
     const uint64_t now_ns = run->world->time.now_ns;
 
-    watch_elections(run, b);
+    begin_when_settled(run, b);
     if (w->out.len > 0)
         buf_cut_front(
             &w->out, net_send(&run->world->net, m->caller.stream, 0, buf_bytes(&w->out)));
@@ -151,8 +155,21 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
         return;
     }
     if (took_ns > b->slowest_ns) b->slowest_ns = took_ns;
-    if (took_ns > 2 * distance_rtt_ns(world) + QUEUES_MS * MS_NS)
+    if (took_ns >
+        2 * distance_rtt_ns(world) + QUEUES_MS * MS_NS + transfer_ns(world, QUEUES_BYTES))
         world_fail(world, "a small write took %" PRIu64 " ms (SL2)", took_ns / MS_NS);
+}
+
+static void inspect(struct workload_run *run, const struct machine *m)
+{
+    const struct burst *b = run->state;
+    const struct shard *shard;
+    uint32_t at = 0;
+
+    while (b->began_ns != 0 && (shard = server_shard(m->process->server, &at)) != NULL)
+        if (shard_status(shard).role == RAFT_PRECANDIDATE)
+            world_fail(run->world, "s%u started an election during the burst (SL1)",
+                       m->index + 1);
 }
 
 static void begin(struct workload_run *run)
@@ -168,6 +185,7 @@ const struct workload workload_slow_link = {
     .begin = begin,
     .ask = ask,
     .told = told,
+    .inspect = inspect,
     .open_loop = true,
     .stuck = "the burst has not finished (SL5)",
 };

@@ -17,8 +17,8 @@ static const struct plan plans[] = {
     {
         .name = "far-failover",
         .about = "a cluster forms at 600 ms, and leadership transfers fail no request",
-        COMMON, THREE_REGIONS, OVERLAPS, .link = {600, 0}, .faults_ms = 12000,
-        .workload = &workload_far_transfers,
+        COMMON, OVERLAPS, .machines = 3, .regions = "abc", .link = {600, 0},
+        .faults_ms = 12000, .workload = &workload_far_transfers,
         .faults = {{FAULT_FAILOVER, 2, 3, 0, 0, 0, 0}},
     },
     {
@@ -44,9 +44,9 @@ static const struct plan plans[] = {
     {
         .name = "far-nearest",
         .about = "servers without a replica have one replica in their region",
-        COMMON, OVERLAPS, .machines = 4, .regions = "abab", .link = {80, 0},
+        COMMON, OVERLAPS, .machines = 5, .regions = "aaabb", .link = {80, 0},
         .faults_ms = 3000, .workload = &workload_far_nearest, .traits = PLAN_ANY_POLICY,
-        .policies = {"MODE raft READ any REGIONS eu:1,us:1", "MODE multi REGIONS eu:1,us:1"},
+        .policies = {"MODE raft READ any REGIONS eu:3,us:1", "MODE multi REGIONS eu:1,us:1"},
     },
 };
 /* clang-format on */

@@ -10,6 +10,7 @@ enum {
     OUTSTANDING_MAX = PIPELINE_REQUESTS + 1,
     STREAM_GAP_US = 200,
     STREAM_REQUESTS = 4000,
+    ALTERNATING = 12,
     /* The longest election timeout on a LAN, plus time for the election. */
     ELECTION_MS = 2300,
 };
@@ -100,11 +101,11 @@ static uint64_t check_reply(struct workload_client *m, enum fate fate, struct by
     return took_ns;
 }
 
-/* ---- leadership transfers ---- */
+/* ---- leadership transfers in the default keyspace ---- */
 
 static void transfers_ask(struct workload_client *m)
 {
-    if (!has_ended(m) && may_send(m) && prng_chance(&m->prng, 100)) send_request(m, true);
+    if (!has_ended(m) && prng_chance(&m->prng, 100)) send_request(m, true);
 }
 
 static void transfers_told(struct workload_client *m, enum fate fate, struct bytes reply)
@@ -213,13 +214,13 @@ const struct workload workload_far_pipeline = {
 
 /* ---- nearby replicas ---- */
 
-/* Each client writes once, and then sends a steady stream of reads. The first reads go to
- * the leader, because the nearby replica does not have the write yet. */
+/* Each client first alternates between a write and a read, which the nearby replica must
+ * refuse until it has the write. A steady stream of reads follows. */
 static void nearest_ask(struct workload_client *m)
 {
     const struct sender *s = sender_of(m);
 
-    if (!has_ended(m) && may_send(m) && (s->n_sent == 0 || s->n_replied > 0))
+    if (!has_ended(m) && may_send(m) && (s->n_sent == 0 || s->n_sent >= ALTERNATING))
         send_request(m, s->n_sent == 0);
 }
 
@@ -230,7 +231,7 @@ static void nearest_told(struct workload_client *m, enum fate fate, struct bytes
 
     const uint64_t took_ns = check_reply(m, fate, reply);
     s->n_slow += distance_rtt_ns(w) > 0 && took_ns >= distance_rtt_ns(w) / 2;
-    if (s->n_replied == 1) send_request(m, false);
+    if (s->n_sent < ALTERNATING) send_request(m, s->n_sent % 2 == 0);
     if (m->run->ends && s->n_slow > s->n_replied / 2)
         world_fail(w, "%u of %u reads of client %u left the client's region (T4)",
                    s->n_slow, s->n_replied, m->number);

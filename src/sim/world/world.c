@@ -136,13 +136,14 @@ static void draw_limits(struct world *w, struct machine *m)
     const bool large = (w->plan->traits & (PLAN_LARGE | PLAN_MIDDLING)) != 0;
 
     *l = server_limits_default();
+    if (w->plan->measures_speed) return;
     l->wal_segment_bytes = pick(&p, small, tight ? 2 : 4);
     l->wal_keep_bytes = tight ? 0 : pick(&p, small, 4);
     l->log_cache_bytes = pick(&p, small, tight ? 1 : 4);
     l->log_bytes_checkpoint = pick(&p, small, tight ? 1 : 4);
     l->table_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 2) : 1 << 20;
     l->uncommitted_bytes_max = prng_chance(&p, 300) ? 64 << 10 : 4 << 20;
-    if (large || w->plan->measures_speed) l->uncommitted_bytes_max = 16 << 20;
+    if (large) l->uncommitted_bytes_max = 16 << 20;
     if ((w->plan->traits & PLAN_REPLACES) != 0) {
         /* Use a generator that does not depend on the machine, so that every machine gets
          * the same setting. */
@@ -156,8 +157,7 @@ static void draw_limits(struct world *w, struct machine *m)
         l->wal_segment_bytes = l->log_bytes_checkpoint = w->plan->segment_bytes;
         l->wal_keep_bytes = 0;
     }
-    if (prng_chance(&p, 300) && !w->plan->measures_speed)
-        l->client_output_pause_bytes = 4096;
+    if (prng_chance(&p, 300)) l->client_output_pause_bytes = 4096;
     if (w->plan->work_us != 0) {
         /* The budget for applying is worth 200 ms. */
         l->apply_work_max = 200000 / w->plan->work_us;

@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the timeouts and windows of Raft that follow the round-trip time (timing.h). */
+#include "replication/raft/timing.h"
+
+#include "rig.h"
+
+#define FAR_NS (600 * MS_NS)
+
+/* Makes server 1 the leader of three voters, of which servers 2 and 3 are far away. */
+static void lead_far_voters(struct rig *rig, struct rtt_table *rtts)
+{
+    struct raft_settings s = rig_settings();
+
+    s.rtts = rtts;
+    rig_open(rig, 1, s, (struct raft_start){.config = rig_voters(3)});
+    *rtts = rtt_table_new(&rig->mem);
+    rig_lead(rig);
+    for (uint32_t id = 2; id <= 3; id++)
+        rtt_add_sample(rtts, (struct server_id){id}, 0, FAR_NS);
+}
+
+static void close_all(struct rig *rig, struct rtt_table *rtts)
+{
+    rtt_table_free(rtts);
+    rig_close(rig);
+}
+
+static void a_leader_waits_longer_for_distant_voters(void **state)
+{
+    struct rig rig;
+    struct rtt_table rtts = {0};
+    (void)state;
+
+    lead_far_voters(&rig, &rtts);
+    rig_tick_after(&rig, 3 * FAR_NS);
+    assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
+    rig_tick_after(&rig, FAR_NS);
+    assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
+    close_all(&rig, &rtts);
+}
+
+static void a_lease_does_not_grow_with_the_distance(void **state)
+{
+    struct rig rig;
+    struct rtt_table rtts = {0};
+    (void)state;
+
+    lead_far_voters(&rig, &rtts);
+    assert_int_not_equal(raft_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
+    rig_turn(&rig);
+    struct raft_msg reply = *rig_sent(&rig, RAFT_APPEND, 2);
+    reply = (struct raft_msg){.kind = RAFT_APPEND_REPLY,
+                              .flags = RAFT_LEASE,
+                              .from = {2},
+                              .to = {1},
+                              .term = reply.term,
+                              .index = reply.index,
+                              .round = reply.round,
+                              .sent_ns = reply.sent_ns};
+    rig_tick_after(&rig, FAR_NS);
+    rig_recv(&rig, reply);
+    assert_true(raft_lease_valid(rig.raft, rig.now));
+    assert_false(raft_lease_valid(
+        rig.raft, (struct instant){reply.sent_ns + rig.raft->settings.election_ns}));
+    close_all(&rig, &rtts);
+}
+
+static void a_distant_follower_gets_a_larger_window(void **state)
+{
+    struct rig rig;
+    struct rtt_table rtts = {0};
+    (void)state;
+
+    lead_far_voters(&rig, &rtts);
+    for (uint32_t i = 0; i < 10 * rig.raft->settings.inflight_max; i++) {
+        rig_propose(&rig, "a");
+        rig_turn(&rig);
+        assert_int_equal(rig_count(&rig, RAFT_APPEND), 2);
+    }
+    close_all(&rig, &rtts);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_leader_waits_longer_for_distant_voters),
+        cmocka_unit_test(a_lease_does_not_grow_with_the_distance),
+        cmocka_unit_test(a_distant_follower_gets_a_larger_window),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -178,6 +178,9 @@ static void break_rule(struct shard_config *c, enum mutant m)
         [MUTANT_lock_restarts] = &c->lock_bugs.restarts,
         [MUTANT_lock_stale_remainder] = &c->lock_bugs.stale_remainder,
         [MUTANT_lock_forgets] = &c->lock_bugs.forgets,
+        [MUTANT_snapshot_range_same] = &c->bug_range_same,
+        [MUTANT_site_range_same] = &c->bug_range_same,
+        [MUTANT_snapshot_range_resent] = &c->bug_range_resent,
         [MUTANT_site_halves] = &c->bugs.halves,
         [MUTANT_site_unnamed] = &c->bugs.unnamed,
         [MUTANT_site_last_wins] = &c->bugs.last_wins,
@@ -288,6 +291,8 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .log_keep_bytes = l->wal_keep_bytes,
         .snapshot_piece_bytes = 128 * 1024,
         .snapshot_pieces_max = 8,
+        .snapshot_range_bytes = l->snapshot_range_bytes,
+        .snapshot_small_bytes = l->snapshot_small_bytes,
         .dedup_max = l->dedup_max,
         .dedup_keep_ns = l->dedup_keep_ns,
         .bug_once_unlogged = s->config.mutant == MUTANT_once_unlogged ||

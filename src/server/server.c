@@ -475,6 +475,26 @@ static void role_changed(struct server *s, struct group_state *gs)
     }
 }
 
+static void log_catch_up(struct server *s, const struct group_state *gs,
+                         const struct shard_catch_up *c)
+{
+    char label[META_LABEL_MAX];
+    const char *name = meta_server_label(&s->meta, c->from, label);
+
+    if (c->failed)
+        server_log(s, LOG_WARNING,
+                   "snapshot of shard %u from server %s failed verification: nothing was "
+                   "changed, and the next attempt uses a full snapshot",
+                   (unsigned)gs->group.v, name);
+    else
+        server_log(
+            s, LOG_INFO,
+            "installed a snapshot of shard %u from server %s: received %llu bytes, "
+            "reused %llu bytes, sent %llu bytes of range summaries",
+            (unsigned)gs->group.v, name, (unsigned long long)c->received,
+            (unsigned long long)c->reused, (unsigned long long)c->summaries);
+}
+
 static void group_state_step(struct server *s, struct group_state *gs)
 {
     const bool retry = gs->retry;
@@ -494,6 +514,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     integrity_look(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     if (shard_is_applying(gs->shard)) group_state_be_patient(s, gs);
+    if (out.catch_up.from.v != 0) log_catch_up(s, gs, &out.catch_up);
     if (out.accused.v != 0)
         server_log(s, LOG_ERROR,
                    "lost log entries: server %s lacks entries of shard %u that it had "
@@ -784,7 +805,7 @@ static void scripts_resume(struct server *s)
 void server_end_iteration(struct server *s, struct server_actions *out)
 {
     s->stats.turns++;
-    s->work.apply_left = s->work.apply_max;
+    s->work.apply_left = s->work.scan_left = s->work.apply_max;
     scripts_resume(s);
     if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
     bool more = false;

@@ -254,9 +254,8 @@ bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now
     raft_step(s->raft, &ev);
     if (m->kind == RAFT_SNAPSHOT &&
         (raft_snapshot_welcome(s->raft, m) || repair_accepts_snapshot(s, m)))
-        transfer_receive(s, m);
-    if (m->kind == RAFT_SNAPSHOT_REPLY) transfer_reply(s, m);
-    return true;
+        return transfer_receive(s, m);
+    return m->kind != RAFT_SNAPSHOT_REPLY || transfer_reply(s, m);
 }
 
 static bool on_peer_event(struct shard *s, enum raft_event_kind kind,

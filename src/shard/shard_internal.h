@@ -120,15 +120,30 @@ void transfer_wanted(struct shard *s, struct server_id to);
 /* Starts the snapshot transfers to followers that were waiting for a checkpoint to be
  * written. */
 void transfer_ready(struct shard *s);
-/* Handles a follower's reply to a snapshot piece. */
-void transfer_reply(struct shard *s, const struct raft_msg *m);
+/* Handles a follower's reply to a snapshot piece. Returns false if the reply is
+ * malformed. */
+bool transfer_reply(struct shard *s, const struct raft_msg *m);
 /* Handles a lost connection to `peer`. Rewinds the snapshot transfer to that peer to the
  * last acknowledged byte, or ends the transfer if this replica no longer leads. */
 void transfer_peer_lost(struct shard *s, struct server_id peer);
 /* Queues the snapshot pieces that may be sent now. */
 void transfer_on_iteration(struct shard *s);
-/* Handles a snapshot piece from the leader. */
-void transfer_receive(struct shard *s, const struct raft_msg *m);
+/* Handles a snapshot piece from the leader. Returns false if the piece is malformed. */
+bool transfer_receive(struct shard *s, const struct raft_msg *m);
+/* Takes `bytes` from the server's rate limit. Returns false if the data must wait. */
+bool transfer_rate_take(struct shard *s, uint64_t bytes);
+/* Returns a reply to the snapshot `base` from the server `to`. */
+struct raft_msg transfer_reply_for(struct shard *s, struct server_id to,
+                                   const struct store_base *base, uint8_t flags);
+/* Starts to install a snapshot, given its first piece, which begins with the Raft
+ * membership. Sets `rest` to the bytes after the membership. Returns false if the piece
+ * is malformed. */
+bool transfer_install_begin(struct shard *s, const struct raft_msg *m,
+                            struct bytes *rest);
+/* Returns whether `m` belongs to the snapshot that is being installed. */
+bool transfer_is_installing(const struct shard *s, const struct raft_msg *m);
+/* Abandons the incoming snapshot. */
+void transfer_install_abort(struct shard *s);
 /* Passes received snapshot data to the store, and starts the next storage job that writes
  * this data to disk. */
 void transfer_install_on_iteration(struct shard *s, struct shard_out *out);
@@ -137,7 +152,7 @@ void transfer_install_on_iteration(struct shard *s, struct shard_out *out);
 void transfer_install_done(struct shard *s, int error);
 /* Aborts the incoming snapshot if this replica can now catch up from its log instead. */
 void transfer_overtaken(struct shard *s, struct log_index commit);
-/* Closes all outgoing snapshots. */
+/* Closes all outgoing snapshots, and the session of an incoming one. */
 void transfer_end_all(struct shard *s);
 /* Returns when transfer_on_iteration() must run again, or 0 if no snapshot is being
  * sent. */

@@ -3,18 +3,24 @@
  * entries which the leader's log no longer has. The stream consists of a blob with the
  * membership, followed by the store's own snapshot stream.
  *
+ * From feature level 4, all but small snapshots are differential (catch_up/snapshot.h).
+ * The rest of this comment describes the plain transfer, which sends the stream as it is.
+ *
  * The sender keeps unacknowledged bytes in memory for retransmission. The receiver
  * accepts pieces only in order and replies with the next offset that it needs. Data that
  * the receiver has from an earlier attempt is skipped. If the receiver has restarted, the
  * transfer restarts too.
  *
- * The sender gives up on an unreachable follower after GIVE_UP_MS. A follower that
+ * The sender gives up on an unreachable follower after 20 seconds. A follower that
  * replies but makes no progress gets STUCK_MS, because its disk may be busy with other
  * groups. The wait is limited because a transfer pins the log and an open reader of the
  * storage engine. The next attempt uses the newest checkpoint. */
+#include "base/rtt.h"
+#include "shard/catch_up/snapshot.h"
+#include "shard/rtt.h"
 #include "shard/shard_internal.h"
 
-enum { RESEND_MS = 1000, GIVE_UP_MS = 20000, STUCK_MS = 300000 };
+enum { RESEND_MS = 1000, RESEND_ROUND_TRIPS = 4, STUCK_MS = 300000 };
 
 /* ---- sender ---- */
 
@@ -38,11 +44,17 @@ static struct shard_sender *sender_free(struct shard *s)
     return sender_of(s, (struct server_id){0});
 }
 
+static void postpone_resend(const struct shard *s, struct shard_sender *x)
+{
+    x->resend.ns = s->now.ns + rtt_timeout_ns(RESEND_MS * MS_NS, RESEND_ROUND_TRIPS,
+                                              shard_peer_rtt_ns(s, x->to));
+}
+
 /* Restarts a snapshot transfer from the beginning of the newest checkpoint. */
 static void sender_rewind(struct shard *s, struct shard_sender *x)
 {
-    if (x->snap != NULL) store_snapshot_close(x->snap);
-    x->snap = store_snapshot_open(s->store);
+    snapshot_sender_close(s, x);
+    snapshot_sender_open(s, x);
     x->acked = x->sent = x->ahead = 0;
     x->moved = s->now;
     x->end_read = false;
@@ -53,7 +65,8 @@ static void sender_rewind(struct shard *s, struct shard_sender *x)
     }
     const struct store_base base = store_snapshot_base(x->snap);
     buf_put_blob(&x->window, base.extra);
-    x->resend.ns = s->now.ns + RESEND_MS * MS_NS;
+    postpone_resend(s, x);
+    if (x->session != NULL) x->resend = s->now; /* The offer is due. */
     struct raft_event ev = {.kind = RAFT_SNAPSHOT_READY, .now = s->now};
     ev.peer = x->to;
     ev.index = base.index;
@@ -66,8 +79,7 @@ static void sender_end(struct shard *s, struct shard_sender *x, bool ok)
     struct raft_event ev = {.kind = RAFT_SNAPSHOT_SENT, .now = s->now};
     ev.peer = x->to;
     ev.ok = ok;
-    if (x->snap != NULL) store_snapshot_close(x->snap);
-    x->snap = NULL;
+    snapshot_sender_close(s, x);
     x->to.v = 0;
     buf_free(&x->window);
     raft_step(s->raft, &ev);
@@ -122,9 +134,10 @@ void transfer_peer_lost(struct shard *s, struct server_id peer)
 void transfer_end_all(struct shard *s)
 {
     for (uint32_t i = 0; i < s->n_senders; i++) {
-        if (s->senders[i].snap != NULL) store_snapshot_close(s->senders[i].snap);
+        snapshot_sender_close(s, &s->senders[i]);
         buf_free(&s->senders[i].window);
     }
+    snapshot_receiver_free(s);
 }
 
 /* Drops the bytes that the receiver already has from the front of the send buffer
@@ -138,31 +151,35 @@ static void sender_advance(struct shard *s, struct shard_sender *x)
     x->acked += n;
     if (x->sent < x->acked) x->sent = x->acked;
     x->moved = s->now;
-    x->resend.ns = s->now.ns + RESEND_MS * MS_NS;
+    postpone_resend(s, x);
 }
 
-void transfer_reply(struct shard *s, const struct raft_msg *m)
+static void on_plain_reply(struct shard *s, struct shard_sender *x, uint64_t offset)
 {
-    struct shard_sender *x = sender_of(s, m->from);
-    if (x == NULL || x->snap == NULL) return;
-    if (m->index.v != store_snapshot_base(x->snap).index.v)
-        return; /* The reply belongs to an earlier snapshot, so ignore it. */
-    x->heard = s->now;
-    if (m->flags & RAFT_REJECT) {
-        sender_end(s, x, false);
-        return;
-    }
-    if (m->flags & RAFT_DONE) {
-        sender_end(s, x, true);
-        return;
-    }
-    if (m->offset < x->acked) { /* The receiver has restarted the snapshot transfer. */
+    if (offset < x->acked) { /* The receiver has restarted the snapshot transfer. */
         if (s->config.counts != NULL) s->config.counts->snapshots_restarted++;
         sender_rewind(s, x);
         return;
     }
-    if (m->offset > x->ahead) x->ahead = m->offset;
+    if (offset > x->ahead) x->ahead = offset;
     sender_advance(s, x);
+}
+
+bool transfer_reply(struct shard *s, const struct raft_msg *m)
+{
+    struct shard_sender *x = sender_of(s, m->from);
+    if (x == NULL || x->snap == NULL) return true;
+    if (m->index.v != store_snapshot_base(x->snap).index.v ||
+        !snapshot_sender_expects(x, m))
+        return true; /* The reply belongs to an earlier snapshot, so ignore it. */
+    x->heard = s->now;
+    if (m->flags & (RAFT_REJECT | RAFT_DONE))
+        sender_end(s, x, (m->flags & RAFT_REJECT) == 0);
+    else if (x->session != NULL)
+        return snapshot_sender_reply(s, x, m);
+    else
+        on_plain_reply(s, x, m->offset);
+    return true;
 }
 
 /* Returns the offset in the store's snapshot stream at which the send buffer (x->window)
@@ -213,9 +230,7 @@ static void rate_fill(struct shard *s)
     r->at = s->now;
 }
 
-/* Takes `bytes` from the rate limit. Returns false if the piece must wait;
- * transfer_wake() returns the time to retry. */
-static bool rate_take(struct shard *s, uint64_t bytes)
+bool transfer_rate_take(struct shard *s, uint64_t bytes)
 {
     struct shard_rate *r = s->config.rate;
 
@@ -242,7 +257,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
                                  ? left
                                  : s->config.snapshot_piece_bytes;
         const bool last = x->end_read && x->sent + len == held;
-        x->paced = space == 0 || !rate_take(s, len);
+        x->paced = space == 0 || !transfer_rate_take(s, len);
         if (x->paced) return;
         const struct raft_msg m = {
             .kind = RAFT_SNAPSHOT,
@@ -257,6 +272,7 @@ static void send_pieces(struct shard *s, struct shard_sender *x, bool ask_again)
         };
         shard_queue_message(s, &m);
         x->sent += len;
+        if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += len;
         space -= len < space ? len : space;
     }
 }
@@ -267,7 +283,11 @@ void transfer_on_iteration(struct shard *s)
     for (uint32_t i = 0; i < s->n_senders; i++) {
         struct shard_sender *x = &s->senders[i];
         if (x->to.v == 0) continue;
-        if (s->now.ns > x->heard.ns + GIVE_UP_MS * MS_NS ||
+        if (x->session != NULL) {
+            if (!snapshot_sender_step(s, x)) sender_end(s, x, false);
+            continue;
+        }
+        if (s->now.ns > x->heard.ns + catch_up_patience_ns(s, x->to) ||
             (x->snap != NULL && s->now.ns > x->moved.ns + STUCK_MS * MS_NS)) {
             sender_end(s, x, false);
             continue;
@@ -276,14 +296,14 @@ void transfer_on_iteration(struct shard *s)
         /* Pieces that wait for a slow link are not lost. */
         if (shard_send_space(s, x->to) == 0) {
             x->heard = s->now;
-            x->resend.ns = s->now.ns + RESEND_MS * MS_NS;
+            postpone_resend(s, x);
             x->paced = false;
             continue;
         }
         const bool again = s->now.ns >= x->resend.ns;
         if (again) {
             x->sent = x->acked;
-            x->resend.ns = s->now.ns + RESEND_MS * MS_NS;
+            postpone_resend(s, x);
         }
         fill_window(s, x);
         sender_advance(s, x);
@@ -298,14 +318,15 @@ void transfer_on_iteration(struct shard *s)
 
 struct instant transfer_wake(const struct shard *s)
 {
-    struct instant wake = {0};
+    struct instant wake = snapshot_receiver_wake(s);
     for (uint32_t i = 0; i < s->n_senders; i++) {
         const struct shard_sender *x = &s->senders[i];
         if (x->to.v == 0) continue;
         uint64_t at = x->snap != NULL ? x->resend.ns
-                                      : x->heard.ns + GIVE_UP_MS * MS_NS + 1;
+                                      : x->heard.ns + catch_up_patience_ns(s, x->to) + 1;
         if (x->snap != NULL && x->paced) at = s->now.ns + SEC_NS / RATE_PARTS / 4;
         if (x->snap != NULL && x->ahead > x->acked && !x->end_read) at = s->now.ns;
+        if (x->session != NULL) at = snapshot_sender_wake(s, x).ns;
         if (wake.ns == 0 || at < wake.ns) wake.ns = at;
     }
     return wake;
@@ -313,12 +334,12 @@ struct instant transfer_wake(const struct shard *s)
 
 /* ---- receiver ---- */
 
-static void answer_with(struct shard *s, struct server_id to,
-                        const struct store_base *base, uint64_t offset, uint8_t flags)
+struct raft_msg transfer_reply_for(struct shard *s, struct server_id to,
+                                   const struct store_base *base, uint8_t flags)
 {
     struct raft_info info;
     raft_info(s->raft, &info);
-    const struct raft_msg m = {
+    return (struct raft_msg){
         .kind = RAFT_SNAPSHOT_REPLY,
         .flags = (uint8_t)(flags | (info.needs_repair ? RAFT_NEEDS_REPAIR : 0)),
         .from = s->config.self,
@@ -326,28 +347,30 @@ static void answer_with(struct shard *s, struct server_id to,
         .term = info.term,
         .index = base->index,
         .log_term = base->term,
-        .offset = offset,
     };
-    shard_queue_message(s, &m);
 }
 
 static void answer(struct shard *s, uint8_t flags)
 {
     const struct shard_install *in = &s->install;
+    struct raft_msg m = transfer_reply_for(s, in->from, &in->base, flags);
 
-    answer_with(s, in->from, &in->base, in->received, flags);
+    m.offset = in->received;
+    shard_queue_message(s, &m);
 }
 
 /* Asks the sender to start the snapshot from offset 0. */
 static void request_restart(struct shard *s, const struct raft_msg *m)
 {
     const struct store_base base = {.index = m->index, .term = m->log_term};
+    const struct raft_msg reply = transfer_reply_for(s, m->from, &base, 0);
 
-    answer_with(s, m->from, &base, 0, 0);
+    shard_queue_message(s, &reply);
 }
 
-static void install_abort(struct shard *s)
+void transfer_install_abort(struct shard *s)
 {
+    snapshot_receiver_free(s);
     store_install_abort(s->store);
     s->install.active = false;
     s->install.whole = false;
@@ -362,13 +385,10 @@ void transfer_overtaken(struct shard *s, struct log_index commit)
      * entries instead of the snapshot. The rest of the snapshot may never arrive, so
      * abort its installation. */
     if (raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &e))
-        install_abort(s);
+        transfer_install_abort(s);
 }
 
-/* Starts to install a snapshot, given its first piece, which begins with the Raft
- * membership. Sets `rest` to the bytes after the membership. Returns false if the piece
- * is malformed. */
-static bool install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
+bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
 {
     struct shard_install *in = &s->install;
     struct cursor c = cursor_of(m->data);
@@ -388,23 +408,27 @@ static bool install_begin(struct shard *s, const struct raft_msg *m, struct byte
     return true;
 }
 
-static bool same_install(const struct shard_install *in, const struct raft_msg *m)
+bool transfer_is_installing(const struct shard *s, const struct raft_msg *m)
 {
+    const struct shard_install *in = &s->install;
+
     return in->active && in->from.v == m->from.v && in->base.index.v == m->index.v &&
            in->base.term.v == m->log_term.v;
 }
 
-void transfer_receive(struct shard *s, const struct raft_msg *m)
+static void receive_plain(struct shard *s, const struct raft_msg *m)
 {
     struct shard_install *in = &s->install;
     struct bytes bytes = m->data;
-    if (!same_install(in, m)) {
-        if (s->job == NULL && in->active) install_abort(s);
+    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += bytes.len;
+    if (s->receiver != NULL || !transfer_is_installing(s, m)) {
+        if (s->job == NULL && (in->active || s->receiver != NULL))
+            transfer_install_abort(s);
         if (s->job != NULL || m->offset != 0) {
             request_restart(s, m);
             return;
         }
-        if (!install_begin(s, m, &bytes)) return;
+        if (!transfer_install_begin(s, m, &bytes)) return;
     } else {
         if (m->offset != in->received || in->whole) {
             answer(s, 0);
@@ -420,26 +444,36 @@ void transfer_receive(struct shard *s, const struct raft_msg *m)
         answer(s, 0);
 }
 
+bool transfer_receive(struct shard *s, const struct raft_msg *m)
+{
+    if (m->flags & (RAFT_OFFER | RAFT_DIFFERENTIAL))
+        return snapshot_receiver_receive(s, m);
+    receive_plain(s, m);
+    return true;
+}
+
 /* Passes the received snapshot bytes to the store. Call this only while the store has no
  * earlier snapshot data waiting to be written to disk. */
 static void feed(struct shard *s)
 {
     struct shard_install *in = &s->install;
     if (in->backlog.len == 0 || in->whole) return;
-    const bool paced = in->backlog.len > s->config.snapshot_piece_bytes;
+    const bool paced = s->receiver == NULL &&
+                       in->backlog.len > s->config.snapshot_piece_bytes;
     switch (store_install_take(s->store, buf_bytes(&in->backlog))) {
     case STORE_INSTALL_MORE: break;
     case STORE_INSTALL_WHOLE: in->whole = true; break;
     case STORE_INSTALL_BROKEN:
+        snapshot_receiver_report(s, false);
         answer(s, RAFT_REJECT);
-        install_abort(s);
+        transfer_install_abort(s);
         return;
     }
     in->backlog.len = 0;
     if (paced) answer(s, 0);
 }
 
-void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
+static void start_install_job(struct shard *s, struct shard_out *out)
 {
     struct shard_install *in = &s->install;
     if (!in->active || s->job != NULL) return;
@@ -458,6 +492,15 @@ void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
     out->gives_way = in->whole && raft_gives_way(s->raft, in->base.index, in->base.term);
 }
 
+void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
+{
+    snapshot_receiver_step(s);
+    start_install_job(s, out);
+    snapshot_receiver_send(s);
+    out->catch_up = s->catch_up;
+    s->catch_up.from.v = 0;
+}
+
 void transfer_install_done(struct shard *s, int error)
 {
     struct shard_install *in = &s->install;
@@ -469,7 +512,7 @@ void transfer_install_done(struct shard *s, int error)
         s->disk_full = s->want_checkpoint = true;
         s->retry_at.ns = s->now.ns + SEC_NS;
         answer(s, RAFT_REJECT);
-        install_abort(s);
+        transfer_install_abort(s);
         return;
     }
     s->disk_full = false;
@@ -496,6 +539,8 @@ void transfer_install_done(struct shard *s, int error)
     s->log_base_wanted = true;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
     s->log_base_clears = info.last.v == in->base.index.v;
+    snapshot_receiver_report(s, true);
+    snapshot_receiver_free(s);
     answer(s, RAFT_DONE);
     in->active = false;
     if (s->config.on_reset != NULL) s->config.on_reset(s->config.ctx);

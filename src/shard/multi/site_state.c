@@ -9,33 +9,47 @@
  * transfer, and a crash changes nothing. Merging into the live store would be wrong: a
  * new write could replace versions that its version vector does not cover.
  *
- *      WANT   u8 kind, u64 transfer number, varint items received so far, u8 (1: done)
- *      PART   u8 kind, u64 transfer number, varint items before this part, u8 (1: last
- *             part), in the first part a blob with the sender's saved replication
- *             state, then the items
- *      item   one cell: u8 type, blob key, blob field (omitted for a string; see
- *             data/multi/crdt_collection.h), blob meta, blob value
+ * From feature level 4, the checkpoint's records (site_records.h) cross in a catch-up
+ * session (catch_up/session.h), which sends only the ranges that differ from the
+ * receiver's checkpoint. The first record is the sender's saved replication state.
  *
- * The receiver requests one part at a time and so sets the pace. The sender keeps its
- * checkpoint open until the transfer is done or the requests stop.
+ *      SUMMARIES  u8 kind, u64 transfer number, varint 0 or 1 + number of writers, the
+ *                 receiver's u64 writer ids (until the sender replies), session message
+ *      EDITS      u8 kind, u64 transfer number, varint 0, session message
+ *
+ * Below that level, the receiver requests one part of the checkpoint at a time:
+ *
+ *      WANT   u8 kind, u64 transfer number, varint records received so far, u8 (1: done)
+ *      PART   u8 kind, u64 transfer number, varint records before this part, u8 (1: last
+ *             part), in the first part a blob with the sender's saved replication
+ *             state, then the records
+ *
+ * The sender keeps its checkpoint open until a WANT reports that the transfer is done, or
+ * until the receiver's messages stop.
  *
  * Both ends build, merge and replay in steps, within the server's budget (site_budget.h).
  * site_state_step() does that work. site_state_on_iteration() starts the storage jobs. */
 #include "base/hash.h"
+#include "base/rtt.h"
+#include "shard/catch_up/session.h"
 #include "shard/multi/site.h"
-#include "store/multi/crdt_collections.h"
+#include "shard/multi/site_records.h"
+#include "shard/rtt.h"
+#include "store/corruption.h"
 
 enum {
     /* The message kinds of this file are higher than all those in causal.h, so that the
      * first byte of a message distinguishes the two protocols. */
     STATE_WANT = 0x40,
     STATE_PART,
+    STATE_SUMMARIES,
+    STATE_EDITS,
     PART_BYTES = 512 * 1024,
     /* Maximum collection elements per message of a state transfer. A receiver below
      * feature level 4 merges a message in one event loop iteration. */
     PART_ELEMENTS = 2000,
     ASK_AGAIN_MS = 2000,
-    GIVE_UP_MS = 20000,
+    ASK_AGAIN_ROUND_TRIPS = 8,
     /* Merging a cell searches two stores and writes to one, and so costs this many units
      * of work (site_budget.h). */
     JOIN_UNITS = 6,
@@ -75,6 +89,34 @@ static struct store *open_store(const struct shard *s, uint32_t bits, bool *foun
     return store_open(&config, found);
 }
 
+/* ---- sessions ---- */
+
+static void put_head(struct buf *out, uint8_t kind, uint64_t number, uint64_t count)
+{
+    out->len = 0;
+    buf_put_u8(out, kind);
+    buf_put_u64(out, number);
+    buf_put_varint(out, count);
+}
+
+/* Sends the session's next messages, each after the bytes that `head` contains. */
+static void send_session(struct shard *s, struct catch_up *session, struct server_id to,
+                         struct buf *head)
+{
+    const size_t len = head->len;
+    uint64_t space = shard_send_space(s, to);
+
+    for (; catch_up_next_message(session, &space, head); head->len = len)
+        site_send(s, to, buf_bytes(head));
+}
+
+static void step_session(struct shard *s, struct catch_up *session)
+{
+    const uint64_t units = site_budget_step(s) / SEND_UNITS;
+
+    site_budget_spend(s, SEND_UNITS * catch_up_work(session, units > 0 ? units : 1));
+}
+
 /* ---- sender ---- */
 
 struct site_sender {
@@ -82,10 +124,12 @@ struct site_sender {
     uint64_t number;
     struct store *store;
     struct cells *cells; /* Has the checkpoint's table of writers. */
-    /* Positions in the scan over the checkpoint at which the next message starts (`at`)
-     * and at which the last message started (`before`). */
-    struct cell_walk at, before;
-    /* Number of items that precede the positions `at` and `before` in the scan. */
+    struct site_records records;
+    /* From feature level 4, the session, and the table of writers for its records. */
+    struct catch_up *session;
+    struct writers writers;
+    struct cell_walk before; /* The position in `records` of the last part. */
+    /* Number of records before the next part and before the last part. */
     uint64_t given, given_before;
     struct instant asked;
     /* The next message, and the number of collection elements in that message. */
@@ -97,6 +141,9 @@ struct site_sender {
 
 static void sender_end(struct shard *s, struct site_sender *g)
 {
+    catch_up_free(g->session);
+    site_records_free(&g->records);
+    writers_free(&g->writers);
     store_free(g->store);
     cells_free(g->cells);
     buf_free(&g->part);
@@ -104,27 +151,15 @@ static void sender_end(struct shard *s, struct site_sender *g)
     s->site->sender = NULL;
 }
 
-static void put_item(struct buf *out, const struct cell_found *cell)
-{
-    buf_put_u8(out, (uint8_t)cell->name.type);
-    buf_put_blob(out, cell->key);
-    if (cell->name.type != ITEM_STRING) buf_put_blob(out, cell->name.field);
-    buf_put_blob(out, cell->bytes.meta);
-    buf_put_blob(out, cell->bytes.value);
-}
-
 static void begin_part(struct site_sender *g)
 {
     struct buf *out = &g->part;
 
-    g->before = g->at;
+    g->before = g->records.at;
     g->given_before = g->given;
     g->elements = 0;
     g->fills = true;
-    out->len = 0;
-    buf_put_u8(out, STATE_PART);
-    buf_put_u64(out, g->number);
-    buf_put_varint(out, g->given);
+    put_head(out, STATE_PART, g->number, g->given);
     g->last_at = out->len;
     buf_put_u8(out, 0);
     if (g->given == 0) buf_put_blob(out, site_saved(store_base(g->store).extra));
@@ -133,40 +168,45 @@ static void begin_part(struct site_sender *g)
 /* Adds one step's items to the requested part, and sends the part if it is complete. */
 static void fill_part(struct shard *s, struct site_sender *g)
 {
-    struct buf room = buf_new(s->config.mem);
     struct cell_found cell;
 
     for (const uint64_t end = step_end(s); g->fills && in_step(s, end);) {
-        if (!store_next_cell(g->store, &g->at, &room, &cell)) {
+        if (!site_records_put(&g->records, &g->part, &cell)) {
             g->part.at[g->last_at] = 1;
             g->fills = false;
             break;
         }
         site_budget_spend(s, SEND_UNITS + cell.bytes.value.len / SITE_UNIT_BYTES);
-        store_cell_catch_up(g->store, &cell,
-                            (struct cell_format){&g->cells->writers, s->site->lww},
-                            &room);
-        put_item(&g->part, &cell);
         g->elements += cell.name.type != ITEM_STRING;
         g->given++;
         g->fills = g->part.len < PART_BYTES && g->elements < PART_ELEMENTS;
     }
-    buf_free(&room);
-    if (!g->fills) site_send(s, g->to, buf_bytes(&g->part));
+    if (g->fills) return;
+    site_send(s, g->to, buf_bytes(&g->part));
+    if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += g->part.len;
 }
 
+/* Starts sending the checkpoint. Returns NULL while the checkpoint is only partly written;
+ * the receiver will ask again. */
 static struct site_sender *sender_new(struct shard *s, struct server_id to,
                                       uint64_t number)
 {
-    struct site_sender *g = mem_zero(s->config.mem, sizeof *g);
+    struct term term;
     bool found;
 
+    if (store_mixed(s->store, &term).v != 0) return NULL;
+    struct site_sender *g = s->site->sender = mem_zero(s->config.mem, sizeof *g);
     g->to = to;
     g->number = number;
     g->part = buf_new(s->config.mem);
     g->store = open_store(s, 0, &found);
     const struct store_base base = store_base(g->store);
     g->cells = site_cells(s, &base);
+    g->records = site_records_new(s->config.mem, g->store,
+                                  (struct cell_format){&g->cells->writers, s->site->lww});
+    g->writers = writers_new(s->config.mem);
+    site_note_lacked_deletes(s);
+    if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
     return g;
 }
 
@@ -185,26 +225,81 @@ static void on_want(struct shard *s, struct server_id from, uint64_t number,
         g = NULL;
     }
     if (all) return;
-    if (g == NULL) {
-        struct term term;
-        if (taken != 0 || store_mixed(s->store, &term).v != 0)
-            /* Either the receiver asks to continue a transfer that this replica does not
-             * know, or this replica's checkpoint is only partly written. Ignore the
-             * request; the receiver will try again. */
-            return;
-        g = site->sender = sender_new(s, from, number);
-        site_note_lacked_deletes(s);
-        if (s->config.counts != NULL) s->config.counts->snapshots_sent++;
-    }
+    /* Ignore a request to continue a transfer that this replica does not know. */
+    if (g == NULL && taken == 0) g = sender_new(s, from, number);
+    if (g == NULL || g->session != NULL) return;
     g->asked = s->now;
     /* The receiver asks again for the part that was sent last, so that message was lost.
      * Rewind the scan to send the part again. */
     if (taken == g->given_before && g->given > 0) {
-        g->at = g->before;
+        g->records.at = g->before;
         g->given = g->given_before;
     }
     if (taken != g->given) return;
     begin_part(g);
+}
+
+/* Starts the sender's session, given the receiver's writer ids. Returns false if an id is
+ * repeated. */
+static bool begin_sending(struct shard *s, struct site_sender *g, struct bytes ids)
+{
+    for (size_t i = 0; i < ids.len / sizeof(uint64_t); i++)
+        if (writers_place(&g->writers, load_u64le(ids.at + i * sizeof(uint64_t))) != i)
+            return false;
+    site_records_add_writers(&g->writers, &g->cells->writers);
+    g->records.writers = &g->writers;
+    g->records.first = site_saved(store_base(g->store).extra);
+    g->session = catch_up_new(s, &(struct catch_up_config){
+                                     .peer = g->to,
+                                     .seed = g->number,
+                                     .is_sender = true,
+                                     .records = site_records_source(&g->records),
+                                 });
+    return true;
+}
+
+/* Handles STATE_SUMMARIES. `listed` is 0, or 1 + the number of writer ids in `in`. Returns
+ * false if the message is malformed. */
+static bool on_summaries(struct shard *s, struct server_id from, uint64_t number,
+                         uint64_t listed, struct cursor *in)
+{
+    struct site_sender *g = s->site->sender;
+    struct bytes ids = {NULL, 0};
+
+    if (listed > cursor_left(in) ||
+        (listed > 0 && !get_bytes(in, (size_t)(listed - 1) * sizeof(uint64_t), &ids)))
+        return false;
+    if (g != NULL && g->to.v != from.v) return true;
+    if (g == NULL || g->number != number || g->session == NULL) {
+        if (listed == 0) return true;
+        if (g != NULL) sender_end(s, g);
+        g = sender_new(s, from, number);
+        if (g == NULL) return true;
+    }
+    if ((g->session != NULL || begin_sending(s, g, ids)) &&
+        catch_up_receive(g->session, (struct bytes){in->at, cursor_left(in)}))
+        return true;
+    sender_end(s, g);
+    return false;
+}
+
+static bool sender_can_work(const struct site_sender *g)
+{
+    return g != NULL && (g->session != NULL ? catch_up_can_work(g->session) : g->fills);
+}
+
+static void sender_on_iteration(struct shard *s, struct site_sender *g)
+{
+    if (g->session == NULL) {
+        if (s->now.ns > g->asked.ns + catch_up_patience_ns(s, g->to)) sender_end(s, g);
+    } else if (catch_up_state(g->session) != CATCH_UP_RUNNING ||
+               store_failures(g->store) > 0) {
+        /* The scan skips a corrupt key, which the receiver would take for a delete. */
+        sender_end(s, g);
+    } else {
+        put_head(&g->part, STATE_EDITS, g->number, 0);
+        send_session(s, g->session, g->to, &g->part);
+    }
 }
 
 /* ---- receiver ---- */
@@ -239,6 +334,11 @@ struct site_receiver {
      * (`joined`), of this replica's checkpoint (`ours`), and of the sender's checkpoint
      * (`theirs`). */
     struct causal *joined, *ours, *theirs;
+    struct writers writers; /* The table to which the received records refer. */
+    /* From feature level 4, the session and its two scans of this replica's checkpoint.
+     * The session remains after the last record, for the final report. */
+    struct catch_up *session;
+    struct site_records old[2];
     struct cell_walk at; /* Position of the scan over this replica's own checkpoint. */
     /* Last entry of this replica's log that the new, merged store (`next`) contains. */
     struct log_index applied;
@@ -275,6 +375,10 @@ static void receiver_end(struct shard *s)
     struct causal *cores[] = {t->joined, t->ours, t->theirs};
 
     check(t->job == NULL);
+    for (uint32_t i = 0; i < 2 && t->session != NULL; i++)
+        site_records_free(&t->old[i]);
+    catch_up_free(t->session);
+    writers_free(&t->writers);
     for (uint32_t i = 0; i < 3; i++)
         if (cores[i] != NULL) causal_free(cores[i]);
     if (t->own != NULL) store_free(t->own);
@@ -312,6 +416,7 @@ void site_state_want(struct shard *s, struct server_id from)
     t->other = cell_new(s->config.mem, s->site->lww);
     t->room = buf_new(s->config.mem);
     t->whole = buf_new(s->config.mem);
+    t->writers = writers_new(s->config.mem);
     t->next = open_store(s, SHARD_GROUP_NEXT, &found);
     t->step = found ? STATE_CLEARS : STATE_MARKS;
     s->want_checkpoint = true;
@@ -394,8 +499,7 @@ static bool join_cell(struct shard *s, struct site_receiver *t,
 
     joined->reg.lww = cell_name_is_lww(our->name, s->site->lww);
     t->mine.reg.lww = t->other.reg.lww = joined->reg.lww;
-    if (!cell_decode(their.meta, their.value, causal_writers(t->theirs), &t->other))
-        return false;
+    if (!cell_decode(their.meta, their.value, &t->writers, &t->other)) return false;
     if (!is_string && !crdt_collection_takes_cell(our->name, &t->other)) return false;
     check(cell_decode(our->bytes.meta, our->bytes.value, causal_writers(t->ours),
                       &t->mine));
@@ -443,28 +547,29 @@ static bool take_item(struct shard *s, struct site_receiver *t, struct cursor *i
     return join_cell(s, t, &our, their);
 }
 
-/* Reads the sender's replication state from the first part. Returns false if that state is
- * malformed. */
-static bool take_saved(struct shard *s, struct site_receiver *t, struct cursor *in)
+/* Reads the sender's replication state. Returns false if that state is malformed. */
+static bool take_saved(struct shard *s, struct site_receiver *t, struct bytes saved)
 {
-    struct bytes saved;
-
-    if (!get_blob(in, &saved)) return false;
     t->theirs = site_core(s, saved, (struct log_index){UINT64_MAX});
     if (t->theirs == NULL) return false;
+    site_records_add_writers(&t->writers, causal_writers(t->theirs));
     t->joined = causal_joined(t->ours, t->theirs, store_base(t->own).index);
     return true;
 }
 
 static void ask(struct shard *s, struct site_receiver *t)
 {
-    t->room.len = 0;
-    buf_put_u8(&t->room, STATE_WANT);
-    buf_put_u64(&t->room, t->number);
-    buf_put_varint(&t->room, t->taken);
+    put_head(&t->room, STATE_WANT, t->number, t->taken);
     buf_put_u8(&t->room, t->ended);
     site_send(s, t->from, buf_bytes(&t->room));
     t->asked = s->now;
+}
+
+static struct instant ask_again_at(const struct shard *s, const struct site_receiver *t)
+{
+    return (struct instant){t->asked.ns + rtt_timeout_ns(ASK_AGAIN_MS * MS_NS,
+                                                         ASK_AGAIN_ROUND_TRIPS,
+                                                         shard_peer_rtt_ns(s, t->from))};
 }
 
 static void reject_part(struct shard *s, struct site_receiver *t)
@@ -496,14 +601,19 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
                     uint64_t before, struct cursor *in, struct block *block)
 {
     struct site_receiver *t = s->site->receiver;
+    struct bytes saved;
     uint8_t last;
 
     if (t == NULL || t->step != STATE_TAKES || t->part != NULL || t->failed) return;
+    if (t->session != NULL) return;
     if (t->from.v != from.v || t->number != number || t->taken != before) return;
-    if (!get_u8(in, &last) || (t->theirs == NULL && !take_saved(s, t, in))) {
+    if (!get_u8(in, &last) ||
+        (t->theirs == NULL && !(get_blob(in, &saved) && take_saved(s, t, saved)))) {
         reject_part(s, t);
         return;
     }
+    if (s->config.counts != NULL)
+        s->config.counts->snapshot_bytes_received += cursor_left(in);
     t->is_last = last == 1;
     t->items = *in;
     t->part = block_ref(block);
@@ -514,6 +624,77 @@ static void on_part(struct shard *s, struct server_id from, uint64_t number,
     buf_put(&copy, in->at, cursor_left(in));
     t->part = block_take(&copy);
     t->items = cursor_of(buf_bytes(&t->part->bytes));
+}
+
+static void begin_receiving(struct shard *s, struct site_receiver *t)
+{
+    const struct cell_format format = {causal_writers(t->ours), s->site->lww};
+    struct catch_up_config config = {.peer = t->from,
+                                     .seed = t->number,
+                                     .is_initiator = true,
+                                     .record_bytes_max = 2 * VALUE_MAX};
+
+    site_records_add_writers(&t->writers, format.writers);
+    for (uint32_t i = 0; i < 2; i++) {
+        t->old[i] = site_records_new(s->config.mem, t->own, format);
+        if (!s->wants_full_snapshot) config.old[i] = site_records_source(&t->old[i]);
+    }
+    t->session = catch_up_new(s, &config);
+}
+
+static bool take_record(struct shard *s, struct site_receiver *t, struct bytes record)
+{
+    struct cursor in = cursor_of(record);
+
+    if (t->theirs == NULL) return take_saved(s, t, record);
+    return take_item(s, t, &in) && cursor_left(&in) == 0;
+}
+
+/* Merges one step's records of the session, or lets the session produce more. */
+static void merge_records(struct shard *s, struct site_receiver *t)
+{
+    struct bytes record;
+
+    if (!catch_up_has_record(t->session)) {
+        step_session(s, t->session);
+        return;
+    }
+    for (const uint64_t end = step_end(s);
+         !t->failed && in_step(s, end) && catch_up_take_record(t->session, &record);)
+        if (!take_record(s, t, record)) reject_part(s, t);
+}
+
+/* Sends the messages of the receiver's session, or ends the step STATE_TAKES. */
+static void receive_on_iteration(struct shard *s, struct site_receiver *t)
+{
+    const enum catch_up_state state = catch_up_state(t->session);
+
+    if (state == CATCH_UP_RUNNING) {
+        const bool lists = !catch_up_has_heard(t->session);
+        put_head(&t->room, STATE_SUMMARIES, t->number, lists ? 1 + t->writers.n : 0);
+        for (uint32_t i = 0; lists && i < t->writers.n; i++)
+            buf_put_u64(&t->room, t->writers.at[i]);
+        send_session(s, t->session, t->from, &t->room);
+        return;
+    }
+    if (state == CATCH_UP_COMPLETE && t->theirs != NULL)
+        t->step = STATE_ADDS;
+    else
+        t->failed = true;
+    if (t->failed && state != CATCH_UP_TIMED_OUT) catch_up_report(t->session, false);
+    t->ended = true;
+    ask(s, t);
+}
+
+/* Handles STATE_EDITS. Returns false if the message is malformed. */
+static bool on_edits(struct shard *s, struct server_id from, uint64_t number,
+                     const struct cursor *in)
+{
+    struct site_receiver *t = s->site->receiver;
+
+    if (t == NULL || t->step != STATE_TAKES || t->session == NULL) return true;
+    if (t->from.v != from.v || t->number != number) return true;
+    return catch_up_receive(t->session, (struct bytes){in->at, cursor_left(in)});
 }
 
 bool site_state_receive(struct shard *s, struct server_id from, struct bytes body,
@@ -530,6 +711,8 @@ bool site_state_receive(struct shard *s, struct server_id from, struct bytes bod
         on_want(s, from, number, items, all);
         return true;
     }
+    if (kind == STATE_SUMMARIES) return on_summaries(s, from, number, items, &in);
+    if (kind == STATE_EDITS) return items == 0 && on_edits(s, from, number, &in);
     if (kind != STATE_PART) return false;
     on_part(s, from, number, items, &in, block);
     return true;
@@ -603,7 +786,10 @@ static void mark(struct shard *s, struct site_receiver *t)
     t->applied = base.index;
     t->applied_term = base.term;
     t->step = STATE_TAKES;
-    ask(s, t);
+    if (catch_up_is_supported(s))
+        begin_receiving(s, t);
+    else
+        ask(s, t);
 }
 
 /* Copies the keys and elements that only this replica has to the new store that the state
@@ -726,6 +912,8 @@ static bool receiver_can_work(const struct shard *s, const struct site_receiver 
     /* The new store must not change while one of its storage jobs runs. */
     if (t == NULL || t->job != NULL || t->failed || lacks_memory(s, t)) return false;
     if (t->step == STATE_REPLAYS) return !t->loads && t->applied.v < s->applied.v;
+    if (t->step == STATE_TAKES && t->session != NULL)
+        return catch_up_has_record(t->session) || catch_up_can_work(t->session);
     return t->part != NULL || t->step == STATE_ADDS || t->step == STATE_ADDS_SYSTEM;
 }
 
@@ -733,16 +921,21 @@ bool site_state_can_work(const struct shard *s)
 {
     const struct site *site = s->site;
 
-    return !site_is_applying(s) && ((site->sender != NULL && site->sender->fills) ||
-                                    receiver_can_work(s, site->receiver));
+    return !site_is_applying(s) &&
+           (sender_can_work(site->sender) || receiver_can_work(s, site->receiver));
 }
 
 void site_state_step(struct shard *s)
 {
     struct site_receiver *t = s->site->receiver;
+    struct site_sender *g = s->site->sender;
 
-    if (s->site->sender != NULL && s->site->sender->fills)
-        fill_part(s, s->site->sender);
+    if (sender_can_work(g) && g->session != NULL)
+        step_session(s, g->session);
+    else if (sender_can_work(g))
+        fill_part(s, g);
+    else if (t->step == STATE_TAKES && t->session != NULL)
+        merge_records(s, t);
     else if (t->step == STATE_TAKES)
         merge_part(s, t);
     else if (t->step == STATE_ADDS)
@@ -791,6 +984,7 @@ static void take_over(struct shard *s, struct site_receiver *t)
     t->joined = causal;
     s->site->switches = false;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
+    if (t->session != NULL) catch_up_report(t->session, true);
     if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
     causal_begin(s->site->causal, s->now);
     shard_sites(s, s->site->list, s->site->ids, s->site->n_ids);
@@ -824,12 +1018,14 @@ void site_state_on_iteration(struct shard *s, struct shard_out *out)
     struct site_receiver *t = s->site->receiver;
     struct site_sender *g = s->site->sender;
 
-    if (g != NULL && s->now.ns > g->asked.ns + GIVE_UP_MS * MS_NS) sender_end(s, g);
+    if (g != NULL) sender_on_iteration(s, g);
     if (t == NULL) return;
-    if (t->step == STATE_TAKES) {
+    if (t->step == STATE_TAKES && t->session != NULL) {
+        if (!t->failed) receive_on_iteration(s, t);
+    } else if (t->step == STATE_TAKES) {
         if (t->part != NULL) t->heard = s->now;
-        if (s->now.ns > t->heard.ns + GIVE_UP_MS * MS_NS) t->failed = true;
-        if (s->now.ns > t->asked.ns + ASK_AGAIN_MS * MS_NS) ask(s, t);
+        if (s->now.ns > t->heard.ns + catch_up_patience_ns(s, t->from)) t->failed = true;
+        if (s->now.ns >= ask_again_at(s, t).ns) ask(s, t);
     }
     if (t->job != NULL) return;
     if (t->failed)
@@ -851,12 +1047,21 @@ static bool waits(const struct shard *s, const struct site_receiver *t)
     return t->step == STATE_REPLAYS && t->applied.v == s->applied.v;
 }
 
+static struct instant receiver_wake(const struct shard *s, const struct site_receiver *t)
+{
+    if (t == NULL) return (struct instant){0};
+    if (t->failed) return t->job != NULL ? (struct instant){0} : s->now;
+    if (t->step == STATE_TAKES)
+        return t->session != NULL ? catch_up_wake(t->session) : ask_again_at(s, t);
+    return waits(s, t) ? (struct instant){0} : s->now;
+}
+
 struct instant site_state_wake(const struct shard *s)
 {
-    const struct site_receiver *t = s->site->receiver;
+    const struct site_sender *g = s->site->sender;
+    const struct instant at = receiver_wake(s, s->site->receiver);
 
-    if (t == NULL) return (struct instant){0};
-    if (t->step == STATE_TAKES)
-        return (struct instant){t->asked.ns + ASK_AGAIN_MS * MS_NS + 1};
-    return waits(s, t) ? (struct instant){0} : s->now;
+    if (g == NULL || g->session == NULL) return at;
+    const struct instant sends = catch_up_wake(g->session);
+    return at.ns != 0 && at.ns < sends.ns ? at : sends;
 }

@@ -248,6 +248,38 @@ void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t by
     cut_window(snap, offset, bytes_max);
 }
 
+bool store_snapshot_next(struct store_snapshot *snap, uint64_t *place,
+                         struct bytes *record)
+{
+    struct buf *window = &snap->window;
+    struct data_key at = {0};
+
+    if (snap->at == AT_END) return false;
+    window->len = 0;
+    if (!snap->failed) put_record(snap);
+    if (snap->failed) return false;
+    const bool is_last = snap->at == AT_END;
+    (void)!data_key_decode(ekey_bytes(&snap->item), &at);
+    *place = is_last ? UINT64_MAX : at.place;
+    *record = (struct bytes){NULL, 0};
+    if (window->len > 0)
+        *record = (struct bytes){window->at + 4,
+                                 window->len - (is_last ? 4 : STREAM_FRAME)};
+    return true;
+}
+
+/* The last record keeps the sender's checksum, which covers the whole stream. */
+void store_snapshot_frame(struct buf *stream, struct bytes record, uint64_t *chain)
+{
+    const bool has_checksum = record.len > sizeof *chain && record.at[0] == STREAM_END;
+
+    buf_put_u32(stream, (uint32_t)(record.len - (has_checksum ? sizeof *chain : 0)));
+    buf_put(stream, record.at, record.len);
+    if (has_checksum) return;
+    *chain = hash64_seed(record, *chain);
+    buf_put_u64(stream, *chain);
+}
+
 bool stream_spot_decode(struct bytes body, struct stream_spot *out)
 {
     struct cursor c = cursor_of(body);

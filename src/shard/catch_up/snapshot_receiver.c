@@ -1,0 +1,222 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The follower's side of a differential snapshot. See snapshot.h. The follower turns the
+ * session's records into an ordinary snapshot stream, which the store validates and
+ * installs atomically. */
+#include "shard/catch_up/snapshot.h"
+#include "shard/shard_internal.h"
+
+enum {
+    BACKLOG_BYTES = 1 << 20,
+    /* A record has at most a piece of a value, a key and their metadata. */
+    RECORD_BYTES_MAX = 2 * STORE_PIECE_BYTES + KEY_MAX,
+    /* The follower stops waiting for a checkpoint that has not started after this time. */
+    CHECKPOINT_WAIT_MS = 500,
+};
+
+struct snapshot_receiver {
+    struct raft_msg offer; /* The latest offer, without its data. */
+    struct instant checkpoint_until;
+    /* The records that were passed to the install, and the last one's checksum. */
+    uint64_t records, chain;
+    /* The session, or NULL before the offer is accepted and after a timeout. */
+    struct catch_up *catch_up;
+    uint64_t seed, omitted;
+    struct store_snapshot *old[2];
+    struct buf outbox;
+};
+
+static void end_session(struct snapshot_receiver *r)
+{
+    catch_up_free(r->catch_up);
+    r->catch_up = NULL;
+    for (uint32_t i = 0; i < 2; i++) {
+        if (r->old[i] != NULL) store_snapshot_close(r->old[i]);
+        r->old[i] = NULL;
+    }
+}
+
+void snapshot_receiver_free(struct shard *s)
+{
+    if (s->receiver == NULL) return;
+    end_session(s->receiver);
+    buf_free(&s->receiver->outbox);
+    mem_free(s->config.mem, s->receiver, sizeof *s->receiver);
+    s->receiver = NULL;
+}
+
+void snapshot_receiver_report(struct shard *s, bool is_valid)
+{
+    if (s->receiver != NULL && s->receiver->catch_up != NULL)
+        catch_up_report(s->receiver->catch_up, is_valid);
+}
+
+static struct raft_msg reply_to(struct shard *s, const struct raft_msg *m, uint8_t flags)
+{
+    const struct store_base base = {.index = m->index, .term = m->log_term};
+    struct raft_msg reply = transfer_reply_for(s, m->from, &base, flags);
+
+    reply.last = m->last;
+    return reply;
+}
+
+static void reply(struct shard *s, const struct raft_msg *m, uint8_t flags)
+{
+    const struct raft_msg message = reply_to(s, m, flags);
+
+    shard_queue_message(s, &message);
+}
+
+static bool is_same_leader(const struct snapshot_receiver *r, const struct raft_msg *m)
+{
+    return r != NULL && r->offer.from.v == m->from.v && r->offer.term.v == m->term.v;
+}
+
+static bool is_same_attempt(const struct snapshot_receiver *r, const struct raft_msg *m)
+{
+    return is_same_leader(r, m) && r->offer.last.v == m->last.v &&
+           r->offer.index.v == m->index.v;
+}
+
+/* Starts the session. The install is active, so no checkpoint changes the old data. */
+static void begin_session(struct shard *s, struct snapshot_receiver *r)
+{
+    for (uint32_t i = 0; i < 2 && !s->wants_full_snapshot; i++)
+        r->old[i] = store_snapshot_open_old(s->store);
+    if (r->old[0] == NULL || r->old[1] == NULL) end_session(r);
+    r->seed = prng_next(&s->prng) ^ s->now.ns;
+    r->omitted = r->records;
+    r->catch_up = catch_up_new(
+        s, &(struct catch_up_config){
+               .peer = r->offer.from,
+               .seed = r->seed,
+               .old = {snapshot_records(r->old[0]), snapshot_records(r->old[1])},
+               .record_bytes_max = RECORD_BYTES_MAX,
+           });
+}
+
+/* Notes a new offer. Only data in a checkpoint can be reused, so this function requests a
+ * checkpoint if the memtable is worth it. */
+static void note_offer(struct shard *s, const struct raft_msg *m)
+{
+    if (s->receiver == NULL) {
+        s->receiver = mem_zero(s->config.mem, sizeof *s->receiver);
+        s->receiver->outbox = buf_new(s->config.mem);
+    }
+    struct snapshot_receiver *r = s->receiver;
+    end_session(r);
+    r->offer = *m;
+    r->offer.data = (struct bytes){NULL, 0};
+    if (s->install.active || s->wants_full_snapshot || s->applied.v == 0) return;
+    if (store_memtable_bytes(s->store) <= s->config.snapshot_small_bytes) return;
+    s->want_checkpoint = true;
+    r->checkpoint_until.ns = s->now.ns + CHECKPOINT_WAIT_MS * MS_NS;
+}
+
+static bool awaits_disk(const struct shard *s, struct snapshot_receiver *r)
+{
+    if (s->job != NULL) {
+        if (s->job_kind == SHARD_JOB_CHECKPOINT)
+            r->checkpoint_until.ns = s->now.ns + CHECKPOINT_WAIT_MS * MS_NS;
+        return true;
+    }
+    return (s->want_checkpoint || store_is_frozen(s->store)) && !s->disk_full &&
+           s->now.ns < r->checkpoint_until.ns;
+}
+
+static bool on_offer(struct shard *s, const struct raft_msg *m)
+{
+    struct snapshot_receiver *r = s->receiver;
+
+    if (is_same_leader(r, m) && m->last.v < r->offer.last.v) return true;
+    const bool resumes = r != NULL && transfer_is_installing(s, m);
+    if (s->install.active && !resumes) {
+        if (s->job != NULL) {
+            reply(s, m, 0);
+            return true;
+        }
+        transfer_install_abort(s);
+    }
+    if (!is_same_attempt(s->receiver, m)) note_offer(s, m);
+    r = s->receiver;
+    if (r->catch_up != NULL) {
+        catch_up_repeat(r->catch_up);
+        return true;
+    }
+    if (!resumes && awaits_disk(s, r)) {
+        reply(s, m, 0);
+        return true;
+    }
+    struct bytes rest;
+    if (!resumes && !transfer_install_begin(s, m, &rest)) return false;
+    begin_session(s, r);
+    return true;
+}
+
+bool snapshot_receiver_receive(struct shard *s, const struct raft_msg *m)
+{
+    struct snapshot_receiver *r = s->receiver;
+
+    if (m->flags & RAFT_OFFER) return on_offer(s, m);
+    if (is_same_attempt(r, m) && r->catch_up != NULL && r->seed == m->commit.v)
+        return catch_up_receive(r->catch_up, m->data);
+    reply(s, m, RAFT_REJECT);
+    return true;
+}
+
+static bool has_backlog_space(const struct shard *s)
+{
+    return s->install.backlog.len < BACKLOG_BYTES;
+}
+
+/* Returns whether the session's data has turned out to be invalid or incomplete. */
+static bool is_invalid(const struct shard *s, enum catch_up_state state)
+{
+    if (state == CATCH_UP_COMPLETE)
+        return s->install.backlog.len == 0 && !s->install.whole;
+    return state == CATCH_UP_INVALID;
+}
+
+void snapshot_receiver_step(struct shard *s)
+{
+    struct snapshot_receiver *r = s->receiver;
+    struct bytes record;
+
+    if (r == NULL || r->catch_up == NULL) return;
+    catch_up_work_share(r->catch_up);
+    for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record);
+         r->records++)
+        store_snapshot_frame(&s->install.backlog, record, &r->chain);
+}
+
+void snapshot_receiver_send(struct shard *s)
+{
+    struct snapshot_receiver *r = s->receiver;
+
+    if (r == NULL || r->catch_up == NULL) return;
+    const enum catch_up_state state = catch_up_state(r->catch_up);
+    if (state == CATCH_UP_TIMED_OUT) {
+        end_session(r); /* The install stays active, so the next attempt can resume. */
+    } else if (!is_invalid(s, state)) {
+        struct raft_msg m = reply_to(s, &r->offer, 0);
+        m.commit.v = r->seed;
+        m.offset = r->omitted;
+        snapshot_queue_messages(s, r->catch_up, m, &r->outbox);
+    } else if (s->job == NULL) {
+        catch_up_report(r->catch_up, false);
+        reply(s, &r->offer, RAFT_REJECT);
+        transfer_install_abort(s);
+    }
+}
+
+struct instant snapshot_receiver_wake(const struct shard *s)
+{
+    const struct catch_up *c = s->receiver != NULL ? s->receiver->catch_up : NULL;
+
+    if (c == NULL) return (struct instant){0};
+    if (catch_up_can_work(c) || (has_backlog_space(s) && catch_up_has_record(c)))
+        return s->now;
+    /* The end of a storage job causes an iteration anyway. */
+    if (s->job != NULL && catch_up_state(c) != CATCH_UP_RUNNING)
+        return (struct instant){0};
+    return is_invalid(s, catch_up_state(c)) ? s->now : catch_up_wake(c);
+}

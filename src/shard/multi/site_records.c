@@ -1,0 +1,75 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads a site's checkpoint as records. See site_records.h. */
+#include "shard/multi/site_records.h"
+
+#include "base/check.h"
+
+struct site_records site_records_new(struct mem *mem, struct store *store,
+                                     struct cell_format format)
+{
+    return (struct site_records){.store = store,
+                                 .format = format,
+                                 .cell = cell_new(mem, format.lww),
+                                 .record = buf_new(mem),
+                                 .whole = buf_new(mem),
+                                 .meta = buf_new(mem),
+                                 .packed = buf_new(mem)};
+}
+
+void site_records_free(struct site_records *r)
+{
+    cell_free(&r->cell);
+    buf_free(&r->record);
+    buf_free(&r->whole);
+    buf_free(&r->meta);
+    buf_free(&r->packed);
+}
+
+void site_records_add_writers(struct writers *to, const struct writers *from)
+{
+    for (uint32_t i = 0; i < from->n; i++)
+        (void)writers_place(to, from->at[i]);
+}
+
+static void translate_writers(struct site_records *r, struct cell_found *cell)
+{
+    r->cell.reg.lww = cell_name_is_lww(cell->name, r->format.lww);
+    check(cell_decode(cell->bytes.meta, cell->bytes.value, r->format.writers, &r->cell));
+    r->meta.len = 0;
+    cell->bytes.value = cell_encode(&r->meta, &r->packed, &r->cell, r->writers);
+    cell->bytes.meta = buf_bytes(&r->meta);
+}
+
+bool site_records_put(struct site_records *r, struct buf *out, struct cell_found *cell)
+{
+    if (!store_next_cell(r->store, &r->at, &r->whole, cell)) return false;
+    store_cell_catch_up(r->store, cell, r->format, &r->whole);
+    if (r->writers != NULL) translate_writers(r, cell);
+    buf_put_u8(out, (uint8_t)cell->name.type);
+    buf_put_blob(out, cell->key);
+    if (cell->name.type != ITEM_STRING) buf_put_blob(out, cell->name.field);
+    buf_put_blob(out, cell->bytes.meta);
+    buf_put_blob(out, cell->bytes.value);
+    return true;
+}
+
+static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
+{
+    struct site_records *r = ctx;
+    struct cell_found cell;
+
+    *place = 0;
+    *record = r->first;
+    r->first.len = 0;
+    if (record->len > 0) return true;
+    r->record.len = 0;
+    if (!site_records_put(r, &r->record, &cell)) return false;
+    *place = r->at.place.v;
+    *record = buf_bytes(&r->record);
+    return true;
+}
+
+struct record_source site_records_source(struct site_records *r)
+{
+    return (struct record_source){next_record, r};
+}

@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads a site's checkpoint as the records of a state transfer (site_state.c). There is
+ * one record for each cell:
+ *
+ *      u8 type, blob key, blob field (omitted for a string; see
+ *      data/multi/crdt_collection.h), blob meta, blob value
+ *
+ * A cell refers to writers by their index in a table, and each site has its own table. A
+ * differential transfer needs equal bytes for equal cells. So the sender encodes its
+ * cells with the receiver's table, extended by the writers that only the sender knows. */
+#pragma once
+
+#include "shard/catch_up/ranges.h"
+#include "store/multi/crdt_collections.h"
+
+struct site_records {
+    struct store *store;
+    struct cell_format format; /* The format of the stored cells. */
+    /* The table for the records, or NULL to use the table of the stored cells. */
+    struct writers *writers;
+    struct bytes first; /* A record that precedes the cells, or empty. */
+    struct cell_walk at;
+    struct cell cell;
+    struct buf record, whole, meta, packed;
+};
+
+/* Returns a reader at the first cell of `store`. */
+struct site_records site_records_new(struct mem *mem, struct store *store,
+                                     struct cell_format format);
+/* Frees the reader's buffers. */
+void site_records_free(struct site_records *r);
+/* Appends the next cell's record to `out`, and sets *cell to that cell. Returns false at
+ * the end. */
+bool site_records_put(struct site_records *r, struct buf *out, struct cell_found *cell);
+/* Returns a source of the reader's records. */
+struct record_source site_records_source(struct site_records *r);
+/* Adds to `to` the writers of `from` that it lacks, in their order. */
+void site_records_add_writers(struct writers *to, const struct writers *from);

@@ -21,6 +21,7 @@ def test_a_write_crosses_the_link_once_and_survives_the_relay(make_cluster):
     writer, relay, second, third = cluster
     create(cluster, "one", "REGIONS", "eu:1,us:1")
     create(cluster, "three", "REGIONS", "eu:1,us:3")
+    cluster.voters.update(one=2, three=4)
 
     def bytes_crossing(keyspace, other_sites):
         cluster.net.reset_counters()
@@ -50,6 +51,7 @@ def test_a_write_crosses_the_link_once_and_survives_the_relay(make_cluster):
 def test_32_sites_converge(make_cluster):
     cluster = make_cluster(32, regions=["eu", "us", "ap", "sa"] * 8)
     create(cluster, "wide", "CONFLICT", "siblings", "REGIONS", "eu:8,us:8,ap:8,sa:8")
+    cluster.voters["wide"] = 32
     for server in cluster:
         assert server.ask("VSET", "wide:k", "", server.name) == "OK"
     meet(cluster, ["wide"], within_s=120)

@@ -116,6 +116,15 @@ static bool is_unreachable(const struct raft *raft, const struct raft_progress *
     return peer->gone && !raft_peer_responds(raft, peer);
 }
 
+/* Returns true if the peer is unreachable, and a quorum has replied since the peer's last
+ * reply. A nearby peer counts as unreachable before CheckQuorum expires, so a leader without
+ * a quorum could otherwise become idle and never step down. */
+static bool may_ignore(const struct raft *raft, const struct raft_progress *peer)
+{
+    return is_unreachable(raft, peer) &&
+           raft_member_quorum(raft, RAFT_COUNT_HEARD) > peer->heard.ns;
+}
+
 static bool has_all(const struct raft *raft, const struct raft_progress *peer)
 {
     return peer->flow == RAFT_FLOW_PIPELINE && peer->match.v == raft->log.last.v &&
@@ -141,7 +150,7 @@ bool raft_idle_is_due(const struct raft *raft)
         return false;
     if (raft->round_wanted || raft->confirmed != raft->round) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (!is_unreachable(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i]))
+        if (!may_ignore(raft, &raft->peers[i]) && !has_all(raft, &raft->peers[i]))
             return false;
     return true;
 }

@@ -2,11 +2,13 @@
 """Timeouts, windows and forwarding follow the round-trip time between servers.
 
 The simulator's `far-` plans check the latencies. These tests check results and counters."""
+import re
 import time
 
 import pytest
 
 from cluster import wait_until
+from test_broken_link import wait_relayed
 from test_regions import start
 from wire import table
 
@@ -92,3 +94,19 @@ def test_a_cluster_forms_and_works_at_600_ms(make_cluster):
     home.kill9()
     cluster.wait_writes(ap, "bank:after", within_s=60)
     assert us.ask("GET", "bank:a") == b"2"
+
+
+@pytest.mark.long
+def test_a_relayed_link_is_measured_from_end_to_end(make_cluster):
+    cluster = start(make_cluster, ["eu", "us", "ap"], rtt_ms=100, http=True)
+    eu, us, ap = cluster.servers
+    cluster.net.cut((eu.name, us.name), (us.name, eu.name))
+    wait_relayed(cluster, eu, us, ap)
+
+    def round_trip_s(server, peer):
+        pattern = rf'^sennit_peer_round_trip_seconds{{[^}}]*peer="{peer.name}"[^}}]*}} (\S+)'
+        found = re.search(pattern, server.http_get("/metrics")[2], re.MULTILINE)
+        return float(found[1]) if found else 0.0
+
+    # Only one end has dialed the tunnel, but both must measure its two hops.
+    wait_until(lambda: min(round_trip_s(eu, us), round_trip_s(us, eu)) >= 0.19)

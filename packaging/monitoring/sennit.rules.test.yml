@@ -207,6 +207,20 @@ tests:
           - {labels: '{alertname="SennitWritesDiscarded", instance="returned"}', value: 1}
       - {expr: *firing, eval_time: 32m, exp_samples: []}
 
+  - name: SennitCorruptReplica also fires after a quick repair
+    interval: 1m
+    input_series:
+      - {series: 'sennit_replicas_unhealthy{instance="waiting"}', values: 0x19 1x5 0x20}
+      - {series: 'sennit_replicas_repaired_total{instance="quick"}', values: 0x19 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="SennitCorruptReplica", instance="waiting"}', value: 1}
+          - {labels: '{alertname="SennitCorruptReplica", instance="quick"}', value: 1}
+      - {expr: *firing, eval_time: 32m, exp_samples: []}
+
   - name: SennitBackupOld uses the newest backup of each cluster, also after a restart
     interval: 1m
     input_series:

@@ -152,6 +152,15 @@ groups:
             after a failover.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitwritesdiscarded
 
+      # A repair often takes less time than the interval between two scrapes.
+      - alert: SennitCorruptReplica
+        expr: sennit_replicas_unhealthy > 0 or increase(sennit_replicas_repaired_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Server {{ $labels.instance }} has or had a replica with corrupt data.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitcorruptreplica
+
       # Only the server that took a backup reports it, and the range covers that server's absence.
       # A cluster that has never been backed up does not have the metric.
       - alert: SennitBackupOld

@@ -144,6 +144,8 @@ unit_tests = [
     ['wire/body', ['wire/body_test.c']],
     ['wire/forward', ['wire/forward_test.c']],
     ['wire/frame', ['wire/frame_test.c']],
+    ['wire/integrity', ['wire/integrity_test.c']],
+    ['meta/withdrawal', ['meta/meta_world.c', 'meta/withdrawal_test.c']],
     ['wire/meta_command', ['wire/meta_command_test.c']],
     ['wire/report', ['wire/report_test.c']],
     ['wal/wal', ['wal/wal_disk.c', 'wal/wal_test.c']],

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the metadata changes that rebuild a corrupt MODE multi or MODE paxos replica. */
+#include "meta/withdrawal.h"
+
+#include "meta_world.h"
+#include "unit.h"
+
+/* The shard of the first keyspace after `default`. */
+static const struct group_id group = {2};
+
+static const struct meta_shard *record(const struct meta_world *w)
+{
+    return meta_shard(&w->meta, group);
+}
+
+static void start(struct meta_world *w, const char *create)
+{
+    meta_world_found(w, "");
+    meta_world_raise(w, META_FEATURE);
+    (void)meta_world_join(w, "");
+    (void)meta_world_join(w, "");
+    (void)meta_world_command(w, create);
+    meta_world_arrive(w);
+    (void)meta_world_plan(w);
+    assert_string_equal(meta_world_members(w, group.v), "1 2 3 |");
+}
+
+static bool request(struct meta_world *w, bool withdraws, uint32_t id)
+{
+    struct meta_change change = {&w->effects};
+    const bool changed = (withdraws ? meta_withdraw : meta_readmit)(
+        &w->meta, group, (struct server_id){id}, record(w)->version, &change);
+
+    meta_world_commit(w);
+    return changed;
+}
+
+static void test_the_planner_waits_for_a_withdrawn_server(void **state)
+{
+    struct meta_world w;
+
+    (void)state;
+    start(&w, "KEYSPACE CREATE k MODE multi CONFLICT lww");
+    assert_true(request(&w, true, 2));
+    meta_world_arrive(&w);
+    (void)meta_world_plan(&w);
+    assert_string_equal(meta_world_members(&w, group.v), "1 3 |");
+    assert_false(request(&w, true, 3));
+    assert_true(request(&w, false, 2));
+    assert_string_equal(meta_world_members(&w, group.v), "1 2 3 |");
+    assert_int_equal(record(&w)->n_withdrawn, 0);
+    meta_world_free(&w);
+}
+
+static void test_the_last_member_stays_and_a_withdrawal_can_be_cancelled(void **state)
+{
+    struct meta_world w;
+
+    (void)state;
+    start(&w, "KEYSPACE CREATE k MODE paxos");
+    assert_true(request(&w, true, 1));
+    assert_true(request(&w, true, 3));
+    assert_int_equal(record(&w)->n_old, 3);
+    assert_false(request(&w, true, 2));
+    assert_true(request(&w, false, 3));
+    assert_string_equal(meta_world_members(&w, group.v), "1 2 3 |");
+    assert_true(record(&w)->settled);
+    meta_world_free(&w);
+}
+
+static void test_a_lost_server_is_not_waited_for(void **state)
+{
+    struct meta_world w;
+
+    (void)state;
+    start(&w, "KEYSPACE CREATE k MODE paxos");
+    assert_true(request(&w, true, 3));
+    meta_world_arrive(&w);
+    w.lost = 1 << 3;
+    (void)meta_world_plan(&w);
+    assert_int_equal(record(&w)->n_withdrawn, 0);
+    meta_world_free(&w);
+}
+
+static void test_an_outdated_request_is_ignored(void **state)
+{
+    struct meta_world w;
+    struct meta_change change = {&w.effects};
+
+    (void)state;
+    start(&w, "KEYSPACE CREATE k MODE paxos");
+    assert_false(meta_withdraw(&w.meta, group, (struct server_id){1},
+                               record(&w)->version + 1, &change));
+    meta_world_free(&w);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_the_planner_waits_for_a_withdrawn_server),
+        cmocka_unit_test(test_the_last_member_stays_and_a_withdrawal_can_be_cancelled),
+        cmocka_unit_test(test_a_lost_server_is_not_waited_for),
+        cmocka_unit_test(test_an_outdated_request_is_ignored),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -22,7 +22,7 @@ static void start(struct meta_world *w, const char *create)
     (void)meta_world_command(w, create);
     meta_world_arrive(w);
     (void)meta_world_plan(w);
-    assert_string_equal(meta_world_members(w, group.v), "1 2 3 |");
+    assert_string_equal(meta_world_members(w, group.v), "1 2 3");
 }
 
 static bool request(struct meta_world *w, bool withdraws, uint32_t id)
@@ -44,10 +44,10 @@ static void test_the_planner_waits_for_a_withdrawn_server(void **state)
     assert_true(request(&w, true, 2));
     meta_world_arrive(&w);
     (void)meta_world_plan(&w);
-    assert_string_equal(meta_world_members(&w, group.v), "1 3 |");
+    assert_string_equal(meta_world_members(&w, group.v), "1 3");
     assert_false(request(&w, true, 3));
     assert_true(request(&w, false, 2));
-    assert_string_equal(meta_world_members(&w, group.v), "1 2 3 |");
+    assert_string_equal(meta_world_members(&w, group.v), "1 2 3");
     assert_int_equal(record(&w)->n_withdrawn, 0);
     meta_world_free(&w);
 }
@@ -63,7 +63,7 @@ static void test_the_last_member_stays_and_a_withdrawal_can_be_cancelled(void **
     assert_int_equal(record(&w)->n_old, 3);
     assert_false(request(&w, true, 2));
     assert_true(request(&w, false, 3));
-    assert_string_equal(meta_world_members(&w, group.v), "1 2 3 |");
+    assert_string_equal(meta_world_members(&w, group.v), "1 2 3");
     assert_true(record(&w)->settled);
     meta_world_free(&w);
 }

@@ -14,8 +14,6 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "base/text.h"
-#include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -166,21 +164,6 @@ static void send_request(struct workload_client *m)
 
 /* ---- checking ---- */
 
-/* Returns the counter's value in a reply to GET, INCR, or an EXEC of one INCR. */
-static int64_t value_of(struct bytes reply)
-{
-    struct cursor in = cursor_of(reply);
-    struct bytes text;
-    int64_t n;
-
-    if (reply_begins(reply, "$-1")) return 0;
-    if (reply_begins(reply, "*1\r\n"))
-        reply = (struct bytes){reply.at + 4, reply.len - 4};
-    check(reply_read_int(reply, &n) ||
-          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
-    return n;
-}
-
 static void check_latency(struct workload_client *m, const struct expected *e,
                           enum fate fate)
 {
@@ -205,7 +188,7 @@ static void check_value(struct workload_client *m, const struct expected *e,
                         struct bytes reply)
 {
     struct sender *s = sender_of(m);
-    const int64_t value = value_of(reply);
+    const int64_t value = workload_counter_value(reply);
 
     s->acknowledged[e->key] += e->kind == REPLY_INCREMENT;
     if (value < s->acknowledged[e->key] || value > e->most)

@@ -5,6 +5,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "base/text.h"
+#include "resp/reply.h"
+
 enum {
     LINE_BYTES = 2048,
     SAID_MAX = 300,
@@ -62,6 +65,20 @@ static void tell(struct workload_client *m, enum fate fate, struct bytes reply)
 bool reply_begins(struct bytes reply, const char *text)
 {
     return reply.len >= strlen(text) && memcmp(reply.at, text, strlen(text)) == 0;
+}
+
+int64_t workload_counter_value(struct bytes reply)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes text;
+    int64_t n;
+
+    if (reply_begins(reply, "$-1")) return 0;
+    if (reply_begins(reply, "*1\r\n"))
+        reply = (struct bytes){reply.at + 4, reply.len - 4};
+    check(reply_read_int(reply, &n) ||
+          (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    return n;
 }
 
 static void say_reply(const struct workload_client *m, struct bytes reply)

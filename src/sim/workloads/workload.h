@@ -70,6 +70,8 @@ struct workload {
 void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Returns whether the reply starts with `text`. */
 bool reply_begins(struct bytes reply, const char *text);
+/* Returns the counter's value in a reply to GET, INCR, or an EXEC of one INCR. */
+int64_t workload_counter_value(struct bytes reply);
 /* Returns whether any client is waiting for a reply. */
 bool workload_waits(const struct workload_run *run);
 /* Returns whether all servers have been up and connected since this time. */
@@ -114,6 +116,11 @@ extern const struct workload workload_multi_backlog;
 extern const struct workload workload_multi_relay;
 /* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See key_lister.c. */
 extern const struct workload workload_key_lists;
+/* Test contention for hash slots in MODE paxos. See paxos_contention.c. */
+extern const struct workload workload_paxos_hot, workload_paxos_stalls,
+    workload_paxos_races, workload_paxos_pipelines;
+/* Tests reads of missed writes in MODE paxos. See paxos_missed.c. */
+extern const struct workload workload_paxos_missed;
 /* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */
 extern const struct workload workload_synced_writes;
 /* Tests that writers wait at the memory limit. See fast_writers.c. */

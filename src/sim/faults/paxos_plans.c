@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans for MODE paxos under contention and over distance. The rows of `faults` have
+ * the same columns as in plan.c. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+#define LATENCIES                                                                        \
+    .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 2000
+#define CONTENDED .shards = 1, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "paxos-hot",
+        .about = "five MODE paxos replicas at unequal distances increment the same keys",
+        .machines = 5, .faults_ms = 20000, .workload = &workload_paxos_hot, CONTENDED,
+        .regions = "aabcd", .link = {250, 0}, .links = {{20, 0, "ab"}, {80, 0, "bc"}},
+        .policies = {"MODE paxos REPLICAS 5"},
+    },
+    {
+        .name = "paxos-hot-three",
+        .about = "the clients of three replicas and one other server increment the same keys",
+        .machines = 4, .faults_ms = 2000, .workload = &workload_paxos_hot, CONTENDED,
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "paxos-races",
+        .about = "MODE paxos replicas at unequal distances acquire idle hash slots concurrently",
+        .machines = 5, .faults_ms = 6000, .workload = &workload_paxos_races, CONTENDED,
+        .regions = "aabcd", .link = {30, 0}, .links = {{6, 0, "ab"}, {4, 0, "cd"}, {8, 0, "bc"}},
+        .policies = {"MODE paxos REPLICAS 5"},
+    },
+    {
+        .name = "paxos-stalls",
+        .about = "the owner of a contended hash slot or its links stall, and it is preempted",
+        .machines = 3, .faults_ms = 5000, .workload = &workload_paxos_stalls, CONTENDED,
+        .faults = {{FAULT_PAUSE, 3, 5, 120, 300, 0, 0}, {FAULT_CUT, 12, 18, 120, 300, 0, 0}},
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "paxos-pipelines",
+        .about = "distant MODE paxos replicas pipeline writes to the same 1,500 keys",
+        .machines = 3, .faults_ms = 2000, .workload = &workload_paxos_pipelines, CONTENDED,
+        .regions = "abc", .link = {250, 0},
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "paxos-missed",
+        .about = "distant MODE paxos replicas read keys that were written while they were down",
+        .machines = 3, .shards = 1, .faults_ms = 40000, .workload = &workload_paxos_missed,
+        .regions = "abc", .link = {250, 0}, LATENCIES,
+        .faults = {{FAULT_KILL, 6, 9, 2000, 6000, 0, 0}},
+        .marks = {MARK_kills},
+        .n_marks = 1,
+        .policies = {"MODE paxos"},
+    },
+};
+/* clang-format on */
+const struct plan_table paxos_plans = PLAN_TABLE(plans);

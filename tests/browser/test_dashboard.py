@@ -368,6 +368,7 @@ def test_rates_ignore_restarts_resets_and_missing_servers(browser, make_cluster)
     assert p99 == pytest.approx(199)  # The third bucket spans 100 to 200 microseconds.
 
 
+@pytest.mark.long
 def test_regions_show_what_their_loss_means(browser, make_cluster, look):
     cluster = make_cluster(3, http=True, regions=["eu", "us", "ap"])
     assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft", "REGIONS", "eu:1,us:2") == "OK"

@@ -51,7 +51,9 @@ static void read_saved(const struct up *up, char list[LIST_MAX + 1])
     const struct bytes content = {raw, fread(raw, 1, sizeof raw, f)};
     fclose(f);
     if (plain_decode(content, text, &len) != NULL) return;
-    const struct bytes line = plain_trim((struct bytes){text, len});
+    struct bytes lines = {text, len}, line;
+    if (!plain_line(&lines, &line)) return;
+    line = plain_trim(line);
     snprintf(list, LIST_MAX + 1, "%.*s", (int)line.len, (const char *)line.at);
 }
 

@@ -52,7 +52,7 @@ function startsGroup(servers, i) {
 /** @param {Server} server */
 function groupLabel({ region, zone }) {
   if (!region) return zone ? ['zone ', name(zone)] : 'no zone';
-  return ['region ', name(region), zone && [', zone ', name(zone)]];
+  return ['region ', name(region), ...(zone ? [', zone ', name(zone)] : [])];
 }
 
 /**

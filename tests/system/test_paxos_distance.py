@@ -9,7 +9,7 @@ from cluster import Cluster, wait_until
 
 def create(cluster, rtt_ms):
     """Creates the keyspace p with a replica on every server, and then adds the distance."""
-    replicas = len(cluster.servers)
+    replicas = cluster.voters["p"] = len(cluster.servers)
     assert cluster[0].ask("KEYSPACE", "CREATE", "p", "MODE", "paxos", "REPLICAS", replicas) == "OK"
     cluster.wait_ready()
     cluster.net.distance(rtt_ms=rtt_ms)

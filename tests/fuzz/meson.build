@@ -21,6 +21,7 @@ fuzz_targets = [
     ['paxos', 'paxos_fuzz.c'],
     ['effect', 'effect_fuzz.c'],
     ['raft_msg', 'raft_msg_fuzz.c'],
+    ['ranges', 'ranges_fuzz.c'],
     ['resp', 'resp_fuzz.c'],
     ['script', 'script_fuzz.c'],
     ['users', 'users_fuzz.c'],

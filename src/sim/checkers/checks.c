@@ -160,7 +160,10 @@ void checks_incarnation_ends(struct world *w, uint32_t machine)
 
 void checks_log_line(struct world *w, uint32_t machine, const char *text)
 {
-    (void)machine;
+    /* The server recovers with a full snapshot, so no other rule would notice. */
+    if (strstr(text, "failed verification") != NULL)
+        world_fail(w, "s%u: a differential snapshot failed verification (CU1)",
+                   machine + 1);
     if (strstr(text, "not written whole") != NULL) w->report.marks[MARK_torn_tails]++;
     if (strstr(text, "they are not in rollback/") != NULL) w->report.marks[MARK_untold]++;
 }

@@ -1863,6 +1863,7 @@ static const struct plan plans[] = {
 /* clang-format on */
 static const struct plan_table main_plans = PLAN_TABLE(plans);
 extern const struct plan_table bootstrap_plans;
+extern const struct plan_table catch_up_plans;
 extern const struct plan_table paxos_plans;
 extern const struct plan_table link_plans;
 extern const struct plan_table placement_plans;
@@ -1871,8 +1872,8 @@ extern const struct plan_table region_plans;
 extern const struct plan_table repair_plans;
 
 static const struct plan_table *const tables[] = {
-    &main_plans,      &bootstrap_plans, &paxos_plans, &link_plans,
-    &placement_plans, &region_plans,    &far_plans,   &repair_plans,
+    &main_plans,   &bootstrap_plans, &paxos_plans,  &link_plans,     &placement_plans,
+    &region_plans, &far_plans,       &repair_plans, &catch_up_plans,
 };
 
 uint32_t plan_count(void)

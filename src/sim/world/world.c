@@ -124,6 +124,16 @@ static uint64_t pick(struct prng *p, const uint64_t *from, uint32_t n)
     return from[prng_below(p, n)];
 }
 
+/* Shards are small here, so most runs use small ranges and treat no snapshot as small. */
+static void draw_snapshot_limits(const struct world *w, struct machine *m)
+{
+    static const uint64_t range_bytes[] = {1, 64, 128, 512};
+    struct prng p = prng_for(w->seed, PRNG_LIMITS + 200 + m->index);
+
+    m->limits.snapshot_range_bytes = (uint32_t)pick(&p, range_bytes, 4);
+    if (prng_chance(&p, 800)) m->limits.snapshot_small_bytes = 1;
+}
+
 /* Chooses the machine's server settings, such as buffer sizes, and the machine's clock
  * errors at random from the seed. The size limits are small enough for a short run to
  * reach them. */
@@ -137,6 +147,7 @@ static void draw_limits(struct world *w, struct machine *m)
 
     *l = server_limits_default();
     if (w->plan->measures_speed) return;
+    draw_snapshot_limits(w, m);
     l->wal_segment_bytes = pick(&p, small, tight ? 2 : 4);
     l->wal_keep_bytes = tight ? 0 : pick(&p, small, 4);
     l->log_cache_bytes = pick(&p, small, tight ? 1 : 4);

@@ -84,6 +84,8 @@ static struct shard_config config_of(struct shards *w, struct replica *r)
         .scripts = w->scripts,
         .snapshot_piece_bytes = 512,
         .snapshot_pieces_max = 4,
+        /* Raft shards use plain snapshots, unless a test sets this field. */
+        .snapshot_range_bytes = w->of_many != NULL ? 128 : 0,
         .dedup_max = w->dedup_max,
         .dedup_keep_ns = w->dedup_keep_ns,
         .on_effect = on_effect,

@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fuzzes the decoders of a catch-up (shard/catch_up). The input is used as range summaries,
+ * as edits, and as a sequence of channel messages, each in a blob. The edits that result
+ * from accepted summaries are decoded too. */
+#include "base/check.h"
+#include "mem_test_alloc.h"
+#include "shard/catch_up/channel.h"
+#include "shard/catch_up/ranges.h"
+
+enum { RECORDS = 32, RANGE_BYTES = 16 };
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
+{
+    uint32_t *n = ctx;
+
+    if (*n == RECORDS) return false;
+    *place = (uint64_t)(*n / 2) << 8;
+    *record = (struct bytes){(const uint8_t *)"0123456789abcdef", 1 + *n % 16};
+    ++*n;
+    return true;
+}
+
+/* Applies the edits to the old data, and returns the number of verified records. */
+static uint32_t decode(struct mem *mem, struct bytes edits)
+{
+    uint32_t at = 0, n = 0;
+    struct range_decoder d = range_decoder_new(
+        mem, (struct record_source){next_record, &at}, RANGE_BYTES, 0, 16);
+    struct cursor in = cursor_of(edits);
+    struct bytes record;
+
+    while (range_can_decode(&d, (struct bytes){in.at, cursor_left(&in)}))
+        for ((void)range_decode(&d, &in, 4); range_take_record(&d, &record); n++)
+            check(record.len > 0 && record.len <= 16);
+    range_decoder_free(&d);
+    return n;
+}
+
+static void encode(struct mem *mem, struct bytes summaries)
+{
+    struct cursor in = cursor_of(summaries);
+    uint32_t at = 0;
+
+    if (!range_check_summaries(&in, true, &(struct range_position){0})) return;
+    struct range_encoder e = range_encoder_new(
+        mem, (struct record_source){next_record, &at}, 0);
+    struct buf edits = buf_new(mem);
+    for (in = cursor_of(summaries); !e.is_done;)
+        (void)range_encode(&e, &in, true, 4, &edits);
+    check(decode(mem, buf_bytes(&edits)) <= RECORDS);
+    range_encoder_free(&e);
+    buf_free(&edits);
+}
+
+static void receive(struct mem *mem, struct bytes messages)
+{
+    struct channel c = channel_new(mem, false);
+    struct buf reply = buf_new(mem);
+    struct cursor in = cursor_of(messages);
+    struct bytes message;
+
+    buf_put(&c.out.buf, "outgoing", 8);
+    while (get_blob(&in, &message) && channel_receive(&c, message)) {
+        check(c.received <= c.receive_limit && c.acked <= c.sent && c.sent <= 8);
+        channel_consume(&c, byte_queue_len(&c.in) / 2, CHANNEL_WINDOW_MIN);
+        reply.len = 0;
+        channel_put_message(&c, (size_t)channel_sendable(&c), &reply);
+    }
+    buf_free(&reply);
+    channel_free(&c);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct mem mem = mem_for_test();
+    const struct bytes input = {data, size};
+
+    encode(&mem, input);
+    (void)decode(&mem, input);
+    receive(&mem, input);
+    check(mem.used == 0);
+    return 0;
+}

@@ -41,11 +41,11 @@ static void classify(struct server *s, struct peer_conn *c)
 
     t->classify_at.ns = s->now.ns + CLASSIFY_MS * MS_NS;
     if (p == NULL || p->way != c) return;
-    t->is_long = is_remote || !is_direct || rtt_ns >= LONG_RTT_MS * MS_NS;
-    t->combines = is_direct && rtt_ns >= COMBINE_RTT_MS * MS_NS;
+    t->was_near |= rtt_ns != 0 && rtt_ns < LONG_RTT_MS * MS_NS;
+    t->is_long = is_remote || !is_direct || (rtt_ns != 0 && !t->was_near);
+    t->combines = t->is_long && is_direct && rtt_ns >= COMBINE_RTT_MS * MS_NS;
     t->compresses = is_supported && is_direct &&
                     (mode == COMPRESS_YES || (mode == COMPRESS_AUTO && is_remote));
-    /* A message that is partly sent may go on in pieces of any size. */
     t->has_window = is_supported && t->is_long;
     if (!t->has_window || t->window != NULL) return;
     t->window = mem_alloc(s->mem, sizeof *t->window);

@@ -23,6 +23,8 @@ struct transmit {
     /* The next four fields describe the link. They are updated at `classify_at`. */
     bool is_long, has_window, compresses, combines;
     struct instant classify_at;
+    /* A short round trip has been measured. A longer one is then due to overload. */
+    bool was_near;
     struct send_window *window; /* NULL if the connection has never had a window. */
     struct instant receipt_at;  /* When the last receipt arrived. */
     uint64_t receipt_owed;      /* The number of the mark to reply to, or 0. */

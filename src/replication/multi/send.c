@@ -253,13 +253,11 @@ static void send_to(struct causal *c, struct causal_peer *p, struct parcel *parc
     fly(c, p, parcel);
 }
 
-/* Returns true if entries are waiting for peer `p` but the connection cannot take them.
- * The caller runs an iteration when the connection has drained; the wakeup is a fallback.
- * Entries in flight may still be queued here, so they do not count as lost meanwhile. */
+/* Returns true if earlier messages to peer `p` still wait for the connection. They do not
+ * count as lost meanwhile. The server runs causal_send() again once they have been sent. */
 static bool is_congested(struct causal *c, struct causal_peer *p)
 {
-    if (p->next.v > c->durable.v || c->config.may_send == NULL ||
-        c->config.may_send(c->config.ctx, p->id))
+    if (c->config.may_send == NULL || c->config.may_send(c->config.ctx, p->id))
         return false;
     wait_for_it(c, p);
     causal_due(c, c->now.ns + CONGESTED_NS);
@@ -279,6 +277,6 @@ void causal_send(struct causal *c)
             continue;
         }
         if (p->cursor != CAUSAL_SET && !find_place(c, p)) continue;
-        if (window_left(c, p) > 0 && !is_congested(c, p)) send_to(c, p, &parcel);
+        if (!is_congested(c, p) && window_left(c, p) > 0) send_to(c, p, &parcel);
     }
 }

@@ -43,6 +43,7 @@
  * of the protocol, with a failing scenario for each rule that is left out. */
 #pragma once
 
+#include "base/backpressure.h"
 #include "base/block.h"
 #include "replication/paxos/ballot.h"
 
@@ -179,6 +180,7 @@ struct paxos_config {
     uint64_t resend_ns;
     /* The initial backoff after losing a hash slot to an unreachable server. */
     uint64_t pause_ns;
+    struct backpressure backpressure;
     const struct paxos_log *log;
     void *ctx;
     /* For tests: acquire a hash slot without first asking its owner to finish pending

@@ -21,6 +21,9 @@ enum {
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
     NS_PER_BYTE = 50,
+    /* How often the timeout of a FETCH doubles. A large state can take minutes on a slow
+     * link. */
+    FETCH_DOUBLED_MAX = 12,
 };
 
 static struct paxos_owner *owner_of(struct heap_node *due)
@@ -584,7 +587,10 @@ static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
 
     for (uint32_t i = 0; i < p->n_members; i++) {
         if (!lacks(p, o, i)) continue;
-        say_ballot(p, i, o->bucket->number, ballot, ballot);
+        /* The ballot would overtake a large write that still waits for the link. The
+         * member would then ask for the slot's whole state. */
+        if (backpressure_space(&p->config.backpressure, p->members[i].id) > 0)
+            say_ballot(p, i, o->bucket->number, ballot, ballot);
         any = true;
     }
     return any;
@@ -621,7 +627,7 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         }
         /* The acceptor with the highest ballot may have failed, and a new Phase 1 can
          * complete without that acceptor. Or the state is large and needs more time. */
-        if (o->slow_fetches < DOUBLED_MAX) o->slow_fetches++;
+        if (o->slow_fetches < FETCH_DOUBLED_MAX) o->slow_fetches++;
         paxos_start_phase1(p, o->bucket);
         return;
     case PHASE_OWNS:

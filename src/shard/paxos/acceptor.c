@@ -28,6 +28,7 @@ void acceptor_new(struct shard *s)
     config.mem = mem;
     config.log = &acceptor_log;
     config.ctx = s;
+    config.backpressure = s->config.raft.backpressure;
     a->core = paxos_new(&config);
     a->change = buf_new(mem);
     a->grown = buf_new(mem);

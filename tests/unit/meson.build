@@ -85,6 +85,8 @@ unit_tests = [
     ['route/pending_reply', ['server/half_server.c', 'route/pending_reply_test.c']],
     ['admin/backup', ['admin/backup_test.c']],
     ['route/stats/calls', ['server/half_server.c', 'route/stats/calls_test.c']],
+    ['peer/compression', ['peer/compression_test.c']],
+    ['peer/window', ['peer/window_test.c']],
     ['peer/clock', ['peer/clock_test.c']],
     ['client/client', ['server/half_server.c', 'client/client_test.c']],
     ['http/http', ['http/rig.c', 'http/http_test.c']],

@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Tests the send window (peer/window.h). Senders with unlimited data share a model link,
+ * which has a rate, a round trip and an unlimited queue. Time advances by milliseconds. */
+#include "unit.h"
+
+#include "peer/window.h"
+
+enum { SENDERS_MAX = 4, MBIT_BYTES_PER_MS = 125 };
+
+struct sender {
+    struct send_window window;
+    uint64_t arrives_ns[WINDOW_MARKS_MAX]; /* When each mark reaches the receiver. */
+    uint64_t bytes;
+};
+
+struct link {
+    uint64_t now_ns, free_at_ns;
+    uint64_t mbit, rtt_ms;
+    uint32_t n_senders;
+    struct sender senders[SENDERS_MAX];
+    uint64_t queue_max_ms; /* The longest queue during the last call of run(). */
+};
+
+static void add_sender(struct link *l)
+{
+    window_begin(&l->senders[l->n_senders++].window, l->rtt_ms * MS_NS);
+}
+
+static struct link link_of(uint64_t mbit, uint64_t rtt_ms)
+{
+    struct link l = {.now_ns = SEC_NS, .mbit = mbit, .rtt_ms = rtt_ms};
+
+    add_sender(&l);
+    return l;
+}
+
+static void mark_if_due(struct link *l, struct sender *x, bool has_data)
+{
+    const struct instant now = {l->now_ns};
+
+    if (!window_mark_is_due(&x->window, now)) return;
+    x->arrives_ns[window_mark(&x->window, now, has_data) % WINDOW_MARKS_MAX] =
+        l->free_at_ns + l->rtt_ms * MS_NS / 2;
+}
+
+static void step(struct link *l, struct sender *x, bool has_data)
+{
+    const uint64_t clock_offset_ns = UINT64_MAX - 20 * SEC_NS;
+    const struct instant now = {l->now_ns};
+    struct send_window *w = &x->window;
+
+    while (w->n_confirmed < w->n_marked) {
+        const uint64_t at_ns = x->arrives_ns[(w->n_confirmed + 1) % WINDOW_MARKS_MAX];
+        if (at_ns + l->rtt_ms * MS_NS / 2 > now.ns) break;
+        assert_true(window_receipt(w, w->n_confirmed + 1, at_ns + clock_offset_ns, now));
+    }
+    window_tick(w, now, (struct wall){(int64_t)(now.ns / MS_NS)});
+    mark_if_due(l, x, has_data);
+    while (has_data && window_space(w, now) > 0) {
+        const uint64_t bytes = window_slice(w);
+        window_sent(w, bytes);
+        x->bytes += bytes;
+        l->free_at_ns += bytes * MS_NS / (l->mbit * MBIT_BYTES_PER_MS);
+        mark_if_due(l, x, true);
+    }
+}
+
+/* Runs the link for `ms`, and returns the percentage of its rate that was used. */
+static uint64_t run(struct link *l, uint64_t ms, bool has_data)
+{
+    uint64_t bytes = 0;
+
+    l->queue_max_ms = 0;
+    for (uint32_t i = 0; i < l->n_senders; i++)
+        l->senders[i].bytes = 0;
+    for (uint64_t t = 0; t < ms; t++, l->now_ns += MS_NS) {
+        if (l->free_at_ns < l->now_ns) l->free_at_ns = l->now_ns;
+        for (uint32_t i = 0; i < l->n_senders; i++)
+            step(l, &l->senders[i], has_data);
+        const uint64_t queue_ms = (l->free_at_ns - l->now_ns) / MS_NS;
+        if (queue_ms > l->queue_max_ms) l->queue_max_ms = queue_ms;
+    }
+    for (uint32_t i = 0; i < l->n_senders; i++)
+        bytes += l->senders[i].bytes;
+    return 100 * bytes / (ms * l->mbit * MBIT_BYTES_PER_MS);
+}
+
+static void a_link_is_filled_with_a_short_queue(void **state)
+{
+    static const uint64_t links[][2] = {{2, 80},   {10, 10},   {10, 80},
+                                        {10, 250}, {100, 250}, {1000, 250}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof links / sizeof *links; i++) {
+        struct link l = link_of(links[i][0], links[i][1]);
+        run(&l, 3000, true);
+        assert_in_range(l.queue_max_ms, 0, 400);
+        assert_in_range(run(&l, 30000, true), 93, 102);
+        assert_in_range(l.queue_max_ms, 0, 300);
+    }
+}
+
+static void senders_that_start_later_share_the_link_and_the_queue(void **state)
+{
+    struct link l = link_of(10, 80);
+
+    (void)state;
+    while (l.n_senders < SENDERS_MAX) {
+        run(&l, 17000, true);
+        add_sender(&l);
+    }
+    run(&l, 300000, true);
+    assert_in_range(run(&l, 60000, true), 93, 102);
+    assert_in_range(l.queue_max_ms, 0, 300);
+    for (uint32_t i = 1; i < SENDERS_MAX; i++)
+        assert_in_range(l.senders[i].bytes, l.senders[0].bytes / 2,
+                        l.senders[0].bytes * 2);
+}
+
+static void a_longer_route_is_not_taken_for_a_queue(void **state)
+{
+    struct link l = link_of(100, 20);
+
+    (void)state;
+    run(&l, 7000, true);
+    l.rtt_ms = 300;
+    run(&l, 15000, true);
+    assert_in_range(run(&l, 20000, true), 93, 102);
+}
+
+static void an_unused_window_shrinks(void **state)
+{
+    struct link l = link_of(1000, 80);
+
+    (void)state;
+    run(&l, 3000, true);
+    run(&l, 3000, false);
+    l.mbit = 10;
+    run(&l, 10000, true);
+    assert_in_range(l.queue_max_ms, 0, 300);
+}
+
+static void small_messages_may_exceed_a_full_window(void **state)
+{
+    struct link l = link_of(10, 80);
+    struct send_window *w = &l.senders[0].window;
+
+    (void)state;
+    run(&l, 3000, true);
+    assert_int_equal(window_space(w, (struct instant){l.now_ns}), 0);
+    assert_in_range(window_small_space(w), 16 << 10, 128 << 10);
+    window_sent(w, 128 << 10);
+    assert_int_equal(window_small_space(w), 0);
+}
+
+static void only_an_awaited_receipt_is_accepted(void **state)
+{
+    const struct instant now = {SEC_NS};
+    struct send_window w;
+
+    (void)state;
+    window_begin(&w, 0);
+    assert_false(window_receipt(&w, 1, 0, now));
+    for (uint32_t i = 0; i < WINDOW_MARKS_MAX; i++)
+        window_mark(&w, now, false);
+    window_sent(&w, 1 << 20);
+    assert_false(window_mark_is_due(&w, now));
+    assert_true(window_receipt(&w, 2, UINT64_MAX, now));
+    assert_true(window_mark_is_due(&w, now));
+    assert_false(window_receipt(&w, 2, 0, now));
+    assert_false(window_receipt(&w, 1, 0, now));
+    assert_false(window_receipt(&w, WINDOW_MARKS_MAX + 1, 0, now));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_link_is_filled_with_a_short_queue),
+        cmocka_unit_test(senders_that_start_later_share_the_link_and_the_queue),
+        cmocka_unit_test(a_longer_route_is_not_taken_for_a_queue),
+        cmocka_unit_test(an_unused_window_shrinks),
+        cmocka_unit_test(small_messages_may_exceed_a_full_window),
+        cmocka_unit_test(only_an_awaited_receipt_is_accepted),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

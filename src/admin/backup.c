@@ -19,6 +19,7 @@
 #include <stdio.h>
 
 #include "admin/backup.h"
+#include "admin/scrub.h"
 #include "base/text.h"
 
 enum {
@@ -354,6 +355,16 @@ static void next(struct server *s, struct client_ctx *c)
     }
     struct buf piece = buf_new(s->mem);
     const bool any = store_export_read(b->source, GIVEN_BYTES, &piece);
+    struct bytes corrupt;
+    if (store_export_failed(b->source, &corrupt)) {
+        scrub_report(s, corrupt);
+        buf_free(&piece);
+        client_ctx_error(s, c,
+                         "CORRUPT a stored record of this shard failed its checksum; "
+                         "the server log names the key; run KEYSPACE CHECK to repair it, "
+                         "or overwrite or delete the key, then run the backup again");
+        return;
+    }
     struct reply r = pending_reply_now(c);
     if (any)
         reply_bulk(&r, buf_bytes(&piece));

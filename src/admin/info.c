@@ -8,6 +8,7 @@
 
 #include "admin/admin.h"
 #include "admin/prometheus.h"
+#include "admin/scrub.h"
 #include "base/counters.h"
 #include "base/json.h"
 #include "base/text.h"

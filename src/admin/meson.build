@@ -21,6 +21,7 @@ core_sources += files(
     'regions.c',
     'remedy.c',
     'report.c',
+    'scrub.c',
     'sentinel.c',
     'servers.c',
     'status.c',

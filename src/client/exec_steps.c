@@ -483,11 +483,14 @@ bool exec_steps_may_continue(const struct client *c)
 }
 
 /* Returns whether the reply of the transaction's current step has a large value that is
- * still being read from disk. */
-static bool is_loading(const struct exec_steps *x)
+ * still being read from disk. Disconnects the client if that value is corrupt. */
+static bool is_loading(struct server *s, struct client *c)
 {
-    for (const struct pending_reply *a = x->answer->next; a != NULL; a = a->next)
-        if (a->far.block != NULL && far_there(&a->far) < a->far.len) return true;
+    for (const struct pending_reply *a = c->steps->answer->next; a != NULL; a = a->next) {
+        if (a->far.block == NULL || far_there(&a->far) == a->far.len) continue;
+        if (a->far.block->is_broken) client_drop(s, c, "a stored value is corrupt");
+        return true;
+    }
     return false;
 }
 
@@ -496,7 +499,7 @@ void exec_steps_continue(struct server *s, struct client *c)
     struct exec_steps *x = c->steps;
 
     for (uint32_t n = 0; n < STEPS_PER_ITERATION; n++) {
-        if (!exec_steps_may_continue(c) || is_loading(x)) return;
+        if (!exec_steps_may_continue(c) || is_loading(s, c)) return;
         if (n > 0 && scripts_must_yield(s->scripts)) return;
         if (x->running) step_collect(s, c);
         const bool has_step = step_choose(x);

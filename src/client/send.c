@@ -94,6 +94,11 @@ void client_flush(struct server *s, struct client *c)
 
     if (!a->in_flight) join(s, c);
     const struct bytes run = answer_run(a);
+    if (run.len == 0 && a->far.block->is_broken) {
+        client_drop(
+            s, c, "a stored value is corrupt, and a part of the reply was already sent");
+        return;
+    }
     if (run.len == 0) { /* A large value is still being read from disk. */
         client_ctx_resume(s, &c->client_ctx);
         return;

@@ -47,6 +47,19 @@ static uint64_t count_timed(const struct item *hash)
     return collection_timed(hash->value, &t) ? t.count : 0;
 }
 
+struct field_cut {
+    const struct view *view;
+    struct bytes key;
+    struct wall now;
+};
+
+static void cut_fields(const void *arg)
+{
+    const struct field_cut *cut = arg;
+
+    field_ttl_emit_cut(cut->view, cut->key, cut->now);
+}
+
 uint32_t command_expire(const struct view *view, struct bytes key, struct wall now)
 {
     struct item item;
@@ -57,8 +70,10 @@ uint32_t command_expire(const struct view *view, struct bytes key, struct wall n
         return 1;
     }
     const uint64_t before = count_timed(&item);
-    field_ttl_emit_cut(view, key, now);
-    check(view->find(view->ctx, key, &item));
+    /* Either call fails only if a page of the hash is corrupt. */
+    if (!view_run(view, cut_fields, &(struct field_cut){view, key, now}) ||
+        !view->find(view->ctx, key, &item))
+        return 0;
     return (uint32_t)(before - count_timed(&item));
 }
 
@@ -426,8 +441,9 @@ static bool is_admitted(const struct command_call *call)
     return o == ERROR_NONE;
 }
 
-void command_run(const struct command_call *call)
+static void run_command(const void *arg)
 {
+    const struct command_call *call = arg;
     const struct command *c = call->command;
 
     check(call->may_write || !(c->flags & CF_WRITE));
@@ -442,4 +458,13 @@ void command_run(const struct command_call *call)
         event_run(call);
     else
         c->eval(call);
+}
+
+void command_run(const struct command_call *call)
+{
+    const size_t start = call->reply->out->len;
+
+    if (LIKELY(view_run(call->view, run_command, call))) return;
+    call->reply->out->len = start;
+    eval_refuse(call, ERROR_CORRUPT);
 }

@@ -10,6 +10,16 @@
 
 #include "data/command.h"
 
+/* Calls run(arg) through view->guard, if there is one. Returns false if a corrupt record has
+ * cut the call short. */
+static inline bool view_run(const struct view *view, void (*run)(const void *arg),
+                            const void *arg)
+{
+    if (view != NULL && view->guard != NULL) return view->guard(view->ctx, run, arg);
+    run(arg);
+    return true;
+}
+
 /* Looks up a key and returns whether it exists. An expired key counts as absent, and is
  * also deleted if the call may write. For an absent key, *out has the type ITEM_NONE and
  * no expiry time. */

@@ -150,6 +150,7 @@ static bool write_frames(struct server *s, struct peer_conn *c)
 
 void peers_flush(struct server *s, bool tunnels)
 {
+    struct peer_conn *broken = NULL;
     uint64_t at = 0, key;
     void *value;
 
@@ -161,5 +162,8 @@ void peers_flush(struct server *s, bool tunnels)
             relay_flush(s, c);
         else
             conn_flush(s, c, more);
+        if (send_queue_is_broken(&c->queues)) broken = c;
     }
+    if (broken != NULL)
+        peer_conn_close(s, broken, "a stored value in a reply is corrupt");
 }

@@ -266,6 +266,13 @@ static bool large_is_ready(const struct send_queues *all)
     return all->large.first != NULL && next_run(all->large.first).len > 0;
 }
 
+bool send_queue_is_broken(const struct send_queues *all)
+{
+    const struct queued *m = all->large.first;
+
+    return m != NULL && m->far.block != NULL && m->far.block->is_broken;
+}
+
 static void serve_large(struct server *s, struct peer_conn *c)
 {
     struct send_queues *all = &c->queues;

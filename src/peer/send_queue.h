@@ -68,3 +68,6 @@ void send_queues_admit(struct server *s, struct peer *p, size_t start,
  * replication queue has become empty. Returns true if more can be sent as soon as the host
  * has written the output. */
 bool send_queues_serve(struct server *s, struct peer_conn *c);
+/* Returns true if the next large message can never be completed, because its value is
+ * corrupt on disk. The connection must then be closed. */
+bool send_queue_is_broken(const struct send_queues *all);

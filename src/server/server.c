@@ -8,6 +8,7 @@
 
 #include <stdio.h>
 
+#include "admin/scrub.h"
 #include "admin/status.h"
 #include "base/file_error.h"
 #include "client/auth.h"
@@ -125,6 +126,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     s->lifecycle = mem_zero(s->mem, sizeof *s->lifecycle);
     s->kept.bytes_max = s->config.limits.kept_bytes_max;
     multi_budget_begin(s);
+    scrub_begin(s);
     start_begin(s);
     clocks_load(s);
     backup_time_load(s);
@@ -146,6 +148,7 @@ void server_free(struct server *s)
     heap_free(&s->group_state_timers);
     heap_free(&s->due);
     groups_free(s);
+    scrub_free(s);
     start_free(s);
     recover_free(s);
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
@@ -303,7 +306,9 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
     if (error != 0) store_lacks_room(s, error);
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
     renew_some(s);
-    if (clocks_job_done(s, job) || backup_time_job_done(s, job)) return;
+    if (clocks_job_done(s, job) || backup_time_job_done(s, job) ||
+        scrub_job_done(s, job, error))
+        return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
     /* Every storage job that was not handled above belongs to a Raft group. */
     check(gs != NULL);
@@ -513,6 +518,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     throttle_pause_followers(s, gs);
     integrity_look(s, gs);
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
+    scrub_log_findings(s, gs);
     if (shard_is_applying(gs->shard)) group_state_be_patient(s, gs);
     if (out.catch_up.from.v != 0) log_catch_up(s, gs, &out.catch_up);
     if (out.accused.v != 0)
@@ -720,6 +726,7 @@ static void sweep_on_iteration(struct server *s)
         sweep_group(s, s->stepping[i]);
     clocks_on_iteration(s);
     store_room_on_iteration(s);
+    scrub_on_sweep(s);
     s->lifecycle->trim_in_vain = 0;
     clients_sweep(s);
     blocked_sweep(s);

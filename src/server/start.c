@@ -20,6 +20,7 @@
  * A member that lost its disk and is started without --join also creates a new cluster.
  * Its old cluster then connects and claims it (lost_disk.c). So a new cluster serves no
  * keys until such a claim would have arrived. */
+#include "admin/scrub.h"
 #include "base/file_error.h"
 #include "base/hash.h"
 #include "base/text.h"
@@ -29,10 +30,12 @@
 #include "meta/record.h"
 #include "server/lifecycle.h"
 
-enum { FORMAT_FIRST = 1, FORMAT_SITES = 2 };
+/* The formats have the same layout. A higher one keeps older versions from starting. */
+enum { FORMAT_FIRST = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3 };
 
 struct identity_job {
     struct kv_job job;
+    void *engine;
     uint8_t value[48 + META_NAME_MAX + META_ADDRESS_MAX];
     size_t len;
     /* True if the job also deletes everything in the storage engine except the identity
@@ -61,6 +64,7 @@ static int identity_run(struct kv_job *job, struct kv_txn *txn)
     struct identity_job *j = (struct identity_job *)(void *)job;
     const int error = j->alone ? clear_all(job->ops, txn) : 0;
     if (error != 0) return error;
+    if (j->value[0] >= FORMAT_CHECKSUMS) job->ops->enable_checksums(j->engine);
     return job->ops->put(txn, BYTES_OF("I"), (struct bytes){j->value, j->len});
 }
 
@@ -81,6 +85,7 @@ void identity_save(struct server *s)
     check(value.len <= sizeof j->value);
     memcpy(j->value, value.at, value.len);
     j->len = value.len;
+    j->engine = s->config.kv.engine;
     j->alone = s->identity.state == IDENTITY_JOINS;
     buf_free(&value);
     j->job = (struct kv_job){.run = identity_run,
@@ -95,9 +100,13 @@ void identity_save(struct server *s)
 void start_follow_level(struct server *s)
 {
     if (s->meta.cluster.feature < META_FEATURE_MULTI || s->phase != PHASE_RUNNING) return;
-    if (s->identity.format == FORMAT_SITES || s->lifecycle->identity_job != NULL) return;
-    s->identity.format = FORMAT_SITES;
+    const uint8_t format = s->meta.cluster.feature >= META_FEATURE_CHECKSUMS
+                               ? FORMAT_CHECKSUMS
+                               : FORMAT_SITES;
+    if (s->identity.format >= format || s->lifecycle->identity_job != NULL) return;
+    s->identity.format = format;
     identity_save(s);
+    if (format == FORMAT_CHECKSUMS) scrub_add_checksums(s);
 }
 
 static bool identity_load(struct server *s, bool *found)
@@ -106,9 +115,17 @@ static bool identity_load(struct server *s, bool *found)
     uint8_t state;
     *found = s->config.kv.ops->get(s->kv_reader, BYTES_OF("I"), &value);
     if (!*found) return true;
+    if (kv_is_corrupt(value)) {
+        server_exit(
+            s, 1,
+            "both copies of this server's identity in store/data.mdb are corrupt; "
+            "start with an empty data directory and replace the server, or restore "
+            "a backup");
+        return false;
+    }
     struct cursor in = cursor_of(value);
     if (!get_u8(&in, &s->identity.format) || s->identity.format == 0 ||
-        s->identity.format > FORMAT_SITES)
+        s->identity.format > FORMAT_CHECKSUMS)
         return false;
     if (!get_u64(&in, &s->identity.cluster.v) || !get_u32(&in, &s->identity.server.v) ||
         !get_blob(&in, &name) || name.len > META_NAME_MAX || !get_u8(&in, &state) ||
@@ -120,6 +137,10 @@ static bool identity_load(struct server *s, bool *found)
     s->identity.state = (enum identity_state)state;
     memcpy(s->identity.name, name.at, name.len);
     s->identity.name[name.len] = 0;
+    if (s->identity.format == FORMAT_CHECKSUMS) {
+        s->config.kv.ops->enable_checksums(s->config.kv.engine);
+        scrub_add_checksums(s);
+    }
     return true;
 }
 

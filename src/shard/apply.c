@@ -16,6 +16,7 @@
  *  A3  The last step ends the replica's work for that iteration, so that reads and
  *      checkpoints are possible even if more large entries follow. */
 #include "data/collection/collection.h"
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -316,7 +317,7 @@ void apply_committed(struct shard *s, struct log_index commit)
     struct shard_work *work = s->config.work;
     const struct log_index before = s->applied;
 
-    if (s->applied.v < commit.v) {
+    if (s->applied.v < commit.v && !shard_is_halted(s)) {
         const uint64_t done = shard_is_applying(s)
                                   ? apply_step(s, allowance(s))
                                   : apply_entries(s, commit, allowance(s));

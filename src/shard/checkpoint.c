@@ -2,6 +2,7 @@
 /* Decides when to write the memtable to the storage engine, which is called a checkpoint.
  * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
  * runs one storage job at a time. */
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 #include "store/disk/export.h"
@@ -113,7 +114,8 @@ void checkpoint_on_idle(struct shard *s)
 static bool checkpoint_due(const struct shard *s)
 {
     return s->want_checkpoint || store_is_frozen(s->store) || is_mixed(s) ||
-           s->digest_needs_checkpoint || is_table_large(s);
+           s->digest_needs_checkpoint || is_table_large(s) ||
+           store_quarantine_is_unsaved(s->store);
 }
 
 void shard_save(struct shard *s, const struct raft_config *config, struct buf *out)
@@ -160,7 +162,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal,
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                              struct shard_out *out)
 {
-    if (s->install.active || s->applied.v == 0) return;
+    if (s->install.active || s->applied.v == 0 || shard_is_halted(s)) return;
     if (shard_is_applying(s) && !s->config.bug_partial_checkpoint) return;
     /* If a backup waits for this shard, freeze the memtable immediately, which fixes the
      * contents of the next checkpoint. The backup keeps cross-shard transactions paused
@@ -178,6 +180,11 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal,
                                  ? site_digest(s)
                                  : store_digest(s->store, NULL, s->acceptor != NULL);
         if (job != NULL) start(s, job, SHARD_JOB_DIGEST, out);
+        return;
+    }
+    struct kv_job *scrub = store_scrub_job(s->store);
+    if (scrub != NULL) {
+        start(s, scrub, SHARD_JOB_SWEEP, out);
         return;
     }
     if (s->now.ns < s->sweep_at.ns) return;

@@ -4,6 +4,7 @@
  * current log entry and stage them in the store's overlay. */
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
+#include "shard/corruption.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
 
@@ -40,9 +41,50 @@ static void count_read(const struct shard *s, bool found, const struct item *ite
         counts->misses++;
 }
 
+/* The arguments and the result of site_find() or site_show(), for store_try(). Both may read
+ * pages, also outside a command. */
+struct site_lookup {
+    struct shard *s;
+    struct bytes key;
+    struct item *item;
+    bool *found;
+};
+
+static void run_site_find(const void *arg)
+{
+    const struct site_lookup *l = arg;
+
+    *l->found = site_find(l->s, l->key, l->item);
+}
+
+static void run_site_show(const void *arg)
+{
+    const struct site_lookup *l = arg;
+
+    site_show(l->s, l->key, l->item);
+}
+
 static bool find(struct shard *s, struct bytes key, struct item *out)
 {
-    return s->site == NULL ? store_find(s->store, key, out) : site_find(s, key, out);
+    bool found = false;
+
+    if (s->site == NULL) return store_find(s->store, key, out);
+    if (s->request != NULL) return site_find(s, key, out);
+    return store_try(s->store, run_site_find,
+                     &(struct site_lookup){s, key, out, &found}) &&
+           found;
+}
+
+/* Ends the running command if it has read a corrupt record and shares its log entry. The
+ * effects in such an entry may be final as soon as they are emitted. */
+static void stop_if_corrupt(struct shard *s)
+{
+    if (corruption_was_met(s) && s->shares) store_unwind(s->store);
+}
+
+static bool view_guard(void *ctx, void (*run)(const void *arg), const void *arg)
+{
+    return store_try(((struct shard *)ctx)->store, run, arg);
 }
 
 static bool view_find(void *ctx, struct bytes key, struct item *out)
@@ -153,6 +195,7 @@ void shard_log(struct shard *s, const struct effect *e)
 
 void shard_put(struct shard *s, const struct effect *e, const struct effect *staged)
 {
+    if (s->site != NULL) stop_if_corrupt(s);
     close_note(s, staged);
     if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
     if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
@@ -187,6 +230,7 @@ static void view_emit(void *ctx, const struct effect *e)
 {
     struct shard *s = ctx;
 
+    stop_if_corrupt(s);
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
     if (UNLIKELY(s->events != NULL) &&
@@ -202,8 +246,9 @@ static bool view_walk(void *ctx, struct key_place from, uint32_t skip,
     const bool found = store_walk(s->store, from, skip, place, key, out);
     evaluation_saw(s, false, NULL);
     if (UNLIKELY(s->acceptor != NULL)) acceptor_walked(s, from, found ? place : NULL);
-    if (found && s->site != NULL) site_show(s, *key, out);
-    return found;
+    return found &&
+           (s->site == NULL || store_try(s->store, run_site_show,
+                                         &(struct site_lookup){s, *key, out, NULL}));
 }
 
 static uint64_t view_count(void *ctx)
@@ -383,6 +428,7 @@ void evaluation_open(struct shard *s)
         .await_memory = view_await_memory,
         .may_list = listing_check,
         .entry_bytes = view_entry_bytes,
+        .guard = view_guard,
         .bugs = s->config.data_bugs,
     };
 }

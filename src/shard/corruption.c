@@ -23,7 +23,7 @@ void shard_scrub_start(struct shard *s)
 
 bool shard_is_scrubbing(const struct shard *s)
 {
-    return store_is_scrubbing(s->store);
+    return store_is_scrubbing(s->store) && s->applied.v != 0 && !shard_is_halted(s);
 }
 
 uint64_t shard_scrubbed(const struct shard *s)
@@ -110,11 +110,13 @@ void corruption_remove_site_keys(struct shard *s, const struct shard_request *q)
 
 void corruption_replace_keys(struct shard *s, const struct shard_request *q)
 {
-    if (s->site != NULL || !corruption_is_replaced_by(q)) return;
+    if (s->site != NULL || !corruption_is_replaced_by(q) || corruption_was_met(s)) return;
     for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
         emit_clear(s, q->args[0][at]);
         emit_placeholder(s, q, q->args[0][at]);
     }
+    /* The removal has tried to read the key, in order to free its pages. */
+    s->failures_before = store_failures(s->store);
 }
 
 /* ---- undoing ---- */
@@ -139,10 +141,101 @@ void corruption_cut_entry(struct shard *s, size_t len)
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
                             const void *arg)
 {
-    const uint64_t before = store_failures(s->store);
+    struct store *const store = s->store;
+    const uint64_t before = store_failures(store);
 
     if (shard_is_halted(s)) return false;
-    if (!store_try(s->store, run, arg) || store_failures(s->store) != before)
-        store_halt(s->store);
+    if (!store_try(store, run, arg) || store_failures(store) != before) {
+        /* A MODE multi state transfer points s->store to another store while it works. */
+        s->store = store;
+        store_halt(store);
+        s->ready = false;
+    }
     return !shard_is_halted(s);
+}
+
+/* ---- work without a client ---- */
+
+struct site_expiry_call {
+    struct shard *s;
+    struct wall now;
+    bool has_more;
+};
+
+static void expire_site(const void *arg)
+{
+    struct site_expiry_call *call = *(struct site_expiry_call *const *)arg;
+
+    call->has_more = site_expire(call->s, call->now);
+}
+
+bool corruption_site_expire(struct shard *s, struct wall now)
+{
+    struct site_expiry_call call = {.s = s, .now = now}, *arg = &call;
+
+    if (store_try(s->store, expire_site, &arg)) return call.has_more;
+    /* Discard the entry that the cleanup was building. Later cleanups skip the key. */
+    if (!s->open && !site_is_applying(s)) {
+        store_unstage(s->store, (struct log_index){raft_last(s->raft).v + 1});
+        s->entry.len = 0;
+    }
+    return true;
+}
+
+struct acceptor_message {
+    struct shard *s;
+    struct server_id from;
+    struct bytes body;
+    struct block *block;
+    bool has_room;
+    bool *is_valid;
+};
+
+static void receive_message(const void *arg)
+{
+    const struct acceptor_message *m = arg;
+
+    *m->is_valid = acceptor_receive(m->s, m->from, m->body, m->block, m->has_room);
+}
+
+bool corruption_acceptor_receive(struct shard *s, struct server_id from,
+                                 struct bytes body, struct block *block, bool has_room)
+{
+    bool is_valid = true;
+
+    (void)corruption_run_or_halt(
+        s, receive_message,
+        &(struct acceptor_message){s, from, body, block, has_room, &is_valid});
+    return is_valid;
+}
+
+struct acceptor_iteration {
+    struct shard *s;
+    struct shard_out *out;
+};
+
+static void end_acceptor_iteration(const void *arg)
+{
+    const struct acceptor_iteration *a = arg;
+
+    acceptor_on_iteration(a->s, a->out);
+}
+
+void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out)
+{
+    if (!corruption_run_or_halt(s, end_acceptor_iteration,
+                                &(struct acceptor_iteration){s, out}))
+        out->n_letters = 0;
+}
+
+static void step_site_state(const void *arg)
+{
+    site_state_step(*(struct shard *const *)arg);
+}
+
+bool corruption_site_state_step(struct shard *s)
+{
+    if (corruption_run_or_halt(s, step_site_state, &s)) return true;
+    s->site->n_letters = 0; /* A queued part of the state may lack the corrupt key. */
+    return false;
 }

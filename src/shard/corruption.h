@@ -46,3 +46,11 @@ void corruption_cut_entry(struct shard *s, size_t len);
  * work whose results go to other replicas. Returns false if the replica is halted. */
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg),
                             const void *arg);
+/* Calls site_expire(), and abandons its entry if a page is corrupt. */
+bool corruption_site_expire(struct shard *s, struct wall now);
+/* These call acceptor_receive(), acceptor_on_iteration() and site_state_step() through
+ * corruption_run_or_halt(). The last returns false if the replica is halted. */
+bool corruption_acceptor_receive(struct shard *s, struct server_id from,
+                                 struct bytes body, struct block *block, bool has_room);
+void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out);
+bool corruption_site_state_step(struct shard *s);

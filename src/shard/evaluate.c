@@ -4,7 +4,9 @@
  * condition. shard.h defines these terms. */
 #include "data/collection/field_ttl.h"
 #include "script/cache.h"
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/repair.h"
 
 enum {
     /* Writes wait if the uncommitted changes in memory (the overlay) exceed this size
@@ -30,6 +32,8 @@ static enum shard_refusal may_serve(const struct shard *s)
 
     struct raft_info info;
     raft_info(s->raft, &info);
+    if (shard_is_halted(s) && (info.role == RAFT_LEADER || info.config.n_voters == 1))
+        return shard_service(s) == SERVICE_LAST_RESORT ? SHARD_CORRUPT : SHARD_BUSY;
     if (info.role == RAFT_LEADER) return SHARD_NOT_READY;
     if (info.needs_repair && info.config.n_voters == 1) return SHARD_DAMAGED;
     return SHARD_NOT_LEADER;
@@ -187,16 +191,68 @@ static enum error_code full_error(const struct shard *s, const struct shard_requ
     return q->claims && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
+/* Undoes a request that has met a corrupt record, and refuses it. Its replies begin at
+ * offset `start`, and its effects at offset `entry_len` of a shared entry. */
+static NOT_INLINED void refuse_corrupt(struct shard *s, const struct shard_request *q,
+                                       struct reply *reply, size_t start,
+                                       size_t entry_len)
+{
+    const bool wrote = s->entry.len != entry_len || s->entry_block != NULL;
+
+    reply->out->len = start;
+    if (q->far != NULL) far_drop(q->far);
+    if (s->shares && wrote && s->site != NULL) {
+        /* MODE multi has merged the earlier effects, which cannot be undone. */
+        shard_reply_error(s, reply, ERROR_CORRUPT_PARTLY, NULL);
+        return;
+    }
+    /* A part of a cross-shard transaction votes with an error reply. */
+    if (q->claims)
+        shard_reply_error(s, reply, ERROR_CORRUPT, NULL);
+    else
+        s->refused = SHARD_CORRUPT;
+    if (!s->shares) undo(s, q, reply->out, start, start);
+    if (s->shares && wrote) corruption_cut_entry(s, entry_len);
+    notifications_begin(s);
+}
+
+struct limits_call {
+    struct shard *s;
+    bool *exceeds;
+};
+
+static void check_paxos_limits(const void *arg)
+{
+    const struct limits_call *c = arg;
+
+    *c->exceeds = acceptor_exceeds_limits(c->s);
+}
+
+/* Undoes the request and returns true if it has made a MODE paxos collection too large. */
+static bool refuse_too_large(struct shard *s, const struct shard_request *q,
+                             struct reply *reply, size_t start)
+{
+    const size_t at = reply->out->len;
+    bool exceeds = false;
+
+    (void)store_try(s->store, check_paxos_limits, &(struct limits_call){s, &exceeds});
+    if (!exceeds) return false;
+    shard_reply_error(s, reply, ERROR_PAXOS_LARGE, NULL);
+    undo(s, q, reply->out, start, at);
+    return true;
+}
+
 bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
                              struct reply *reply, bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->far);
     s->request = q;
-    const size_t start = reply->out->len;
+    const size_t start = reply->out->len, entry_len = s->entry.len;
     bool stopped = false;
+    if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->events != NULL)) s->events->origins = cursor_of(q->origins);
     if (q->exec) reply_array(reply, q->n_commands);
-    for (uint32_t i = 0; i < q->n_commands && !stopped; i++) {
+    for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_met(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {
             .command = q->commands[i],
@@ -229,10 +285,10 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q,
         else if (UNLIKELY(stopped))
             undo(s, q, reply->out, start, at);
     }
-    if (UNLIKELY(s->acceptor != NULL) && !stopped && acceptor_exceeds_limits(s)) {
-        const size_t at = reply->out->len;
-        shard_reply_error(s, reply, ERROR_PAXOS_LARGE, NULL);
-        undo(s, q, reply->out, start, at);
+    if (UNLIKELY(s->acceptor != NULL) && !stopped && !corruption_was_met(s))
+        stopped = refuse_too_large(s, q, reply, start);
+    if (corruption_was_met(s)) {
+        refuse_corrupt(s, q, reply, start, entry_len);
         stopped = true;
     }
     s->reads_at.ms = 0;
@@ -303,6 +359,7 @@ void evaluation_begin(struct shard *s, struct wall now)
     s->seen.v = s->saw.v = 0;
     s->proves = false;
     s->refused = SHARD_TAKEN;
+    s->failures_before = store_failures(s->store);
     notifications_begin(s);
     s->entry.len = 0;
     evaluation_refresh_view(s);
@@ -418,7 +475,8 @@ static bool is_plain(const struct shard_request *q)
  * id. */
 static bool may_share(struct shard *s, const struct shard_request *q)
 {
-    if (q->lent != NULL || q->n_watches > 0) return false;
+    if (q->lent != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
+        return false;
     if (s->site == NULL) return is_plain(q);
     if (q->exec && q->pressure != 0) return false; /* It may be undone to await memory. */
     return !reaches_keys(q) && lock_fences(s, q) == ERROR_NONE &&
@@ -435,6 +493,7 @@ static void run_shared(struct shard *s, const struct shard_request *q,
         evaluation_begin(s, q->now);
 
     const size_t before = s->entry.len;
+    s->failures_before = store_failures(s->store);
     notifications_begin(s);
     if (s->site != NULL) s->site->stands = true;
     s->shares = true;
@@ -619,8 +678,9 @@ static enum shard_refusal may_run(struct shard *s, const struct shard_request *q
     return refusal == SHARD_CLAIMED && passes ? SHARD_TAKEN : refusal;
 }
 
-enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
-                             struct reply *reply, struct shard_reply_condition *condition)
+static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply,
+                                      struct shard_reply_condition *condition)
 {
     /* After a process pause, requests arrive before the shard's next tick. Advance the
      * time here, or a lease that expired during the pause would still look valid. */
@@ -637,6 +697,8 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
         if (reads_too_late(s, q->read)) return SHARD_BUSY;
         may_write_now = false; /* A read can proceed even though writes are refused. */
     }
+    if (s->site != NULL && may_write_now && UNLIKELY(shard_is_corrupt(s)))
+        corruption_remove_site_keys(s, q);
     if (q->dedup.len > 0 && writes(q)) return run_deduplicated(s, q, reply, condition);
     if (lock_parks(s, q)) return SHARD_PARKED;
     if (may_share(s, q)) {
@@ -657,6 +719,23 @@ enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
     evaluation_end(s, q->read, condition);
     if (!hold) condition_watches(s, q, condition);
     return SHARD_TAKEN;
+}
+
+enum shard_refusal shard_run(struct shard *s, const struct shard_request *q,
+                             struct reply *reply, struct shard_reply_condition *condition)
+{
+    enum shard_refusal refusal;
+    uint32_t attempts = 0;
+
+    /* The first attempt to replace a key may be what discovers that the key is corrupt. */
+    do {
+        refusal = run_request(s, q, reply, condition);
+    } while (UNLIKELY(refusal == SHARD_CORRUPT) && attempts++ == 0 && q->lent == NULL &&
+             corruption_is_replaced_by(q));
+    /* The request waits while the controller looks for a healthy replica. */
+    if (UNLIKELY(refusal == SHARD_CORRUPT) && shard_service(s) != SERVICE_LAST_RESORT)
+        return SHARD_BUSY;
+    return refusal;
 }
 
 enum shard_refusal shard_may_run(struct shard *s, const struct shard_request *q)

@@ -2,6 +2,7 @@
 /* Background cleanup on the leader. This file logs the removal of expired keys, of the
  * pages of deleted collections, and of old request ids, a limited amount per entry. */
 #include "data/collection/field_ttl.h"
+#include "shard/corruption.h"
 #include "shard/shard_internal.h"
 
 enum { STAGED = 200 }; /* The number of changed items at which an entry is complete. */
@@ -60,7 +61,7 @@ bool shard_expire(struct shard *s, struct wall now, struct instant at)
     dedup_age(s, at);
     if (s->tidying.v <= s->applied.v) s->tidying.v = 0;
     if (!s->ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
-    if (s->site != NULL) return site_expire(s, now);
+    if (s->site != NULL) return corruption_site_expire(s, now);
     if (s->acceptor != NULL) {
         const bool swept = sweep_dead_locally(s, now);
         return acceptor_expire(s, now) || swept;

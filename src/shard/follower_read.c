@@ -2,11 +2,13 @@
 /* Reads on a follower. This file evaluates them locally and reports whether the
  * follower's state is recent enough, either by a read round with the leader or by the
  * follower's lag. */
+#include "shard/corruption.h"
 #include "shard/shard_internal.h"
 
 bool shard_read_here(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
     if (UNLIKELY(s->withholds)) return false;
+    if (UNLIKELY(shard_is_halted(s))) return false;
     if (shard_is_applying(s) && !s->config.bug_partial_read) return false;
     if (close_refuses(s, q) || evaluation_must_yield(s, q)) return false;
     if (!s->config.txn_bugs.read_here && txn_makes_wait(s, q)) return false;

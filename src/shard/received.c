@@ -11,6 +11,7 @@
  * Membership, checkpoints, transaction locks, closed prefixes and locks use only
  * committed state. Staging therefore stops at an entry that changes a system item, until
  * that entry is applied. It also stops at a large entry, which is applied in steps. */
+#include "shard/corruption.h"
 #include "shard/shard_internal.h"
 
 /* Maximum number of uncommitted entries that a follower makes visible to reads, both in
@@ -77,7 +78,7 @@ static bool stage(struct shard *s, const struct raft_entry *entry)
 static bool may_stage(const struct shard *s)
 {
     return s->received.waits.v <= s->applied.v && !s->install.active &&
-           s->received.upto.v < s->applied.v + AHEAD_MAX &&
+           !shard_is_halted(s) && s->received.upto.v < s->applied.v + AHEAD_MAX &&
            s->received.bytes < s->config.raft.uncommitted_bytes_max;
 }
 

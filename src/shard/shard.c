@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The life cycle of a shard replica: creation, recovery and event handling.
  * shard_end_iteration() produces all of the replica's output. */
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 
@@ -38,7 +39,8 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     lock_begin(s);
     s->maybe_closed = hmap_new(config->mem);
     close_rebuild(s);
-    txn_rebuild(s);
+    corruption_check_system_items(s);
+    if (!shard_is_halted(s)) txn_rebuild(s);
 
     struct raft_start start = {.now = now};
     if (found) {
@@ -216,14 +218,15 @@ static void restore_whole(struct shard *s)
         struct raft_entry e;
         if (raft_entry_at(s->raft, (struct log_index){i}, &e)) site_note_writer(s, &e);
     }
-    while (s->applied.v < upto.v)
+    while (s->applied.v < upto.v && !shard_is_halted(s))
         apply_committed(s, upto);
 }
 
 void shard_begin(struct shard *s, struct instant now)
 {
     s->now = now;
-    if (shard_lacks_log(s)) shard_doubt(s);
+    /* A halted replica without a checkpoint has lost its root record. */
+    if (shard_lacks_log(s) || (shard_is_halted(s) && s->applied.v == 0)) shard_doubt(s);
     raft_restored(s->raft);
     if (s->config.bug_verdict_unsaved) raft_set_verdict(s->raft, RAFT_VERDICT_NONE);
     restore_whole(s);
@@ -693,6 +696,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                   (info.config.n_old > 0 && info.config.old_rules.memory);
     s->ready = s->lead_term.v != 0 && info.ready && info.applied.v == s->applied.v;
     if ((s->site != NULL || s->acceptor != NULL) && wall.ms == 0) s->ready = false;
+    if (UNLIKELY(shard_is_halted(s))) s->ready = false;
     out->progressed = r.role_changed || confirmed || r.n_reads > 0 ||
                       s->applied.v != applied_before.v || s->ready != ready_before ||
                       s->acked.v != acked_before.v;
@@ -703,7 +707,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->wake = sooner(r.wake, transfer_wake(s));
     out->wake = sooner(out->wake, retry_wake(s));
     if (!rests) out->wake = sooner(out->wake, (struct instant){now.ns + MS_NS});
-    if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active)
+    if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active &&
+        !shard_is_halted(s))
         out->wake = now;
     if (store_fill(s->store)) out->wake = now;
     /* Applying entries sent an event to the Raft core, which needs another event loop
@@ -715,7 +720,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                            (struct instant){now.ns + (settled ? APPLIED_MS * MS_NS : 0)});
     out->wake = sooner(out->wake, sooner(lock_wake(s), lock_carry_wake(s)));
     if (s->site != NULL) site_on_iteration(s, out);
-    if (s->acceptor != NULL) acceptor_on_iteration(s, out);
+    if (s->acceptor != NULL) corruption_acceptor_on_iteration(s, out);
 }
 
 /* ---- inspection ---- */

@@ -17,6 +17,7 @@
  * storage engine. The next attempt uses the newest checkpoint. */
 #include "base/rtt.h"
 #include "shard/catch_up/snapshot.h"
+#include "shard/corruption.h"
 #include "shard/rtt.h"
 #include "shard/shard_internal.h"
 
@@ -197,7 +198,8 @@ static uint64_t stream_offset(const struct shard_sender *x)
 static void fill_window(struct shard *s, struct shard_sender *x)
 {
     const size_t piece = s->config.snapshot_piece_bytes;
-    while (!x->end_read && x->window.len + piece <= piece * s->config.snapshot_pieces_max)
+    while (!x->end_read && !store_snapshot_failed(x->snap) &&
+           x->window.len + piece <= piece * s->config.snapshot_pieces_max)
         store_snapshot_read(x->snap, stream_offset(x), piece, &x->window, &x->end_read);
 }
 

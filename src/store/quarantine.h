@@ -42,6 +42,6 @@ void quarantine_end_save(struct store *s, bool is_new_generation);
 void quarantine_free(struct store *s);
 
 /* Handles the end of a job from store_scrub_job(). */
-void scrub_job_done(struct store *s);
+void store_scrub_job_done(struct store *s);
 /* Frees the state of the store's scrub. */
 void store_scrub_free(struct store *s);

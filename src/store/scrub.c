@@ -79,7 +79,7 @@ struct kv_job *store_scrub_job(struct store *s)
     return kv;
 }
 
-void scrub_job_done(struct store *s)
+void store_scrub_job_done(struct store *s)
 {
     struct store_scrub *scrub = s->scrub;
     struct scrub_step *step = &scrub->step;

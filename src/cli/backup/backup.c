@@ -425,6 +425,7 @@ static bool take_with_retries(struct run *r, const struct set *set)
     for (;;) {
         const enum step step = take_set(r, set);
         if (step != STEP_AGAIN) return step == STEP_DONE;
+        if (strstr(r->link.error, "CORRUPT ") != NULL) break;
         if (r->progress.bytes > before.bytes) {
             progress_hide(&r->progress);
             if (set->n == 1)

@@ -108,6 +108,20 @@ static struct command_call call_of(const struct blocking_look *look, struct repl
                                  .reply = reply};
 }
 
+struct stream_count {
+    const struct command_call *call;
+    const struct demand *demand;
+    bool waited;
+    uint64_t *n;
+};
+
+static void count_stream(const void *arg)
+{
+    const struct stream_count *c = arg;
+
+    *c->n = stream_supply(c->call, c->demand, c->waited);
+}
+
 uint64_t blocking_supply(const struct blocking_look *look, const struct demand *d)
 {
     struct buf error = buf_new(look->mem);
@@ -116,7 +130,10 @@ uint64_t blocking_supply(const struct blocking_look *look, const struct demand *
     struct elements e;
 
     if (d->type == ITEM_STREAM) {
-        n = stream_supply(&call, d, look->waited);
+        /* If a page is corrupt, the command runs and reports the error. */
+        n = SUPPLY_ALL;
+        (void)view_run(look->view, count_stream,
+                       &(struct stream_count){&call, d, look->waited, &n});
     } else if (elements_open(&e, &call, d->key, d->type)) {
         n = elements_count(&e);
         elements_close(&e);

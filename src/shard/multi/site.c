@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "meta/meta.h"
+#include "shard/corruption.h"
 #include "shard/rtt.h"
 
 enum {
@@ -538,12 +539,14 @@ bool shard_hear(struct shard *s, struct server_id from, struct bytes body,
                 struct block *block, bool has_room, struct instant now, struct wall wall)
 {
     s->now = now;
-    if (s->acceptor != NULL) return acceptor_receive(s, from, body, block, has_room);
+    if (s->acceptor != NULL)
+        return corruption_acceptor_receive(s, from, body, block, has_room);
     /* This replica has not finished starting, so drop the message. The sender will
      * retransmit. */
     if (s->site == NULL || !s->site->begun) return true;
     evaluation_close(s);
     if (site_is_state(body)) {
+        if (shard_is_corrupt(s)) return true;
         const bool sound = site_state_receive(s, from, body, block);
         if (site_state_can_work(s)) site_budget_queue(s);
         return sound;
@@ -641,8 +644,10 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         return;
     }
     site_remote_on_iteration(s, out);
-    site_state_on_iteration(s, out);
-    if (site_state_can_work(s)) site_budget_queue(s);
+    if (!shard_is_halted(s)) {
+        site_state_on_iteration(s, out);
+        if (site_state_can_work(s)) site_budget_queue(s);
+    }
     causal_window(site->causal, s->config.budget->window, s->config.budget->announces);
     causal_round_trip(site->causal, shard_rtt_ns(s));
     const bool forgets = store_next_deadline(s->store, &due) && due.ms <= s->wall.ms;
@@ -663,6 +668,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         shard_sites(s, site->list, site->ids, site->n_ids);
     }
     if (c.cut.v != 0) site_state_want(s, c.cut);
-    out->wake = sooner(sooner(out->wake, c.wake), site_state_wake(s));
+    out->wake = sooner(out->wake, c.wake);
+    if (!shard_is_halted(s)) out->wake = sooner(out->wake, site_state_wake(s));
     out->wake = sooner(out->wake, expire_back(s));
 }

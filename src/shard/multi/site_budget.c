@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The queue of sites that wait for time or memory, and the size of the windows. See
  * site_budget.h. */
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -81,7 +82,7 @@ void site_budget_queue(struct shard *s)
 
 static bool can_work(const struct shard *s)
 {
-    return site_remote_can_work(s) || site_state_can_work(s);
+    return !shard_is_halted(s) && (site_remote_can_work(s) || site_state_can_work(s));
 }
 
 /* A state transfer goes before new entries. The transfer must replay every new entry, and
@@ -91,8 +92,8 @@ static void take_turn(struct site_budget *b, struct shard *s)
     b->turn = s;
     evaluation_close(s);
     while (site_state_can_work(s) && site_budget_allows(s))
-        site_state_step(s);
-    site_remote_work(s);
+        if (!corruption_site_state_step(s)) break;
+    if (!shard_is_halted(s)) site_remote_work(s);
     b->turn = NULL;
     b->worked(b->ctx, s);
 }

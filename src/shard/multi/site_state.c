@@ -32,6 +32,7 @@
 #include "base/hash.h"
 #include "base/rtt.h"
 #include "shard/catch_up/session.h"
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_records.h"
 #include "shard/rtt.h"
@@ -86,7 +87,9 @@ static struct store *open_store(const struct shard *s, uint32_t bits, bool *foun
     const struct store_config config = {
         .group = {s->config.group.v | bits}, .kv = s->config.kv, .mem = s->config.mem};
 
-    return store_open(&config, found);
+    struct store *store = store_open(&config, found);
+    store_set_owner(store, s->store);
+    return store;
 }
 
 /* ---- sessions ---- */

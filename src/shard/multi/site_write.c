@@ -2,6 +2,7 @@
 /* Builds and applies the log entries of a site (one server's replica of a MODE multi
  * shard). This file handles local writes, entries from other sites, and log replay.
  * site.h defines the terms. */
+#include "shard/corruption.h"
 #include "shard/multi/site.h"
 
 /* ---- local writes ---- */
@@ -255,6 +256,7 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
 {
     struct shard *s = j->s;
     const int8_t noted = more_noted(e);
+    const uint64_t failures = store_failures(s->store);
     struct effect out;
     struct item item;
     int8_t more;
@@ -279,6 +281,8 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
                           site_find(s, e->key, &item) && item.deadline_ms != 0 &&
                           item.deadline_ms < s->wall.ms;
     const bool was_key = site_load(s, e->key, &item);
+    /* The key stays corrupt, because a merge with empty state would lose versions. */
+    if (UNLIKELY(store_failures(s->store) != failures)) return;
     if (UNLIKELY(site_is_collection_key(e) || meta_is_crdt_collection(item.meta))) {
         site_collection_join(s, index, e, w.write, !j->noted);
         if (notifications_is_tracked(s)) notifications_note(s, e);
@@ -290,6 +294,37 @@ static void join_effect(const struct joined *j, struct log_index index, struct e
     check(ok); /* The merge cannot fail, because site_take() has validated it. */
     if (!j->again) note_more(flags, e->kind, more);
     if (out.kind != 0) to_store(j, index, &out);
+}
+
+/* The arguments of join_effect() or replay_local(), for store_try(). */
+struct effect_call {
+    const struct joined *j;
+    struct log_index index;
+    struct effect *e;
+    uint8_t *flags;
+};
+
+static void run_join(const void *arg)
+{
+    const struct effect_call *c = arg;
+
+    join_effect(c->j, c->index, c->e, c->flags);
+}
+
+/* Replays one effect of an entry that is local to this replica. */
+static void replay_local(const void *arg)
+{
+    const struct effect_call *c = arg;
+    struct shard *s = c->j->s;
+
+    if (!site_is_mass(c->e) && c->e->kind != EFFECT_REMOVE)
+        to_store(c->j, c->index, c->e);
+    else if (!store_is_readable(s->store, c->e->key))
+        return;
+    else if (site_is_mass(c->e))
+        site_mass_replay(s, c->index, c->e);
+    else
+        site_collection_forget_again(s, c->index, c->e);
 }
 
 /* Merges effects from `in` until about `units` of work are done, and returns the units
@@ -316,7 +351,8 @@ static uint64_t join_some(const struct joined *j, struct log_index index,
                 return spent + step;
             }
         }
-        join_effect(j, index, &e, flags);
+        (void)store_try(j->s->store, run_join,
+                        &(struct effect_call){j, index, &e, flags});
         n += e.field.len > 0 ? ELEMENT_UNITS : 1;
         spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
         if (j->s->config.bugs.halves && !j->again) in->at = in->end;
@@ -349,14 +385,12 @@ void site_replay(struct shard *s, const struct raft_entry *entry)
     struct cursor in = entry_effects(entry->payload, &meta);
 
     if (meta.len == 0) {
-        while (effect_decode(&in, &e) == EFFECT_OK) {
-            if (site_is_mass(&e))
-                site_mass_replay(s, entry->index, &e);
-            else if (e.kind == EFFECT_REMOVE)
-                site_collection_forget_again(s, entry->index, &e);
-            else
-                to_store(&(struct joined){.s = s, .direct = true}, entry->index, &e);
-        }
+        const struct joined local = {.s = s, .direct = true};
+        while (effect_decode(&in, &e) == EFFECT_OK)
+            (void)store_try(s->store, replay_local,
+                            &(struct effect_call){&local, entry->index, &e, NULL});
+        /* An effect that a corrupt page has cut short leaves its changes staged. */
+        if (shard_is_corrupt(s)) store_commit(s->store, entry->index);
         return;
     }
     const bool ok = stamp_decode(meta, &site->grew, &stamp);

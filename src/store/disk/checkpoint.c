@@ -386,7 +386,7 @@ void store_job_done(struct store *s, struct kv_job *kv, int error)
         break;
     case JOB_DIGEST: digest_done(s, error); break;
     case JOB_COUNT_TTLS: ttl_count_job_done(s); break;
-    case JOB_SCRUB: scrub_job_done(s); break;
+    case JOB_SCRUB: store_scrub_job_done(s); break;
     case JOB_TAKE_PLACE:
         if (error != 0) break;
         s->config = s->job.place_of;

@@ -1,0 +1,325 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Schedules the background scrub and saves its progress. See scrub.h.
+ *
+ * The value under the key 'S' is:
+ *
+ *      u8 flags (1: a pass is running, 2: the last pass to start adds checksums)
+ *      u64 start of the last pass   u64 end of the last complete pass (Unix times in ms)
+ *      u64 records without checksums after that pass
+ *      u64 steps, u64 records and u64 records without checksums of the running pass
+ *      the key at which the running pass continues */
+#include "admin/scrub.h"
+
+#include "base/utf8.h"
+#include "controller/integrity.h"
+#include "shard/corruption.h"
+#include "store/disk/scrub_step.h"
+
+#define PROGRESS_KEY BYTES_OF("S")
+
+enum {
+    STEP_RECORDS = 1024,
+    STEP_MS = 100,
+    SAVE_STEPS = 100,
+    /* A new pass begins at least this long after the start of the server, whose disk is busy
+     * with recovery and cache misses at first. */
+    START_DELAY_MS = 60 * 1000,
+    FLAG_RUNNING = 1,
+    FLAG_ADDS_CHECKSUMS = 2,
+    LOGGED_KEY_BYTES = 200,
+};
+
+struct progress {
+    uint8_t flags;
+    uint64_t started_ms, completed_ms, last_unchecked;
+    uint64_t steps, records, unchecked;
+};
+
+struct scrub {
+    struct kv_job
+        job; /* Must be the first field. Its id is 0 unless the job is running. */
+    struct scrub_step step;
+    struct progress progress;
+    struct buf saved; /* The encoded progress that the running job writes, or empty. */
+    bool is_loaded, has_checksums;
+    uint64_t engine_records;
+    uint64_t passes, records, recovered;
+};
+
+void scrub_begin(struct server *s)
+{
+    s->scrub = mem_zero(s->mem, sizeof *s->scrub);
+    s->scrub->saved = buf_new(s->mem);
+    scrub_step_init(&s->scrub->step, s->mem);
+}
+
+void scrub_free(struct server *s)
+{
+    scrub_step_free(&s->scrub->step, s->config.kv);
+    buf_free(&s->scrub->saved);
+    mem_free(s->mem, s->scrub, sizeof *s->scrub);
+}
+
+void scrub_add_checksums(struct server *s)
+{
+    s->scrub->has_checksums = true;
+}
+
+/* ---- reporting ---- */
+
+void scrub_report(struct server *s, struct bytes ekey)
+{
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        struct group_state *gs = s->all_groups[i];
+        if (gs->shard == NULL || !store_report_corrupt(shard_store(gs->shard), ekey))
+            continue;
+        group_state_touch(s, gs);
+        return;
+    }
+    /* Items and pieces without an owner are obsolete, and wait for the sweep. */
+    if (ekey.at[0] != 'D' && ekey.at[0] != 'P' && ekey.at[0] != 'Q')
+        server_log(s, LOG_ERROR,
+                   "corrupt record in store/data.mdb: an internal record of kind 0x%02x "
+                   "cannot be recovered; check the disk and replace this server",
+                   ekey.at[0]);
+}
+
+static void log_finding(struct server *s, unsigned shard, struct store_finding f)
+{
+    char key[LOGGED_KEY_BYTES];
+
+    switch (f.kind) {
+    case FOUND_KEY: {
+        const int len = (int)utf8_escape(&f.key, key, sizeof key);
+        server_log(
+            s, LOG_ERROR,
+            "corrupt record in shard %u: the stored data of key '%.*s%s' failed its "
+            "checksum; check the disk; if no other replica repairs the key, "
+            "overwrite it with SET or remove it with DEL",
+            shard, len, key, f.key.len > 0 ? "..." : "");
+        break;
+    }
+    case FOUND_COLLECTION:
+        server_log(
+            s, LOG_ERROR,
+            "corrupt record in shard %u: a page of a collection failed its checksum; "
+            "check the disk; the key is logged when a command or SCAN meets it",
+            shard);
+        break;
+    case FOUND_SYSTEM:
+        server_log(s, LOG_ERROR,
+                   "corrupt record in shard %u: an internal record, such as a lock or a "
+                   "request id, failed its checksum; check the disk",
+                   shard);
+        break;
+    case FOUND_HALT:
+        server_log(s, LOG_ERROR,
+                   "halted the replica of shard %u: it cannot continue without a corrupt "
+                   "record; if no other replica repairs it, restore a backup",
+                   shard);
+        break;
+    }
+}
+
+void scrub_log_findings(struct server *s, const struct group_state *gs)
+{
+    struct store_finding f;
+
+    while (store_next_finding(shard_store(gs->shard), &f))
+        log_finding(s, gs->group.v, f);
+}
+
+uint64_t scrub_corrupt_records(const struct server *s)
+{
+    uint64_t n = 0;
+
+    for (uint32_t i = 0; i < s->n_slots; i++) {
+        if (s->all_groups[i]->shard == NULL) continue;
+        const struct store_corruption c = store_corruption(
+            shard_store(s->all_groups[i]->shard));
+        n += c.count > 0 ? c.count : c.halted;
+    }
+    return n;
+}
+
+struct scrub_status scrub_status(const struct server *s)
+{
+    const struct scrub *scrub = s->scrub;
+    const struct progress *p = &scrub->progress;
+    const bool is_running = (p->flags & FLAG_RUNNING) != 0;
+    const uint64_t all = scrub->engine_records > p->records ? scrub->engine_records
+                                                            : p->records + 1;
+
+    return (struct scrub_status){
+        .is_running = is_running && s->config.limits.scrub_interval_ns != 0,
+        .percent = is_running ? 100 * p->records / all : 0,
+        .completed_ms = p->completed_ms,
+        .unchecked = p->last_unchecked,
+        .passes = scrub->passes,
+        .records = scrub->records,
+        .recovered = scrub->recovered,
+    };
+}
+
+/* ---- the saved progress ---- */
+
+static void load(struct server *s)
+{
+    struct scrub *scrub = s->scrub;
+    struct progress p;
+    struct bytes value;
+
+    scrub->is_loaded = true;
+    if (!s->config.kv.ops->get(s->kv_reader, PROGRESS_KEY, &value) ||
+        kv_is_corrupt(value))
+        return;
+    struct cursor in = cursor_of(value);
+    if (!get_u8(&in, &p.flags) || !get_u64(&in, &p.started_ms) ||
+        !get_u64(&in, &p.completed_ms) || !get_u64(&in, &p.last_unchecked) ||
+        !get_u64(&in, &p.steps) || !get_u64(&in, &p.records) ||
+        !get_u64(&in, &p.unchecked) || cursor_left(&in) == 0)
+        return;
+    scrub->progress = p;
+    scrub->engine_records = s->config.kv.ops->count(s->kv_reader);
+    scrub->step.adds_checksums = (p.flags & FLAG_ADDS_CHECKSUMS) != 0;
+    ekey_set(&scrub->step.next, (struct bytes){in.at, cursor_left(&in)});
+}
+
+static void encode(struct scrub *scrub)
+{
+    const struct progress *p = &scrub->progress;
+    const uint64_t fields[] = {p->started_ms, p->completed_ms, p->last_unchecked,
+                               p->steps,      p->records,      p->unchecked};
+
+    buf_put_u8(&scrub->saved, p->flags);
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++)
+        buf_put_u64(&scrub->saved, fields[i]);
+    buf_put(&scrub->saved, scrub->step.next.at, scrub->step.next.len);
+}
+
+/* ---- steps ---- */
+
+static int run_job(struct kv_job *job, struct kv_txn *txn)
+{
+    struct scrub *scrub = (struct scrub *)(void *)job;
+
+    if (!job->writes) {
+        scrub_step_verify(&scrub->step, job->ops);
+        return 0;
+    }
+    const int rc = scrub_step_rewrite(&scrub->step, job->ops, txn);
+    return rc != 0 ? rc : job->ops->put(txn, PROGRESS_KEY, buf_bytes(&scrub->saved));
+}
+
+static void start_job(struct server *s, bool writes)
+{
+    s->scrub->job = (struct kv_job){
+        .run = run_job, .writes = writes, .ops = s->config.kv.ops, .id = ++s->next_job};
+    server_act(s, SERVER_JOB)->job = &s->scrub->job;
+    s->n_jobs++;
+}
+
+static bool is_due(const struct server *s, uint64_t interval_ms)
+{
+    const struct progress *p = &s->scrub->progress;
+    const uint64_t now_ms = (uint64_t)s->wall.ms;
+    const uint64_t delay_ms = interval_ms < START_DELAY_MS ? interval_ms : START_DELAY_MS;
+
+    if (s->now.ns - s->started.ns < delay_ms * MS_NS) return false;
+    if (s->scrub->has_checksums && (p->flags & FLAG_ADDS_CHECKSUMS) == 0) return true;
+    /* A start time in the future means that the clock has been corrected. */
+    return now_ms >= p->started_ms + interval_ms || p->started_ms > now_ms + interval_ms;
+}
+
+static void begin_pass(struct server *s)
+{
+    struct scrub *scrub = s->scrub;
+    struct progress *p = &scrub->progress;
+
+    p->flags = FLAG_RUNNING | (scrub->has_checksums ? FLAG_ADDS_CHECKSUMS : 0);
+    p->started_ms = (uint64_t)s->wall.ms;
+    p->steps = p->records = p->unchecked = 0;
+    scrub->engine_records = s->config.kv.ops->count(s->kv_reader);
+    scrub->step.next = (struct ekey){.len = 1};
+    scrub->step.adds_checksums = scrub->has_checksums;
+}
+
+void scrub_on_sweep(struct server *s)
+{
+    struct scrub *scrub = s->scrub;
+    const uint64_t interval_ns = s->config.limits.scrub_interval_ns;
+
+    if (scrub->job.id != 0 || s->phase != PHASE_RUNNING) return;
+    if (!scrub->is_loaded) load(s);
+    if (interval_ns == 0) return;
+    if ((scrub->progress.flags & FLAG_RUNNING) == 0) {
+        if (!is_due(s, interval_ns / MS_NS)) return;
+        begin_pass(s);
+    }
+    scrub->step.records_max = STEP_RECORDS;
+    if (scrub_step_open(&scrub->step, s->config.kv)) start_job(s, false);
+}
+
+/* Takes over the results of a step. Returns true if a job must write afterwards. */
+static bool end_step(struct server *s)
+{
+    struct scrub *scrub = s->scrub;
+    struct scrub_step *step = &scrub->step;
+    struct progress *p = &scrub->progress;
+    struct bytes key;
+
+    scrub_step_close(step, s->config.kv);
+    for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
+        scrub_report(s, key);
+    if (step->recovered > 0)
+        server_log(
+            s, LOG_WARNING,
+            "recovered %u records in store/data.mdb whose bytes had changed; no data "
+            "is lost; check the disk",
+            step->recovered);
+    scrub->records += step->records;
+    scrub->recovered += step->recovered;
+    p->steps++;
+    p->records += step->records;
+    if (!step->adds_checksums) p->unchecked += step->unchecked;
+    if (step->is_last) {
+        p->flags &= (uint8_t)~FLAG_RUNNING;
+        p->completed_ms = (uint64_t)s->wall.ms;
+        p->last_unchecked = p->unchecked;
+    }
+    return step->is_last || step->rewrites.len > 0 || p->steps % SAVE_STEPS == 1;
+}
+
+/* A write that has failed for lack of space makes the server refuse writes for a moment. The
+ * rest of the pass therefore only counts the records without checksums. */
+static void write_failed(struct scrub *scrub)
+{
+    struct progress *p = &scrub->progress;
+
+    if (scrub->step.adds_checksums) p->unchecked += scrub->step.unchecked;
+    if (scrub->step.is_last) p->last_unchecked = p->unchecked;
+    scrub->step.adds_checksums = false;
+}
+
+bool scrub_job_done(struct server *s, const struct kv_job *job, int error)
+{
+    struct scrub *scrub = s->scrub;
+
+    if (job != &scrub->job) return false;
+    scrub->job.id = 0;
+    if (error != 0) write_failed(scrub);
+    if (!job->writes && end_step(s)) {
+        scrub->saved.len = 0;
+        encode(scrub);
+        start_job(s, true);
+        return true;
+    }
+    if (scrub->step.is_last) {
+        scrub->passes++;
+        integrity_compare_all(s);
+    } else if (scrub->progress.steps * STEP_MS * MS_NS >
+               s->config.limits.scrub_interval_ns / 2) {
+        scrub_on_sweep(s);
+    }
+    return true;
+}

@@ -1,0 +1,222 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A byte that changes in data.mdb is never served, and the other keys keep working."""
+import os
+
+import pytest
+
+from cluster import SENNIT, Cluster, run, wait_until
+from corrupt import flip_stored_byte
+from releases import level_3
+from wire import Closed, Error
+
+# Without a read cache, every read of a checkpointed key reaches the file.
+NO_CACHE = ("--read-cache-bytes-max", "0")
+MODES = ("raft", "multi", "paxos")
+
+
+@pytest.fixture(scope="module")
+def single():
+    with Cluster(1, args=NO_CACHE, http=True) as c:
+        for mode in MODES:
+            assert c[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
+            c.wait_writes(key=f"{mode}:other")
+        yield c
+
+
+def unique():
+    return os.urandom(12).hex().encode()
+
+
+def number(server, field):
+    return int(server.info()[field])
+
+
+def checkpoint(cluster, keyspace):
+    """Returns once the keyspace's data is in data.mdb and no longer in memory."""
+    cluster.wait_equal_digests(keyspace)
+
+
+def is_corrupt(reply):
+    return isinstance(reply, Error) and reply.code == "CORRUPT"
+
+
+def scrub(server):
+    """Waits for a background scrub that starts after the call."""
+    passes = number(server, "scrub_passes")
+    assert server.ask("CONFIG", "SET", "scrub-interval", "1ms") == "OK"
+    wait_until(lambda: number(server, "scrub_passes") >= passes + 2)
+    assert server.ask("CONFIG", "SET", "scrub-interval", "0") == "OK"
+
+
+def fill_hash(server, key):
+    """Creates a hash of several pages, and returns the value of its field 500."""
+    values = [unique() for _ in range(1000)]
+    assert server.ask("HSET", key, *[x for pair in enumerate(values) for x in pair]) == 1000
+    return values[500]
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_a_corrupt_string_fails_until_it_is_overwritten(single, mode):
+    server, key, value = single[0], f"{mode}:{{t}}string", unique()
+    assert server.ask("SET", key, value) == "OK"
+    checkpoint(single, mode)
+    flip_stored_byte(server, value)
+    with server.conn() as c:
+        near = f"{mode}:{{t}}near"
+        before, appended, after = c.pipeline([("INCR", near), ("APPEND", key, "x"), ("INCR", near)])
+        assert (before, is_corrupt(appended), after) == (1, True, 2)
+        for command in (("GET", key), ("EXISTS", key), ("SETNX", key, "x"), ("EXPIRE", key, 100),
+                        ("COPY", key, near, "REPLACE"), ("KEYS", f"{mode}:*"),
+                        ("EVAL", "redis.call('INCR', KEYS[2]) redis.pcall('GET', KEYS[1])",
+                         2, key, near)):
+            assert is_corrupt(c(*command)), command
+        assert is_corrupt(c.pipeline([("MULTI",), ("INCR", near), ("GET", key), ("EXEC",)])[-1])
+        assert c("GET", near) == b"2"
+        assert number(server, "corrupt_records") == 1
+        assert f"key '{key}' failed its checksum" in server.log_text()
+        assert c("SET", key, "new") == "OK"
+        assert c("GET", key) == b"new"
+    wait_until(lambda: number(server, "corrupt_records") == 0)
+    checkpoint(single, mode)
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_a_corrupt_page_fails_its_collection_until_it_is_deleted(single, mode):
+    server, key = single[0], f"{mode}:hash"
+    value = fill_hash(server, key)
+    checkpoint(single, mode)
+    flip_stored_byte(server, value)
+    assert is_corrupt(server.ask("EVAL", "return redis.call('HGETALL', KEYS[1])", 1, key))
+    assert is_corrupt(server.ask("HSET", key, "new", "x"))
+    assert server.ask("SET", f"{mode}:other", "x") == "OK"
+    assert server.ask("DEL", key) == 1
+    assert server.ask("HSET", key, "f", "v") == 1
+    scrub(server)
+    assert number(server, "corrupt_records") == 0
+
+
+def test_a_write_that_meets_a_corrupt_key_changes_nothing(single):
+    server, value = single[0], unique()
+    assert server.ask("RPUSH", "raft:to", value) == server.ask("RPUSH", "raft:from", "x") == 1
+    checkpoint(single, "raft")
+    flip_stored_byte(server, value)
+    with server.conn() as c:
+        replies = c.pipeline([("RPUSH", "raft:from", "y"),
+                              ("LMOVE", "raft:from", "raft:to", "LEFT", "LEFT")])
+        assert replies[0] == 2 and is_corrupt(replies[1])
+        assert is_corrupt(c("RENAME", "raft:to", "other-shard"))
+        assert c("LRANGE", "raft:from", 0, -1) == [b"x", b"y"]
+        assert c("DEL", "raft:to") == 1
+
+
+def test_a_corrupt_large_value_is_not_sent_or_backed_up(single, tmp_path):
+    server, mark = single[0], unique()
+    backup = ("backup", "--server", f"127.0.0.1:{server.port}")
+    assert server.ask("SET", "raft:large", b"x" * (1100 << 10) + mark) == "OK"
+    checkpoint(single, "raft")
+    flip_stored_byte(server, mark)
+    failed = run(*backup, str(tmp_path / "failed"))
+    assert failed.returncode != 0 and "checksum" in failed.stderr
+    assert is_corrupt(server.ask("GET", "raft:large"))
+
+    # A reply that has begun cannot become an error, so the server closes the connection.
+    assert server.ask("SET", "raft:large", b"y" * (1100 << 10) + mark) == "OK"
+    checkpoint(single, "raft")
+    flip_stored_byte(server, mark)
+    with pytest.raises(Closed):
+        server.ask("GET", "raft:large")
+    assert is_corrupt(server.ask("GET", "raft:large"))
+    assert server.ask("DEL", "raft:large") == 1
+    assert run(*backup, str(tmp_path / "good")).returncode == 0
+
+
+def test_a_changed_key_is_recovered_and_the_scrub_finds_unread_damage(single):
+    server, name, value = single[0], b"raft:" + unique(), unique()
+    assert server.ask("SET", name, "intact", "EX", 1000) == "OK"
+    assert server.ask("SET", "raft:unread", value) == "OK"
+    checkpoint(single, "raft")
+    flip_stored_byte(server, name, offset=-8, mask=0x20)  # The key's sort position.
+    flip_stored_byte(server, value)
+    assert server.ask("GET", name) == b"intact"
+    scrub(server)
+    assert number(server, "scrub_recovered_records") == 2  # The record and its expiry entry.
+    metrics = server.http_get("/metrics").text
+    for line in ("sennit_corrupt_records 1", "sennit_records_without_checksum 0"):
+        assert f"\n{line}\n" in metrics
+    assert server.ask("DEL", "raft:unread", name) == 2
+
+
+def test_a_restart_replays_the_log_over_corrupt_records(single):
+    server, small = single[0], unique()
+    keys = [f"{mode}:replayed" for mode in MODES]
+    values = [fill_hash(server, key) for key in keys]
+    assert server.ask("HSET", "raft:small", "f", small) == 1
+    for mode in MODES:
+        checkpoint(single, mode)
+    for key in keys + ["raft:small"]:
+        assert server.ask("HSET", key, 500, "changed") in (0, 1)
+    completed = number(server, "scrub_last_completed_timestamp_seconds") \
+        if "scrub_last_completed_timestamp_seconds" in server.info() else None
+    server.kill9()
+    for value in values + [small]:
+        flip_stored_byte(server, value)
+    single.restart(server)
+    for mode in MODES:
+        single.wait_writes(key=f"{mode}:other")
+    wait_until(lambda: number(server, "rdb_changes_since_last_save") < 20
+               and number(server, "corrupt_records") == 4)
+    if completed is not None:
+        wait_until(lambda: server.info().get("scrub_last_completed_timestamp_seconds"))
+
+    # The keys have missed a write, so they stay unreadable even if the bytes return.
+    assert server.terminate() == 0
+    for value in values + [small]:
+        flip_stored_byte(server, bytes([value[0] ^ 1]) + value[1:])
+    single.restart(server)
+    for key in keys + ["raft:small"]:
+        single.wait_writes(key=key + ":other")
+        assert is_corrupt(server.ask("HGET", key, 500))
+        assert server.ask("DEL", key) == 1
+
+
+@pytest.mark.long
+def test_a_follower_never_returns_a_changed_value(make_cluster):
+    cluster, value = make_cluster(3), unique()
+    assert cluster[0].ask("KEYSPACE", "CREATE", "r", "MODE", "raft", "READ", "any") == "OK"
+    cluster.wait_writes(key="r:other")
+    assert cluster[0].ask("SET", "r:k", value) == "OK"
+    cluster.wait_equal_digests("r")
+    follower = cluster.followers("r")[0]
+    assert follower.terminate() == 0
+    flip_stored_byte(follower, value)
+    cluster.restart(follower)
+    cluster.wait_writes(follower, key="r:other")
+    assert follower.ask("GET", "r:k") == value
+    wait_until(lambda: "key 'r:k' failed its checksum" in follower.log_text())
+
+
+def test_records_of_an_earlier_release_get_checksums(make_cluster, tmp_path_factory):
+    cluster, value = make_cluster(1, binary=level_3(tmp_path_factory)), unique()
+    server = cluster[0]
+    cluster.wait_writes()
+    assert server.ask("SET", "string", value, "EX", 1000) == "OK"
+    assert server.ask("SET", "large", b"\0" * (1100 << 10)) == "OK"
+    field = fill_hash(server, "hash")
+    cluster.wait_equal_digests()
+    assert server.terminate() == 0
+    server.binary = SENNIT
+    cluster.restart(server)
+    cluster.wait_writes()
+    before = cluster.digests()
+
+    def has_checksums():
+        scrub(server)
+        return number(server, "records_without_checksum") == 0
+
+    wait_until(has_checksums)
+    assert cluster.digests() == before
+    assert server.ask("GET", "large") == b"\0" * (1100 << 10)
+    assert server.ask("HGET", "hash", 500) == field
+    flip_stored_byte(server, value)
+    scrub(server)
+    assert number(server, "corrupt_records") == 1

@@ -16,6 +16,10 @@ enum {
      * The delay allows for leadership transfers, including a transfer that ends in an
      * election. */
     ABANDONED_LATE_MS = 4000,
+    /* A lock's time stands still during a leadership transfer. Between regions, a
+     * transfer takes one round trip for each of these steps: logging the remaining time,
+     * starting the election, voting, and the new leader's first commit. */
+    TRANSFER_ROUND_TRIPS = 4,
 };
 
 enum lock_client_state {
@@ -63,6 +67,8 @@ struct lock_clients {
     /* The lock that one client acquires and never renews must have expired by this time.
      * 0 means unknown. */
     uint64_t free_by_ns;
+    /* The number of elections before the abandoned lock was last granted. */
+    uint64_t elections_at_grant;
 };
 
 /* ---- checking ---- */
@@ -155,6 +161,15 @@ static void check_writes(struct lock_clients *all, struct bytes text)
     all->checked = true;
 }
 
+/* Returns the time that distance may have added to the abandoned lock since its grant. */
+static uint64_t transfer_delay_ns(const struct lock_clients *all)
+{
+    const struct world *w = all->world;
+    const uint64_t transfers = w->report.marks[MARK_elections] - all->elections_at_grant;
+
+    return transfers * TRANSFER_ROUND_TRIPS * distance_rtt_ns(w);
+}
+
 /* Checks a reply to LOCK ACQUIRE for the lock that is never renewed or released. The lock
  * must not be granted again before its TTL ends (rule K2 in locks.h), and must be free
  * soon afterwards (rule K5). `type` is the RESP type of the reply. */
@@ -166,16 +181,19 @@ static void check_abandoned(struct lock_client *l, char type)
         lose(l, "to its next request");
         count_on(l);
     }
-    if (type == '_' && all->free_by_ns != 0 && l->caller.asked_ns > all->free_by_ns)
+    if (type == '_' && all->free_by_ns != 0 &&
+        l->caller.asked_ns > all->free_by_ns + transfer_delay_ns(all))
         world_fail(all->world,
                    "an abandoned lock is still held %d ms after its TTL has passed (K5)",
-                   ABANDONED_LATE_MS);
-    if (type == ':')
+                   ABANDONED_LATE_MS + (int)(transfer_delay_ns(all) / MS_NS));
+    if (type == ':') {
         all->free_by_ns = now_of(l) + (ABANDONED_TTL_MS + ABANDONED_LATE_MS) * MS_NS;
-    else if (type == '-')
+        all->elections_at_grant = all->world->report.marks[MARK_elections];
+    } else if (type == '-') {
         /* Despite the error reply, LOCK ACQUIRE may have acquired the lock, so the time
          * by which the lock must expire is unknown. */
         all->free_by_ns = 0;
+    }
 }
 
 /* ---- requests ---- */

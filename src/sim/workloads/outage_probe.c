@@ -210,7 +210,11 @@ static void check_outage(struct outage_probes *p, const struct outage_probe *o)
     const bool holds = (p->voters & 1U << o->machine) != 0;
     const uint64_t since_ns = p->changed_ns + (holds ? 0 : ASKED_MS * MS_NS);
     if (o->asked_ns < o->refused_ns || since_ns >= o->asked_ns) return;
-    if (now_ns - o->asked_ns <= SOON_MS * MS_NS) return;
+    /* Such a server also needs one round trip to learn that there is still no leader. */
+    const bool forwards = world_replica(&p->world->machines[o->machine],
+                                        world_first_group(p->world)) == NULL;
+    const uint64_t forward_ns = forwards ? distance_rtt_ns(p->world) : 0;
+    if (now_ns - o->asked_ns <= SOON_MS * MS_NS + forward_ns) return;
     world_fail(p->world,
                "s%" PRIu32 " rejected a request for lack of a majority, but makes the "
                "next request wait %" PRIu64 " ms (P1)",

@@ -4,6 +4,7 @@
  *
  *   P1  Once a server has rejected a request, or has replied UNCERTAIN as leader,
  *       it rejects further requests within 100 ms while there is no majority.
+ *       A server without a replica may add one round trip between regions.
  *   P2  Once a server knows the new leader, requests there complete within 100 ms.
  *   P3  Requests wait for an ordinary failover. A server rejects quickly only if
  *       the majority or the leader has been missing for longer than a failover.

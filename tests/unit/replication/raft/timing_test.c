@@ -80,12 +80,44 @@ static void a_distant_follower_gets_a_larger_window(void **state)
     close_all(&rig, &rtts);
 }
 
+/* Two of four voters are near the leader and disconnect. They count as unreachable before
+ * CheckQuorum expires, because the distant server 4 lengthens the election timeout. */
+static void a_leader_without_a_quorum_does_not_become_idle(void **state)
+{
+    struct rig rig;
+    struct rtt_table rtts = {0};
+    struct raft_settings s = rig_settings();
+    (void)state;
+
+    s.rtts = &rtts;
+    s.idle_after_ns = s.election_ns;
+    rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(4)});
+    rtts = rtt_table_new(&rig.mem);
+    rig_lead(&rig);
+    rtt_add_sample(&rtts, (struct server_id){4}, 0, FAR_NS);
+    for (uint32_t id = 2; id <= 3; id++) {
+        rig_ack(&rig, id, rig.raft->log.last.v);
+        rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {id}});
+    }
+    rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {4}});
+    for (uint64_t ns = 0; ns < RAFT_ELECTION_ROUND_TRIPS * FAR_NS; ns += 100 * MS_NS) {
+        assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
+        rig_ack(&rig, 4, rig.raft->log.last.v);
+        rig_durable(&rig);
+        rig_tick_after(&rig, 100 * MS_NS);
+        assert_false(rig.out.quiet);
+    }
+    assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
+    close_all(&rig, &rtts);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_leader_waits_longer_for_distant_voters),
         cmocka_unit_test(a_lease_does_not_grow_with_the_distance),
         cmocka_unit_test(a_distant_follower_gets_a_larger_window),
+        cmocka_unit_test(a_leader_without_a_quorum_does_not_become_idle),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -214,6 +214,7 @@ struct integrity_status integrity_serve(struct server *s, struct group_state *gs
     if (ask->scrubs > status->scrubs_started &&
         status->scrubs_started == status->scrubs_ended) {
         status->scrubs_started++;
+        if (has_replica(gs)) shard_scrub_start(gs->shard);
         group_state_touch(s, gs);
     }
     if (ask->comparisons > status->comparisons_started) in->wants_comparison = true;

@@ -23,6 +23,32 @@ static const struct plan plans[] = {
         .policies = {"MODE raft READ any", "MODE primary ACK 1",
                      "MODE primary ACK all FAILOVER manual"},
     },
+    {
+        .name = "repair-raft",
+        .about = "a stored byte changes in MODE raft and MODE primary",
+        CLUSTER, REPAIRS, .workload = &workload_corruption,
+        .policies = {"MODE raft", "MODE primary ACK 1",
+                     "MODE primary ACK all FAILOVER manual"},
+    },
+    {
+        .name = "repair-multi",
+        .about = "a stored byte changes in MODE multi, and there is no spare server",
+        CLUSTER, REPAIRS, .workload = &workload_corruption,
+        .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
+    },
+    {
+        .name = "repair-paxos",
+        .about = "a stored byte changes in MODE paxos, and there is no spare server",
+        CLUSTER, REPAIRS, .workload = &workload_corruption,
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "repair-none",
+        .about = "the same record is corrupt on all replicas",
+        CLUSTER, .workload = &workload_total_loss,
+        .marks = {MARK_flips, MARK_data_checks}, .n_marks = 2,
+        .policies = {"MODE raft", "MODE multi CONFLICT lww", "MODE paxos"},
+    },
 };
 /* clang-format on */
 const struct plan_table repair_plans = PLAN_TABLE(plans);

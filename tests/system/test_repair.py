@@ -1,0 +1,123 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A replica with wrong data is found, reported and repaired, and KEYSPACE CHECK says so."""
+import json
+import os
+
+import pytest
+
+from cluster import Cluster, run, wait_until
+from corrupt import flip_stored_byte
+from load import Load
+from wire import Error, table, text
+
+MODES = {"raft": "MODE raft READ any", "primary": "MODE primary ACK all FAILOVER manual",
+         "multi": "MODE multi CONFLICT lww", "paxos": "MODE paxos"}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    # Without a read cache, every read of a checkpointed key reaches the file.
+    with Cluster(3, args=("--read-cache-bytes-max", "0")) as c:
+        yield c
+
+
+def store(cluster, name, options, keys=("a",)):
+    """Creates a keyspace, and returns a value for each key that every replica has on disk."""
+    assert cluster[0].ask("KEYSPACE", "CREATE", name, *options.split()) == "OK"
+    values = {f"{name}:{key}": os.urandom(16).hex().encode() for key in keys}
+    cluster.wait_writes(key=f"{name}:other")
+    for key, value in values.items():
+        assert cluster[0].ask("SET", key, value) == "OK"
+    cluster.wait_equal_digests(name)
+    return values
+
+
+def check(server, name):
+    """Returns what KEYSPACE CHECK found and did on each server."""
+    with server.conn(timeout=60) as c:
+        rows = [table(row) for row in c("KEYSPACE", "CHECK", name)]
+    return {text(row["name"]): (text(row["found"]), text(row["result"])) for row in rows}
+
+
+def health(server, name):
+    return table(server.ask("KEYSPACE", "HEALTH", name)[0])
+
+
+def cli(server, *args):
+    return run(*args, "--server", f"127.0.0.1:{server.port}")
+
+
+def only(cluster, victim, outcome):
+    return {s.name: outcome if s is victim else ("nothing", "healthy") for s in cluster}
+
+
+def test_a_healthy_keyspace_passes_under_write_load(cluster):
+    with Load(cluster.servers, threads=2) as load:
+        load.wait_acked(50)
+        assert check(cluster[1], "default") == only(cluster, None, None)
+    assert check(cluster[2], "(meta)") == only(cluster, None, None)
+    assert sum(int(s.info()["digest_comparisons"]) for s in cluster) == 2
+    result = cli(cluster[0], "keyspace", "check", "default", "--json")
+    assert result.returncode == 0
+    assert [row["result"] for row in json.loads(result.stdout)] == ["healthy"] * 3
+    assert cli(cluster[0], "keyspace", "check", "missing").returncode == 1
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_one_check_repairs_a_changed_byte(cluster, mode):
+    (key, value), = store(cluster, mode, MODES[mode]).items()
+    victim = cluster.leader(mode) if mode in ("raft", "primary") else cluster[0]
+    repaired = int(victim.info()["replicas_repaired"])
+    flip_stored_byte(victim, value)
+    assert check(cluster.others(victim)[0], mode) == only(cluster, victim,
+                                                          ("corruption", "repaired"))
+    assert [s.ask("GET", key) for s in cluster] == [value] * 3
+    cluster.wait_equal_digests(mode)
+    info = victim.info()
+    assert (int(info["replicas_repaired"]), int(info["replicas_unhealthy"])) == (repaired + 1, 0)
+    assert f"of keyspace {mode}: the replica was repaired" in victim.log_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", MODES)
+def test_a_read_gets_the_right_value_and_starts_the_repair(cluster, mode):
+    name = "read" + mode
+    (key, value), = store(cluster, name, MODES[mode]).items()
+    victim = cluster.leader(name) if mode in ("raft", "primary") else cluster[0]
+    repaired = int(victim.info()["replicas_repaired"])
+    flip_stored_byte(victim, value)
+
+    def is_repaired():
+        assert [s.ask("GET", key) for s in (victim, *cluster.others(victim))] == [value] * 3
+        return int(victim.info()["replicas_repaired"]) > repaired
+    wait_until(is_repaired, 30)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", MODES)
+def test_two_replicas_with_different_corrupt_records_are_repaired(cluster, mode):
+    name = "two" + mode
+    values = store(cluster, name, MODES[mode], keys="ab")
+    for server, value in zip(cluster, values.values()):
+        flip_stored_byte(server, value)
+    assert [result for _, result in check(cluster[2], name).values()] == [
+        "repaired", "repaired", "healthy"]
+    for key, value in values.items():
+        assert [s.ask("GET", key) for s in cluster] == [value] * 3
+
+
+@pytest.mark.long
+def test_without_a_healthy_replica_nothing_changes(cluster):
+    values = store(cluster, "lost", "MODE raft", keys="ab")
+    for server in cluster:
+        flip_stored_byte(server, values["lost:a"])
+    assert set(check(cluster[0], "lost").values()) == {("corruption", "unrepaired")}
+    reply = cluster[0].ask("GET", "lost:a")
+    assert isinstance(reply, Error) and reply.code == "CORRUPT"
+    assert cluster[0].ask("GET", "lost:b") == values["lost:b"]
+    report = health(cluster[0], "lost")
+    assert report["writable"] == 1 and b"no healthy replica" in report["why"]
+    assert "write or delete them" in cli(cluster[0], "status").stdout.replace("\n", " ")
+    assert cluster[0].ask("SET", "lost:a", "new") == "OK"
+    wait_until(lambda: all(result in ("healthy", "repaired")
+                           for _, result in check(cluster[0], "lost").values()), 30)

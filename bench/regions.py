@@ -173,6 +173,7 @@ def measure_paxos(run: Run) -> None:
     set_all(writer, ["paxos:missed"])
     writer.stop(signal.SIGKILL)
     cluster.proxy.start(reader)
+    wait_until(lambda: redis_client(reader), 30, "the restart")
     with redis_client(reader) as c:
         wait_until(lambda: c.set("paxos:other", 1), 60, "a majority after the restart")
         took_s = seconds_of(lambda: c.get("paxos:missed") or fail("the missed write is lost"))

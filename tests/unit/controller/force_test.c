@@ -39,6 +39,12 @@ struct log_index reconcile_known(const struct server *s)
     return (struct log_index){known};
 }
 
+struct meta_judge reconcile_judge(struct server *s)
+{
+    (void)s;
+    return (struct meta_judge){0};
+}
+
 const struct policy *reconcile_policy(const struct server *s,
                                       const struct meta_shard *shard)
 {

@@ -5,6 +5,7 @@
 #include "controller/controller.h"
 #include "route/outage.h"
 #include "server/rooms.h"
+#include "shard/repair.h"
 #include "unit.h"
 
 /* ---- stubs for other modules (sets of servers have one bit per server id) ---- */
@@ -76,6 +77,18 @@ struct shard_position shard_session(struct shard *s)
 {
     (void)s;
     return (struct shard_position){.settled = true};
+}
+
+enum shard_service shard_service(const struct shard *s)
+{
+    (void)s;
+    return SERVICE_NORMAL;
+}
+
+void group_state_watch(struct server *s, struct group_state *gs)
+{
+    (void)s;
+    (void)gs;
 }
 
 bool shard_is_acceptor(const struct shard *s)

@@ -5,6 +5,7 @@
 #include "route/request_queue.h"
 
 #include "mem_test_alloc.h"
+#include "route/prefetch.h"
 #include "route/request_wait.h"
 #include "server/rooms.h"
 #include "unit.h"
@@ -66,6 +67,13 @@ static void send(uint32_t i, uint64_t term)
     r->way.v = 9;
     r->state = REQUEST_SENT;
     request_queue_put_out(&w.s, r, false);
+}
+
+void prefetch_again(struct server *s, struct group_state *gs, struct request_queue *queue)
+{
+    (void)s;
+    (void)gs;
+    (void)queue;
 }
 
 bool peer_reachable(const struct server *s, struct server_id id)

@@ -106,7 +106,8 @@ struct paxos_owner {
     /* In PHASE_ASKS: how often the holder has changed, and how often this server has been
      * referred to another server since the last change. */
     uint32_t turns, redirects;
-    bool wrote; /* This server has made a write in its current turn. */
+    bool wrote;   /* This server has made a write in its current turn. */
+    bool repairs; /* A read has found that the replicas differ, so a write must follow. */
     enum paxos_need need;
     /* The writes that a majority has not yet accepted, oldest first (P4 at the top of
      * this file). */

@@ -221,6 +221,7 @@ static void owns(struct paxos *p, struct paxos_owner *o)
     p->info.counts.taken++;
     p->progressed = true;
     paxos_doubt_note_base(p, o->bucket, o->round, o->best);
+    if (o->repairs) paxos_due_in(p, o, 0);
     paxos_schedule_release(p, o);
 }
 
@@ -550,8 +551,8 @@ static void on_seen(struct paxos *p, const struct paxos_heard *m, struct paxos_b
     /* If the replicas of an idle slot differ, no write in transit will change that. So
      * start to fetch the latest state while the caller evaluates the read again. */
     if (paxos_look(p, t) == PAXOS_LOST && paxos_is_idle(p, b) &&
-        paxos_keeps(p, RULE_READ_REPAIRS))
-        (void)paxos_acquire(p, b, NEED_NONE);
+        paxos_keeps(p, RULE_READ_REPAIRS) && paxos_acquire(p, b, NEED_NONE))
+        b->owner->repairs = b->owner->phase != PHASE_OWNS;
 }
 
 /* ---- replies and timeouts ---- */
@@ -596,6 +597,18 @@ static bool resend_ballot(struct paxos *p, struct paxos_owner *o)
     return any;
 }
 
+/* Makes an empty write after a failed read, if it is another replica that has missed a
+ * write. That replica then receives the slot. Returns true if a write was made. */
+static bool finish_repair(struct paxos *p, struct paxos_owner *o)
+{
+    const bool is_needed = o->repairs && o->bucket->now.accepted.round != o->round;
+
+    o->repairs = false;
+    const uint64_t ticket = is_needed ? paxos_write_nothing(p, o->bucket->number) : 0;
+    if (ticket != 0) paxos_drop(p, ticket);
+    return ticket != 0;
+}
+
 static void phase1_due(struct paxos *p, struct paxos_owner *o)
 {
     look_at_promises(p, o);
@@ -631,7 +644,7 @@ static void owner_due(struct paxos *p, struct paxos_owner *o)
         paxos_start_phase1(p, o->bucket);
         return;
     case PHASE_OWNS:
-        if (paxos_release(p, o)) return;
+        if (finish_repair(p, o) || paxos_release(p, o)) return;
         if (resend_ballot(p, o)) paxos_due_in(p, o, p->resend_ns << o->tries);
         if (o->tries < DOUBLED_MAX) o->tries++;
         paxos_schedule_release(p, o);

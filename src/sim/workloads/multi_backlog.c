@@ -6,7 +6,9 @@
  *
  *    MB1  No event loop iteration exceeds its budget by more than one step.
  *    MB2  A server buffers no more entries than its windows allow.
- *    MB3  No server drops an entry or receives an entry twice.
+ *    MB3  No server drops an entry or receives an entry twice. Between regions, a sender
+ *         can lag so far that it must read its log. If a stalled disk blocks that read, a
+ *         third server relays the entries, and duplicates are allowed from then on.
  *    MB4  No client sees a part of a SADD, although each SADD takes several steps.
  *    MB5  In the quiet period, every server has all acknowledged members. */
 #include <inttypes.h>
@@ -44,10 +46,21 @@ struct backlog {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
+    bool allows_duplicates; /* See MB3. */
 };
 
-static void check_server(struct world *w, const struct machine *m)
+/* Returns true if a read of the WAL is waiting for the machine's stalled disk. */
+static bool has_stalled_read(const struct machine *m)
 {
+    if (m->disk_stalled_until_ns <= m->world->time.now_ns) return false;
+    for (uint32_t i = 0; i < m->process->n_ops; i++)
+        if (m->process->ops[i].kind == WAL_OP_READ) return true;
+    return false;
+}
+
+static void check_server(struct backlog *all, const struct machine *m)
+{
+    struct world *w = m->world;
     const struct site_budget *b = &m->process->server->site_budget;
     const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
 
@@ -61,7 +74,8 @@ static void check_server(struct world *w, const struct machine *m)
                    "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64
                    " bytes (MB2)",
                    m->name, b->buffered, b->n_links, b->window);
-    if (b->dropped + b->repeated > 0)
+    if (distance_rtt_ns(w) > 0 && has_stalled_read(m)) all->allows_duplicates = true;
+    if (b->dropped > 0 || (b->repeated > 0 && !all->allows_duplicates))
         world_fail(w,
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",
@@ -93,7 +107,7 @@ static void ask(struct workload_client *m)
     if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS)
         return;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL) check_server(w, &w->machines[i]);
+        if (w->machines[i].process != NULL) check_server(all, &w->machines[i]);
     c->request = m->run->ends ? REQUEST_FINAL_COUNT
                  : dice < 1   ? REQUEST_ADD
                  : dice < 7   ? REQUEST_STRING

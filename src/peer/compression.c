@@ -28,12 +28,17 @@ static void set_parameter(struct compressor *z, ZSTD_cParameter name, int value)
     check(!ZSTD_isError(ZSTD_CCtx_setParameter(z->stream, name, value)));
 }
 
-struct compressor *compressor_new(struct mem *mem)
+size_t compressor_bytes(void)
 {
     ZSTD_compressionParameters parameters = ZSTD_getCParams(LEVEL, 0, 0);
 
     parameters.windowLog = COMPRESSION_WINDOW_LOG;
-    const size_t bytes = ZSTD_estimateCStreamSize_usingCParams(parameters);
+    return ZSTD_estimateCStreamSize_usingCParams(parameters);
+}
+
+struct compressor *compressor_new(struct mem *mem)
+{
+    const size_t bytes = compressor_bytes();
     struct compressor *z = mem_alloc(mem, sizeof *z + bytes);
     z->mem = mem;
     z->size = sizeof *z + bytes;

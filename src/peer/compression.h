@@ -18,6 +18,8 @@ enum { COMPRESSION_WINDOW_LOG = 17, COMPRESSION_BODY_MAX = FRAME_MAX / 4 * 3 };
 struct compressor;
 struct decompressor;
 
+/* Returns the size of a compressor's workspace. A decompressor's is smaller. */
+size_t compressor_bytes(void);
 /* Creates the sending end of a stream. */
 struct compressor *compressor_new(struct mem *mem);
 /* Frees the compressor, which may be NULL. */

@@ -124,10 +124,11 @@ struct peers {
     uint64_t next_conn, next_stream;
     struct instant wake; /* When a connection next has output to write, or 0. */
     struct instant compressed_until; /* See takes_compression() in transmit.c. */
-    struct buf decompressed;         /* The body of the frame that is being handled. */
-    uint64_t decompressed_bytes;     /* The total in this event loop iteration. */
-    bool any_deferred;               /* Some connection has `is_deferred` set. */
-    struct instant backlog_at;       /* Time of the next check in backlog.c. */
+    uint32_t n_compressors;
+    struct buf decompressed;     /* The body of the frame that is being handled. */
+    uint64_t decompressed_bytes; /* The total in this event loop iteration. */
+    bool any_deferred;           /* Some connection has `is_deferred` set. */
+    struct instant backlog_at;   /* Time of the next check in backlog.c. */
 
     /* The next fields belong to relay.c, which connects servers through a third server.
      * They are the number of such connections (tunnels), the bytes relayed for other

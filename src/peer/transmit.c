@@ -20,11 +20,14 @@ enum {
     /* With --compress auto, a server compresses at most this much for links that could
      * carry the data uncompressed. That is about 5 % of the event loop's time. */
     COMPRESS_BYTES_PER_S = 16 << 20,
+    /* The compressors of all connections take at most this part of the memory limit. */
+    COMPRESSORS_PART = 16,
 };
 
 void transmit_free(struct server *s, struct transmit *t)
 {
     if (t->window != NULL) mem_free(s->mem, t->window, sizeof *t->window);
+    s->peer->n_compressors -= t->compressor != NULL;
     compressor_free(t->compressor);
 }
 
@@ -169,6 +172,14 @@ bool transmit_on_frame(struct server *s, struct peer_conn *c, const struct frame
 
 /* ---- data frames ---- */
 
+/* Returns whether the memory limit allows one more compressor. The write throttle cannot
+ * free compressors, so they must leave nearly all memory to the data. */
+static bool may_add_compressor(const struct server *s)
+{
+    return s->mem->limit == 0 || (s->peer->n_compressors + 1) * compressor_bytes() <=
+                                     s->mem->limit / COMPRESSORS_PART;
+}
+
 /* Returns whether to compress a frame, and charges the frame to the server's allowance.
  * s->peer->compressed_until is the time at which the allowance has paid for all frames so
  * far, and may be up to a second ahead. */
@@ -177,6 +188,7 @@ static bool takes_compression(struct server *s, const struct transmit *t, size_t
     struct instant *until = &s->peer->compressed_until;
 
     if (!t->compresses || bytes < COMPRESS_MIN_BYTES) return false;
+    if (t->compressor == NULL && !may_add_compressor(s)) return false;
     if (s->config.limits.compress == COMPRESS_YES) return true;
     if (t->has_window && window_sees_queue(t->window)) return true;
     if (until->ns > s->now.ns + SEC_NS) return false;
@@ -196,7 +208,10 @@ static void put_frame(struct server *s, struct peer_conn *c, enum frame_kind kin
     const size_t at = frame_begin(&c->out, &head);
 
     if (compresses) {
-        if (t->compressor == NULL) t->compressor = compressor_new(s->mem);
+        if (t->compressor == NULL) {
+            t->compressor = compressor_new(s->mem);
+            s->peer->n_compressors++;
+        }
         compressor_put(t->compressor, kind, first, rest, &c->out);
     } else {
         buf_put(&c->out, first.at, first.len);

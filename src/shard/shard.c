@@ -258,6 +258,7 @@ bool shard_receive(struct shard *s, const struct raft_msg *m, struct instant now
     if (m->kind == RAFT_SNAPSHOT &&
         (raft_snapshot_welcome(s->raft, m) || repair_accepts_snapshot(s, m)))
         return transfer_receive(s, m);
+    if (m->kind == RAFT_SNAPSHOT) transfer_unneeded(s, m);
     return m->kind != RAFT_SNAPSHOT_REPLY || transfer_reply(s, m);
 }
 

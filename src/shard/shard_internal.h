@@ -130,6 +130,8 @@ void transfer_peer_lost(struct shard *s, struct server_id peer);
 void transfer_on_iteration(struct shard *s);
 /* Handles a snapshot piece from the leader. Returns false if the piece is malformed. */
 bool transfer_receive(struct shard *s, const struct raft_msg *m);
+/* Handles a snapshot piece that this replica does not accept. */
+void transfer_unneeded(struct shard *s, const struct raft_msg *m);
 /* Takes `bytes` from the server's rate limit. Returns false if the data must wait. */
 bool transfer_rate_take(struct shard *s, uint64_t bytes);
 /* Returns a reply to the snapshot `base` from the server `to`. */

@@ -454,6 +454,20 @@ bool transfer_receive(struct shard *s, const struct raft_msg *m)
     return true;
 }
 
+/* A late rejection of an append can make the leader send a snapshot that this replica
+ * already has. Without a reply, the leader would wait for its timeout, and would not
+ * promote a learner meanwhile. */
+void transfer_unneeded(struct shard *s, const struct raft_msg *m)
+{
+    const struct raft_info info = shard_status(s);
+    const struct store_base base = {.index = m->index, .term = m->log_term};
+
+    if (info.term.v != m->term.v || info.leader.v != m->from.v || info.apart) return;
+    if (m->index.v > info.commit.v) return;
+    const struct raft_msg reply = transfer_reply_for(s, m->from, &base, RAFT_DONE);
+    shard_queue_message(s, &reply);
+}
+
 /* Passes the received snapshot bytes to the store. Call this only while the store has no
  * earlier snapshot data waiting to be written to disk. */
 static void feed(struct shard *s)

@@ -98,15 +98,16 @@ def test_only_changed_keys_pages_and_parts_of_values_cross(make_cluster, keyspac
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", MODES)
-def test_1000_changes_in_200000_keys_cost_less_than_2_mb(make_cluster, name):
+@pytest.mark.parametrize("name, rtt_ms", [("r", 250), ("p", 0), ("m", 250)])
+def test_1000_changes_in_200000_keys_cost_less_than_2_mb(make_cluster, name, rtt_ms):
+    """Without a delay, the snapshot is offered while the replica still replays its log."""
     cluster = make_cluster(3, args=ARGS, regions=["eu", "eu", "us"])
     create(cluster, [name])
     send(cluster[0], sets(name, range(200_000)))
     stop_replica(cluster, [name])
     send(cluster[0], sets(name, random.sample(range(200_000), 1000)))
     truncate_logs(cluster, [name])
-    cluster.net.distance(rtt_ms=250, mbit=10)
+    cluster.net.distance(rtt_ms=rtt_ms, mbit=10)
     cluster.net.reset_counters()
     info = catch_up(cluster, [name])
     assert int(info["snapshot_bytes_reused"]) > 199_000 * VALUE_BYTES

@@ -3,19 +3,24 @@
  * session's records into an ordinary snapshot stream, which the store validates and
  * installs atomically. */
 #include "shard/catch_up/snapshot.h"
+#include "shard/repair.h"
 #include "shard/shard_internal.h"
 
 enum {
     BACKLOG_BYTES = 1 << 20,
     /* A record has at most a piece of a value, a key and their metadata. */
     RECORD_BYTES_MAX = 2 * STORE_PIECE_BYTES + KEY_MAX,
-    /* The follower stops waiting for a checkpoint that has not started after this time. */
-    CHECKPOINT_WAIT_MS = 500,
+    /* The follower stops preparing its old data after this time without progress. */
+    PREPARE_WAIT_MS = 500,
 };
 
 struct snapshot_receiver {
     struct raft_msg offer; /* The latest offer, without its data. */
-    struct instant checkpoint_until;
+    /* While the old data is prepared: the applied index at the last offer, whether a
+     * checkpoint was requested, and the time at which to stop waiting. */
+    struct log_index applied;
+    bool has_requested;
+    struct instant waits_until;
     /* The records that were passed to the install, and the last one's checksum. */
     uint64_t records, chain;
     /* The session, or NULL before the offer is accepted and after a timeout. */
@@ -94,8 +99,6 @@ static void begin_session(struct shard *s, struct snapshot_receiver *r)
            });
 }
 
-/* Notes a new offer. Only data in a checkpoint can be reused, so this function requests a
- * checkpoint if the memtable is worth it. */
 static void note_offer(struct shard *s, const struct raft_msg *m)
 {
     if (s->receiver == NULL) {
@@ -106,21 +109,29 @@ static void note_offer(struct shard *s, const struct raft_msg *m)
     end_session(r);
     r->offer = *m;
     r->offer.data = (struct bytes){NULL, 0};
-    if (s->install.active || s->wants_full_snapshot || s->applied.v == 0) return;
-    if (store_memtable_bytes(s->store) <= s->config.snapshot_small_bytes) return;
-    s->want_checkpoint = true;
-    r->checkpoint_until.ns = s->now.ns + CHECKPOINT_WAIT_MS * MS_NS;
+    r->applied = s->applied;
+    r->has_requested = false;
+    r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * MS_NS;
 }
 
-static bool awaits_disk(const struct shard *s, struct snapshot_receiver *r)
+/* Returns whether the old data is ready. Only data in a checkpoint can be reused. So the
+ * follower first applies its committed entries, which takes a while after a restart, and
+ * then writes a checkpoint. */
+static bool prepare(struct shard *s, struct snapshot_receiver *r)
 {
-    if (s->job != NULL) {
-        if (s->job_kind == SHARD_JOB_CHECKPOINT)
-            r->checkpoint_until.ns = s->now.ns + CHECKPOINT_WAIT_MS * MS_NS;
-        return true;
-    }
-    return (s->want_checkpoint || store_is_frozen(s->store)) && !s->disk_full &&
-           s->now.ns < r->checkpoint_until.ns;
+    const struct log_index applicable = repair_apply_limit(s, shard_status(s).commit);
+
+    if (s->applied.v != r->applied.v || s->job_kind == SHARD_JOB_CHECKPOINT)
+        r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * MS_NS;
+    r->applied = s->applied;
+    if (s->wants_full_snapshot || s->disk_full || s->now.ns >= r->waits_until.ns)
+        return s->job == NULL;
+    if (s->applied.v < applicable.v) return false;
+    if (!r->has_requested && s->applied.v > 0 &&
+        store_memtable_bytes(s->store) > s->config.snapshot_small_bytes)
+        r->has_requested = s->want_checkpoint = true;
+    return s->job == NULL &&
+           !(r->has_requested && (s->want_checkpoint || store_is_frozen(s->store)));
 }
 
 static bool on_offer(struct shard *s, const struct raft_msg *m)
@@ -142,7 +153,7 @@ static bool on_offer(struct shard *s, const struct raft_msg *m)
         catch_up_repeat(r->catch_up);
         return true;
     }
-    if (!resumes && awaits_disk(s, r)) {
+    if (!resumes && !prepare(s, r)) {
         reply(s, m, 0);
         return true;
     }

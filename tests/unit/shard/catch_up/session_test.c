@@ -41,7 +41,7 @@ struct pair {
     struct catch_up *sender, *receiver;
     struct records sent, expected, old[2];
     uint32_t loses_every; /* One in this many messages is lost, on average. */
-    uint64_t bytes; /* Of all messages. */
+    uint64_t bytes;       /* Of all messages. */
 };
 
 static struct pair *pair_new(const struct records *sent, const struct records *old)
@@ -86,7 +86,8 @@ static void step(struct pair *p, struct catch_up *from, struct catch_up *to)
     assert_in_range(catch_up_work(from, 1000), 0, 1100);
     for (; catch_up_next_message(from, &space, &message); message.len = 0) {
         p->bytes += message.len;
-        if (p->loses_every != 0 && prng_below(&p->w->starts, p->loses_every) == 0) continue;
+        if (p->loses_every != 0 && prng_below(&p->w->starts, p->loses_every) == 0)
+            continue;
         for (uint32_t i = 0; to != NULL && i < 2; i++)
             assert_true(catch_up_receive(to, buf_bytes(&message)));
     }
@@ -380,6 +381,26 @@ static void an_interrupted_snapshot_resumes(void **state)
     shards_free(w);
 }
 
+static uint32_t lose_first_done(struct shards *w, uint32_t from, struct raft_msg *m)
+{
+    (void)from;
+    return m->kind != RAFT_SNAPSHOT_REPLY || !(m->flags & RAFT_DONE) || w->passed++ > 0;
+}
+
+static void the_sender_learns_that_its_snapshot_is_not_needed(void **state)
+{
+    uint32_t leader, away;
+    struct shards *w = fall_behind(2, &leader, &away);
+    (void)state;
+
+    w->passes = lose_first_done;
+    shards_isolate(w, away, false);
+    shards_run(w, 2000);
+    assert_int_equal(w->passed, 2);
+    assert_int_equal(w->at[leader].shard->senders[0].to.v, 0);
+    shards_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -392,6 +413,7 @@ int main(void)
         cmocka_unit_test(the_rate_limit_counts_only_the_bytes_that_are_sent),
         cmocka_unit_test(a_failed_verification_causes_a_full_snapshot),
         cmocka_unit_test(a_crash_after_any_message_loses_nothing),
+        cmocka_unit_test(the_sender_learns_that_its_snapshot_is_not_needed),
         cmocka_unit_test(an_interrupted_snapshot_resumes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

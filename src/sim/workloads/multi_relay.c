@@ -7,7 +7,9 @@
  *         traffic between the regions counts. With faults the limit is 2 copies, because
  *         the writes that were sent to a failed relay must cross again.
  *    RL2  A write reaches every site within one round trip and 100 ms. In a run with
- *         faults, the limit is 6 s from the time since which both sites have worked. That
+ *         faults, the limit is 6 s and two round trips from the time since which both
+ *         sites have worked. A relay may stall for 1 s and then lose power, which is
+ *         noticed after 5 s. The round trips are for switching to another source. The sum
  *         is less than a site waits before it requests entries past its relay.
  *    RL3  In a run without faults, WAIT counts all other sites within two round trips. */
 #include <inttypes.h>
@@ -99,8 +101,9 @@ static bool has_arrived(struct world *w, const struct relay_run *r,
                         const struct causal *const *cores, uint32_t from)
 {
     const struct writer *writer = &r->writers[from];
-    const uint64_t limit_ns = w->schedule.n > 0 ? FAULTS_LIMIT_MS * MS_NS
-                                                : distance_rtt_ns(w) + SLACK_MS * MS_NS;
+    const uint64_t limit_ns = w->schedule.n > 0
+                                  ? FAULTS_LIMIT_MS * MS_NS + 2 * distance_rtt_ns(w)
+                                  : distance_rtt_ns(w) + SLACK_MS * MS_NS;
     bool is_everywhere = true;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {

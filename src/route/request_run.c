@@ -5,6 +5,7 @@
 #include "route/authorize.h"
 #include "route/request_wait.h"
 #include "route/route.h"
+#include "shard/absent_keys.h"
 
 /* MODE paxos: a read whose result a majority has failed to confirm this many times is
  * executed as a write that changes nothing. */
@@ -237,8 +238,10 @@ enum shard_refusal run_watch(struct server *s, struct group_state *gs,
                                     .now = s->wall,
                                     .ticket = r->serial};
     if (refusal == SHARD_TAKEN) refusal = shard_watch(gs->shard, &q, changes, condition);
-    for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++)
+    for (uint32_t i = 0; refusal == SHARD_TAKEN && i < n; i++) {
+        if (changes[i].v == 0) changes[i] = absent_keys_watch(gs->shard, watches[i].key);
         buf_put_u64(&a->bytes, changes[i].v);
+    }
     mem_free(s->mem, watches, n * sizeof *watches);
     mem_free(s->mem, changes, n * sizeof *changes);
     return refusal;

@@ -4,6 +4,7 @@
  * current log entry and stage them in the store's overlay. */
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
+#include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
@@ -197,6 +198,7 @@ void shard_put(struct shard *s, const struct effect *e, const struct effect *sta
 {
     if (s->site != NULL) stop_if_corrupt(s);
     close_note(s, staged);
+    if (UNLIKELY(s->absent_keys.count > 0)) absent_keys_written(s, staged->key);
     if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) raft_hurry(s->raft);
     if (UNLIKELY(s->awaits != NULL) && e->type != ITEM_STRING)
         s->awaits(s->awaits_ctx, e);

@@ -4,6 +4,7 @@
  * condition. shard.h defines these terms. */
 #include "data/collection/field_ttl.h"
 #include "script/cache.h"
+#include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
@@ -119,12 +120,12 @@ static bool watches_hold(struct shard *s, const struct shard_request *q)
 {
     if (watches_lost(s, q)) return false;
     for (uint32_t i = 0; i < q->n_watches; i++) {
-        const uint64_t was = q->watches[i].change.v;
-        const uint64_t change = evaluation_change(s, q->watches[i].key, q->now).v;
-        const uint64_t is = change == 0 && (was & SHARD_CHANGE_ABSENT) != 0
-                                ? SHARD_CHANGE_ABSENT | s->cleared.v
-                                : change;
-        if (is != was) return false;
+        const struct shard_watch *w = &q->watches[i];
+        const uint64_t change = evaluation_change(s, w->key, q->now).v;
+        const bool holds = change == 0 && (w->change.v & SHARD_CHANGE_ABSENT) != 0
+                               ? absent_keys_unchanged(s, w, q->now)
+                               : change == w->change.v;
+        if (!holds) return false;
     }
     return true;
 }

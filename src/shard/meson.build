@@ -1,4 +1,5 @@
 core_sources += files(
+    'absent_keys.c',
     'apply.c',
     'checkpoint.c',
     'close.c',

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The life cycle of a shard replica: creation, recovery and event handling.
  * shard_end_iteration() produces all of the replica's output. */
+#include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
@@ -37,6 +38,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     s->store = store_open(&sc, &found);
     evaluation_open(s);
     lock_begin(s);
+    s->absent_keys = hmap_new(s->config.mem);
     s->maybe_closed = hmap_new(config->mem);
     close_rebuild(s);
     corruption_check_system_items(s);
@@ -73,6 +75,7 @@ void shard_free(struct shard *s)
     hmap_free(&s->maybe_closed);
     txn_free(s);
     lock_free(s);
+    absent_keys_forget(s);
     buf_free(&s->scratch);
     buf_free(&s->entry);
     buf_free(&s->held_events);
@@ -423,6 +426,7 @@ static void follow_role(struct shard *s)
         if (notifications_is_tracked(s)) s->config.notifications->all_changed = true;
         hold_end(s);
         lock_end(s);
+        absent_keys_forget(s);
         txn_term_ends(s);
         s->tidying.v = 0;
         if (had_staged && s->claims != NULL) txn_rebuild(s);

@@ -269,6 +269,8 @@ struct shard {
         struct log_index applied;
     } moments[2];
     struct log_index cleared; /* The last entry that may have deleted a key. */
+    /* Maps the hash of a watched, absent key to `cleared` at its first WATCH. */
+    struct hmap absent_keys;
     /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
     struct claims *claims;
 

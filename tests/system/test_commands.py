@@ -564,6 +564,19 @@ def test_watch(kit):
         other("DEL", a)
         assert c.transaction(("SET", a, "5")) is None
         c("WATCH", a)
+        other("SET", a, "1")
+        other("DEL", a)
+        assert other("WATCH", a) == "OK" and other("UNWATCH") == "OK"
+        assert c.transaction(("SET", a, "5")) is None  # created and deleted again
+        c("WATCH", a)
+        other("SET", a, "1", "PX", "1")
+        time.sleep(0.005)
+        assert c.transaction(("SET", a, "5")) is None  # created, and expired
+        c("WATCH", a)
+        other("SET", b, "2")
+        other("DEL", b)
+        assert c.transaction(("GET", a)) == [None]  # only another key was deleted
+        c("WATCH", a)
         other("SET", a, "6")
         assert c("UNWATCH") == "OK"
         assert c.transaction(("SET", a, "7")) == ["OK"]

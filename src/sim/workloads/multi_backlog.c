@@ -6,9 +6,10 @@
  *
  *    MB1  No event loop iteration exceeds its budget by more than one step.
  *    MB2  A server buffers no more entries than its windows allow.
- *    MB3  No server drops an entry or receives an entry twice. Between regions, a sender
- *         can lag so far that it must read its log. If a stalled disk blocks that read, a
- *         third server relays the entries, and duplicates are allowed from then on.
+ *    MB3  No server drops an entry or receives an entry twice. Between regions,
+ *         duplicates are allowed once a disk has stalled, because entries then change
+ *         their source: a stalled relay is replaced, and a stalled sender that lags cannot
+ *         read its log.
  *    MB4  No client sees a part of a SADD, although each SADD takes several steps.
  *    MB5  In the quiet period, every server has all acknowledged members. */
 #include <inttypes.h>
@@ -46,21 +47,10 @@ struct backlog {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
-    bool allows_duplicates; /* See MB3. */
 };
 
-/* Returns true if a read of the WAL is waiting for the machine's stalled disk. */
-static bool has_stalled_read(const struct machine *m)
+static void check_server(struct world *w, const struct machine *m)
 {
-    if (m->disk_stalled_until_ns <= m->world->time.now_ns) return false;
-    for (uint32_t i = 0; i < m->process->n_ops; i++)
-        if (m->process->ops[i].kind == WAL_OP_READ) return true;
-    return false;
-}
-
-static void check_server(struct backlog *all, const struct machine *m)
-{
-    struct world *w = m->world;
     const struct site_budget *b = &m->process->server->site_budget;
     const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
 
@@ -74,8 +64,8 @@ static void check_server(struct backlog *all, const struct machine *m)
                    "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64
                    " bytes (MB2)",
                    m->name, b->buffered, b->n_links, b->window);
-    if (distance_rtt_ns(w) > 0 && has_stalled_read(m)) all->allows_duplicates = true;
-    if (b->dropped > 0 || (b->repeated > 0 && !all->allows_duplicates))
+    const bool may_repeat = distance_rtt_ns(w) > 0 && w->report.marks[MARK_stalls] > 0;
+    if (b->dropped > 0 || (b->repeated > 0 && !may_repeat))
         world_fail(w,
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",
@@ -107,7 +97,7 @@ static void ask(struct workload_client *m)
     if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS)
         return;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL) check_server(all, &w->machines[i]);
+        if (w->machines[i].process != NULL) check_server(w, &w->machines[i]);
     c->request = m->run->ends ? REQUEST_FINAL_COUNT
                  : dice < 1   ? REQUEST_ADD
                  : dice < 7   ? REQUEST_STRING

@@ -257,6 +257,7 @@ void scrub_on_sweep(struct server *s)
         begin_pass(s);
     }
     scrub->step.records_max = STEP_RECORDS;
+    scrub->step.bug_skips = s->config.mutant == MUTANT_scrub_skips_records;
     if (scrub_step_open(&scrub->step, s->config.kv)) start_job(s, false);
 }
 

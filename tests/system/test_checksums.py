@@ -155,18 +155,19 @@ def test_a_restart_replays_the_log_over_corrupt_records(single):
         checkpoint(single, mode)
     for key in keys + ["raft:small"]:
         assert server.ask("HSET", key, 500, "changed") in (0, 1)
-    completed = number(server, "scrub_last_completed_timestamp_seconds") \
-        if "scrub_last_completed_timestamp_seconds" in server.info() else None
+    scrub(server)
     server.kill9()
+    # The first read of a corrupt page leaks its buffers (src/store/README.md).
+    server.env["ASAN_OPTIONS"] = os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0"
     for value in values + [small]:
         flip_stored_byte(server, value)
     single.restart(server)
     for mode in MODES:
         single.wait_writes(key=f"{mode}:other")
-    wait_until(lambda: number(server, "rdb_changes_since_last_save") < 20
-               and number(server, "corrupt_records") == 4)
-    if completed is not None:
-        wait_until(lambda: server.info().get("scrub_last_completed_timestamp_seconds"))
+    assert number(server, "corrupt_records") == 4
+    wait_until(lambda: "scrub_last_completed_timestamp_seconds" in server.info())
+    assert number(server, "scrub_passes") == 0
+    wait_until(lambda: number(server, "rdb_bgsave_in_progress") == 0)
 
     # The keys have missed a write, so they stay unreadable even if the bytes return.
     assert server.terminate() == 0
@@ -220,3 +221,23 @@ def test_records_of_an_earlier_release_get_checksums(make_cluster, tmp_path_fact
     flip_stored_byte(server, value)
     scrub(server)
     assert number(server, "corrupt_records") == 1
+
+
+@pytest.mark.long
+def test_a_scrub_continues_after_a_restart(make_cluster):
+    cluster, keys = make_cluster(1), 150000
+    server = cluster[0]
+    cluster.wait_writes()
+    with server.conn() as c:
+        for first in range(0, keys, 1000):
+            assert c("MSET", *[x for n in range(first, first + 1000) for x in (n, "v")]) == "OK"
+    cluster.wait_equal_digests()
+    server.args += ["--scrub-interval", "1h"]
+    assert server.ask("CONFIG", "SET", "scrub-interval", "1s") == "OK"
+    wait_until(lambda: number(server, "scrub_in_progress") == 1, every_s=0.001)
+    assert server.ask("CONFIG", "SET", "scrub-interval", "1h") == "OK"
+    wait_until(lambda: number(server, "scrub_progress_percent") >= 75, within_s=60)
+    server.kill9()
+    cluster.restart(server)
+    wait_until(lambda: number(server, "scrub_passes") == 1, within_s=50)
+    assert 0 < number(server, "scrub_verified_records") < keys / 2

@@ -516,6 +516,21 @@ static int open_env_with_readers(struct kv_lmdb *l, const struct kv_lmdb_config 
     return rc;
 }
 
+/* Compares keys as LMDB does by default, but faster. Most keys differ in their first 16
+ * bytes, which hold the kind, the generation and the place (store/store.h). */
+static int compare_keys(const MDB_val *a, const MDB_val *b)
+{
+    enum { WORD = sizeof(uint64_t) };
+    const uint8_t *x = a->mv_data, *y = b->mv_data;
+
+    if (a->mv_size >= 2 * WORD && b->mv_size >= 2 * WORD) {
+        if (load_u64be(x) != load_u64be(y)) return load_u64be(x) < load_u64be(y) ? -1 : 1;
+        if (load_u64be(x + WORD) != load_u64be(y + WORD))
+            return load_u64be(x + WORD) < load_u64be(y + WORD) ? -1 : 1;
+    }
+    return bytes_compare((struct bytes){x, a->mv_size}, (struct bytes){y, b->mv_size});
+}
+
 static int open_db(struct kv_lmdb *l)
 {
     MDB_txn *txn;
@@ -523,6 +538,7 @@ static int open_db(struct kv_lmdb *l)
     int rc = mdb_txn_begin(l->env, NULL, 0, &txn);
     if (rc != 0) return rc;
     rc = mdb_dbi_open(txn, NULL, 0, &l->dbi);
+    if (rc == 0) rc = mdb_set_compare(txn, l->dbi, compare_keys);
     if (rc != 0) {
         mdb_txn_abort(txn);
         return rc;

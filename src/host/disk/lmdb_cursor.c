@@ -144,24 +144,78 @@ bool lmdb_cursor_next(struct lmdb_cursor *c)
 
 /* ---- write transactions ---- */
 
+/* A copy of a record that has been deleted in order to be inserted again. */
+struct taken {
+    struct taken *next;
+    size_t key_len, stored_len;
+    uint8_t bytes[]; /* The key, followed by the stored value. */
+};
+
+/* Deletes the record at the cursor, and adds it to *list under the key `key`. */
+static int take(struct lmdb_cursor *c, struct bytes key, struct bytes stored,
+                struct taken **list)
+{
+    struct taken *t = malloc(sizeof *t + key.len + stored.len);
+
+    if (t == NULL) return ENOMEM;
+    *t = (struct taken){*list, key.len, stored.len};
+    memcpy(t->bytes, key.at, key.len);
+    memcpy(t->bytes + key.len, stored.at, stored.len);
+    *list = t;
+    return mdb_cursor_del(c->cursor, 0);
+}
+
+/* Inserts the records of `list` unless `rc` is an error, and frees the list. */
+static int put_back(struct lmdb_cursor *c, struct taken *list, int rc)
+{
+    for (struct taken *next; list != NULL; list = next) {
+        MDB_val k = {list->key_len, list->bytes};
+        MDB_val v = {list->stored_len, list->bytes + list->key_len};
+
+        if (rc == 0)
+            rc = mdb_put(mdb_cursor_txn(c->cursor), mdb_cursor_dbi(c->cursor), &k, &v, 0);
+        next = list->next;
+        free(list);
+    }
+    return rc;
+}
+
+static bool is_reachable(const struct lmdb_cursor *c, struct bytes key)
+{
+    MDB_val k = val_of(key), v;
+
+    return lmdb_found(
+        mdb_get(mdb_cursor_txn(c->cursor), mdb_cursor_dbi(c->cursor), &k, &v));
+}
+
 /* Stores the record at the cursor under its original key, if that key differs and can be
- * restored. Then sets *moved. */
+ * restored. Then sets *moved.
+ *
+ * A page split may have copied the changed key into a branch page, where it would go on
+ * misleading searches. The following records are then deleted too, until LMDB rebalances
+ * their page and thereby replaces that copy. */
 static int restore(struct lmdb_cursor *c, struct raw r, bool *moved)
 {
-    uint8_t original[KV_KEY_MAX];
+    enum { FOLLOWING_MAX = 512 };
+    uint8_t original[KV_KEY_MAX], room[KV_KEY_MAX];
+    struct taken *list = NULL;
+    struct raw before = {0};
 
     if (!has_changed(r) || !checksum_restore_key(r.key, r.stored, original) ||
         memcmp(original, r.key.at, r.key.len) == 0)
         return 0;
-    MDB_val k = {r.key.len, original}, v = {r.stored.len, malloc(r.stored.len)};
-    void *copy = v.mv_data;
-    if (copy == NULL) return ENOMEM;
-    memcpy(copy, r.stored.at, r.stored.len);
-    int rc = mdb_cursor_del(c->cursor, 0);
-    if (rc == 0) rc = mdb_cursor_put(c->cursor, &k, &v, 0);
-    free(copy);
+    const bool has_before = move(c, MDB_PREV, &before) && before.key.len <= sizeof room;
+    if (has_before) before.key.at = memcpy(room, before.key.at, before.key.len);
+    if (!move(c, has_before ? MDB_NEXT : MDB_FIRST, &r)) return MDB_CORRUPTED;
+    int rc = take(c, (struct bytes){original, r.key.len}, r.stored, &list);
+    for (uint32_t n = 0; rc == 0 && n < FOLLOWING_MAX && move(c, MDB_NEXT, &r); n++) {
+        if (is_reachable(c, r.key) && (!has_before || is_reachable(c, before.key))) break;
+        show(c, r);
+        if (c->check == KV_KEY_LOST) break;
+        rc = take(c, c->key, r.stored, &list);
+    }
     *moved = true;
-    return rc;
+    return put_back(c, list, rc);
 }
 
 /* Restores one of the two records between which a misled search has ended. */
@@ -183,6 +237,9 @@ int lmdb_cursor_seek_to_write(struct lmdb_cursor *c, struct bytes from, bool exa
 
     for (bool moved = true; result == MISLED && moved;) {
         result = search(c, from, &at, any, &has_before);
+        /* LMDB first tries the cursor's page, so a search depends on where the cursor is.
+         * The insertion that follows must make no comparison that was not checked. */
+        if (result == MISSED && exact) result = search(c, from, &at, any, &has_before);
         moved = false;
         const int rc = result == MISLED ? restore_neighbour(c, &moved) : 0;
         if (rc != 0) return rc;

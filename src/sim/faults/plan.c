@@ -1870,10 +1870,11 @@ extern const struct plan_table placement_plans;
 extern const struct plan_table far_plans;
 extern const struct plan_table region_plans;
 extern const struct plan_table repair_plans;
+extern const struct plan_table checksum_plans;
 
 static const struct plan_table *const tables[] = {
     &main_plans,   &bootstrap_plans, &paxos_plans,  &link_plans,     &placement_plans,
-    &region_plans, &far_plans,       &repair_plans, &catch_up_plans,
+    &region_plans, &far_plans,       &repair_plans, &checksum_plans, &catch_up_plans,
 };
 
 uint32_t plan_count(void)

@@ -102,6 +102,8 @@ extern const struct workload workload_event_logs;
  * or corrupt on all replicas. See repairs.c. */
 extern const struct workload workload_corruption, workload_divergence,
     workload_total_loss;
+/* Tests a single server whose stored bytes change. See flipped_bytes.c. */
+extern const struct workload workload_flipped_bytes;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */

@@ -70,7 +70,6 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
     uint64_t bytes = 0;
     bool more = ops->seek(step->reader, ekey_bytes(&step->next), &key, &value);
 
-    if (more && step->bug_skips) more = ops->next(step->reader, &key, &value);
     step->records = step->unchecked = step->recovered = 0;
     step->corrupt.len = step->rewrites.len = 0;
     step->is_last = false;
@@ -83,7 +82,8 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
             ekey_set(&step->next, key);
             return;
         }
-        note_record(step, result, key, value);
+        note_record(step, step->bug_skips && step->records % 2 == 1 ? KV_VALID : result,
+                    key, value);
         bytes += value.len;
     }
     step->is_last = true;

@@ -1,0 +1,220 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) that changes random bytes of stored keys, pages, expiry entries and
+ * root records on a single server. One client adds fields to hashes of several pages and sets
+ * strings, and reads them back. When a reply is CORRUPT, the client deletes the key and
+ * continues under a new name.
+ *
+ *    FB1  A read of an acknowledged write returns its value or CORRUPT, and never another
+ *         value or nil.
+ *    FB2  The scrub finds a changed byte that no command reads.
+ *    FB3  Once the reported keys are deleted, no corrupt record remains. */
+#include <stdio.h>
+
+#include "context/context.h"
+#include "shard/corruption.h"
+#include "sim/workloads/workload.h"
+#include "store/disk/record.h"
+
+enum { HASHES = 2, KEYS = 12, FIELDS_MAX = 80, TEXT_MAX = 96, FLIP_PER_MILLE = 15 };
+
+struct key {
+    uint32_t name;   /* Increases whenever the key has been deleted. */
+    uint32_t writes; /* Acknowledged writes; in a hash, the number of fields. */
+    bool must_delete;
+};
+
+struct flipped_bytes {
+    struct key keys[KEYS];
+    enum { ASKED_WRITE, ASKED_READ, ASKED_DELETE } asked;
+    uint32_t key, field;
+    bool has_flipped_last, has_deleted_all;
+};
+
+/* ---- the fault ---- */
+
+/* A run changes either pages or the records of the hashes, because deleting a hash whose
+ * record is corrupt leaves pages that no key can free. A page is changed only at the end, when
+ * no command reads it, because such a read leaks buffers (src/store/README.md). */
+static bool may_change_item(struct workload_run *run, const struct data_key *at)
+{
+    struct world *w = run->world;
+    const struct shard *shard = world_replica(&w->machines[0], world_first_group(w));
+    const bool changes_pages = w->seed % 2 == 0;
+
+    switch (key_place_kind((struct key_place){at->place})) {
+    case PLACE_SYSTEM: break;
+    case PLACE_PAGE:
+        return changes_pages && run->ends && shard != NULL && !shard_is_site(shard);
+    case PLACE_KEY: return !changes_pages || at->suffix.at[strlen("own:")] != 'h';
+    }
+    return false;
+}
+
+static bool is_target(struct workload_run *run, struct bytes key, const struct root *root,
+                      const struct ekey *root_key)
+{
+    struct data_key at;
+
+    if (ekey_is_of(key, 'D', root->gen) && data_key_decode(key, &at))
+        return may_change_item(run, &at);
+    return ekey_is_of(key, 'T', root->gen) || bytes_equal(key, ekey_bytes(root_key));
+}
+
+/* Chooses one intact record of the workload's shard at random, or leaves *chosen empty.
+ * Returns the number of that shard's records that have changed bytes. */
+static uint32_t survey(struct workload_client *c, struct ekey *chosen)
+{
+    struct world *w = c->run->world;
+    const struct kv kv = kv_memory_kv(w->machines[0].kv);
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    uint32_t n_intact = 0, n_changed = 0;
+    struct root root = {0};
+    struct bytes key, value;
+    struct ekey root_key;
+
+    chosen->len = 0;
+    ekey_root(&root_key, world_first_group(w));
+    bool more = kv.ops->get(reader, ekey_bytes(&root_key), &value) &&
+                root_decode(value, &w->mem, &root) &&
+                kv.ops->seek(reader, BYTES_OF("D"), &key, &value);
+    for (; more; more = kv.ops->next(reader, &key, &value)) {
+        const enum kv_check result = kv.ops->last_check(reader);
+        if (!is_target(c->run, key, &root, &root_key) || result == KV_UNCHECKED) continue;
+        if (result != KV_VALID)
+            n_changed++;
+        else if (prng_below(&c->prng, ++n_intact) == 0)
+            ekey_set(chosen, key);
+    }
+    root_free(&root, &w->mem);
+    kv.ops->reader_close(kv.engine, reader);
+    return n_changed;
+}
+
+static void flip(struct workload_client *c)
+{
+    struct world *w = c->run->world;
+    struct ekey key;
+    size_t len;
+
+    (void)survey(c, &key);
+    if (key.len == 0) return;
+    uint8_t *stored = kv_memory_stored(w->machines[0].kv, ekey_bytes(&key), &len);
+    const size_t at = prng_below(&c->prng, len);
+    stored[at] ^= (uint8_t)(1 << prng_below(&c->prng, 8));
+    world_log(w, "flipping a bit of byte %zu of a record of kind %c", at, key.at[0]);
+    w->report.marks[MARK_flips]++;
+}
+
+/* ---- requests ---- */
+
+static const char *value_of(const struct flipped_bytes *f, char out[TEXT_MAX])
+{
+    snprintf(out, TEXT_MAX, "%020u-%020u-%020u", f->key, f->keys[f->key].name, f->field);
+    return out;
+}
+
+static void send_request(struct workload_client *c, struct flipped_bytes *f, uint32_t key)
+{
+    const struct key *k = &f->keys[key];
+    const bool is_hash = key < HASHES;
+    char value[TEXT_MAX];
+
+    f->key = key;
+    f->field = 0;
+    if (k->must_delete) {
+        f->asked = ASKED_DELETE;
+        workload_send(c, "DEL own:%s%u-%u", is_hash ? "h" : "", key, k->name);
+    } else if (k->writes == 0 || (k->writes < FIELDS_MAX && prng_chance(&c->prng, 600))) {
+        f->asked = ASKED_WRITE;
+        f->field = is_hash ? k->writes : 0;
+        if (is_hash)
+            workload_send(c, "HSET own:h%u-%u %u %s", key, k->name, f->field,
+                          value_of(f, value));
+        else
+            workload_send(c, "SET own:%u-%u %s EX 10000", key, k->name,
+                          value_of(f, value));
+    } else {
+        f->asked = ASKED_READ;
+        f->field = is_hash ? (uint32_t)prng_below(&c->prng, k->writes) : 0;
+        if (is_hash)
+            workload_send(c, "HGET own:h%u-%u %u", key, k->name, f->field);
+        else
+            workload_send(c, "GET own:%u-%u", key, k->name);
+    }
+}
+
+/* Changes one more byte, and sends nothing until the scrub has found a corrupt record. */
+static void ask_at_end(struct workload_client *c, struct flipped_bytes *f)
+{
+    struct world *w = c->run->world;
+    const struct shard *shard = world_replica(&w->machines[0], world_first_group(w));
+    struct ekey unused;
+
+    if (shard == NULL) return;
+    if (!f->has_flipped_last) flip(c);
+    f->has_flipped_last = true;
+    if (shard_is_corrupt(shard) && !f->has_deleted_all) {
+        for (uint32_t i = 0; i < KEYS; i++)
+            f->keys[i].must_delete = true;
+        f->has_deleted_all = true;
+    }
+    for (uint32_t i = 0; i < KEYS; i++) {
+        if (!f->keys[i].must_delete) continue;
+        send_request(c, f, i);
+        return;
+    }
+    c->run->done = !shard_is_corrupt(shard) && survey(c, &unused) == 0;
+}
+
+static void ask(struct workload_client *c)
+{
+    struct flipped_bytes *f = c->run->state;
+
+    if (c->number != 0) return;
+    if (c->run->ends) {
+        ask_at_end(c, f);
+        return;
+    }
+    if (prng_chance(&c->prng, FLIP_PER_MILLE)) flip(c);
+    send_request(
+        c, f, (uint32_t)prng_below(&c->prng, prng_chance(&c->prng, 500) ? HASHES : KEYS));
+}
+
+static void told(struct workload_client *c, enum fate fate, struct bytes reply)
+{
+    struct flipped_bytes *f = c->run->state;
+    struct key *k = &f->keys[f->key];
+    char value[TEXT_MAX], expected[2 * TEXT_MAX];
+
+    if (reply_begins(reply, "-CORRUPT")) k->must_delete = true;
+    if (fate != FATE_DONE) return;
+    if (f->asked == ASKED_DELETE) *k = (struct key){.name = k->name + 1};
+    if (f->asked == ASKED_WRITE) k->writes++;
+    if (f->asked != ASKED_READ) return;
+    (void)value_of(f, value);
+    snprintf(expected, sizeof expected, "$%zu\r\n%s\r\n", strlen(value), value);
+    if (!bytes_equal(reply, bytes_of_str(expected)))
+        world_fail(c->run->world, "a read of key %u returned a wrong value or nil (FB1)",
+                   f->key);
+}
+
+static void inspect(struct workload_run *run, const struct machine *m)
+{
+    struct world *w = run->world;
+    struct shard *shard = world_replica(m, world_first_group(w));
+
+    if (w->mutant == MUTANT_checksum_unverified) kv_memory_skip_verification(m->kv);
+    /* As CONFIG SET would. Before the end, commands should find most of the damage. */
+    m->process->server->config.limits.scrub_interval_ns = (run->ends ? 1 : 4) * SEC_NS;
+    if (shard != NULL && w->time.happened % 128 == 0) shard_want_checkpoint(shard);
+}
+
+const struct workload workload_flipped_bytes = {
+    .state_bytes = sizeof(struct flipped_bytes),
+    .ask = ask,
+    .told = told,
+    .inspect = inspect,
+    .pause_ms = 10,
+    .owns_keyspace = true,
+    .stuck = "a changed byte is not found, or stays after its key was deleted (FB2, FB3)",
+};

@@ -1,0 +1,190 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Changes the bytes of keys in an LMDB file, and checks that no lookup, iteration or write is
+ * misled. */
+#include "unit.h"
+
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "host/disk/kv_lmdb.h"
+#include "host/os/log.h"
+
+/* The records have the even numbers below KEYS, and fill several pages. */
+enum { KEYS = 400, KEY_BYTES = 17, FILE_BYTES_MAX = 1 << 20 };
+
+static char dir[] = "/tmp/lmdb_cursor_test.XXXXXX";
+static char path[64];
+static struct kv_lmdb *engine;
+static struct kv kv;
+
+static struct bytes key_of(uint32_t n, uint8_t room[KEY_BYTES])
+{
+    memcpy(room, "Dgenerat....-name", KEY_BYTES);
+    store_u32be(room + 8, n * 1000003);
+    return (struct bytes){room, KEY_BYTES};
+}
+
+struct writer {
+    struct kv_job job;
+    uint32_t first;
+};
+
+static int put_every_second(struct kv_job *job, struct kv_txn *txn)
+{
+    uint8_t room[KEY_BYTES];
+    int rc = 0;
+
+    for (uint32_t n = ((struct writer *)(void *)job)->first; rc == 0 && n < KEYS; n += 2)
+        rc = job->ops->put(txn, key_of(n, room), (struct bytes){(uint8_t *)&n, sizeof n});
+    return rc;
+}
+
+static void write_keys(uint32_t first)
+{
+    struct writer w = {{.run = put_every_second, .writes = true, .ops = kv.ops}, first};
+
+    assert_int_equal(kv_lmdb_run(engine, &w.job), 0);
+}
+
+static int setup(void **state)
+{
+    static const struct log log = {STDERR_FILENO, LOG_INFO};
+    struct kv_lmdb_error error;
+
+    (void)state;
+    engine = kv_lmdb_open(&(struct kv_lmdb_config){dir, 1 << 30, 4, &log}, &error);
+    if (engine == NULL) return 1;
+    kv = kv_lmdb_kv(engine);
+    kv.ops->enable_checksums(engine);
+    write_keys(0);
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    kv_lmdb_close(engine);
+    return unlink(path);
+}
+
+/* Returns the offset in the file of the key of record `n` in its leaf page. There, the first
+ * byte of the checksum header follows the key, and the value follows that header. */
+static off_t offset_of(uint32_t n)
+{
+    static uint8_t file[FILE_BYTES_MAX];
+    uint8_t room[KEY_BYTES];
+    const int fd = open(path, O_RDONLY);
+    const ssize_t len = read(fd, file, sizeof file);
+
+    close(fd);
+    (void)key_of(n, room);
+    for (ssize_t at = len - KEY_BYTES - 13; at >= 0; at--)
+        if (file[at] == 'D' && memcmp(file + at, room, KEY_BYTES) == 0 &&
+            file[at + KEY_BYTES] == 0 &&
+            memcmp(file + at + KEY_BYTES + 9, &n, sizeof n) == 0)
+            return at;
+    return -1;
+}
+
+static void flip(off_t at, uint8_t mask)
+{
+    const int fd = open(path, O_RDWR);
+    uint8_t byte;
+
+    assert_int_equal(pread(fd, &byte, 1, at), 1);
+    byte ^= mask;
+    assert_int_equal(pwrite(fd, &byte, 1, at), 1);
+    close(fd);
+}
+
+static void assert_record(uint32_t n, struct bytes key, struct bytes value)
+{
+    uint8_t room[KEY_BYTES];
+
+    assert_true(bytes_equal(key, key_of(n, room)));
+    assert_true(bytes_equal(value, (struct bytes){(uint8_t *)&n, sizeof n}));
+}
+
+/* Checks all records, whose numbers are the multiples of `step`, and searches for the numbers
+ * from `from` up to `to`. */
+static void assert_intact(uint32_t step, uint32_t from, uint32_t to)
+{
+    struct kv_reader *r = kv.ops->reader_open(engine);
+    uint8_t room[KEY_BYTES];
+    struct bytes key, value;
+    uint32_t n = 0;
+
+    for (bool more = kv.ops->seek(r, BYTES_OF("D"), &key, &value); more;
+         more = kv.ops->next(r, &key, &value), n += step)
+        assert_record(n, key, value);
+    assert_int_equal(n, KEYS);
+    for (n = from; n < to; n++) {
+        const uint32_t next = (n + step - 1) / step * step;
+        assert_int_equal(kv.ops->get(r, key_of(n, room), &value), n == next);
+        if (n == next) assert_record(n, key_of(n, room), value);
+        assert_int_equal(kv.ops->seek(r, key_of(n, room), &key, &value), next < KEYS);
+        if (next < KEYS) assert_record(next, key, value);
+    }
+    kv.ops->reader_close(engine, r);
+}
+
+static void one_changed_byte_of_a_key_hides_no_record(void **state)
+{
+    (void)state;
+    for (uint32_t n = 0; n < KEYS; n += 2) {
+        const off_t at = offset_of(n) + n / 2 % KEY_BYTES;
+        const uint8_t mask = n % 4 == 0 ? 0x80 : 0x04;
+
+        flip(at, mask);
+        assert_intact(2, n < 3 ? 0 : n - 3, n + 4 < KEYS ? n + 4 : KEYS);
+        flip(at, mask);
+    }
+}
+
+static void writes_near_changed_keys_keep_the_order(void **state)
+{
+    /* The first write splits the first page near its middle, at one of these keys. */
+    for (uint32_t n = 92; n < 116; n++) {
+        flip(offset_of(n / 2 * 2) + 1, n % 2 == 0 ? 0x80 : 0x40);
+        write_keys(1);
+        assert_intact(1, 0, KEYS);
+        assert_int_equal(teardown(state) + setup(state), 0);
+    }
+}
+
+static void a_key_with_several_changed_bytes_is_corrupt_and_not_missing(void **state)
+{
+    (void)state;
+    const off_t at = offset_of(100);
+    uint8_t room[KEY_BYTES];
+    struct bytes value;
+
+    flip(at + 8, 0x80);
+    flip(at + 14, 0x01);
+    struct kv_reader *r = kv.ops->reader_open(engine);
+    for (uint32_t n = 0; n < KEYS; n += 2) {
+        assert_true(kv.ops->get(r, key_of(n, room), &value));
+        assert_int_equal(kv_is_corrupt(value), n == 100);
+    }
+    kv.ops->reader_close(engine, r);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(one_changed_byte_of_a_key_hides_no_record, setup,
+                                        teardown),
+        cmocka_unit_test_setup_teardown(writes_near_changed_keys_keep_the_order, setup,
+                                        teardown),
+        cmocka_unit_test_setup_teardown(
+            a_key_with_several_changed_bytes_is_corrupt_and_not_missing, setup, teardown),
+    };
+
+    if (mkdtemp(dir) == NULL) return 1;
+    snprintf(path, sizeof path, "%s/data.mdb", dir);
+    const int failed = cmocka_run_group_tests_name("lmdb_cursor", tests, NULL, NULL);
+    rmdir(dir);
+    return failed;
+}

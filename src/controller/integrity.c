@@ -87,6 +87,14 @@ enum integrity_state integrity_of_peer(const struct server *s,
     return INTEGRITY_HEALTHY;
 }
 
+enum integrity_state integrity_of_server(const struct server *s,
+                                         const struct group_state *gs,
+                                         struct server_id id)
+{
+    return id.v == s->identity.server.v ? integrity_local(s, gs)
+                                        : integrity_of_peer(s, gs, id);
+}
+
 /* Remembers the state of the replica on server `id`. Takes the place of that server's
  * previous note, or else of the oldest note. */
 static void note_peer(struct server *s, struct integrity *in, struct server_id id,

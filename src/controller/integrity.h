@@ -77,6 +77,10 @@ enum integrity_state integrity_local(const struct server *s,
 /* Returns the state of the replica on another server, as far as this server knows. */
 enum integrity_state integrity_of_peer(const struct server *s,
                                        const struct group_state *gs, struct server_id id);
+/* Returns integrity_local() or integrity_of_peer(), whichever applies to server `id`. */
+enum integrity_state integrity_of_server(const struct server *s,
+                                         const struct group_state *gs,
+                                         struct server_id id);
 /* Returns whether a replica in this state has data that must be replaced. */
 static inline bool integrity_needs_repair(enum integrity_state state)
 {

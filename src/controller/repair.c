@@ -130,17 +130,34 @@ static bool can_take_over(struct server *s, struct group_state *gs, struct serve
     return false;
 }
 
+/* Returns whether a majority of the members that a MODE paxos withdrawal starts from can
+ * take part in that change. */
+static bool has_old_majority(const struct server *s, const struct group_state *gs,
+                             const struct meta_shard *record)
+{
+    const struct server_id *ids = record->settled ? record->voters : record->old;
+    const uint32_t n = record->settled ? record->n_voters : record->n_old;
+    uint32_t halted = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        halted += integrity_of_server(s, gs, ids[i]) == INTEGRITY_HALTED;
+    return 2 * halted < n;
+}
+
 /* Chooses in->source. Returns whether the shard can work without its corrupt replicas. */
 static bool choose_source(struct server *s, struct group_state *gs,
                           const struct meta_shard *record)
 {
     struct integrity *in = gs->controller->integrity;
+    const struct server_id partner = meta_withdrawal_partner(&s->meta, record,
+                                                             s->identity.server);
     struct server_id source = {0};
     uint32_t staying = 0, healthy = 0;
 
     for (uint8_t i = 0; i < record->n_voters; i++) {
         const struct server_id id = record->voters[i];
-        if (id.v == s->identity.server.v) continue;
+        if (id.v == s->identity.server.v || (partner.v != 0 && id.v != partner.v))
+            continue;
         staying += !integrity_needs_repair(integrity_of_peer(s, gs, id));
         if (!can_take_over(s, gs, id)) continue;
         healthy++;
@@ -148,7 +165,8 @@ static bool choose_source(struct server *s, struct group_state *gs,
     }
     if (source.v != in->source.v) in->probe = (struct integrity_probe){0};
     in->source = source;
-    return shard_is_acceptor(gs->shard) ? 2 * healthy > staying : healthy > 0;
+    if (!shard_is_acceptor(gs->shard) || partner.v != 0) return healthy > 0;
+    return 2 * healthy > staying && has_old_majority(s, gs, record);
 }
 
 static bool may_change_metadata(const struct server *s)
@@ -185,7 +203,10 @@ static bool repair_site(struct server *s, struct group_state *gs)
     if (s->now.ns < in->ask_at.ns) return has_quorum;
     if (in->source.v != 0) gs->route->hint = in->source;
     if (!meta_is_withdrawn(record, s->identity.server)) {
-        if (has_quorum && in->probe.has_ended)
+        if (!has_quorum || !in->probe.has_ended) return has_quorum;
+        if (s->config.mutant == MUTANT_acceptor_wiped)
+            retire_begin(s, gs);
+        else
             send_command(s, record, META_COMMAND_WITHDRAW);
     } else if (!record->settled && meta_server_may_have(record, s->identity.server) &&
                s->now.ns > in->had_quorum.ns + integrity_patience_ns(s)) {

@@ -14,7 +14,7 @@
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has
  * removed its server. */
-#include "controller/controller.h"
+#include "controller/integrity.h"
 #include "replication/multi/causal.h"
 #include "route/outage.h"
 #include "route/route.h"
@@ -107,7 +107,7 @@ static bool is_given_up(const struct server *s, struct server_id id)
 }
 
 /* Returns whether a MODE paxos membership change is complete. The first reachable new
- * member must sweep the hash slots, which means a Paxos round for each slot with data.
+ * member that is not corrupt must sweep the hash slots, which means a Paxos round for each slot with data.
  * After that, a majority of the new members has every value that a majority of the old
  * members had accepted. */
 static bool acceptors_have_settled(struct server *s, struct group_state *gs,
@@ -116,8 +116,12 @@ static bool acceptors_have_settled(struct server *s, struct group_state *gs,
     struct server_id sweeper = {0};
 
     if (record->n_old == 0) return true;
-    for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++)
-        if (outage_hears(s, record->voters[i])) sweeper = record->voters[i];
+    for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++) {
+        const struct server_id id = record->voters[i];
+        if (outage_hears(s, id) &&
+            !integrity_needs_repair(integrity_of_server(s, gs, id)))
+            sweeper = id;
+    }
     if (sweeper.v != s->identity.server.v) return false;
     if (gs->controller->swept_version == record->version &&
         shard_swept(gs->shard, gs->controller->sweep))

@@ -55,6 +55,16 @@ static bool are_leaving(const struct meta_shard *s)
     return !s->settled && s->n_withdrawn > 0 && meta_server_may_have(s, s->withdrawn[0]);
 }
 
+struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta_shard *s,
+                                         struct server_id id)
+{
+    const struct server_id none = {0}, *ids = s->settled ? s->voters : s->old;
+
+    if (!meta_has_acceptors(m, s) || are_leaving(s)) return none;
+    if ((s->settled ? s->n_voters : s->n_old) != 2) return none;
+    return ids[0].v == id.v ? ids[1] : ids[1].v == id.v ? ids[0] : none;
+}
+
 bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
                    uint64_t version, struct meta_change *out)
 {
@@ -62,12 +72,18 @@ bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id
 
     if (now == NULL || now->version != version || !meta_has_sites(m, now)) return false;
     if (!meta_server_has(now, id) || now->n_withdrawn == META_WITHDRAWN_MAX) return false;
-    if (!are_leaving(now) && (!now->settled || now->n_withdrawn > 0)) return false;
+    const struct server_id partner = meta_withdrawal_partner(m, now, id);
+    const bool is_changing = !now->settled || now->n_withdrawn > 0;
+    if (partner.v == 0 && is_changing && !are_leaving(now)) return false;
     struct meta_shard next = *now;
-    if (!meta_has_acceptors(m, now))
+    if (partner.v != 0) {
+        next.old[0] = partner;
+        next.n_old = 1;
+    } else if (!meta_has_acceptors(m, now)) {
         next.old[next.n_old++] = id;
-    else if (now->settled)
+    } else if (now->settled) {
         remember_members(&next);
+    }
     remove_id(next.voters, &next.n_voters, id);
     remove_id(next.learners, &next.n_learners, id);
     next.withdrawn[next.n_withdrawn++] = id;

@@ -15,6 +15,11 @@
  * Several servers can leave together. That is needed if the replicas that would remain
  * after one withdrawal have no healthy majority.
  *
+ * A MODE paxos shard may have only two members, for example during another rebuild. Every
+ * majority then includes both, so each member has all chosen values and all promises. One
+ * of the two therefore leaves immediately, and the other counts as the only old member.
+ * An ordinary change would never end if the corrupt member has halted.
+ *
  * Each request names the `version` of the shard's record on which the server based its
  * decision, and is ignored if the record has changed. */
 #pragma once
@@ -23,9 +28,13 @@
 
 /* Returns whether server `id` is leaving the shard for a rebuild or has left it. */
 bool meta_is_withdrawn(const struct meta_shard *s, struct server_id id);
+/* Returns the other member if server `id` is one of exactly two members that make up every
+ * majority of a MODE paxos shard. Otherwise returns 0. */
+struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta_shard *s,
+                                         struct server_id id);
 /* Starts to drain the replica on server `id`. Returns true if an update was appended to
  * `out`. The last member cannot withdraw, and a membership change with another cause must
- * end first. */
+ * end first, unless the server has a partner. */
 bool meta_withdraw(const struct meta *m, struct group_id group, struct server_id id,
                    uint64_t version, struct meta_change *out);
 /* Adds the withdrawn server `id` as a new member. If the server is still leaving, cancels

@@ -30,6 +30,9 @@ struct store_corruption {
 struct store_corruption store_corruption(const struct store *s);
 /* Returns the number of reads that have failed because of a corrupt record. */
 uint64_t store_failures(const struct store *s);
+/* Returns whether a read has failed since store_failures() was `before`, and restores that
+ * count. This is for a caller that handles the failure itself. */
+bool store_take_failures(struct store *s, uint64_t before);
 /* Calls run(arg). Returns false if a read of a corrupt page or piece has cut the call
  * short. Code that reads pages or large values must run inside this function, except that
  * the functions that stage and apply effects protect themselves. */

@@ -91,6 +91,14 @@ uint64_t store_failures(const struct store *s)
     return s->failures;
 }
 
+bool store_take_failures(struct store *s, uint64_t before)
+{
+    const bool has_failed = s->failures != before;
+
+    s->failures = before;
+    return has_failed;
+}
+
 bool store_try(struct store *s, void (*run)(const void *arg), const void *arg)
 {
     return unwind_try(&owner_of(s)->unwind, run, arg);
@@ -239,9 +247,7 @@ bool store_is_readable(struct store *s, struct bytes key)
     struct item item;
 
     (void)store_find(s, key, &item);
-    const bool is_readable = s->failures == before;
-    s->failures = before;
-    return is_readable;
+    return !store_take_failures(s, before);
 }
 
 static void replace(struct quarantine *q, struct quarantined *e, struct log_index index)

@@ -264,7 +264,10 @@ static void on_promise(struct paxos *p, const struct paxos_heard *m,
     if (o->phase != PHASE_TAKES || o->round == 0 || m->round != o->round) return;
     if (m->kind == SAY_PROMISE) o->promised |= member_bit(m->from);
     paxos_note_rivals(p, o, m);
-    if (ballot_compare(m->ballot, o->best) > 0) {
+    /* An acceptor with a corrupt key promises, but does not reply to FETCH. After a timeout,
+     * the proposer therefore chooses another acceptor that has the same ballot. */
+    const int order = ballot_compare(m->ballot, o->best);
+    if (order > 0 || (order == 0 && o->slow_fetches % 2 == 1)) {
         o->best = m->ballot;
         o->best_from = m->from;
     }

@@ -1,8 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Builds and applies the log entries of a MODE paxos replica: local writes, entries from
  * other servers, and log replay. This file also transfers a whole hash slot (bucket) to a
- * replica that has missed writes. */
+ * replica that has missed writes.
+ *
+ * A corrupt key does not halt the acceptor, because a majority may need the acceptor for
+ * other keys and for the membership change that repairs it. The acceptor still logs writes
+ * to that key. It confirms no read of the key, and neither sends nor takes a copy of the
+ * key's hash slot. */
 #include "base/hash.h"
+#include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
 
 enum { BUCKET_SHIFT = KEY_PLACE_BITS - 14 };
@@ -201,6 +207,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
                                   struct bytes payload, struct block *block)
 {
     struct shard *s = ctx;
+    const uint64_t failures = store_failures(s->store);
     struct effect e;
 
     if (!is_sound(payload, stamp->bucket)) return PAXOS_SENSELESS;
@@ -226,6 +233,7 @@ static enum paxos_took take_write(void *ctx, const struct paxos_stamp *stamp,
         acceptor_forget_size(s->acceptor, e.kind == EFFECT_RENAME ? e.value : e.key);
         if (s->awaits != NULL) s->awaits(s->awaits_ctx, &e);
     }
+    (void)store_take_failures(s->store, failures);
     end(s);
     return PAXOS_TOOK;
 }
@@ -309,9 +317,21 @@ static void put_listed(struct buf *out, const struct known *k, bool with_value)
 static void put_known(void *ctx, uint32_t bucket, struct buf *out)
 {
     struct walk w = walk_from(ctx, bucket);
+    const uint64_t failures = store_failures(w.s->store);
 
     while (walk_next(&w))
         put_listed(out, &w.now, false);
+    (void)store_take_failures(w.s->store, failures);
+}
+
+/* Returns whether the hash slot has an item that is known to be corrupt. */
+static bool has_corrupt_item(struct shard *s, uint32_t bucket)
+{
+    if (LIKELY(!shard_is_corrupt(s))) return false;
+    const uint64_t failures = store_failures(s->store);
+    for (struct walk w = walk_from(s, bucket); walk_next(&w);) {
+    }
+    return store_take_failures(s->store, failures);
 }
 
 static const struct known *find_known(const struct known *list, uint32_t n,
@@ -418,31 +438,50 @@ static void put_value(struct shard *s, struct bytes key, const struct item *item
         store_read(s->store, key, 0, item->value.len, out);
 }
 
+/* The arguments of put_items(), for store_try(). */
+struct slot_copy {
+    struct shard *s;
+    uint32_t bucket;
+    const struct known *list;
+    uint32_t n;
+    struct buf *out;
+};
+
+static void put_items(const void *arg)
+{
+    const struct slot_copy *c = arg;
+
+    for (struct walk w = walk_from(c->s, c->bucket); walk_next(&w);) {
+        const struct item *item = &w.now.item;
+        const struct known *k = find_known(c->list, c->n, w.now.place, w.now.key);
+        const bool has = k != NULL && bytes_equal(k->meta, w.now.meta);
+        put_listed(c->out, &w.now, !has);
+        if (has) continue;
+        buf_put_u8(c->out, (uint8_t)item->type);
+        buf_put_u64(c->out, (uint64_t)item->deadline_ms);
+        put_value(c->s, w.now.key, item, c->out);
+    }
+}
+
 /* Appends all items of a hash slot for a replica that has missed writes, in the format of
  * put_known(). `known` lists the items that this receiver already has. An item that is
  * missing there or has another ballot gets the flag LISTED_VALUE, followed by u8 type,
- * i64 expiry time, blob value. */
+ * i64 expiry time, blob value. Returns false if `known` is malformed or an item is
+ * corrupt. */
 static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
 {
     struct shard *s = ctx;
-    struct walk w = walk_from(s, bucket);
+    const uint64_t failures = store_failures(s->store);
     struct known *list;
     uint32_t n, cap;
 
     const bool ok = read_list(s->config.mem, known, bucket, &list, &n, &cap);
-    while (ok && walk_next(&w)) {
-        const struct item *item = &w.now.item;
-        const struct known *k = find_known(list, n, w.now.place, w.now.key);
-        const bool has = k != NULL && bytes_equal(k->meta, w.now.meta);
-        put_listed(out, &w.now, !has);
-        if (has) continue;
-        buf_put_u8(out, (uint8_t)item->type);
-        buf_put_u64(out, (uint64_t)item->deadline_ms);
-        put_value(s, w.now.key, item, out);
-    }
+    if (ok)
+        (void)store_try(s->store, put_items,
+                        &(struct slot_copy){s, bucket, list, n, out});
     s->acceptor->work += out->len / BYTES_PER_WORK;
     mem_free(s->config.mem, list, cap * sizeof *list);
-    return ok;
+    return !store_take_failures(s->store, failures) && ok;
 }
 
 static bool find(struct shard *s, const struct known *k, struct item *out)
@@ -515,9 +554,9 @@ static enum paxos_took take_state(void *ctx, const struct paxos_stamp *stamp,
     enum paxos_took took = PAXOS_SENSELESS;
 
     if (read_list(s->config.mem, state, stamp->bucket, &list, &n, &cap))
-        took = !may_log(s)             ? PAXOS_NOT_NOW
-               : lacks_any(s, list, n) ? PAXOS_LACKS
-                                       : PAXOS_TOOK;
+        took = !may_log(s) || has_corrupt_item(s, stamp->bucket) ? PAXOS_NOT_NOW
+               : lacks_any(s, list, n)                           ? PAXOS_LACKS
+                                                                 : PAXOS_TOOK;
     if (took == PAXOS_TOOK) {
         evaluation_begin(s, s->wall);
         acceptor_stamp(s, stamp, false);
@@ -564,6 +603,7 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
 {
     struct shard *s = ctx;
     struct buf *own = &s->acceptor->scratch;
+    const uint64_t failures = store_failures(s->store);
     struct cursor in = cursor_of(looks);
     struct ballot change;
     struct bytes key;
@@ -575,7 +615,7 @@ static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
         const bool there = store_find(s->store, key, &item);
         put_look(s, bucket, key, there, &item, own);
     }
-    return bytes_equal(buf_bytes(own), looks);
+    return !store_take_failures(s->store, failures) && bytes_equal(buf_bytes(own), looks);
 }
 
 const struct paxos_log acceptor_log = {

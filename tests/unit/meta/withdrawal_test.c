@@ -68,6 +68,27 @@ static void test_the_last_member_stays_and_a_withdrawal_can_be_cancelled(void **
     meta_world_free(&w);
 }
 
+static void test_one_of_two_acceptors_leaves_during_another_rebuild(void **state)
+{
+    struct meta_world w;
+
+    (void)state;
+    start(&w, "KEYSPACE CREATE k MODE paxos");
+    assert_true(request(&w, true, 3));
+    meta_world_arrive(&w);
+    assert_true(request(&w, false, 3));
+    assert_false(request(&w, true, 3));
+    assert_true(request(&w, true, 1));
+    assert_false(meta_server_may_have(record(&w), (struct server_id){1}));
+    assert_int_equal(record(&w)->n_old, 1);
+    assert_int_equal(record(&w)->old[0].v, 2);
+    assert_false(request(&w, true, 2));
+    meta_world_arrive(&w);
+    assert_true(request(&w, false, 1));
+    assert_string_equal(meta_world_members(&w, group.v), "1 2 3");
+    meta_world_free(&w);
+}
+
 static void test_a_lost_server_is_not_waited_for(void **state)
 {
     struct meta_world w;
@@ -99,6 +120,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_the_planner_waits_for_a_withdrawn_server),
         cmocka_unit_test(test_the_last_member_stays_and_a_withdrawal_can_be_cancelled),
+        cmocka_unit_test(test_one_of_two_acceptors_leaves_during_another_rebuild),
         cmocka_unit_test(test_a_lost_server_is_not_waited_for),
         cmocka_unit_test(test_an_outdated_request_is_ignored),
     };

@@ -15,7 +15,8 @@ enum integrity_state integrity_of_problem(struct bytes problem)
 struct tally {
     enum integrity_state worst;
     struct server_id server, unreachable; /* One server of each kind, or 0. */
-    uint32_t healthy;
+    uint32_t healthy, corrupt;
+    uint32_t halted; /* The corrupt replicas that serve no keys. */
 };
 
 static struct tally count_replicas(const struct gather *g, const struct meta_shard *shard)
@@ -30,6 +31,8 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
         if (row == NULL) continue;
         const enum integrity_state state = integrity_of_problem(row->problem);
         t.healthy += state == INTEGRITY_HEALTHY;
+        t.corrupt += integrity_needs_repair(state);
+        t.halted += state > INTEGRITY_CORRUPT;
         if (state <= t.worst) continue;
         t.worst = state;
         t.server = part->server;
@@ -65,6 +68,15 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
     } else if (t.healthy > 0) {
         snprintf(h->help, sizeof h->help,
                  "the repair is automatic; check the disk and the memory of %s", name);
+    } else if (t.halted == t.corrupt) {
+        snprintf(h->help, sizeof h->help,
+                 "restore a backup; see docs/operations/integrity.md");
+    } else if (t.corrupt > 1 && meta_has_sites(&s->meta, shard) &&
+               !meta_has_acceptors(&s->meta, shard)) {
+        snprintf(
+            h->help, sizeof h->help,
+            "reduce the keyspace to one replica and write the corrupt keys again, or "
+            "restore a backup; see docs/operations/integrity.md");
     } else {
         snprintf(h->help, sizeof h->help,
                  "the log of %s names the corrupt keys; write or delete them, or restore "

@@ -9,13 +9,16 @@ enum { NAMES_SHOWN = 6, MINUTE_MS = 60000, DAY_MINUTES = 24 * 60 };
 
 /* The worse health level comes first, then the row that tolerates fewer server failures.
  * A keyspace that is being created or dropped comes last within its health level. In a
- * tie, keyspaces come before the meta shard. */
+ * tie, a problem comes before a limit that follows from the configuration, and keyspaces
+ * come before the meta shard. */
 int health_row_compare(const void *a, const void *b)
 {
     const struct health_row *x = a, *y = b;
 
     if (x->level != y->level) return x->level > y->level ? -1 : 1;
     if (x->left != y->left) return (uint32_t)x->left < (uint32_t)y->left ? -1 : 1;
+    if (health_is_by_choice(x) != health_is_by_choice(y))
+        return health_is_by_choice(x) ? 1 : -1;
     if ((x->keyspace == 0) != (y->keyspace == 0)) return x->keyspace != 0 ? -1 : 1;
     if (x->readable != y->readable) return x->readable ? 1 : -1;
     return (x->keyspace > y->keyspace) - (x->keyspace < y->keyspace);

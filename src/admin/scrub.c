@@ -88,6 +88,8 @@ static void log_finding(struct server *s, unsigned shard, struct store_finding f
 {
     char key[LOGGED_KEY_BYTES];
 
+    /* Clients cannot write the keys of the meta shard. */
+    if (shard == META_GROUP && f.kind == FOUND_KEY) f.kind = FOUND_SYSTEM;
     switch (f.kind) {
     case FOUND_KEY: {
         const int len = (int)utf8_escape(&f.key, key, sizeof key);

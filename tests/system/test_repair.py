@@ -107,17 +107,75 @@ def test_two_replicas_with_different_corrupt_records_are_repaired(cluster, mode)
 
 
 @pytest.mark.long
-def test_without_a_healthy_replica_nothing_changes(cluster):
-    values = store(cluster, "lost", "MODE raft", keys="ab")
-    for server in cluster:
-        flip_stored_byte(server, values["lost:a"])
-    assert set(check(cluster[0], "lost").values()) == {("corruption", "unrepaired")}
-    reply = cluster[0].ask("GET", "lost:a")
-    assert isinstance(reply, Error) and reply.code == "CORRUPT"
-    assert cluster[0].ask("GET", "lost:b") == values["lost:b"]
-    report = health(cluster[0], "lost")
+@pytest.mark.parametrize("mode", MODES)
+def test_without_a_healthy_replica_nothing_changes(cluster, mode):
+    name, server = "lost" + mode, cluster[0]
+    (lost, value), (kept, kept_value) = store(cluster, name, MODES[mode], keys="ab").items()
+    for s in cluster:
+        flip_stored_byte(s, value)
+    assert set(check(server, name).values()) == {("corruption", "unrepaired")}
+    for s in cluster:
+        reply = s.ask("GET", lost)
+        assert isinstance(reply, Error) and reply.code == "CORRUPT"
+        assert s.ask("GET", kept) == kept_value
+    report = health(server, name)
     assert report["writable"] == 1 and b"no healthy replica" in report["why"]
-    assert "write or delete them" in cli(cluster[0], "status").stdout.replace("\n", " ")
-    assert cluster[0].ask("SET", "lost:a", "new") == "OK"
-    wait_until(lambda: all(result in ("healthy", "repaired")
-                           for _, result in check(cluster[0], "lost").values()), 30)
+    status = " ".join(cli(server, "status").stdout.split())
+    if mode == "primary":  # The summary may be about another keyspace with FAILOVER manual.
+        assert all(f"{name} on {s.name}: the replica has corrupt" in status for s in cluster)
+    else:
+        assert status.startswith(name) and text(report["help"]) in status
+
+    # The advice ends the problem.
+    if mode == "multi":
+        assert b"one replica" in report["help"]
+        assert server.ask("KEYSPACE", "ALTER", name, "REPLICAS", 1) == "OK"
+    else:
+        assert b"write or delete them" in report["help"]
+    wait_until(lambda: server.ask("SET", lost, "new") == "OK")
+    if mode == "multi":
+        assert server.ask("KEYSPACE", "ALTER", name, "REPLICAS", 3) == "OK"
+    wait_until(lambda: [result in ("healthy", "repaired")
+                        for _, result in check(server, name).values()] == [True] * 3, 30)
+    for s in cluster:
+        assert (s.ask("GET", lost), s.ask("GET", kept)) == (b"new", kept_value)
+
+
+@pytest.mark.long
+def test_the_background_scrub_starts_a_repair_and_a_comparison(cluster):
+    value, = store(cluster, "cold", "MODE raft").values()
+    victim = cluster.followers("cold")[0]
+
+    def total(field):
+        return sum(int(s.info()[field]) for s in cluster)
+
+    repaired, compared = total("replicas_repaired"), total("digest_comparisons")
+    flip_stored_byte(victim, value)
+    for s in cluster:
+        assert s.ask("CONFIG", "SET", "scrub-interval", "1s") == "OK"
+    wait_until(lambda: total("replicas_repaired") > repaired
+               and total("digest_comparisons") > compared, 30)
+    for s in cluster:
+        assert s.ask("CONFIG", "SET", "scrub-interval", "0") == "OK"
+    assert check(victim, "cold") == only(cluster, None, None)
+
+
+@pytest.mark.long
+def test_corrupt_metadata_is_repaired_while_running_and_at_startup(cluster):
+    mark = os.urandom(16).hex().encode()
+    code = b"#!lua name=lib\nredis.register_function('mark', function() return '%s' end)" % mark
+    assert cluster[0].ask("FUNCTION", "LOAD", code) == b"lib"
+    # The comparison makes every replica write a checkpoint.
+    assert check(cluster[0], "(meta)") == only(cluster, None, None)
+    for victim in cluster:
+        flip_stored_byte(victim, mark)
+        assert check(cluster[0], "(meta)") == only(cluster, victim, ("corruption", "repaired"))
+
+    victim = cluster[1]
+    assert victim.terminate() == 0
+    flip_stored_byte(victim, mark)
+    cluster.restart(victim)
+    cluster.wait_writes(victim)
+    assert victim.ask("FCALL", "mark", 0) == mark
+    wait_until(lambda: int(victim.info()["replicas_repaired"]) == 1)
+    assert check(victim, "(meta)") == only(cluster, None, None)

@@ -419,8 +419,14 @@ static void note_replica(struct cluster_snapshot *snap, const struct value *row)
     const struct bytes keyspace = row_text(row, "keyspace");
     const int64_t lag = row_number(row, "lag"), shard = row_number(row, "shard");
     /* Do not list a replica's problem twice. The KEYSPACE HEALTH reply already includes
-     * the problems of leaders, and of MODE multi and MODE paxos replicas. */
-    const bool is_told = snap->health.reply != NULL && row_is_authoritative(row);
+     * the problems of leaders, and of MODE multi and MODE paxos replicas. But
+     * note_health() omits a keyspace whose configuration tolerates no failure. */
+    const struct value *health = snapshot_health(snap, keyspace);
+    const bool is_omitted = problem.len > 0 && health != NULL &&
+                            row_number(health, "writable") == 1 &&
+                            row_number(health, "failures_most") == 0;
+    const bool is_told = snap->health.reply != NULL && row_is_authoritative(row) &&
+                         !is_omitted;
     char text[UNIT_TEXT_MAX];
 
     const struct snapshot_server *server = snapshot_server_named(snap, name);

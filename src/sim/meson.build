@@ -30,6 +30,7 @@ sim_sources = files(
     'faults/catch_up_plans.c',
     'faults/errnos.c',
     'faults/faults.c',
+    'faults/flipped_byte.c',
     'faults/link_plans.c',
     'faults/lost_disk.c',
     'faults/paxos_plans.c',

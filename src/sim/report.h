@@ -44,6 +44,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(divergences, "records changed without a checksum error")                        \
     MARK(data_repairs, "corrupt or diverged replicas repaired")                          \
     MARK(data_checks, "KEYSPACE CHECK commands that got a result")                       \
+    MARK(sole_copies, "writes that only a withdrawn replica received")                   \
     MARK(shortened, "WAL files truncated")                                               \
     MARK(read_errors, "disk reads that failed")                                          \
     MARK(engine_errors, "storage engine commits that failed")                            \

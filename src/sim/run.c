@@ -14,6 +14,7 @@
 #include "sim/checkers/paxos_members.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
+#include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
@@ -34,7 +35,7 @@
 enum { JOBS_MAX = 64 };
 
 static const uint64_t setup_ns = 90 * SEC_NS, calm_ns = 240 * SEC_NS,
-                      settle_ns = 15 * SEC_NS;
+                      settle_ns = 15 * SEC_NS, repair_ns = 60 * SEC_NS;
 
 /* ---- the phases of a run ---- */
 
@@ -149,6 +150,9 @@ static void run_quiet_period(struct world *w)
 {
     wait_clients(w, lost_disk_all_back, calm_ns,
                  "a server that lost its disk has not rejoined");
+    if (flipped_byte_is_planned(w->plan))
+        wait_clients(w, flipped_byte_all_repaired, repair_ns,
+                     "a changed record is not found or not replaced (RP5)");
     clients_probe(w);
     wait_clients(w, clients_operator_done, calm_ns,
                  "in the quiet period, a write is not accepted");

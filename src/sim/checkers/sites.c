@@ -533,7 +533,8 @@ static void begin_incarnation(struct sites *s, uint32_t machine,
     struct site_log *log = &s->logs[machine];
     const uint64_t process = s->world->machines[machine].process->number;
 
-    if (log->process == process && log->shard == shard) return;
+    /* A new replica may have the address of the old one, but has a shorter log. */
+    if (log->process == process && log->shard == shard && info->last.v >= log->n) return;
     /* The process is the same but the shard object is new, so the replica was removed
      * from this server and created again. Discard the record of the old replica's log. */
     if (log->process == process) {
@@ -694,7 +695,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     note_settled(s, log, shard);
     /* Do not read keys while a log entry is still being built, because reads would show
      * writes that are not in the log yet. */
-    if (shard->open || is_applying) return true;
+    if (shard->open || is_applying || w->machines[machine].has_flipped_byte) return true;
     for (uint32_t i = 0; i < s->n_touched; i++)
         sites_look_at(s, machine, shard, s->touched[i]);
     if (s->n_keys > 0)

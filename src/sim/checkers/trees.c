@@ -199,6 +199,10 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
         struct item item;
 
         if (m->process == NULL) continue;
+        if (m->has_flipped_byte) {
+            tidy = false;
+            continue;
+        }
         for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
             tidy &= audit(m, s, states) &&
                     !store_find(shard_store(s), expiring_key, &item);

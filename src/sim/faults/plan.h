@@ -114,7 +114,8 @@ enum fault_kind {
     FAULT_OUTCAST,
     /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk. */
     FAULT_EMPTY_DISK,
-    FAULT_REGION, /* Hits the machine's whole region. See region_outage.h. */
+    FAULT_REGION,      /* Hits the machine's whole region. See region_outage.h. */
+    FAULT_FLIP_STORED, /* Changes a byte in n stored records. See flipped_byte.h. */
     FAULT_KIND_END,
 };
 

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans in which stored records are damaged and repaired. The damage is done by the
- * workloads of repairs.c. The rows of `faults` have the same columns as in plan.c. */
+/* The plans in which stored records are damaged and repaired. In the repair-* plans, the
+ * workloads of repairs.c do the damage and send KEYSPACE CHECK. The flips-* plans run the
+ * ordinary clients under FAULT_FLIP_STORED (flipped_byte.h). The rows of `faults` have the
+ * same columns as in plan.c. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
@@ -14,6 +16,15 @@
         {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},        \
     }
 #define REPAIRS .marks = {MARK_data_repairs, MARK_data_checks}, .n_marks = 2
+#define FLIPS(more_traits)                                                               \
+    .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
+    .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | PLAN_HALVES | (more_traits),           \
+    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .faults = {                                                                          \
+        {FAULT_FLIP_STORED, 2, 5, 0, 0, 1, 6}, {FAULT_KILL, 0, 3, 10, 800, 0, 0},        \
+        {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
+    },                                                                                   \
+    .marks = {MARK_flips}, .n_marks = 1
 
 static const struct plan plans[] = {
     {
@@ -48,6 +59,46 @@ static const struct plan plans[] = {
         CLUSTER, .workload = &workload_total_loss,
         .marks = {MARK_flips, MARK_data_checks}, .n_marks = 2,
         .policies = {"MODE raft", "MODE multi CONFLICT lww", "MODE paxos"},
+    },
+    {
+        .name = "repair-unreplicated",
+        .about = "only the corrupt MODE multi replica has an acknowledged write",
+        .machines = 3, .shards = 1, .faults_ms = 8000,
+        .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
+        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .workload = &workload_sole_copy,
+        .marks = {MARK_sole_copies}, .n_marks = 1,
+        .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
+    },
+    {
+        .name = "flips-raft",
+        .about = "random stored bytes change in MODE raft, MODE primary and the meta shard",
+        FLIPS(PLAN_TRANSACTIONS | PLAN_SNAPSHOTS),
+        .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
+    },
+    {
+        .name = "flips-trees",
+        .about = "random stored bytes change in the pages of collections",
+        FLIPS(PLAN_SNAPSHOTS), .collection_clients = true,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any"},
+    },
+    {
+        .name = "flips-paxos-trees",
+        .about = "random stored bytes change in the pages of collections in MODE paxos",
+        FLIPS(0), .collection_clients = true,
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "flips-paxos",
+        .about = "random stored bytes change in MODE paxos",
+        FLIPS(PLAN_TRANSACTIONS),
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "flips-multi",
+        .about = "random stored bytes change in MODE multi",
+        FLIPS(PLAN_SITES | PLAN_SNAPSHOTS), .crdt_clients = true,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
 };
 /* clang-format on */

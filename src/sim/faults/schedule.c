@@ -55,6 +55,7 @@ static struct fault draw_fault(const struct plan *plan, const struct plan_fault 
     case FAULT_FORCE: f.a = MACHINE_LEADER; break;
     case FAULT_FLIP:
     case FAULT_FLIP_LIVE:
+    case FAULT_FLIP_STORED:
     case FAULT_SHORTEN:
     case FAULT_SPOIL:
     case FAULT_SPOIL_LIVE:
@@ -203,6 +204,7 @@ static const char *fault_name(enum fault_kind kind)
     case FAULT_PAUSE_ASKED: return "pause during a cross-shard transaction";
     case FAULT_KILL_INSTALLED: return "kill after installing a snapshot";
     case FAULT_KILL_HALVED: return "kill during a checkpoint";
+    case FAULT_FLIP_STORED: return "bytes changed in the storage engine";
     case FAULT_SHORTEN: return "WAL file truncated, killed";
     case FAULT_SPOIL: return "sectors unreadable, killed";
     case FAULT_SPOIL_LIVE: return "sectors unreadable while running";

@@ -2,6 +2,7 @@
 /* Sends the random commands of the simulated clients (client.h) on string keys and
  * counters. The requests and replies are recorded per key, for the linearizability
  * check. */
+#include "sim/faults/flipped_byte.h"
 #include "sim/workloads/client_state.h"
 
 #include <inttypes.h>
@@ -306,6 +307,8 @@ enum op_state client_state_of_error(struct clients *cs, struct bytes text)
              (int)(text.len < 110 ? text.len : 110), (const char *)text.at);
     if (client_text_begins(text, "UNCERTAIN ")) return OP_UNKNOWN;
     if (client_text_begins(text, "STALE ")) cs->world->report.marks[MARK_stale]++;
+    if (client_text_begins(text, "CORRUPT ") && flipped_byte_is_planned(cs->world->plan))
+        return OP_DROPPED;
     for (uint32_t i = 0; i < sizeof no / sizeof no[0]; i++)
         if (client_text_begins(text, no[i])) return OP_DROPPED;
     world_fail(cs->world, "a client received an unexpected error: %.*s",

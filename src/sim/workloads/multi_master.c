@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "sim/faults/flipped_byte.h"
 #include "sim/workloads/caller.h"
 #include "sim/workloads/client.h"
 
@@ -273,6 +274,8 @@ static enum ask_end end_of_error(const struct one *c, struct bytes text)
                                      "CLOCKSKEW ", "EXECABORT "};
 
     if (starts(text, "UNCERTAIN ")) return ASK_UNKNOWN;
+    if (starts(text, "CORRUPT ") && flipped_byte_is_planned(c->all->world->plan))
+        return ASK_REFUSED;
     /* Under CONFLICT merge, the test's Lua script concatenates concurrent values. The
      * resulting number may be too large for INCRBY, which then reports that the value is
      * not an integer. */
@@ -411,7 +414,7 @@ struct multi_clients *multi_clients_new(struct world *w)
 
     struct multi_clients *m = mem_zero(&w->mem, sizeof *m);
     m->world = w;
-    m->all_serve = w->plan->machines == 3;
+    m->all_serve = w->plan->machines == 3 && !flipped_byte_is_planned(w->plan);
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
         if (w->plan->faults[i].kind == FAULT_LOST) m->all_serve = false;
     for (uint32_t i = 0; i < CLIENTS; i++) {

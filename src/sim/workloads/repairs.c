@@ -9,16 +9,23 @@
  *    RP3  After the faults, KEYSPACE CHECK ends with all replicas healthy, and every
  *         acknowledged write can be read.
  *    RP4  If all replicas have the same corrupt record, no replica is removed, and the
- *         other keys can be read. */
+ *         other keys can be read.
+ *
+ * In workload_sole_copy, a corrupt MODE multi replica is partitioned when its withdrawal
+ * is committed, before its server learns of that. The replica then serves its clients
+ * again. The other replicas therefore begin the repair while only the corrupt replica has
+ * acknowledged writes. */
 #include <stdio.h>
 
+#include "context/context.h"
 #include "shard/repair.h"
 #include "sim/workloads/workload.h"
 #include "store/disk/record.h"
 
 enum { KEYS_MAX = 600, DAMAGES_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
+enum { PARTITION_MS = 5000 };
 
-enum damage_kind { DAMAGE_FLIP, DAMAGE_DIVERGE, DAMAGE_ALL };
+enum damage_kind { DAMAGE_FLIP, DAMAGE_DIVERGE, DAMAGE_ALL, DAMAGE_SOLE_COPY };
 
 struct asked {
     enum { ASKED_SET, ASKED_GET, ASKED_CHECK } kind;
@@ -31,6 +38,7 @@ struct repairs {
     bool acked[KEYS_MAX];
     uint32_t n_keys, n_damages;
     uint32_t victim, damaged_key;
+    bool was_partitioned, is_partitioned; /* Only with DAMAGE_SOLE_COPY. */
     uint64_t check_at_ns;
     bool is_condemned; /* The victim has saved the verdict that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
@@ -113,30 +121,41 @@ static void damage_record(struct world *w, const struct machine *m, uint32_t key
     size_t len;
     uint8_t *stored = kv_memory_stored(m->kv, ekey_bytes(&s.key), &len);
     check(stored != NULL);
-    stored[len / 2] ^= 1;
+    stored[len - 1] ^= 1;
 }
 
-/* Damages an acknowledged key that all replicas have checkpointed, unless the previous
- * damage is still there. */
+/* Returns whether all replicas are healthy and have checkpointed the acknowledged key. */
+static bool may_damage(struct world *w, const struct repairs *r, uint32_t key)
+{
+    struct stored s;
+
+    if (key == r->n_keys || !r->acked[key] || is_damaged(w, r)) return false;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *shard = world_replica(&w->machines[i], world_first_group(w));
+        if (shard != NULL && shard_integrity(shard) != INTEGRITY_HEALTHY) return false;
+        if (!find_stored(w, &w->machines[i], key, &s)) return false;
+    }
+    return true;
+}
+
+/* Damages a random key, unless the previous damage is still there. */
 static void damage(struct workload_client *c, struct repairs *r)
 {
     struct world *w = c->run->world;
     const uint32_t key = (uint32_t)prng_below(&c->prng, r->n_keys + 1);
-    struct stored s;
 
-    if (key == r->n_keys || !r->acked[key] || is_damaged(w, r)) return;
-    for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct shard *shard = world_replica(&w->machines[i], world_first_group(w));
-        if (shard != NULL && shard_integrity(shard) != INTEGRITY_HEALTHY) return;
-        if (!find_stored(w, &w->machines[i], key, &s)) return;
-    }
+    if (!may_damage(w, r, key)) return;
     const int leader = world_leader(w, world_first_group(w));
     r->victim = leader >= 0 && prng_chance(&c->prng, 400)
                     ? (uint32_t)leader
                     : (uint32_t)prng_below(&c->prng, w->plan->machines);
+    /* The meta leader learns of a withdrawal first, so it must be another server. */
+    if (r->kind == DAMAGE_SOLE_COPY)
+        r->victim = (uint32_t)(world_leader(w, (struct group_id){META_GROUP}) + 1) %
+                    w->plan->machines;
     r->damaged_key = key;
     r->is_condemned = false;
-    r->n_damages++;
+    r->n_damages += r->kind == DAMAGE_SOLE_COPY ? DAMAGES_MAX : 1;
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (i == r->victim || r->kind == DAMAGE_ALL)
             damage_record(w, &w->machines[i], key, r->kind);
@@ -220,6 +239,8 @@ static void told(struct workload_client *c, enum fate fate, struct bytes reply)
     if (fate != FATE_DONE) return;
     if (asked->kind == ASKED_SET) {
         r->acked[asked->key] = true;
+        w->report.marks[MARK_sole_copies] += r->is_partitioned &&
+                                             c->caller.target == r->victim;
     } else if (asked->kind == ASKED_CHECK) {
         const bool is_lost = r->kind == DAMAGE_ALL && r->n_damages > 0;
         w->report.marks[MARK_data_checks]++;
@@ -231,6 +252,41 @@ static void told(struct workload_client *c, enum fate fate, struct bytes reply)
     } else if (reply_begins(reply, "$12") && !asked->may_be_wrong) {
         world_fail(w, "a read of key %u returned a wrong value (RP1)", asked->key);
     }
+}
+
+static void set_partition(struct world *w, struct repairs *r, bool is_on)
+{
+    r->is_partitioned = is_on;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (i == r->victim) continue;
+        (is_on ? net_cut : net_mend)(&w->net, i, r->victim);
+        (is_on ? net_cut : net_mend)(&w->net, r->victim, i);
+    }
+}
+
+static void end_partition(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct workload_run *run = ctx;
+
+    (void)unused;
+    (void)unused_too;
+    set_partition(run->world, run->state, false);
+}
+
+/* Partitions the victim as soon as the server of machine `m` knows of a withdrawal. */
+static void partition_withdrawn(struct workload_run *run, const struct machine *m)
+{
+    struct repairs *r = run->state;
+    struct world *w = run->world;
+
+    if (r->was_partitioned || run->ends ||
+        meta_shard(&m->process->server->meta, world_first_group(w))->n_withdrawn == 0)
+        return;
+    world_log(w, "partitioning %s", w->machines[r->victim].name);
+    r->was_partitioned = true;
+    set_partition(w, r, true);
+    timeline_at(&w->time, w->time.now_ns + PARTITION_MS * MS_NS, end_partition, run, 0,
+                0);
 }
 
 static void inspect(struct workload_run *run, const struct machine *m)
@@ -246,6 +302,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] &&
                                           state == INTEGRITY_HEALTHY;
     r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
+    if (r->kind == DAMAGE_SOLE_COPY) partition_withdrawn(run, m);
     if (m->index != r->victim) {
         if (state == INTEGRITY_DIVERGED && r->n_damages < 2)
             world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
@@ -267,6 +324,7 @@ static void begin(struct workload_run *run)
     r->damaged_key = NO_KEY;
     r->kind = workload == &workload_divergence   ? DAMAGE_DIVERGE
               : workload == &workload_total_loss ? DAMAGE_ALL
+              : workload == &workload_sole_copy  ? DAMAGE_SOLE_COPY
                                                  : DAMAGE_FLIP;
 }
 
@@ -279,3 +337,4 @@ static void begin(struct workload_run *run)
 const struct workload workload_corruption = REPAIR_WORKLOAD;
 const struct workload workload_divergence = REPAIR_WORKLOAD;
 const struct workload workload_total_loss = REPAIR_WORKLOAD;
+const struct workload workload_sole_copy = REPAIR_WORKLOAD;

@@ -99,9 +99,10 @@ extern const struct workload workload_regions;
 /* Tests the event log and /api/status. See event_logs.c. */
 extern const struct workload workload_event_logs;
 /* Test the repair of a record that is corrupt on one replica, wrong with a valid checksum,
- * or corrupt on all replicas. See repairs.c. */
+ * corrupt on all replicas, or corrupt on the only replica that has another write. See
+ * repairs.c. */
 extern const struct workload workload_corruption, workload_divergence,
-    workload_total_loss;
+    workload_total_loss, workload_sole_copy;
 /* Tests a single server whose stored bytes change. See flipped_bytes.c. */
 extern const struct workload workload_flipped_bytes;
 /* Tests numbered databases. See databases.c. */

@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "sim/checkers/checks.h"
+#include "sim/faults/flipped_byte.h"
 #include "sim/workloads/client.h"
 #include "sim/workloads/client_caching.h"
 #include "sim/workloads/cluster_backup.h"
@@ -162,6 +163,8 @@ static void draw_limits(struct world *w, struct machine *m)
         l->replace_after_ns = (4000 + prng_below(&once, 4000)) * MS_NS;
     }
     if ((w->plan->traits & PLAN_LONG_LOGS) != 0) l->wal_keep_bytes = 64 << 20;
+    if (flipped_byte_is_planned(w->plan))
+        l->scrub_interval_ns = prng_range(&p, 1, 6) * SEC_NS;
     if (w->plan->log_cache_bytes > 0) l->log_cache_bytes = w->plan->log_cache_bytes;
     if (w->plan->multi_work_max > 0) l->multi_work_max = w->plan->multi_work_max;
     if (w->plan->segment_bytes > 0) {

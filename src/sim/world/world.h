@@ -165,6 +165,9 @@ struct machine {
     const char *region; /* The server's --region, or NULL. */
     struct disk disk;
     struct kv_memory *kv;
+    /* FAULT_FLIP_STORED has changed a record that is not replaced yet. Checkers must not
+     * read the machine's stores, because that would reveal the corruption to the server. */
+    bool has_flipped_byte;
     /* Saved image of the disk and the storage engine (restored_disk.h), or NULL. */
     struct disk_copy *copy;
     struct process *process; /* NULL while no process is running. */

@@ -1,0 +1,98 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Changes bytes in the storage engine. See flipped_byte.h. */
+#include "sim/faults/flipped_byte.h"
+
+#include "shard/corruption.h"
+#include "store/disk/record.h"
+
+enum { LOOK_MS = 100, PAGE_LEAK_MAX = 32 << 10 };
+
+struct census {
+    uint32_t valid, changed;
+    struct ekey chosen; /* The key of the valid record with the requested number. */
+};
+
+bool flipped_byte_is_planned(const struct plan *plan)
+{
+    for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
+        if (plan->faults[i].kind == FAULT_FLIP_STORED) return true;
+    return false;
+}
+
+/* Counts the records that hold the data of the machine's shards. */
+static struct census count_records(const struct machine *m, uint64_t wanted)
+{
+    const struct kv kv = kv_memory_kv(m->kv);
+    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct census c = {0};
+    struct bytes key, value;
+
+    for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &key, &value); more;
+         more = kv.ops->next(reader, &key, &value)) {
+        const enum kv_check result = kv.ops->last_check(reader);
+        if (key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T') continue;
+        if (result != KV_VALID)
+            c.changed += result != KV_UNCHECKED;
+        else if (c.valid++ == wanted)
+            ekey_set(&c.chosen, key);
+    }
+    kv.ops->reader_close(kv.engine, reader);
+    return c;
+}
+
+static bool is_repaired(const struct machine *m)
+{
+    struct shard *s;
+
+    if (m->process == NULL || !m->process->ready) return false;
+    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+        if (shard_is_corrupt(s)) return false;
+    return count_records(m, 0).changed == 0;
+}
+
+static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
+{
+    struct machine *m = ctx;
+    struct timeline *time = &m->world->time;
+
+    (void)unused;
+    (void)unused_too;
+    m->has_flipped_byte = !is_repaired(m);
+    if (m->has_flipped_byte)
+        timeline_at(time, time->now_ns + LOOK_MS * MS_NS, on_look, m, 0, 0);
+}
+
+void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
+{
+    for (uint32_t valid = count_records(m, 0).valid; n > 0 && valid > 0; n--, valid--) {
+        const struct census c = count_records(m, prng_below(&w->faults, valid));
+        size_t len;
+        uint8_t *stored = kv_memory_stored(m->kv, ekey_bytes(&c.chosen), &len);
+
+        check(stored != NULL);
+        const size_t at = prng_below(&w->faults, len);
+        stored[at] ^= (uint8_t)prng_range(&w->faults, 1, UINT8_MAX);
+        w->report.marks[MARK_flips]++;
+        world_log(w, "%s: byte %zu of a '%c' record of %zu bytes changes", m->name, at,
+                  c.chosen.at[0], len);
+    }
+    if (!m->has_flipped_byte) on_look(m, 0, 0);
+}
+
+size_t flipped_byte_leak_max(const struct machine *m)
+{
+    const struct world *w = m->world;
+    const bool has_pages = w->plan->collection_clients || w->plan->crdt_clients;
+
+    if (!has_pages || !flipped_byte_is_planned(w->plan) ||
+        m->index != plan_victim(w->plan, w->seed))
+        return 0;
+    return w->report.marks[MARK_flips] * PAGE_LEAK_MAX;
+}
+
+bool flipped_byte_all_repaired(struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].has_flipped_byte) return false;
+    return true;
+}

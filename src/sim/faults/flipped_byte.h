@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* FAULT_FLIP_STORED changes one byte of a record in a machine's storage engine. The record
+ * is a key, a page, a piece, a system item or an expiry entry of any shard, including the
+ * meta shard. The plans have PLAN_ONE_VICTIM, so a healthy replica always exists. Their
+ * ordinary checkers find wrong replies, lost writes and replicas that differ.
+ *
+ *    RP5  Without any command from an operator, every changed record is found and
+ *         replaced. */
+#pragma once
+
+#include "sim/world/world.h"
+
+/* Returns whether the plan has FAULT_FLIP_STORED. Its servers then scrub often, and its
+ * clients may get the error CORRUPT. */
+bool flipped_byte_is_planned(const struct plan *plan);
+/* Changes one byte in each of `n` random records of the machine. */
+void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n);
+/* Returns how many bytes a process of the machine may leak. The first read of a corrupt page
+ * abandons its temporary buffers (base/unwind.h). */
+size_t flipped_byte_leak_max(const struct machine *m);
+/* Returns whether all changed records have been replaced (RP5). */
+bool flipped_byte_all_repaired(struct world *w);

@@ -34,7 +34,7 @@ struct look {
 static uint64_t hash_pieces(const struct look *l, uint64_t length, uint64_t seed)
 {
     for (uint32_t n = 0; n < piece_count(length); n++)
-        seed = hash64_seed(checkpoint_piece(&l->job->source, &l->at, length, n), seed);
+        seed = hash64_seed(checkpoint_piece(l->job->source, &l->at, length, n), seed);
     return seed;
 }
 
@@ -124,10 +124,10 @@ static uint64_t hash_cell(struct look *l)
     if (l->r.type == ITEM_MARK ||
         key_place_kind((struct key_place){l->at.place}) != PLACE_KEY)
         return 0;
-    cells_load(job->cells, &job->source, &l->at, &l->r);
+    cells_load(job->cells, job->source, &l->at, &l->r);
     uint64_t h = cell_digest(&job->cells->cell, &d);
     if (meta_is_crdt_collection(l->r.meta))
-        h += cells_digest(job->cells, &job->source, &l->r, &d);
+        h += cells_digest(job->cells, job->source, &l->r, &d);
     job->timed = d.timed;
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
@@ -165,7 +165,7 @@ static struct bytes read_page(void *ctx, uint64_t number)
 
     page_key(t->key, t->c.id, number);
     t->page.at = (struct data_key){page_place_of(name).v, name};
-    checkpoint_item(&t->page.job->source, &t->page.at, &t->page.r);
+    checkpoint_item(t->page.job->source, &t->page.at, &t->page.r);
     return (struct bytes){t->page.r.value.at, t->page.r.length};
 }
 
@@ -218,7 +218,7 @@ static void hash_all(const void *arg)
     bool any = job->root.gen != 0 &&
                kv->ops->seek(job->reader, ekey_bytes(&from), &l.key, &l.value);
     while (any && ekey_is_of(l.key, 'D', job->root.gen)) {
-        checkpoint_decode(&job->source, l.key, l.value, &l.at, &l.r);
+        checkpoint_decode(job->source, l.key, l.value, &l.at, &l.r);
         const uint64_t h = job->cells != NULL ? hash_cell(&l)
                            : job->agreed      ? hash_agreed(&l)
                                               : hash_record(&l);
@@ -238,8 +238,8 @@ static int digest_run(struct kv_job *kv, struct kv_txn *txn)
     struct job *job = (struct job *)kv;
 
     (void)txn;
-    if (job->source.corrupt.len == 0)
-        (void)unwind_try(&job->source.unwind, hash_all, &job);
+    if (job->source->corrupt.len == 0)
+        (void)unwind_try(&job->source->unwind, hash_all, &job);
     return 0;
 }
 
@@ -251,10 +251,11 @@ struct kv_job *store_digest(struct store *s, struct cells *cells, bool agreed)
     if (reader == NULL) return NULL;
     struct kv_job *kv = job_begin(s, JOB_DIGEST, digest_run);
     s->job.reader = reader;
-    s->job.source = (struct checkpoint_reader){
+    s->job.source = mem_alloc(s->config.mem, sizeof *s->job.source);
+    *s->job.source = (struct checkpoint_reader){
         .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
     if (quarantine_taints_checkpoint(s))
-        ekey_kind(&s->job.source.corrupt, 'Q', s->root.gen);
+        ekey_kind(&s->job.source->corrupt, 'Q', s->root.gen);
     s->job.cells = cells;
     s->job.agreed = agreed;
     s->job.digest_mem = (struct mem){.resize = s->config.mem->resize,
@@ -281,8 +282,11 @@ void digest_done(struct store *s, int error)
     s->config.kv.ops->reader_close(s->config.kv.engine, s->job.reader);
     s->job.reader = NULL;
     s->digest = (struct digest){0};
-    if (s->job.source.corrupt.len > 0) {
-        (void)store_report_corrupt(s, ekey_bytes(&s->job.source.corrupt));
+    const struct ekey corrupt = s->job.source->corrupt;
+    mem_free(s->config.mem, s->job.source, sizeof *s->job.source);
+    s->job.source = NULL;
+    if (corrupt.len > 0) {
+        (void)store_report_corrupt(s, ekey_bytes(&corrupt));
         return;
     }
     if (error != 0) return;

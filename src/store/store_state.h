@@ -109,7 +109,7 @@ struct job {
         struct scrub_step *scrub;  /* JOB_SCRUB: the step to run. */
     };
     /* JOB_DIGEST: the job's access to `reader`, which reports a corrupt record. */
-    struct checkpoint_reader source;
+    struct checkpoint_reader *source;
     /* JOB_CHECKPOINT: the encoded quarantine list, and whether to write it. */
     struct bytes quarantine;
     bool saves_quarantine;

@@ -49,8 +49,9 @@ def test_shard_list(pair):
 
 
 def test_server_list_and_digest(pair):
-    assert_ends_with(as_dict(pair[0].ask("SERVER", "LIST")[0]),
-                     PROBLEM | {"shards-remaining": "to-go"})
+    server = as_dict(pair[0].ask("SERVER", "LIST")[0])
+    assert server.popitem() == ("region", b"")
+    assert_ends_with(server, PROBLEM | {"shards-remaining": "to-go"})
     assert_ends_with(as_dict(pair[0].ask("KEYSPACE", "DIGEST", "default")[0]), PROBLEM)
 
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "admin/backup.h"
+#include "admin/scrub.h"
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"
 #include "server/rooms.h"
@@ -421,6 +422,13 @@ void client_ctx_resume(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
+}
+
+void scrub_report(struct server *s, struct bytes ekey)
+{
+    (void)s;
+    (void)ekey;
+    fail();
 }
 
 void server_log(struct server *s, enum server_log_level level, const char *format, ...)

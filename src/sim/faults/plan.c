@@ -672,7 +672,7 @@ static const struct plan plans[] = {
         .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_synced_writes,
         .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
         .faults = {
-            {FAULT_POWER_ALL, 2, 4, 50, 1000, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
+            {FAULT_POWER_ALL, 8, 12, 50, 300, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
             {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
         },
         .marks = {MARK_held, MARK_power_cuts},

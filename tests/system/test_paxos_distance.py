@@ -61,6 +61,7 @@ def test_a_pipeline_acquires_its_hash_slots_concurrently(distant):
     assert replies == ["OK"] * len(keys) + [keys[-1].encode()]
 
 
+@pytest.mark.long
 def test_pipelines_of_all_servers_share_their_keys(distant):
     keys = [f"p:shared{i}" for i in range(200)]
     orders = [keys, keys[::-1], keys[100:] + keys[:100]]

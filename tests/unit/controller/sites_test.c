@@ -3,6 +3,7 @@
  * server's replica of such a shard. The tests check which list of sites a site receives,
  * when a site serves requests, and when a move is complete. */
 #include "controller/controller.h"
+#include "controller/integrity.h"
 #include "route/outage.h"
 #include "server/rooms.h"
 #include "shard/repair.h"
@@ -77,6 +78,16 @@ struct shard_position shard_session(struct shard *s)
 {
     (void)s;
     return (struct shard_position){.settled = true};
+}
+
+enum integrity_state integrity_of_server(const struct server *s,
+                                         const struct group_state *gs,
+                                         struct server_id id)
+{
+    (void)s;
+    (void)gs;
+    (void)id;
+    return INTEGRITY_HEALTHY;
 }
 
 enum shard_service shard_service(const struct shard *s)

@@ -78,10 +78,13 @@ class DistantSennit(DistantCluster, Sennit):
         self.proxy = Proxy()
         self.keyspaces = tuple(keyspaces)
         self.distance(rtt_ms)
+        # A server may keep its connection to the --join address, so that must be a proxy too.
+        join: list[str] = []
         for number, region in enumerate(regions, 1):
-            server = SennitServer(f"s{number}", directory, next(iter(self.servers), None), flags)
+            server = SennitServer(f"s{number}", directory, None, [*flags, *join])
             port = self.proxy.front(server, region, server.port + 10000)
             server.flags += ["--region", region, "--advertise-peer", f"127.0.0.1:{port}"]
+            join = join or ["--join", f"127.0.0.1:{port}"]
             self.servers.append(server)
             self.proxy.start(server)
             server.wait_ready()

@@ -130,6 +130,7 @@ void store_free(struct store *s)
     fills_free(s);
     ttl_scan_free(s);
     store_scrub_free(s);
+    if (s->job.source != NULL) mem_free(mem, s->job.source, sizeof *s->job.source);
     quarantine_free(s);
     hand_close(s);
     s->config.kv.ops->reader_close(s->config.kv.engine, s->reader);

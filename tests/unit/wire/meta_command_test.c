@@ -36,10 +36,6 @@ static const struct travels {
      TEXT("\3\7SETTLED\14\7\0\0\0\10\0\0\0\0\0\0\0\14\11\0\0\0\1\0\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_PREFER, .group = {5}, .server = {6}},
      TEXT("\2\6PREFER\10\5\0\0\0\6\0\0\0")},
-    {{.kind = META_COMMAND_WITHDRAW, .group = {5}, .server = {6}, .version = 7},
-     TEXT("\2\10WITHDRAW\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
-    {{.kind = META_COMMAND_READMIT, .group = {5}, .server = {6}, .version = 7},
-     TEXT("\2\7READMIT\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_CLOSED, .keyspace = 3, .group = {5}, .keys = 258},
      TEXT("\4\6CLOSED\4\3\0\0\0\4\5\0\0\0\10\2\1\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_FORCE, .keyspace = 3}, TEXT("\2\5FORCE\10\3\0\0\0\0\0\0\0")},
@@ -73,6 +69,10 @@ static const struct travels {
      TEXT("\3\6REGION\4\3\0\0\0\2us")},
     {{.kind = META_COMMAND_HOME, .keyspace = 2, .force = 1, .region = TEXT("us")},
      TEXT("\3\4HOME\10\2\0\0\0\1\0\0\0\2us")},
+    {{.kind = META_COMMAND_WITHDRAW, .group = {5}, .server = {6}, .version = 7},
+     TEXT("\2\10WITHDRAW\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_READMIT, .group = {5}, .server = {6}, .version = 7},
+     TEXT("\2\7READMIT\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
 };
 enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
 

@@ -9,9 +9,10 @@
 
 /* A cluster without faults on three continents, with the rules O1 to O3 of open_loop.c. */
 #define HEALTHY                                                                          \
-    .machines = 4, .regions = "abca", .link = {250, 100}, .links = {{80, 100, "ab"}},    \
-    .shards = 1, .faults_ms = 3000, .workload = &workload_open_loop,                     \
-    .traits = PLAN_ANY_POLICY, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
+    .machines = 4, .regions = "abca", .link = {.rtt_ms = 250, .mbit = 100},              \
+    .links = {{80, 100, "ab"}}, .shards = 1, .faults_ms = 3000,                          \
+    .workload = &workload_open_loop, .traits = PLAN_ANY_POLICY,                          \
+    .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
 
 /* clang-format off */
 static const struct plan plans[] = {
@@ -44,7 +45,7 @@ static const struct plan plans[] = {
         .name = "relay",
         .about = "MODE multi with three sites in each of two regions: each write crosses "
                  "the link once",
-        .machines = 6, .regions = "ababab", .link = {80, 100}, .shards = 1, .faults_ms = 2000,
+        .machines = 6, .regions = "ababab", .link = {.rtt_ms = 80, .mbit = 100}, .shards = 1, .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .marks = {MARK_held},
         .n_marks = 1,
@@ -54,7 +55,7 @@ static const struct plan plans[] = {
         .name = "relay-faults",
         .about = "MODE multi in two regions: sites, often relays, are killed or their "
                  "disks hang",
-        .machines = 6, .regions = "ababab", .link = {250, 100}, .shards = 1, .faults_ms = 2000,
+        .machines = 6, .regions = "ababab", .link = {.rtt_ms = 250, .mbit = 100}, .shards = 1, .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .faults = {{FAULT_AWAY, 1, 1, 7000, 8000, 0, 0}, {FAULT_DISK_STALL, 1, 1, 7000, 8000, 0, 0}},
         .marks = {MARK_restarts, MARK_stalls},

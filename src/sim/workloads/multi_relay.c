@@ -66,7 +66,7 @@ static void check_copies(struct world *w, const struct relay_run *r)
 {
     uint64_t other_regions = 0;
 
-    for (char letter = 'b'; letter < 'a' + NET_REGIONS_MAX; letter++)
+    for (int letter = 'b'; letter < 'a' + NET_REGIONS_MAX; letter++)
         other_regions += strchr(w->plan->regions, letter) != NULL;
     const uint64_t percent = (link_bytes(w) - r->link_bytes_before) * 100 /
                              (r->value_bytes * other_regions);

@@ -216,22 +216,14 @@ def measure_learner(run: Run) -> None:
                        100 * statistics.median(rates["far"]) / statistics.median(rates["near"]), 90)
 
 
-def bytes_to_replicate(cluster: DistantSennit, keyspace: str, write: Callable[[], object]) -> int:
-    """Returns the bytes from eu to us until all servers in us have what write() wrote."""
-    before = cluster.proxy.call("bytes_sent", "eu", "us")
-    marker = f"{keyspace}:{time.monotonic_ns()}"
-    write()
-    set_all(cluster.servers[0], [marker])
-    for server in cluster.in_region("us"):
-        server.wait_ready(marker)
-    return int(cluster.proxy.call("bytes_sent", "eu", "us") - before)
-
-
 def measure_relay(run: Run) -> None:
     with own_cluster(run, ("eu", "us") * 3, 80, {"six": "MODE multi REGIONS eu:3,us:3"}) as cluster:
         keys, value_bytes = [f"six:{i}" for i in range(5000)], 2000
-        sent = bytes_to_replicate(cluster, "six",
-                                  lambda: set_all(cluster.servers[0], keys, value_bytes))
+        cluster.proxy.call("reset_counters")
+        set_all(cluster.servers[0], keys, value_bytes)
+        for server in cluster.in_region("us"):
+            server.wait_ready(keys[-1])
+        sent = cluster.proxy.call("bytes_sent", "eu", "us")
         add_target(run, "multi, three replicas per region", "copies", LESS,
                    sent / (len(keys) * value_bytes), 1.1)
 

@@ -330,8 +330,10 @@ static void choose(struct place *p, const struct place_options *options)
 }
 
 /* Returns whether the planned replacement of voters on lost (long unreachable) servers
- * should be postponed. That is the case if fewer zones would have voters, if the voters would be spread worse over the regions, or if so many
- * voters are lost that no majority could commit the membership change. */
+ * should be postponed, for one of these reasons:
+ *  - Fewer zones would have voters.
+ *  - The voters would be spread less evenly over the regions.
+ *  - The remaining voters are no majority, and cannot commit the membership change. */
 static bool replacing_harms(const struct place *p)
 {
     uint32_t voters = 0, planned = 0, lost = 0;

@@ -28,7 +28,8 @@ struct ci_options {
     const char *seeds_file;
 };
 
-/* Returns true if the plan has so many machines that only --long and --plan run it. */
+/* Returns true if the plan has too many machines for --ci. Only --long and --plan run
+ * such a plan. */
 static inline bool ci_is_long(const struct plan *plan)
 {
     return plan->machines > 16;

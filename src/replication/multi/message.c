@@ -222,8 +222,8 @@ static uint64_t patience_ns(const struct causal *c, const struct causal_peer *p)
     return usual + causal_beat_ns(c) * (writer == p ? 1 : SOURCE_BEATS);
 }
 
-/* Returns true if peer `p` has had an entry that is missing here for so long that a
- * request is due. */
+/* Returns true if peer `p` has an entry that this replica lacks, and the wait for that
+ * entry has timed out. */
 static bool may_ask(struct causal *c, const struct causal_peer *p)
 {
     return p->up && p->brings.dot.n > 0 &&

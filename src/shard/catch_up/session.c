@@ -258,8 +258,8 @@ uint64_t catch_up_work(struct catch_up *c, uint64_t units)
     return used;
 }
 
-/* Each session takes half of what is left, so many sessions together stay near the
- * budget, and none of them starves. */
+/* Each session uses half of the iteration's remaining scan budget, but at least
+ * SHARE_UNITS_MIN. The total stays near the budget, and every session makes progress. */
 void catch_up_work_share(struct catch_up *c)
 {
     struct shard_work *work = c->shard->config.work;

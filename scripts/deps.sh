@@ -6,7 +6,8 @@
 #   deps.sh --list [GROUP]...   only print the package names
 #
 # The groups are server (to compile only the server), build (to compile and try everything), test,
-# long (for the long tests, in addition to test) and bench.
+# long (for the long tests, in addition to test) and bench. redis-versions.sh installs the optional
+# releases of Redis and Valkey that Debian lacks.
 set -euo pipefail
 
 server_packages=(

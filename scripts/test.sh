@@ -380,6 +380,7 @@ run_phase() {
     deps)
         phase "dependencies"
         expect "all packages are installed" scripts/deps.sh "${package_groups[@]}"
+        scripts/redis-versions.sh
         ;;
     background)
         phase "phases that ran in the background: ${background_phases[*]}"

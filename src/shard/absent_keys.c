@@ -7,15 +7,31 @@
 
 enum { ABSENT_KEYS_MAX = 4096 };
 
+struct absent_key {
+    uint64_t hash;
+    struct log_index since;   /* The shard's `cleared` at the key's first WATCH. */
+    struct log_index written; /* The entry that wrote the key. */
+    struct absent_key *next;  /* The next record in the shard's `absent_written`. */
+};
+
+static void free_written(struct shard *s)
+{
+    while (s->absent_written != NULL) {
+        struct absent_key *k = s->absent_written;
+        s->absent_written = k->next;
+        mem_free(s->config.mem, k, sizeof *k);
+    }
+}
+
 struct log_index absent_keys_watch(struct shard *s, struct bytes key)
 {
     const uint64_t hash = hash64(key);
 
     if (hmap_find(&s->absent_keys, hash) == NULL) {
         if (s->absent_keys.count == ABSENT_KEYS_MAX) absent_keys_forget(s);
-        struct log_index *since = mem_alloc(s->config.mem, sizeof *since);
-        *since = s->cleared;
-        hmap_put(&s->absent_keys, hash, since);
+        struct absent_key *k = mem_alloc(s->config.mem, sizeof *k);
+        *k = (struct absent_key){.hash = hash, .since = s->cleared};
+        hmap_put(&s->absent_keys, hash, k);
     }
     return (struct log_index){SHARD_CHANGE_ABSENT | s->cleared.v};
 }
@@ -31,23 +47,38 @@ bool absent_keys_unchanged(struct shard *s, const struct shard_watch *watch,
     if (cleared == s->cleared.v) return true;
     /* If the key was deleted after the WATCH, then only a later WATCH can have added the
      * key again, with a higher index. */
-    const struct log_index *since = hmap_find(&s->absent_keys, hash64(watch->key));
-    return since != NULL && since->v <= cleared;
+    const struct absent_key *k = hmap_find(&s->absent_keys, hash64(watch->key));
+    return k != NULL && k->since.v <= cleared;
 }
 
 void absent_keys_written(struct shard *s, struct bytes key)
 {
-    struct log_index *since = hmap_remove(&s->absent_keys, hash64(key));
+    struct absent_key *k = hmap_remove(&s->absent_keys, hash64(key));
 
-    if (since != NULL) mem_free(s->config.mem, since, sizeof *since);
+    if (k == NULL) return;
+    if (s->absent_written != NULL && s->absent_written->written.v != s->next_index.v)
+        free_written(s);
+    k->written = s->next_index;
+    k->next = s->absent_written;
+    s->absent_written = k;
+}
+
+void absent_keys_undone(struct shard *s)
+{
+    while (s->absent_written != NULL && s->absent_written->written.v == s->next_index.v) {
+        struct absent_key *k = s->absent_written;
+        s->absent_written = k->next;
+        hmap_put(&s->absent_keys, k->hash, k);
+    }
 }
 
 void absent_keys_forget(struct shard *s)
 {
     uint64_t at = 0, hash;
-    void *since;
+    void *k;
 
-    while (hmap_next(&s->absent_keys, &at, &hash, &since))
-        mem_free(s->config.mem, since, sizeof(struct log_index));
+    free_written(s);
+    while (hmap_next(&s->absent_keys, &at, &hash, &k))
+        mem_free(s->config.mem, k, sizeof(struct absent_key));
     hmap_free(&s->absent_keys);
 }

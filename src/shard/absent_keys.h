@@ -22,5 +22,7 @@ bool absent_keys_unchanged(struct shard *s, const struct shard_watch *watch,
                            struct wall now);
 /* Records that the leader has written or deleted `key`. */
 void absent_keys_written(struct shard *s, struct bytes key);
+/* Restores the keys that the entry being built has written, because it is dropped. */
+void absent_keys_undone(struct shard *s);
 /* Forgets all keys and frees their memory. */
 void absent_keys_forget(struct shard *s);

@@ -167,6 +167,7 @@ static void undo(struct shard *s, const struct shard_request *q, struct buf *out
 {
     if (!s->config.data_bugs.script_stays) {
         store_unstage(s->store, s->next_index);
+        absent_keys_undone(s);
         s->entry.len = s->entry_lent.len = 0;
         block_unref(s->entry_block);
         s->entry_block = NULL;
@@ -626,6 +627,7 @@ enum txn_vote evaluation_try(struct shard *s, const struct shard_request *q,
     const struct bytes payload = entry_payload(s);
     buf_put(effects, payload.at, payload.len);
     store_unstage(s->store, s->next_index);
+    absent_keys_undone(s);
     entry_end(s);
     return TXN_YES;
 }

@@ -269,8 +269,10 @@ struct shard {
         struct log_index applied;
     } moments[2];
     struct log_index cleared; /* The last entry that may have deleted a key. */
-    /* Maps the hash of a watched, absent key to `cleared` at its first WATCH. */
+    /* Maps the hash of a watched, absent key to its struct absent_key. */
     struct hmap absent_keys;
+    /* The records that the newest write took out of that map, in case it is undone. */
+    struct absent_key *absent_written;
     /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
     struct claims *claims;
 

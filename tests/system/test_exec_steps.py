@@ -112,6 +112,7 @@ def test_keys_of_a_large_shard_runs_in_order_and_nothing_runs_twice(layouts):
     with connect(layouts[2], "one-shard") as c:
         assert c("MSET", *(word for i in range(17000) for word in (f"k{i}", 1))) == "OK"
         assert c("WATCH", "n") == "OK"
+        assert c("DEL", "k0") == 1  # The delete of another key must not abort the transaction.
         assert multi(c, "INCR n; KEYS n*; CLIENT SETNAME job; INCR n; SET n2 1") == \
             [1, [b"n"], "OK", 2, "OK"]
 
